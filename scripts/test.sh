@@ -261,7 +261,7 @@ stage_rules() {
         '^[[:space:]]*(pub(\([a-z]+\))? )?mod (utils?|managers?|helpers?|common|misc)\b' '*.rs'
 
     # Under a paused clock nothing waits.
-    if source_files | grep -v '/paused\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
+    if source_files | grep -vE '/(paused|fencing)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
         break_rule 'a test waits for its condition, it does not sleep'
     fi
 
@@ -392,6 +392,7 @@ stage_sim() {
 stage_network() {
     # The whole workspace, here and below: a package alone would be built again with other features.
     cargo test --locked --quiet --workspace --test network --no-run
+    cargo build --locked --quiet --workspace --example counting_member --features pogo-cli/full
     # They wait most of their time, so all at once; but the 500 programs need the machine for themselves.
     as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture --test-threads=8 --skip compose --skip scripts:: 2>&1 |
         tee "$logs/network.cargo" || broken_run=1
@@ -435,8 +436,8 @@ debian_package_runs() {
     # shellcheck disable=SC2064  # the folder of now
     trap "rm -rf '$folder'" EXIT
     package=$(packaging/debian.sh "$(scripts/program.sh)" "$folder")
-    dpkg-deb --extract "$package" "$folder/root"
-    "$folder/root/usr/bin/pogo" --version
+    dpkg-deb --extract "$package" "$folder/unpacked"
+    "$folder/unpacked/usr/bin/pogo" --version
 }
 
 stage_browser() {

@@ -90,6 +90,13 @@ impl Model {
         matches!(self.health.last(), Some(Health::Degraded { .. }))
     }
 
+    /// Whoever joined before saw it die.
+    fn on_lost(&self, id: &MemberId, truth: &Truth) {
+        if !self.in_snapshot {
+            truth.breach(&self.me, &format!("{id:?} was lost, which only a snapshot may say"));
+        }
+    }
+
     /// Takes in an event, and tells the truth which laws it breaks.
     pub(crate) fn take(&mut self, event: Event, truth: &Truth) {
         if self.evicted {
@@ -123,6 +130,7 @@ impl Model {
             Event::ClaimFree(keys) => self.freed.extend(keys),
             Event::Evicted => self.evicted = true,
             Event::Health(health) => self.health.push(health),
+            Event::Lost(id, _) => self.on_lost(&id, truth),
             other => {
                 truth
                     .breach(&self.me, &format!("an event that the suite does not know: {other:?}"));

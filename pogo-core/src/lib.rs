@@ -2,6 +2,7 @@
 
 #[cfg(feature = "runtime")]
 pub mod backend;
+pub mod codec;
 pub mod id;
 pub mod membership;
 pub mod memory;

@@ -12,20 +12,21 @@
 //! A *peer* is one engine as the others see it; a *member* is one supervisor, which lives at a
 //! peer. A peer that dies takes its members with it.
 
-pub mod codec;
 #[cfg(feature = "runtime")]
 pub mod data;
 #[cfg(feature = "runtime")]
 pub mod driver;
 pub mod engine;
-#[cfg(feature = "runtime")]
-pub mod key;
 pub mod message;
 pub mod owned;
 pub mod peer;
 pub mod shared;
 pub mod swim;
 pub mod timing;
+
+#[cfg(feature = "runtime")]
+pub use pogo_core::backend::key;
+pub use pogo_core::codec;
 
 /// The `tracing` target of all that gossip logs: the engine, and what carries its messages.
 pub const LOG: &str = "pogo::gossip";

@@ -4,6 +4,7 @@ use std::{fmt, time::Duration};
 
 use etcd_client::{Certificate, Identity, TlsOptions};
 use pogo_core::backend::{HostPort, Tls};
+use pogo_net::calls::CallsConfig;
 
 /// The port where none is given.
 const PORT: u16 = 2379;
@@ -22,6 +23,7 @@ pub struct EtcdConfig {
     pub(crate) credentials: Option<(String, String)>,
     pub(crate) tls: Option<Tls>,
     pub(crate) is_new_store: bool,
+    pub(crate) calls: Option<CallsConfig>,
 }
 
 /// A setting that cannot be.
@@ -59,7 +61,14 @@ impl EtcdConfig {
         if endpoints.is_empty() {
             return Err(EtcdConfigError::NoEndpoint);
         }
-        Ok(Self { endpoints, ttl: TTL, credentials: None, tls: None, is_new_store: false })
+        Ok(Self {
+            endpoints,
+            ttl: TTL,
+            credentials: None,
+            tls: None,
+            is_new_store: false,
+            calls: None,
+        })
     }
 
     /// The servers, as `HOST:PORT`.
@@ -106,6 +115,13 @@ impl EtcdConfig {
         self
     }
 
+    /// Where this member is asked for its children by others; without it nobody but itself can.
+    #[must_use]
+    pub fn calls(mut self, calls: CallsConfig) -> Self {
+        self.calls = Some(calls);
+        self
+    }
+
     /// How long a request may take; then its connection counts as broken.
     pub(crate) fn patience(&self) -> Duration {
         (self.ttl / 2).min(Duration::from_secs(2))
@@ -120,6 +136,7 @@ impl fmt::Debug for EtcdConfig {
             .field("user", &self.credentials.as_ref().map(|(user, _)| user))
             .field("tls", &self.tls)
             .field("is_new_store", &self.is_new_store)
+            .field("calls", &self.calls)
             .finish()
     }
 }

@@ -33,7 +33,11 @@ pub use self::{
     url::EtcdOnly,
 };
 
-pub use pogo_core::{backend::Tls, store::EpochError};
+pub use pogo_core::{
+    backend::{Tls, key},
+    store::EpochError,
+};
+pub use pogo_net::calls::{CallsConfig, CallsConfigError};
 
 /// The backend's name for people.
 const NAME: &str = "etcd";

@@ -10,6 +10,7 @@ use etcd_client::{
     Compare, CompareOp, GetOptions, KeyValue, PutOptions, ResponseHeader, Txn, TxnOp,
 };
 use pogo_core::{
+    backend,
     id::{ClusterName, Scope},
     membership::MembershipError,
     store::{Entered, EpochError, Life, Memory, decode, first_epoch, next_epoch},
@@ -146,8 +147,8 @@ fn read_error(meaning: Meaning) -> MembershipError {
 }
 
 pub(crate) fn random() -> Result<u64, MembershipError> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).map_err(|error| unavailable(format!("no randomness: {error}")))?;
+    let bytes =
+        backend::random().map_err(|error| unavailable(format!("no randomness: {error}")))?;
     Ok(u64::from_le_bytes(bytes))
 }
 

@@ -14,6 +14,7 @@ use pogo_core::{
     },
     store::{Memory, lock},
 };
+use pogo_net::calls::Calls;
 
 use crate::{LOG, NAME, config::EtcdConfig, early_ends::EarlyEnds, joining::Attempt};
 
@@ -39,12 +40,13 @@ pub(crate) struct Remembered {
 pub struct EtcdMembership {
     config: EtcdConfig,
     memories: Mutex<Memories>,
+    calls: Calls,
 }
 
 impl EtcdMembership {
     /// The backend with these settings; nothing is opened before the first join.
     pub const fn new(config: EtcdConfig) -> Self {
-        Self { config, memories: Mutex::new(BTreeMap::new()) }
+        Self { config, memories: Mutex::new(BTreeMap::new()), calls: Calls::new(NAME) }
     }
 
     fn remembered(&self, join: &Join) -> Remembered {
@@ -73,7 +75,9 @@ impl Membership for EtcdMembership {
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         let (NameChoice::Exactly(name) | NameChoice::Suffixed(name)) = &join.name;
         tracing::debug!(target: LOG, %name, endpoints = ?self.config.endpoints, "joining");
+        let servers = &self.config.endpoints;
+        let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, servers).await?;
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
-        Box::pin(attempt.join()).await
+        way.lead_to(Box::pin(attempt.join()).await?).await
     }
 }

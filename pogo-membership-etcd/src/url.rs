@@ -8,6 +8,7 @@ use pogo_core::{
     },
     id::{ClusterName, MemberName},
 };
+use pogo_net::calls::CallsUrl;
 
 use crate::{LOG, config::EtcdConfig, membership::EtcdMembership};
 
@@ -27,6 +28,9 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `domain=NAME` | the name in the servers' certificates, where that is not the host (`etcds`) |
 /// | `name=NAME` | the member's name; `auto` for the host's with a suffix where that is taken |
 /// | `new=yes` | the store is new: tokens of strict children may begin (first start only) |
+/// | `calls=HOST:PORT` | the address to listen on for what other members ask its children |
+/// | `calls_key=FILE` | the key for that, the same for all members |
+/// | `calls_advertise=HOST:PORT` | the address that others reach it by for that, where it is another |
 ///
 /// `new=yes` is to be taken out again after the first start. Where it stays and the store is wiped,
 /// a fresh process that comes first takes it for new: it is granted claims at once, while others may still
@@ -95,6 +99,7 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let (name, naming) = url.member()?;
     let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
     let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
+    let calls = CallsUrl::take(&mut url);
     // Before files are opened: a typing error may be in the name of their parameter.
     url.finish()?;
 
@@ -113,6 +118,9 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     }
     if new == Some(true) {
         config = config.new_store();
+    }
+    if let Some(calls) = calls.read(&scheme)? {
+        config = config.calls(calls);
     }
     Ok(Parsed { config, cluster, name, naming })
 }
@@ -175,7 +183,8 @@ mod tests {
             ("etcd://a?new=no", "its values are: yes"),
             (
                 "etcd://a?tll=5s",
-                "known are: name, ttl, new, user, password_file, ca, cert, key, domain",
+                "known are: name, ttl, new, user, password_file, ca, cert, key, domain, calls, \
+                 calls_key, calls_advertise",
             ),
             ("redis://a", "known are: etcd, etcds"),
         ] {

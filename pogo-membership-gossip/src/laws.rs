@@ -36,7 +36,7 @@ fn realms() -> impl Iterator<Item = Realm> {
 /// Of a datagram, and of what is sealed in one.
 pub fn datagram(bytes: &[u8]) {
     for realm in realms() {
-        if let Ok(packet) = realm.open_datagram(&mut bytes.to_vec()) {
+        if let Ok(packet) = realm.open_datagram::<Packet>(&mut bytes.to_vec()) {
             assert_stable(&packet);
         }
     }
@@ -77,7 +77,7 @@ pub fn frame(bytes: &[u8]) {
         while let Some((header, tail)) = rest.split_first_chunk::<FRAME_HEADER>() {
             let Ok(length) = opener.length(*header) else { break };
             let Some((frame, tail)) = tail.split_at_checked(length) else { break };
-            let Ok(message) = opener.open(&mut frame.to_vec()) else { break };
+            let Ok(message) = opener.open::<Message>(&mut frame.to_vec()) else { break };
             assert_stable(&message);
             rest = tail;
         }
@@ -91,6 +91,11 @@ pub fn frame(bytes: &[u8]) {
         let read = bytes.get_mut(FRAME_HEADER..).map(|frame| opener.open(frame));
         assert_eq!(read, Some(Ok(message.clone())));
     }
+}
+
+/// Of what members ask each other, once it is opened.
+pub fn calls(bytes: &[u8]) {
+    pogo_core::runtime::laws::frames(bytes);
 }
 
 /// Of the file that keeps shared records: what was read of it comes back from one that is whole.
@@ -172,10 +177,11 @@ mod tests {
     };
 
     type Law = fn(&[u8]);
-    const LAWS: [(&str, Law); 6] = [
+    const LAWS: [(&str, Law); 7] = [
         ("datagram", datagram),
         ("handshake", handshake),
         ("frame", frame),
+        ("calls", calls),
         ("records", records),
         ("key_file", key_file),
         ("url", url),
@@ -261,6 +267,7 @@ mod tests {
         };
         let cuts: Vec<_> = seeds.iter().map(cut).collect();
         seeds.extend(cuts);
+        seeds.extend(pogo_core::runtime::laws::samples().into_iter().map(|it| ("calls", it)));
         seeds
     }
 

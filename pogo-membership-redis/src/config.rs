@@ -3,6 +3,7 @@
 use std::{fmt, time::Duration};
 
 use pogo_core::backend::Tls;
+use pogo_net::calls::CallsConfig;
 
 use crate::place::{Address, Servers};
 
@@ -24,6 +25,7 @@ pub struct RedisConfig {
     pub(crate) sentinel_credentials: Option<(String, String)>,
     pub(crate) tls: Option<Tls>,
     pub(crate) is_new_store: bool,
+    pub(crate) calls: Option<CallsConfig>,
 }
 
 /// A setting that cannot be.
@@ -74,6 +76,7 @@ impl RedisConfig {
             sentinel_credentials: None,
             tls: None,
             is_new_store: false,
+            calls: None,
         })
     }
 
@@ -132,6 +135,13 @@ impl RedisConfig {
         self
     }
 
+    /// Where this member is asked for its children by others; without it nobody but itself can.
+    #[must_use]
+    pub fn calls(mut self, calls: CallsConfig) -> Self {
+        self.calls = Some(calls);
+        self
+    }
+
     /// How long a request may take; then its connection counts as broken.
     pub(crate) fn patience(&self) -> Duration {
         (self.ttl / 2).min(Duration::from_secs(2))
@@ -153,6 +163,7 @@ impl fmt::Debug for RedisConfig {
             .field("user", &self.credentials.as_ref().map(|(user, _)| user))
             .field("tls", &self.tls)
             .field("is_new_store", &self.is_new_store)
+            .field("calls", &self.calls)
             .finish_non_exhaustive()
     }
 }

@@ -37,7 +37,11 @@ pub use self::{
     url::RedisOnly,
 };
 
-pub use pogo_core::{backend::Tls, store::EpochError};
+pub use pogo_core::{
+    backend::{Tls, key},
+    store::EpochError,
+};
+pub use pogo_net::calls::{CallsConfig, CallsConfigError};
 
 /// The backend's name for people.
 const NAME: &str = "redis";

@@ -4,6 +4,7 @@
 //! a process looks whether the newest entry that it was told stands there as it was, and its own last change.
 
 use pogo_core::{
+    backend,
     id::{ClusterName, Scope},
     membership::MembershipError,
     store::{Entered, EpochError, Life, Memory, decode, first_epoch, next_epoch},
@@ -129,8 +130,8 @@ async fn begin(
 }
 
 pub(crate) fn random() -> Result<u64, MembershipError> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes).map_err(|error| unavailable(format!("no randomness: {error}")))?;
+    let bytes =
+        backend::random().map_err(|error| unavailable(format!("no randomness: {error}")))?;
     Ok(u64::from_le_bytes(bytes))
 }
 

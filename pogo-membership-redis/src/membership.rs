@@ -12,6 +12,7 @@ use pogo_core::{
     membership::{Capabilities, Durability, Guarantee, Join, Membership, MembershipError, Session},
     store::lock,
 };
+use pogo_net::calls::Calls;
 
 use crate::{
     LOG, NAME, config::RedisConfig, connect::Connection, joining::Attempt, keys::Keys,
@@ -35,12 +36,14 @@ pub struct RedisMembership {
     memories: Mutex<Memories>,
     /// What the server said last of what it saves.
     durability: Mutex<Option<Durability>>,
+    calls: Calls,
 }
 
 impl RedisMembership {
     /// The backend with these settings; nothing is opened before the first join.
     pub const fn new(config: RedisConfig) -> Self {
-        Self { config, memories: Mutex::new(BTreeMap::new()), durability: Mutex::new(None) }
+        let memories = Mutex::new(BTreeMap::new());
+        Self { config, memories, durability: Mutex::new(None), calls: Calls::new(NAME) }
     }
 
     /// Asks the server what it keeps, which [`capabilities`](Membership::capabilities) tell from then on; a join does
@@ -83,8 +86,10 @@ impl Membership for RedisMembership {
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         let name = join.name.wished();
         tracing::debug!(target: LOG, %name, servers = ?self.config.addresses, "joining");
+        let servers: Vec<_> = self.config.addresses.iter().map(ToString::to_string).collect();
+        let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, &servers).await?;
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
         *lock(&self.durability) = attempt.server.durability;
-        Box::pin(attempt.join()).await
+        way.lead_to(Box::pin(attempt.join()).await?).await
     }
 }

@@ -8,6 +8,7 @@ use pogo_core::{
     },
     id::{ClusterName, MemberName},
 };
+use pogo_net::calls::CallsUrl;
 
 use crate::{config::RedisConfig, membership::RedisMembership, place::Servers};
 
@@ -34,6 +35,9 @@ const MASTER: &str = "mymaster";
 /// | `domain=NAME` | the name in the servers' certificates, where that is not the host (`rediss`) |
 /// | `name=NAME` | the member's name; `auto` for the host's with a suffix where that is taken |
 /// | `new=yes` | the store is new: tokens of strict children may begin (first start only) |
+/// | `calls=HOST:PORT` | the address to listen on for what other members ask its children |
+/// | `calls_key=FILE` | the key for that, the same for all members |
+/// | `calls_advertise=HOST:PORT` | the address that others reach it by for that, where it is another |
 ///
 /// Sentinels with a password have it in the variable `POGO_REDIS_SENTINEL_PASSWORD`.
 #[derive(Debug)]
@@ -102,27 +106,33 @@ impl<'a> Rest<'a> {
     }
 }
 
-fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
-    let scheme = url.scheme().to_owned();
-    let (kind, form) = scheme.split_once('+').unwrap_or((&scheme, ""));
-    let master = url.take("master");
+/// What a scheme says of the servers, and a parameter of sentinels.
+fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> {
+    let (kind, form) = scheme.split_once('+').unwrap_or((scheme, ""));
     let servers = match (kind, form) {
         ("redis" | "rediss", "") => Servers::Plain,
         ("redis" | "rediss", "sentinel") => {
-            Servers::Sentinels { master: master.clone().unwrap_or_else(|| MASTER.to_owned()) }
+            Servers::Sentinels { master: master.unwrap_or(MASTER).to_owned() }
         }
         ("redis" | "rediss", "cluster") => Servers::Cluster,
         _ => {
             let known = "redis, rediss, redis+sentinel, redis+cluster".to_owned();
+            let scheme = scheme.to_owned();
             return Err(BackendError::UnknownScheme { scheme, known });
         }
     };
     if master.is_some() && !matches!(servers, Servers::Sentinels { .. }) {
         return Err(setting(
-            &scheme,
+            scheme,
             "`master` is what sentinels call the primary: use `redis+sentinel://`",
         ));
     }
+    Ok(servers)
+}
+
+fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
+    let scheme = url.scheme().to_owned();
+    let servers = servers(&scheme, url.take("master").as_deref())?;
     let rest = url.rest().to_owned();
     let rest = Rest::of(&scheme, &rest)?;
     let cluster = match (url.take("cluster"), rest.cluster) {
@@ -139,6 +149,7 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let (name, naming) = url.member()?;
     let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
     let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
+    let calls = CallsUrl::take(&mut url);
     // Before files are opened: a typing error may be in the name of their parameter.
     url.finish()?;
 
@@ -156,13 +167,16 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     if let Some(password) = std::env::var(SENTINEL_PASSWORD).ok().filter(|it| !it.is_empty()) {
         config = config.sentinel_credentials("default", password);
     }
-    if kind == "rediss" {
+    if scheme.starts_with("rediss") {
         config = config.tls(files.read_or_trust(&scheme)?);
     } else {
         files.refuse(&scheme, &scheme.replacen("redis", "rediss", 1))?;
     }
     if new == Some(true) {
         config = config.new_store();
+    }
+    if let Some(calls) = calls.read(&scheme)? {
+        config = config.calls(calls);
     }
     Ok(Parsed { config, cluster, name, naming })
 }

@@ -8,6 +8,9 @@ use std::{cell::RefCell, time::Duration};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+/// What the keys of nearly all draws have room in.
+const KEY: usize = 64;
+
 /// The draws of one run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Draws {
@@ -22,13 +25,12 @@ impl Draws {
 
     /// 64 random bits for the `counter`-th use of `purpose` by `entity`.
     pub fn bits(&self, purpose: &str, entity: &str, counter: u64) -> u64 {
-        let mut key = Vec::with_capacity(purpose.len() + entity.len() + 10);
-        key.extend_from_slice(purpose.as_bytes());
-        key.push(0);
-        key.extend_from_slice(entity.as_bytes());
-        key.push(0);
-        key.extend_from_slice(&counter.to_le_bytes());
-        let bits = xxh3_64_with_seed(&key, self.seed);
+        let parts = [purpose.as_bytes(), &[0], entity.as_bytes(), &[0], &counter.to_le_bytes()];
+        let mut space = [0; KEY];
+        let bits = match join(&mut space, parts) {
+            Some(key) => xxh3_64_with_seed(key, self.seed),
+            None => xxh3_64_with_seed(&parts.concat(), self.seed),
+        };
         LOG.with_borrow_mut(|log| {
             if let Some(log) = log {
                 log.take(bits, || format!("{purpose} of {entity:?}, number {counter}"));
@@ -61,6 +63,16 @@ impl Draws {
         let most = u128::from(nanos) * 10;
         Duration::from_nanos(u64::try_from((drawn >> 16).min(most)).unwrap_or(u64::MAX))
     }
+}
+
+/// Puts parts behind each other, where there is room.
+fn join<'a>(space: &'a mut [u8; KEY], parts: [&[u8]; 5]) -> Option<&'a [u8]> {
+    let mut end = 0;
+    for part in parts {
+        space.get_mut(end..end + part.len())?.copy_from_slice(part);
+        end += part.len();
+    }
+    space.get(..end)
 }
 
 thread_local! {
@@ -126,6 +138,8 @@ mod tests {
         assert_ne!(draws.bits("delay", "a", 1), draws.bits("delay", "b", 1));
         assert_ne!(draws.bits("delay", "a", 1), Draws::new(8).bits("delay", "a", 1));
         assert_ne!(draws.bits("ab", "c", 1), draws.bits("a", "bc", 1));
+        let long = "a".repeat(KEY);
+        assert_ne!(draws.bits(&long, "", 1), draws.bits(&long, "", 2));
     }
 
     #[test]

@@ -164,6 +164,8 @@ pub enum Fact {
         /// The records of children that live processes hold.
         held: Vec<(ChildId, BootId, Stamp)>,
     },
+    /// A copy of the store serves under its old id.
+    CopyOpened,
     /// Something else began or ended going wrong.
     Disturbed(&'static str),
     /// A member's cordon was asked for or taken back, or is in force or gone by now.
@@ -239,6 +241,17 @@ pub enum Fact {
         how: String,
         /// The number of the state that it handed over, if any.
         exported: Option<u64>,
+    },
+    /// An instance took over the state of one that gave way to it.
+    Absorbed {
+        /// Where.
+        host: MemberName,
+        /// Of which child.
+        child: ChildId,
+        /// Which run.
+        run: RunId,
+        /// The number of the state.
+        state: u64,
     },
     /// A member said that state to be handed over is lost.
     HandoverLost {
@@ -366,6 +379,7 @@ impl Fact {
             | Self::Asked { host, .. }
             | Self::Replied { host, .. }
             | Self::Drained { host, .. }
+            | Self::Absorbed { host, .. }
             | Self::HandoverLost { host, .. }
             | Self::Writes { host, .. }
             | Self::NodeBroke { host, .. }
@@ -374,6 +388,7 @@ impl Fact {
             Self::Phase(_)
             | Self::Wrote { .. }
             | Self::DataLost { .. }
+            | Self::CopyOpened
             | Self::Cut(_)
             | Self::Healed
             | Self::Unlinked { .. }
@@ -398,6 +413,7 @@ impl Fact {
             | Self::Exited { child, .. }
             | Self::Writes { child, .. }
             | Self::Wrote { child, .. }
+            | Self::Absorbed { child, .. }
             | Self::HandoverLost { child, .. } => Some(child),
             _ => None,
         }

@@ -19,6 +19,7 @@ pub mod kit;
 pub mod oracle;
 pub mod picture;
 pub mod plan;
+mod queue;
 pub mod report;
 pub mod rest;
 pub mod runner;

@@ -33,8 +33,21 @@ pub struct Change {
     pub wanted: Option<ChildPlan>,
     /// When it was asked for.
     pub asked: Timestamp,
+    /// What the member that was asked could know of the child then.
+    pub heard: Heard,
     /// What became of it.
     pub outcome: Outcome,
+}
+
+/// What a member could know of a child when it was asked for a change.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Heard {
+    /// Whatever there was.
+    #[default]
+    All,
+    /// No more than this record, and whether it is live: a newer one was only where the member could
+    /// not have heard of it, on another island.
+    UpTo(Option<(Stamp, bool)>),
 }
 
 /// What became of a change.
@@ -90,8 +103,30 @@ impl Oracle {
         wanted: Option<ChildPlan>,
     ) -> ChangeIndex {
         let changes = self.changes.entry(child.clone()).or_default();
-        changes.push(Change { boot, wanted, asked: now, outcome: Outcome::Unknown });
+        changes.push(Change {
+            boot,
+            wanted,
+            asked: now,
+            heard: Heard::All,
+            outcome: Outcome::Unknown,
+        });
         changes.len() - 1
+    }
+
+    /// Notes what the member that is asked for a change can know of the child.
+    pub fn heard(&mut self, child: &ChildId, index: ChangeIndex, heard: Heard) {
+        if let Some(change) = self.changes.get_mut(child).and_then(|all| all.get_mut(index)) {
+            change.heard = heard;
+        }
+    }
+
+    /// Whether the member that was asked for a change may truly say that there is no such child, as
+    /// only those know of one of whom it could not have heard.
+    pub fn may_not_know(&self, child: &ChildId, index: ChangeIndex) -> bool {
+        self.changes(child).get(index).is_some_and(|change| match change.heard {
+            Heard::All | Heard::UpTo(Some((_, true))) => false,
+            Heard::UpTo(None | Some((_, false))) => true,
+        })
     }
 
     /// Notes the answer to a change.
@@ -222,7 +257,10 @@ impl Oracle {
             .divisions
             .iter()
             .any(|(cut, heal)| *cut <= at + self.spread && *heal + self.spread > later.asked);
-        at + self.lag < later.asked && !hidden && !self.was_lost_to(later, change)
+        at + self.lag < later.asked
+            && !hidden
+            && !was_out_of_reach(later, change)
+            && !self.was_lost_to(later, change)
     }
 
     /// Whether the backend had lost `change` when `later` was written below it, or it was back by the
@@ -238,6 +276,17 @@ impl Oracle {
             Outcome::Refused => false,
         };
         is_above && self.losses.iter().any(|loss| change.asked <= *loss && *loss <= at)
+    }
+}
+
+/// Whether the member that was asked for `later` could not have heard of `change`: clocks that differ
+/// then order the two (R2). Where a change without an answer stands nobody can say.
+fn was_out_of_reach(later: &Change, change: &Change) -> bool {
+    let Heard::UpTo(newest) = later.heard else { return false };
+    match change.outcome {
+        Outcome::Accepted { stamp, .. } => stamp > newest.map(|(stamp, _)| stamp),
+        Outcome::Unknown => true,
+        Outcome::Refused => false,
     }
 }
 
@@ -359,6 +408,24 @@ mod tests {
         assert_eq!(oracle.expected(&child()), Expected::Open, "it was back before the answer");
         oracle.answered(&child(), ended, Outcome::Unknown);
         assert_eq!(oracle.expected(&child()), Expected::Open, "nobody knows where it stands");
+    }
+
+    #[test]
+    fn change_on_an_island_is_in_no_order_with_what_it_could_not_hear_of() {
+        let mut oracle = Oracle::default();
+        let answer = |at, stamp| Outcome::Accepted { at, stamp: Some(stamp) };
+        let ended = oracle.asked(at(1), &child(), A, None);
+        oracle.answered(&child(), ended, answer(at(2), stamp(15)));
+        let start = oracle.asked(at(5), &child(), B, Some(ChildPlan::default()));
+        oracle.answered(&child(), start, answer(at(6), stamp(6)));
+        let present = Expected::Present(ChildPlan::default());
+        assert_eq!(oracle.expected(&child()), present);
+        oracle.heard(&child(), start, Heard::UpTo(Some((stamp(5), true))));
+        assert_eq!(oracle.expected(&child()), Expected::Open);
+        assert!(!oracle.may_not_know(&child(), start), "it had the child");
+        oracle.heard(&child(), start, Heard::UpTo(Some((stamp(15), false))));
+        assert_eq!(oracle.expected(&child()), present, "it had heard of the end");
+        assert!(oracle.may_not_know(&child(), start));
     }
 
     #[test]

@@ -252,12 +252,16 @@ impl Picture {
             _ => return,
         }
         self.disturbed = now;
+        let was_divided = self.divided;
         let is_whole = self.unlinked.is_empty() && self.clogged.is_empty();
         self.divided = self.cut || !is_whole || !self.forgotten.is_empty();
         if self.divided {
             self.doubt(now, None);
         } else {
             self.doubtful.clear();
+        }
+        // Sides that are drawn anew bring news to whoever has changed over.
+        if was_divided || !self.divided {
             self.renew_cordons(now);
         }
     }
@@ -340,7 +344,11 @@ impl Picture {
             }
             Fact::StopAsked { host, child, run, reason } => {
                 if *reason == "restarted" {
-                    *self.failures.entry(child.clone()).or_default() += 1;
+                    let mut all =
+                        self.of(child).iter().filter(|one| one.host == *host && one.run == *run);
+                    // One that is given up before it is ready has failed for all that time.
+                    let failures = if all.any(|one| one.ready.is_none()) { 2 } else { 1 };
+                    *self.failures.entry(child.clone()).or_default() += failures;
                 }
                 self.with_instance(host, child, *run, |one| {
                     (one.stopping, one.told) = (Some(*reason), Some(now));

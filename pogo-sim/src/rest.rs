@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
-    id::{BootId, ChildId, MemberName},
+    id::{BootId, ChildId, FencingToken, MemberName},
     node::{PendingReason, Status},
     record::{Stage, Stamp},
 };
@@ -16,7 +16,7 @@ use crate::{
 
 /// So many crashes of its members, or failures of its own, may put a child into quarantine. Three
 /// crashes do, but one may have come before the start that had been announced, which is not seen.
-const STRIKES: usize = 2;
+pub(crate) const STRIKES: usize = 2;
 const FAILURES: u32 = 5;
 
 /// The cluster at rest.
@@ -28,6 +28,8 @@ pub struct Rest<'a> {
     pub oracle: &'a Oracle,
     /// What the node of each live member shows.
     pub nodes: BTreeMap<MemberName, NodeView>,
+    /// Who holds the claim of each child, where a store says so.
+    pub claims: Option<BTreeMap<ChildId, (BootId, FencingToken)>>,
 }
 
 /// What a node shows.

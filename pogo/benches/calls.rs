@@ -4,7 +4,8 @@
 //! cargo bench -p pogo --bench calls
 //! ```
 //!
-//! `benches/genserver.exs` measures the same of `GenServer.call`.
+//! `benches/genserver.exs` measures the same of `GenServer.call`. What no call over TCP can be faster than is said
+//! as well: as many bytes, sent to a task of the other process that sends them back.
 
 #![expect(clippy::print_stdout, reason = "it says what it measured")]
 
@@ -15,7 +16,11 @@ use std::{
 };
 
 use pogo::{Callable, Child, ChildContext, ChildId, ChildSpec, Exit, Supervisor, gossip::key::Key};
-use tokio::task::JoinSet;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+};
 
 /// Calls of each kind.
 const CALLS: u32 = 100_000;
@@ -23,6 +28,9 @@ const CALLS: u32 = 100_000;
 const CALLERS: u32 = 64;
 /// How long members may take to find each other and their children.
 const SOON: Duration = Duration::from_secs(20);
+
+/// What the frames of a question and its answer have together, halved.
+const ECHOED: usize = 40;
 
 /// Says what it was told.
 struct Echo;
@@ -77,7 +85,45 @@ fn main() -> Outcome {
 async fn serve(url: &str) -> Outcome {
     let member = Supervisor::builder("calls").backend(url).name("other").kind(Echo).start().await?;
     println!("{}", member.me().await?.address.ok_or("no address")?);
-    std::future::pending().await
+    let bare = TcpListener::bind("127.0.0.1:0").await?;
+    println!("{}", bare.local_addr()?);
+    loop {
+        let (mut tcp, _) = bare.accept().await?;
+        tcp.set_nodelay(true)?;
+        let mut said = [0; ECHOED];
+        // Until the one who measures has what they want.
+        while tcp.read_exact(&mut said).await.is_ok() {
+            tcp.write_all(&said).await?;
+        }
+    }
+}
+
+/// What a round trip over TCP takes at least.
+async fn bare(address: String) -> Outcome {
+    let took = tokio::spawn(async move {
+        let mut tcp = TcpStream::connect(address).await?;
+        tcp.set_nodelay(true)?;
+        let (mut said, mut took) = ([0; ECHOED], Vec::new());
+        for _ in 0..CALLS {
+            let began = Instant::now();
+            tcp.write_all(&said).await?;
+            tcp.read_exact(&mut said).await?;
+            took.push(began.elapsed());
+        }
+        Outcome::Ok(took)
+    });
+    let [median, mean, p99] = summary(took.await??);
+    println!(
+        "bare bytes to another process and back: median {median:?}, mean {mean:?}, p99 {p99:?}"
+    );
+    Ok(())
+}
+
+/// Median, mean and 99th percentile.
+fn summary(mut took: Vec<Duration>) -> [Duration; 3] {
+    took.sort_unstable();
+    let share = |part: usize| took.get(took.len() * part / 1000).copied().unwrap_or_default();
+    [share(500), took.iter().sum::<Duration>() / CALLS, share(990)]
 }
 
 async fn measure(key: Option<Key>) -> Outcome {
@@ -92,7 +138,10 @@ async fn measure(key: Option<Key>) -> Outcome {
     other.args(["--other", &format!("gossip://127.0.0.1:0?{settings}")]).stdout(Stdio::piped());
     let mut other = Other(other.spawn()?);
     let mut seed = String::new();
-    BufReader::new(other.0.stdout.take().ok_or("no output")?).read_line(&mut seed)?;
+    let mut said = BufReader::new(other.0.stdout.take().ok_or("no output")?);
+    said.read_line(&mut seed)?;
+    let mut echo = String::new();
+    said.read_line(&mut echo)?;
 
     let url = format!("gossip://127.0.0.1:0?{settings}&seeds={}", seed.trim());
     let member = Supervisor::builder("calls").backend(url).name("one").kind(Echo).start().await?;
@@ -108,6 +157,7 @@ async fn measure(key: Option<Key>) -> Outcome {
     let (here, there) = (here.ok_or("none here")?, there.ok_or("none there")?);
     let how = if key.is_some() { "encrypted" } else { "in plain text" };
     if key.is_none() {
+        bare(echo.trim().to_owned()).await?;
         report("within a process", &member, &here).await?;
     }
     report(&format!("to another process, {how}"), &member, &there).await?;
@@ -130,10 +180,7 @@ async fn report(what: &str, member: &Supervisor, id: &ChildId) -> Outcome {
             Outcome::Ok(took)
         })
     };
-    let mut took = one.await??;
-    took.sort_unstable();
-    let share = |part: usize| took.get(took.len() * part / 1000).copied().unwrap_or_default();
-    let mean = took.iter().sum::<Duration>() / CALLS;
+    let [median, mean, p99] = summary(one.await??);
 
     let began = Instant::now();
     let mut callers = JoinSet::new();
@@ -151,9 +198,7 @@ async fn report(what: &str, member: &Supervisor, id: &ChildId) -> Outcome {
     }
     let a_second = f64::from(CALLS / CALLERS * 4 * CALLERS) / began.elapsed().as_secs_f64();
     println!(
-        "{what}: median {:?}, mean {mean:?}, p99 {:?}; {CALLERS} callers {a_second:.0} a second",
-        share(500),
-        share(990),
+        "{what}: median {median:?}, mean {mean:?}, p99 {p99:?}; {CALLERS} callers {a_second:.0} a second"
     );
     Ok(())
 }

@@ -1,6 +1,7 @@
 // The pages that the README links to are not part of the crate: here its last links lead to the
 // items that say the same. Of two definitions of a link the first one counts.
 #![doc = "[calls]: SupervisorOver::call"]
+#![doc = "[kit]: ChildKinds"]
 #![doc = "[library]: SupervisorOver"]
 #![doc = "[promises]: Exclusivity"]
 #![doc = ""]
@@ -31,9 +32,9 @@ pub use pogo_core::{
     },
     runtime::{
         Backend, BackendError, BackendUrl, Backends, Batch, Builder as BuilderOver, CallError,
-        Callable, Calling, Child, ChildContext, ChildError, ChildWatch, DrainOutcome, EventItem,
-        Events, Exit, HandOverError, Histogram, KeepError, MemoryOnly, Metrics, Naming, Replied,
-        ReplyTo, Snapshot, StartError, StateError, Stopped, Supervisor as SupervisorOver,
+        Callable, Calling, Child, ChildContext, ChildError, ChildKinds, ChildWatch, DrainOutcome,
+        EventItem, Events, Exit, HandOverError, Histogram, KeepError, MemoryOnly, Metrics, Naming,
+        Replied, ReplyTo, Snapshot, StartError, StateError, Stopped, Supervisor as SupervisorOver,
         WaitError,
     },
     spec::{

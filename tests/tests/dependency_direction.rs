@@ -10,6 +10,7 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand, Package};
 
 const CORE: &[&str] = &["pogo-core"];
 const GOSSIP: &[&str] = &["pogo-gossip"];
+const NET: &[&str] = &["pogo-net"];
 const BACKENDS: &[&str] = &[
     "pogo-membership-gossip",
     "pogo-membership-etcd",
@@ -26,11 +27,12 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-http", &[CORE]),
     ("pogo-sim", &[GOSSIP, CORE]),
     ("pogo-conformance", &[CORE]),
-    ("pogo-membership-gossip", &[GOSSIP, CORE]),
-    ("pogo-membership-etcd", &[CORE]),
-    ("pogo-membership-redis", &[CORE]),
+    ("pogo-membership-gossip", &[GOSSIP, NET, CORE]),
+    ("pogo-membership-etcd", &[NET, CORE]),
+    ("pogo-membership-redis", &[NET, CORE]),
     ("pogo-membership-libp2p", &[GOSSIP, CORE]),
     ("pogo-gossip", &[CORE]),
+    ("pogo-net", &[CORE]),
     ("pogo-core", &[]),
 ];
 

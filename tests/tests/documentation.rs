@@ -10,7 +10,6 @@ const PAGES: &[&str] = &[
     "CHANGELOG.md",
     "pogo/README.md",
     "pogo-sim/MUTANTS.md",
-    "pogo-sim/OPEN.md",
     "pogo-sim/SCENARIOS.md",
 ];
 
@@ -139,6 +138,7 @@ const SHOWN: &[&str] = &[
     "record.rs",
     "runtime/builder.rs",
     "runtime/child.rs",
+    "runtime/child_runner.rs",
     "runtime/context.rs",
     "runtime/error.rs",
     "runtime/events.rs",

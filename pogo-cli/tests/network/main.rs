@@ -12,6 +12,8 @@ mod cluster;
 #[cfg(test)]
 mod compose;
 #[cfg(test)]
+mod counters;
+#[cfg(test)]
 mod first_process;
 #[cfg(test)]
 mod http;

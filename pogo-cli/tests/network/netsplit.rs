@@ -8,6 +8,9 @@ use crate::{cluster::Cluster, lan::Lan, spans::now, wait::throughout};
 const DETECTION: Duration = Duration::from_secs(1);
 /// R8: what a superseded instance may last after a division, beyond detection; its own shutdown takes no time.
 const SETTLING: Duration = Duration::from_secs(1);
+/// Over libp2p a dial that was begun before the division ended may have to be given up first.
+#[cfg(feature = "libp2p")]
+const DIAL: Duration = Duration::from_millis(1100);
 
 /// Divides the cluster `rounds` times; another part of it is cut off each time.
 fn divide_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize, rounds: usize) {
@@ -78,7 +81,7 @@ fn two_of_five_are_cut_off_20_times_and_each_time_the_same_instances_survive() {
 #[test]
 fn one_of_three_on_libp2p_is_cut_off_10_times_and_each_time_the_same_instances_survive() {
     let cluster = Cluster::over("libp2p", "psk", 3, 30);
-    divide_and_heal(cluster, pogo::libp2p::Libp2pConfig::LOCAL.detection, 1, 10);
+    divide_and_heal(cluster, pogo::libp2p::Libp2pConfig::LOCAL.detection + DIAL, 1, 10);
 }
 
 #[test]

@@ -6,10 +6,11 @@
 
 mod given;
 mod host;
+pub mod key;
 mod secrets;
 mod url;
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 pub use self::{
     host::{HostPort, NoHostPort},
@@ -108,6 +109,16 @@ impl BackendError {
     pub fn setting(scheme: &str, reason: &(impl ToString + ?Sized)) -> Self {
         Self::Setting { scheme: scheme.to_owned(), reason: reason.to_string() }
     }
+}
+
+/// Random bytes of the operating system.
+///
+/// # Errors
+/// Where it gives none.
+pub fn random<const N: usize>() -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(bytes)
 }
 
 /// `memory://CLUSTER?name=NAME`: all members in this process. The cluster defaults to `pogo`, and a

@@ -40,6 +40,9 @@ pub enum Event {
     Evicted,
     /// The backend's health as this member sees it.
     Health(Health),
+    /// A member died while this one was joining, and had published this: whoever had joined saw it die. It comes
+    /// within the first snapshot, after what is there.
+    Lost(MemberId, Vec<OwnedUpdate>),
 }
 
 /// One owned record set or removed.

@@ -38,6 +38,10 @@ use crate::{
     time::{Clock, Timestamp},
 };
 
+/// The key of the owned record that says where the process of a member is reached for calls, on backends that do not
+/// know it themselves: an address as text. The node passes over it.
+pub const CALLS_ADDRESS: &str = "c";
+
 /// A backend: made from configuration, joined once per supervisor and again after an eviction.
 #[async_trait]
 pub trait Membership: Debug + Send + Sync + 'static {

@@ -68,9 +68,18 @@ impl ViewDiff {
                     }
                 }
             }
-            Event::SharedGone(_) | Event::ClaimFree(_) | Event::Evicted | Event::Health(_) => {}
+            Event::SharedGone(_)
+            | Event::ClaimFree(_)
+            | Event::Evicted
+            | Event::Health(_)
+            | Event::Lost(..) => {}
         }
         None
+    }
+
+    /// Whether a snapshot is being read that has not named this member so far.
+    pub fn lacks(&self, boot: BootId) -> bool {
+        self.marks.as_ref().is_some_and(|marks| !marks.members.contains(&boot))
     }
 }
 

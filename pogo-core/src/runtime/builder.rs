@@ -1,8 +1,6 @@
 //! From settings to a running supervisor: everything is checked before anything runs.
 
-use std::{
-    fmt, future::Future, io, marker::PhantomData, num::NonZeroU32, sync::Arc, time::Duration,
-};
+use std::{fmt, future::Future, marker::PhantomData, num::NonZeroU32, sync::Arc, time::Duration};
 
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -18,7 +16,7 @@ use super::{
     supervisor::Supervisor,
 };
 use crate::{
-    backend::{Backend, Backends, Naming},
+    backend::{self, Backend, Backends, Naming},
     id::{BootId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice},
     node::{Config, RestartPolicy, http_text, is_long_enough_a_lease},
@@ -414,12 +412,7 @@ fn positive(setting: &'static str, value: u32) -> Result<NonZeroU32, StartError>
 
 /// Random bytes of the operating system; the driver is where randomness comes from.
 fn random<const N: usize>() -> Result<[u8; N], StartError> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| StartError::System {
-        what: "random bytes",
-        source: io::Error::other(error.to_string()),
-    })?;
-    Ok(bytes)
+    backend::random().map_err(|source| StartError::System { what: "random bytes", source })
 }
 
 #[cfg(unix)]

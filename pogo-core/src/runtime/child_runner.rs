@@ -3,7 +3,9 @@
 use std::{
     fmt,
     future::Future,
+    sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -14,6 +16,7 @@ use super::{
     calls::{Asker, Door, Lookout},
     child::{Child, Exit},
     context::ChildContext,
+    fence::{Fence, Lease, Told},
     kind::{Closure, Kinds, Typed},
     run::Notice,
     runs::Runs,
@@ -23,7 +26,7 @@ use crate::{
     membership::Incoming,
     node::{Input, StartChild, StopReason},
     spec::Shutdown,
-    time::Timestamp,
+    time::{Clock, Timestamp},
 };
 
 /// The kinds of children that a member offers.
@@ -34,16 +37,16 @@ impl ChildKinds {
     /// Offers a kind; the last one of a name counts.
     ///
     /// # Errors
-    /// [`IdError`] where the kind's name breaks a limit of R26; nothing was changed.
+    /// [`IdError`] where the kind's name is too long or has characters that no name has; nothing was changed.
     pub fn kind<C: Child>(mut self, child: C) -> Result<Self, IdError> {
         self.0.add(Kind::new(C::KIND)?, Typed::erase(child));
         Ok(self)
     }
 
-    /// Offers a kind written as a closure; its children are ready at their first poll (R10).
+    /// Offers a kind written as a closure; its children are ready at their first poll.
     ///
     /// # Errors
-    /// [`IdError`] where the kind's name breaks a limit of R26; nothing was changed.
+    /// [`IdError`] where the kind's name is too long or has characters that no name has; nothing was changed.
     pub fn kind_fn<A, S, F, Fut>(mut self, kind: &str, code: F) -> Result<Self, IdError>
     where
         F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
@@ -80,18 +83,60 @@ pub struct ChildRunner {
     door: Option<Door>,
     /// One that `poll` has taken.
     next: Option<Notice>,
+    leases: Option<Leases>,
+}
+
+/// What strict runs are held by.
+struct Leases {
+    clock: Arc<dyn Clock>,
+    ttl: Duration,
+    /// That of the last session, by its number.
+    last: Option<(u64, Arc<Told>)>,
+}
+
+impl fmt::Debug for Leases {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Leases").field("last", &self.last).finish_non_exhaustive()
+    }
 }
 
 impl ChildRunner {
     /// No runs yet; children will run on this runtime.
     pub fn new(kinds: ChildKinds, runtime: Handle) -> Self {
         let (sender, notices) = mpsc::unbounded_channel();
-        Self { runs: Runs::new(kinds.0, runtime, sender), notices, door: None, next: None }
+        let runs = Runs::new(kinds.0, runtime, sender);
+        Self { runs, notices, door: None, next: None, leases: None }
+    }
+
+    /// Has strict runs end with the lease of their session, as in a process: leases last so long, by this clock,
+    /// which is that of all times here.
+    #[must_use]
+    pub fn with_leases(mut self, clock: Arc<dyn Clock>, ttl: Duration) -> Self {
+        self.leases = Some(Leases { clock, ttl, last: None });
+        self
+    }
+
+    /// The lease of a session, by its number, ends then; it never ends earlier than was told before.
+    pub fn renew(&mut self, session: u64, until: Timestamp) {
+        let Some(leases) = &mut self.leases else { return };
+        let last = leases.last.take().filter(|(number, _)| *number == session);
+        let (_, lease) = leases.last.insert(last.unwrap_or_else(|| (session, Arc::default())));
+        lease.renew(until);
+    }
+
+    /// Has the process stand still, or go on: no run is polled meanwhile.
+    pub fn set_paused(&self, is_paused: bool) {
+        if is_paused { self.runs.gate().close() } else { self.runs.gate().open() }
     }
 
     /// Carries out [`Output::StartChild`](crate::node::Output::StartChild).
     pub fn start(&mut self, member: MemberName, start: StartChild) {
-        self.runs.start(member, start, None);
+        let strict = self.leases.as_ref().filter(|_| start.token.is_some());
+        let fence = strict.map(|Leases { clock, ttl, last }| {
+            let lease = last.as_ref().map(|(_, lease)| Arc::<Told>::clone(lease) as Arc<dyn Lease>);
+            Fence::over(lease, Arc::clone(clock), *ttl)
+        });
+        self.runs.start(member, start, fence);
     }
 
     /// Carries out [`Output::StopChild`](crate::node::Output::StopChild).

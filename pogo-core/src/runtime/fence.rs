@@ -22,11 +22,41 @@ use crate::{
     time::{Clock, Timestamp},
 };
 
+/// What knows until when a claim is held.
+pub(super) trait Lease: Send + Sync {
+    fn deadline(&self) -> Option<Timestamp>;
+}
+
+/// A session's.
+struct Held(Arc<dyn Presence>);
+
+impl Lease for Held {
+    fn deadline(&self) -> Option<Timestamp> {
+        self.0.lease_deadline()
+    }
+}
+
+/// One that is told by hand.
+#[derive(Debug, Default)]
+pub(super) struct Told(AtomicU64);
+
+impl Told {
+    pub(super) fn renew(&self, until: Timestamp) {
+        self.0.fetch_max(until.as_nanos(), Ordering::AcqRel);
+    }
+}
+
+impl Lease for Told {
+    fn deadline(&self) -> Option<Timestamp> {
+        Some(Timestamp::from_nanos(self.0.load(Ordering::Acquire)))
+    }
+}
+
 /// Until when a strict run may be polled.
 #[derive(Clone)]
 pub(super) struct Fence {
-    /// The session's; without one nothing may be polled.
-    presence: Option<Arc<dyn Presence>>,
+    /// Without one nothing may be polled.
+    lease: Option<Arc<dyn Lease>>,
     clock: Arc<dyn Clock>,
     margin: Duration,
     /// The lease's end as it was last told: one that has ended has none.
@@ -39,8 +69,17 @@ impl Fence {
         clock: Arc<dyn Clock>,
         ttl: Duration,
     ) -> Self {
+        let lease = presence.map(|presence| Arc::new(Held(presence)) as Arc<dyn Lease>);
+        Self::over(lease, clock, ttl)
+    }
+
+    pub(super) fn over(
+        lease: Option<Arc<dyn Lease>>,
+        clock: Arc<dyn Clock>,
+        ttl: Duration,
+    ) -> Self {
         let last = Arc::default();
-        let fence = Self { presence, clock, margin: lease_margin(ttl), last };
+        let fence = Self { lease, clock, margin: lease_margin(ttl), last };
         // Read once, so that it is known also where the session ends before the first poll.
         fence.deadline();
         fence
@@ -48,7 +87,7 @@ impl Fence {
 
     /// The time from which nothing is polled any more; each renewal puts it off.
     pub(super) fn deadline(&self) -> Timestamp {
-        let lease = self.presence.as_ref().and_then(|presence| presence.lease_deadline());
+        let lease = self.lease.as_ref().and_then(|lease| lease.deadline());
         let told = lease.map_or(0, Timestamp::as_nanos);
         let known = self.last.fetch_max(told, Ordering::AcqRel).max(told);
         Timestamp::from_nanos(known).earlier_by(self.margin)

@@ -24,6 +24,7 @@ mod driver;
 mod error;
 mod events;
 mod fence;
+mod gate;
 mod histogram;
 mod kind;
 mod launch;
@@ -36,6 +37,7 @@ mod supervisor;
 #[cfg(test)]
 mod tests;
 
+pub use self::calls::laws;
 /// What a [`Builder`] opens its backend by.
 pub use crate::backend::{
     Backend, BackendError, BackendUrl, Backends, MemoryOnly, Naming, percent_decode,

@@ -29,6 +29,7 @@ use super::{
     calls::Mailbox,
     driver::Command,
     fence::{Fence, Fenced},
+    gate::Gate,
     kind::Runnable,
 };
 use crate::{
@@ -62,6 +63,8 @@ pub(super) struct Run {
     pub(super) member: MemberName,
     /// Of a strict run.
     pub(super) fence: Option<Fence>,
+    /// Closed while the process stands still.
+    gate: Arc<Gate>,
     /// Of its driver, where it has one; a run does not keep it alive.
     pub(super) commands: Option<WeakUnboundedSender<Command>>,
     runtime: Handle,
@@ -129,7 +132,7 @@ impl Run {
     pub(super) fn new(
         start: StartChild,
         member: MemberName,
-        fence: Option<Fence>,
+        (fence, gate): (Option<Fence>, Arc<Gate>),
         runtime: Handle,
         (notices, commands): (UnboundedSender<Notice>, Option<WeakUnboundedSender<Command>>),
     ) -> Arc<Self> {
@@ -137,6 +140,7 @@ impl Run {
             start,
             member,
             fence,
+            gate,
             commands,
             runtime,
             notices,
@@ -226,9 +230,9 @@ impl Run {
         }
         let tasks = control.tasks.get_or_insert_with(JoinSet::new);
         while tasks.try_join_next().is_some() {}
-        let fence = self.fence.clone();
+        let (fence, gate) = (self.fence.clone(), Arc::clone(&self.gate));
         let task = async move {
-            Fenced::new(fence, pin!(task)).await;
+            gate.pass(Fenced::new(fence, pin!(task))).await;
         };
         tasks.spawn_on(task, &self.runtime);
     }
@@ -242,7 +246,7 @@ impl Run {
         let ended = tokio::select! {
             biased;
             () = self.until(|control| control.abort.then_some(())) => None,
-            end = Fenced::new(self.fence.clone(), child) => end,
+            end = Arc::clone(&self.gate).pass(Fenced::new(self.fence.clone(), child)) => end,
         };
         let dropped = catch_unwind(AssertUnwindSafe(move || drop(future)));
         match (ended, dropped) {

@@ -20,6 +20,7 @@ use super::{
     deadline::{KILL, enforce, outlive_driver},
     driver::Command,
     fence::Fence,
+    gate::Gate,
     kind::Kinds,
     run::{Notice, Run},
 };
@@ -41,6 +42,8 @@ pub(super) struct Runs {
     notices: UnboundedSender<Notice>,
     /// Those that can be asked.
     here: Arc<Here>,
+    /// Closed while the process stands still.
+    gate: Arc<Gate>,
     /// Whom runs ask; `None` where the node is driven by hand.
     commands: Option<WeakUnboundedSender<Command>>,
     /// Whether the process ends where a strict run is still there past its deadline.
@@ -72,6 +75,7 @@ impl Runs {
             runtime,
             notices,
             here: Arc::default(),
+            gate: Arc::default(),
             commands: None,
             abort_past_deadline: false,
             live: BTreeMap::new(),
@@ -89,6 +93,11 @@ impl Runs {
         self
     }
 
+    /// What all their polls go through.
+    pub(super) fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
     /// Where those are that can be asked.
     pub(super) fn here(&self) -> Arc<Here> {
         Arc::clone(&self.here)
@@ -103,7 +112,8 @@ impl Runs {
         let id = start.run;
         let code = self.kinds.code(&start.spec.kind);
         let line = (self.notices.clone(), self.commands.clone());
-        let run = Run::new(start, member, fence, self.runtime.clone(), line);
+        let guards = (fence, Arc::clone(&self.gate));
+        let run = Run::new(start, member, guards, self.runtime.clone(), line);
         self.here.begin(Arc::clone(&run));
         run.launch(code);
         self.live.insert(id, Live { run, alarm: None, stops_until: Timestamp::MAX });

@@ -38,6 +38,8 @@ pub(crate) use self::{
     contacts::ContactBoard,
     thread::{Command, Joining},
 };
+pub use pogo_core::backend::random;
+
 pub use self::{
     knock::refuses_datagrams,
     registry::{Registry, Standing},
@@ -155,14 +157,4 @@ pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabiliti
         capabilities.durability = Durability::Disk;
     }
     capabilities
-}
-
-/// Random bytes of the operating system.
-///
-/// # Errors
-/// Where it gives none.
-pub fn random<const N: usize>() -> io::Result<[u8; N]> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
-    Ok(bytes)
 }

@@ -57,6 +57,7 @@ impl<A: Address> Engine<A> {
     pub(super) fn advance_forming(&mut self) {
         let Forming::Looking { since, until } = self.forming else { return };
         if let Err(error) = self.skew.check(self.now) {
+            self.doubt_clocks();
             return self.fail_joins(&error);
         }
         let link = self.links.in_step().next();

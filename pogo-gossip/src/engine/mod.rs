@@ -222,6 +222,9 @@ impl<A: Address> Engine<A> {
             while let Some(output) = self.swim.poll_output() {
                 self.on_swim(output);
             }
+            if self.check_eased_writes() {
+                continue;
+            }
             self.advance_forming();
             if !self.advance_joins() {
                 return;

@@ -13,7 +13,11 @@ use pogo_core::{
 };
 
 use super::{
-    CallId, Engine, Output, SessionId, agenda::Timer, naming::Attempt, shown::Stay, writes::Waiter,
+    CallId, Engine, Output, SessionId,
+    agenda::Timer,
+    naming::Attempt,
+    shown::{Announced, Stay},
+    writes::Waiter,
 };
 use crate::{
     LOG,
@@ -24,6 +28,8 @@ use crate::{
 
 /// So many records come in one event of a snapshot.
 const CHUNK: usize = 512;
+/// Of so many members is a newcomer told that died while it was joining: the last ones.
+const MISSED: usize = 64;
 
 /// One supervisor's stay.
 #[derive(Debug)]
@@ -32,6 +38,8 @@ pub(super) struct Session {
     pub(super) boot: BootId,
     pub(super) metadata: Arc<MemberMetadata>,
     pub(super) state: State,
+    /// Members that died while it was joining, and what they had published.
+    missed: Vec<(MemberId, Vec<OwnedUpdate>)>,
 }
 
 /// How far a stay is.
@@ -62,7 +70,7 @@ impl Sessions {
     ) {
         let state = State::Joining(Attempt::new(name));
         let metadata = Arc::new(metadata);
-        self.all.insert(id, Session { scope, boot, metadata, state });
+        self.all.insert(id, Session { scope, boot, metadata, state, missed: Vec::new() });
     }
 
     pub(super) fn get(&self, id: SessionId) -> Option<&Session> {
@@ -79,10 +87,14 @@ impl Sessions {
 
     /// Those that have not joined yet.
     pub(super) fn joining(&self) -> Vec<SessionId> {
-        let joining = |it: &&SessionId| {
-            self.all.get(it).is_some_and(|it| matches!(it.state, State::Joining(_)))
-        };
-        self.all.keys().filter(joining).copied().collect()
+        let joining = self.all.iter().filter(|(_, it)| matches!(it.state, State::Joining(_)));
+        joining.map(|(id, _)| *id).collect()
+    }
+
+    /// Those in a scope that have not joined yet, but for those of this start.
+    fn joining_in(&self, scope: &Scope, but: BootId) -> Vec<SessionId> {
+        let joining = self.all.iter().filter(|(_, it)| matches!(it.state, State::Joining(_)));
+        joining.filter(|(_, it)| it.scope == *scope && it.boot != but).map(|(id, _)| *id).collect()
     }
 
     /// The session of a member of this peer.
@@ -135,20 +147,45 @@ impl<A: Address> Engine<A> {
             self.shared.in_scope(&scope).map(|(k, r)| (k.clone(), r.clone())).collect();
         events.extend(records.chunks(CHUNK).map(|part| Event::Shared(part.to_vec())));
         for member in members.iter().filter(|it| it.info.id.boot != boot) {
-            let of_member = |key: &OwnedKey| key.scope == scope && key.boot == member.info.id.boot;
-            let updates = self.owned.state(member.peer).filter(|(key, _)| of_member(key));
-            let updates: Vec<OwnedUpdate> = updates
-                .filter_map(|(key, value)| {
-                    Some(OwnedUpdate { key: key.key.clone()?, value: Some(value.clone()) })
-                })
-                .collect();
+            let updates = self.published_by(&scope, member);
             if !updates.is_empty() {
                 events.push(Event::Owned(member.info.id.clone(), updates));
             }
         }
+        let missed = self.sessions.get_mut(session).map(|it| std::mem::take(&mut it.missed));
+        let is_gone = |(id, _): &(MemberId, _)| self.shown.member(&scope, id.boot).is_none();
+        let missed = missed.unwrap_or_default().into_iter().filter(is_gone);
+        events.extend(missed.map(|(id, updates)| Event::Lost(id, updates)));
         events.push(Event::Synced);
         for event in events {
             self.emit(Output::Event { session, event });
+        }
+    }
+
+    /// What a member has published, as this peer has it.
+    fn published_by(&self, scope: &Scope, member: &Announced) -> Vec<OwnedUpdate> {
+        let boot = member.info.id.boot;
+        let records = self.owned.state(member.peer);
+        let of_member = records.filter(|(key, _)| key.scope == *scope && key.boot == boot);
+        let updates = of_member.filter_map(|(key, value)| {
+            Some(OwnedUpdate { key: key.key.clone()?, value: Some(value.clone()) })
+        });
+        updates.collect()
+    }
+
+    /// A member is gone without having left: those who are joining have to know what the others saw.
+    pub(super) fn keep_for_newcomers(&mut self, scope: &Scope, gone: &Announced) {
+        let newcomers = self.sessions.joining_in(scope, gone.info.id.boot);
+        if newcomers.is_empty() {
+            return;
+        }
+        let updates = self.published_by(scope, gone);
+        for id in newcomers {
+            let Some(session) = self.sessions.get_mut(id) else { continue };
+            if session.missed.len() >= MISSED {
+                session.missed.remove(0);
+            }
+            session.missed.push((gone.info.id.clone(), updates.clone()));
         }
     }
 

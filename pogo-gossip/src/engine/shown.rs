@@ -270,6 +270,9 @@ impl<A: Address> Engine<A> {
 
     fn retract(&mut self, scope: &Scope, boot: BootId, reason: DownReason) {
         if let Some(gone) = self.shown.remove(scope, boot) {
+            if reason != DownReason::Left {
+                self.keep_for_newcomers(scope, &gone);
+            }
             self.tell(scope, Some(boot), &Event::MemberDown(gone.info.id.clone(), reason));
             if reason != DownReason::Replaced {
                 self.announce_namesake(scope, &gone.info.id.name);

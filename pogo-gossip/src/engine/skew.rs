@@ -119,16 +119,8 @@ impl<A: Address> Engine<A> {
         if !self.skew.missing.is_empty() {
             return;
         }
-        let mut peers: Vec<PeerId> = self.askable().into_iter().collect();
-        let first = self.rng.below(peers.len().max(1));
-        peers.rotate_left(first);
-        peers.truncate(ASKED);
-        // What the rest said is as old, and would outvote them.
-        self.skew.zeros.retain(|peer, _| peers.contains(peer));
-        for peer in &peers {
-            self.meet_anew(*peer);
-        }
-        self.skew.missing = peers.into_iter().collect();
+        let peers = self.askable().into_iter().collect();
+        self.skew.missing = self.meet_some_anew(peers);
         if self.skew.missing.is_empty() {
             return self.on_clocks();
         }
@@ -139,6 +131,26 @@ impl<A: Address> Engine<A> {
     /// Whether a session's write waits until others have said what their clocks show.
     pub fn has_put_off(&self, call: CallId) -> bool {
         self.skew.waiting.iter().any(|(_, it, _)| *it == call)
+    }
+
+    /// This peer was refused for its clock: the others' may be set right by its next try, as its own
+    /// may be.
+    pub(super) fn doubt_clocks(&mut self) {
+        let peers = self.alive().collect();
+        self.meet_some_anew(peers);
+    }
+
+    /// Has a few of these say what their clocks show now; answers whom.
+    fn meet_some_anew(&mut self, mut peers: Vec<PeerId>) -> BTreeSet<PeerId> {
+        let first = self.rng.below(peers.len().max(1));
+        peers.rotate_left(first);
+        peers.truncate(ASKED);
+        // What the rest said is as old, and would outvote them.
+        self.skew.zeros.retain(|peer, _| peers.contains(peer));
+        for peer in &peers {
+            self.meet_anew(*peer);
+        }
+        peers.into_iter().collect()
     }
 
     /// A dial made no link, so no clock is told over one.

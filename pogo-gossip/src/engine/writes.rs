@@ -129,6 +129,8 @@ pub(super) struct Writes {
     last: u64,
     /// Up to which number each peer has acknowledged this one's own records.
     acked: BTreeMap<PeerId, u64>,
+    /// Those that wait for fewer peers than before.
+    eased: BTreeSet<u64>,
     leaving: Vec<Leaving>,
 }
 
@@ -271,7 +273,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A peer is dead or has left: nothing waits for it.
+    /// A peer is dead or has left: nothing waits for it. Several may be found dead at one moment, so
+    /// what follows is judged when all that is known of them has been told.
     pub(super) fn forget_writes_of(&mut self, peer: PeerId) {
         self.writes.acked.remove(&peer);
         let waiting = self.writes.open.iter_mut();
@@ -279,10 +282,16 @@ impl<A: Address> Engine<A> {
             it.acked.remove(&peer);
             it.missing.remove(&peer).then_some(*id)
         });
-        let waiting: Vec<u64> = waiting.collect();
-        for id in waiting {
-            self.check_write(id);
+        self.writes.eased.extend(waiting);
+    }
+
+    /// Judges the writes that wait for fewer peers; says whether there were any.
+    pub(super) fn check_eased_writes(&mut self) -> bool {
+        let eased = mem::take(&mut self.writes.eased);
+        for id in &eased {
+            self.check_write(*id);
         }
+        !eased.is_empty()
     }
 
     /// Where all who were asked are gone without having it, those who came meanwhile are asked.

@@ -349,7 +349,9 @@ impl<A: Address> Swim<A> {
     /// it. So a death that it tells is a suspicion, which a living peer refutes.
     fn doubt(&self, update: Update<A>) -> Update<A> {
         let living = self.peers.get(update.peer).is_some_and(|held| is_living(held.life));
-        let life = if living && update.life == Life::Dead { Life::Suspect } else { update.life };
+        let is_doubtful = living && !pogo_core::mutant::planted("who was away is believed");
+        let life =
+            if is_doubtful && update.life == Life::Dead { Life::Suspect } else { update.life };
         Update { life, ..update }
     }
 

@@ -1,7 +1,7 @@
 //! The beginning of streams: dialling, being dialled, and who does not belong here.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io,
     net::{IpAddr, Ipv6Addr, SocketAddr},
     sync::Arc,
@@ -9,46 +9,30 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use pogo_net::{
+    accept::accept_all,
+    machine::THIS,
+    stream::{Failed, Proved, Purpose, Realms, Sealed, introduce, welcome},
+};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     sync::mpsc,
-    task::{AbortHandle, JoinSet},
-    time::{sleep, timeout},
+    time::timeout,
 };
 
 use super::{
     bind::look_up,
     knock::is_deserted,
-    machine::THIS,
     network::{Arrival, Patience},
-    ways::{Ways, connect},
+    ways::Ways,
 };
 use crate::{
     LOG,
     address::HostPort,
     driver::{Counters, random},
     engine::DialError,
-    wire::{
-        ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Realm, Refusal,
-        Refused, Reject, Sealer, check_answer_head, check_hello_head, is_for_calls,
-    },
+    wire::Realm,
 };
-
-/// How many connections may be in their handshake; above that the oldest makes way, for one of a
-/// peer lasts milliseconds.
-pub(super) const MAX_STRANGERS: usize = 64;
-
-/// Pause where the system gives no connection, as without free file descriptors.
-const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
-
-/// A stream whose both sides have proved that they belong together.
-#[derive(Debug)]
-pub(super) struct Stream {
-    pub(super) tcp: TcpStream,
-    pub(super) sealer: Sealer,
-    pub(super) opener: Opener,
-}
 
 /// Takes streams in for as long as it is polled.
 pub(super) struct Door {
@@ -62,39 +46,9 @@ pub(super) struct Door {
 
 impl Door {
     pub(super) async fn keep(self) {
-        let mut handshakes = JoinSet::new();
-        let mut strangers: BTreeMap<u64, AbortHandle> = BTreeMap::new();
-        for number in 0.. {
-            let tcp = tokio::select! {
-                biased;
-                Some(ended) = handshakes.join_next() => {
-                    if let Ok(number) = ended {
-                        strangers.remove(&number);
-                    }
-                    continue;
-                }
-                accepted = self.tcp.accept() => match accepted {
-                    Ok((tcp, _)) => tcp,
-                    Err(error) => {
-                        tracing::warn!(target: LOG, %error, "cannot accept a connection");
-                        sleep(ACCEPT_AGAIN).await;
-                        continue;
-                    }
-                },
-            };
-            if strangers.len() >= MAX_STRANGERS
-                && let Some((_, oldest)) = strangers.pop_first()
-            {
-                oldest.abort();
-                self.counters.note(|it| it.crowded_out += 1);
-            }
-            let handshake = self.handshake(tcp);
-            let handle = handshakes.spawn(async move {
-                handshake.await;
-                number
-            });
-            strangers.insert(number, handle);
-        }
+        let crowded_out = || self.counters.note(|it| it.crowded_out += 1);
+        let failed = |error| tracing::warn!(target: LOG, %error, "cannot accept a connection");
+        accept_all(&self.tcp, |tcp| self.handshake(tcp), crowded_out, failed).await;
     }
 
     /// Lets a stream in that proves to belong here.
@@ -103,12 +57,13 @@ impl Door {
         let ways = Arc::clone(&self.ways);
         let (counters, arrivals) = (Arc::clone(&self.counters), self.arrivals.clone());
         async move {
-            match timeout(patience, welcome(tcp, &realm, &ways.realm)).await {
-                Ok(Ok((stream, For::Calls))) => {
+            let realms = Realms { links: Some(&realm), calls: &ways.realm };
+            match timeout(patience, welcome(tcp, realms)).await {
+                Ok(Ok((proved, Purpose::Calls))) => {
                     // Whoever asked for a member that is not here was told.
-                    drop(connect(&ways.switchboard, stream).await);
+                    drop(ways.switchboard.connect(Sealed::new(proved), Sealed::pass).await);
                 }
-                Ok(Ok((stream, For::Links))) => {
+                Ok(Ok((stream, Purpose::Links))) => {
                     let made = Arrival::Made { dialled: None, stream: Box::new(stream) };
                     // Nobody listens any more where that fails.
                     drop(arrivals.send(made));
@@ -122,57 +77,6 @@ impl Door {
             }
         }
     }
-}
-
-/// What a stream is for.
-enum For {
-    Links,
-    Calls,
-}
-
-/// The acceptor's side of the handshake; `None` where the connection broke.
-async fn welcome(
-    mut tcp: TcpStream,
-    links: &Realm,
-    calls: &Realm,
-) -> Result<(Stream, For), Option<Refusal>> {
-    tcp.set_nodelay(true).map_err(broke)?;
-    let mut hello = [0; HELLO_BYTES];
-    let (head, rest) = hello.split_first_chunk_mut::<HEAD_BYTES>().ok_or(None)?;
-    tcp.read_exact(head).await.map_err(broke)?;
-    if let Err(refused) = check_hello_head(*head) {
-        return Err(turn_away(tcp, refused).await);
-    }
-    let (realm, what) = if is_for_calls(*head) { (calls, For::Calls) } else { (links, For::Links) };
-    tcp.read_exact(rest).await.map_err(broke)?;
-    let salt = random().map_err(broke)?;
-    let mut welcome = match realm.accept(&hello, &salt) {
-        Ok(welcome) => welcome,
-        Err(refused) => return Err(turn_away(tcp, refused).await),
-    };
-    tcp.write_all(&welcome.answer).await.map_err(broke)?;
-    let mut header = [0; FRAME_HEADER];
-    tcp.read_exact(&mut header).await.map_err(broke)?;
-    let mut proof = vec![0; welcome.opener.length(header).map_err(Some)?];
-    tcp.read_exact(&mut proof).await.map_err(broke)?;
-    welcome.opener.check_proof(&mut proof).map_err(Some)?;
-    Ok((Stream { tcp, sealer: welcome.sealer, opener: welcome.opener }, what))
-}
-
-async fn turn_away(mut tcp: TcpStream, (refusal, answer): Refused) -> Option<Refusal> {
-    if let Some(answer) = answer {
-        // Who has gone already needs no answer.
-        drop(tcp.write_all(&answer).await);
-        drop(tcp.shutdown().await);
-    }
-    Some(refusal)
-}
-
-/// A connection that ends in the middle of its handshake; a broken one says nothing of its other
-/// side.
-#[expect(clippy::needless_pass_by_value, reason = "it is made to stand in `map_err`")]
-fn broke(error: io::Error) -> Option<Refusal> {
-    (error.kind() == io::ErrorKind::UnexpectedEof).then_some(Refusal::Truncated)
 }
 
 /// How many addresses of one name are dialled, all at once.
@@ -194,7 +98,7 @@ impl Call {
     /// did not answer, whoever else did.
     pub(super) async fn dial_all(
         self,
-        answered: impl Fn(SocketAddr, Stream, bool),
+        answered: impl Fn(SocketAddr, Proved, bool),
     ) -> Result<(), DialError> {
         // No patience but the resolver's: it has further name servers to ask, and one look-up that
         // lasts is better than several.
@@ -212,7 +116,7 @@ impl Call {
     pub(super) async fn dial_each(
         &self,
         addrs: Vec<SocketAddr>,
-        answered: impl Fn(SocketAddr, Stream, bool),
+        answered: impl Fn(SocketAddr, Proved, bool),
     ) -> Result<(), DialError> {
         let dial = |addr| async move { (addr, dial(addr, &self.realm, self.patience).await) };
         let mut dials: FuturesUnordered<_> = addrs.into_iter().map(dial).collect();
@@ -261,7 +165,7 @@ pub(super) async fn dial(
     to: SocketAddr,
     realm: &Realm,
     patience: Patience,
-) -> Result<Stream, DialError> {
+) -> Result<Proved, DialError> {
     let unreachable = |why: String| DialError::Unreachable(format!("{to}: {why}"));
     let tcp = match within(patience.connect, TcpStream::connect(to)).await {
         Ok(tcp) if is_oneself(&tcp) => return Err(DialError::Refused),
@@ -277,12 +181,12 @@ pub(super) async fn dial(
         Err(error) => return Err(unreachable(error.to_string())),
     };
     let introduced = timeout(patience.handshake, introduce(tcp, realm)).await;
-    introduced.unwrap_or_else(|_elapsed| Err(Failed::Broke(late(patience.handshake)))).map_err(
-        |failed| match failed {
+    introduced.unwrap_or_else(|_elapsed| Err(late(patience.handshake).into())).map_err(|failed| {
+        match failed {
             Failed::Rejected(reject) => DialError::Rejected(format!("{to}: {reject}")),
-            Failed::Broke(error) => unreachable(format!("the handshake broke off: {error}")),
-        },
-    )
+            Failed::Broke(_) => unreachable(failed.to_string()),
+        }
+    })
 }
 
 async fn within<T>(patience: Duration, what: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -299,31 +203,3 @@ fn late(patience: Duration) -> io::Error {
 fn is_oneself(tcp: &TcpStream) -> bool {
     matches!((tcp.local_addr(), tcp.peer_addr()), (Ok(local), Ok(peer)) if local == peer)
 }
-
-/// Why a handshake made no stream.
-enum Failed {
-    Rejected(Reject),
-    Broke(io::Error),
-}
-
-/// The dialler's side of the handshake.
-async fn introduce(mut tcp: TcpStream, realm: &Realm) -> Result<Stream, Failed> {
-    let (hello, dialling) = realm
-        .dial(random().map_err(Failed::Broke)?)
-        .map_err(|refusal| Failed::Broke(io::Error::other(refusal)))?;
-    let mut answer = [0; ANSWER_BYTES];
-    let (head, rest) =
-        answer.split_first_chunk_mut::<HEAD_BYTES>().ok_or(Failed::Rejected(Reject::Foreign))?;
-    tcp.set_nodelay(true).map_err(Failed::Broke)?;
-    tcp.write_all(&hello).await.map_err(Failed::Broke)?;
-    tcp.read_exact(head).await.map_err(Failed::Broke)?;
-    check_answer_head(*head).map_err(Failed::Rejected)?;
-    tcp.read_exact(rest).await.map_err(Failed::Broke)?;
-    let (mut sealer, opener) = dialling.welcomed(&answer).map_err(Failed::Rejected)?;
-    let mut proof = Vec::new();
-    sealer.prove(&mut proof).map_err(|refusal| Failed::Broke(io::Error::other(refusal)))?;
-    tcp.write_all(&proof).await.map_err(Failed::Broke)?;
-    Ok(Stream { tcp, sealer, opener })
-}
-
-const _: () = assert!(size_of::<Nonce>() == 24, "salts are drawn by the length of a nonce");

@@ -8,12 +8,12 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use pogo_core::membership::MembershipError;
+use pogo_net::machine::{STOPGAP, THIS};
 use tokio::{
     net::{TcpListener, UdpSocket, lookup_host},
     time::timeout,
 };
 
-use super::machine::{STOPGAP, THIS};
 use crate::{LOG, address::HostPort, config::NAME};
 
 /// How often another port is tried where the system chose one that is free for TCP alone.

@@ -18,7 +18,7 @@ pub(super) async fn is_deserted(addr: SocketAddr, realm: &Realm) -> io::Result<b
 fn question(realm: &Realm) -> io::Result<Vec<u8>> {
     let nobody = || Ok::<_, io::Error>(PeerId::from_random(u128::from_le_bytes(random()?)));
     let body = Body::PingReq { target: nobody()?, probe: 0 };
-    let packet = Packet { from: nobody()?, body, updates: Vec::new() };
+    let packet: Packet = Packet { from: nobody()?, body, updates: Vec::new() };
     realm.seal_datagram(&packet, &random()?).map_err(io::Error::other)
 }
 
@@ -49,7 +49,10 @@ mod tests {
         let answer = async {
             let mut asked = [0; 1400];
             let (length, from) = socket.recv_from(&mut asked).await.unwrap();
-            assert!(realm.open_datagram(&mut asked[..length]).is_ok(), "a peer understands it");
+            assert!(
+                realm.open_datagram::<Packet>(&mut asked[..length]).is_ok(),
+                "a peer understands it"
+            );
             socket.send_to(b"here", from).await.unwrap();
         };
         let (deserted, ()) = tokio::join!(is_deserted(addr, &realm), answer);

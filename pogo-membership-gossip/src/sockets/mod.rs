@@ -11,7 +11,6 @@
 mod accept;
 mod bind;
 mod knock;
-mod machine;
 mod moves;
 mod network;
 mod open;

@@ -2,12 +2,13 @@
 
 use std::{net::SocketAddr, time::Duration};
 
+use pogo_net::machine::Machine;
 use tokio::{
     sync::{mpsc, watch},
     time::{MissedTickBehavior, interval},
 };
 
-use super::{machine::Machine, network::Arrival};
+use super::network::Arrival;
 use crate::address::HostPort;
 
 /// A member that listens on all addresses, and tells others one that it has found out itself.

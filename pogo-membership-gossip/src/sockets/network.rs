@@ -12,6 +12,7 @@ use std::{
 };
 
 use pogo_core::membership::MembershipError;
+use pogo_net::stream::Proved;
 use tokio::{
     net::UdpSocket,
     sync::mpsc,
@@ -20,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    accept::{Call, Door, Stream, dial},
+    accept::{Call, Door, dial},
     bind::{Bound, SECOND_NAME_SERVER},
     moves::Whereabouts,
     open::{Gauges, open},
@@ -39,7 +40,7 @@ use crate::{
     message::Message,
     peer::PeerId,
     swim::Packet,
-    wire::{MAX_DATAGRAM, Realm, Sealer},
+    wire::{Decoder, Encoder, MAX_DATAGRAM, Realm},
 };
 
 /// How many datagrams are refused before something else is looked at.
@@ -49,7 +50,7 @@ const REFUSED_IN_A_ROW: usize = 64;
 #[derive(Debug)]
 pub(super) enum Arrival {
     /// A stream stands.
-    Made { dialled: Option<Target>, stream: Box<Stream> },
+    Made { dialled: Option<Target>, stream: Box<Proved> },
     /// A dial made none.
     DialFailed { target: Target, error: DialError },
     /// News of a link.
@@ -59,7 +60,7 @@ pub(super) enum Arrival {
 }
 
 impl Arrival {
-    fn made(dialled: Target, stream: Stream) -> Self {
+    fn made(dialled: Target, stream: Proved) -> Self {
         Self::Made { dialled: Some(dialled), stream: Box::new(stream) }
     }
 }
@@ -86,7 +87,7 @@ pub(crate) struct Sockets {
     realm: Arc<Realm>,
     seeds: Vec<HostPort>,
     patience: Patience,
-    links: BTreeMap<LinkId, Link<Sealer>>,
+    links: BTreeMap<LinkId, Link<Encoder>>,
     /// Where the others of those links are that were dialled.
     dialled: BTreeMap<LinkId, SocketAddr>,
     next_link: u64,
@@ -270,8 +271,8 @@ impl Sockets {
                 if let (Some(_), Ok(addr)) = (dialled, stream.tcp.peer_addr()) {
                     self.dialled.insert(link, addr);
                 }
-                let Stream { tcp, sealer, opener } = *stream;
-                let codec = (sealer, opener);
+                let Proved { tcp, sealer, opener } = *stream;
+                let codec = (Encoder(sealer), Decoder(opener));
                 let (opened, reader, writer) =
                     Link::open(link, tcp.into_split(), codec, &self.shared);
                 while self.streams.try_join_next().is_some() {}

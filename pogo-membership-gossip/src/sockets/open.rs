@@ -7,11 +7,11 @@ use std::{
 };
 
 use pogo_core::membership::MembershipError;
+use pogo_net::machine::THIS;
 use tokio::sync::watch;
 
 use super::{
     Registry, Settings, bind,
-    machine::THIS,
     moves::{Whereabouts, by_address},
     network::{Patience, Sockets},
     ways::Ways,

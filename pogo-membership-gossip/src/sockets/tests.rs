@@ -10,6 +10,7 @@ use pogo_core::{
     membership::MembershipError,
     record::{Key as RecordKey, Record, Stage, Stamp, Version},
 };
+use pogo_net::accept::MAX_STRANGERS;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
@@ -17,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    accept::{Call, MAX_STRANGERS},
+    accept::Call,
     bind::{Bound, advertised, bind},
     network::{Patience, Sockets},
     ways::Ways,

@@ -1,44 +1,50 @@
-//! What goes over the wire: versioned, sealed, and bounded before anything is allocated.
-//!
-//! ```text
-//! datagram   version  key id  nonce                            sealed packet     tag
-//! hello      "pogo"   version key id  salt                                       tag
-//! answer     "pogo"   version code    salt                                       tag
-//! frame      length                                            sealed message    tag
-//! ```
-//!
-//! A stream for calls begins with "pogc", and its frames have bytes of the core's.
-//!
-//! A [`Realm`] is who may take part: a cluster's name and its key. With a key, seals are
-//! XChaCha20-Poly1305: datagrams under random nonces; each direction of a stream under a key of
-//! its own, made from both sides' salts, with the frame's number as its nonce. So whatever is
-//! altered, repeated, left out, reordered or brought from another stream does not open. Without a
-//! key the seal is a checksum over the same bytes, which tells mistakes from messages and keeps
-//! nobody out.
-//!
-//! Nothing here does I/O or draws randomness: nonces and salts are arguments.
+//! What goes over the wire, which [`pogo_net`] knows: here with the packets and messages of gossip.
 
-mod datagram;
-mod frame;
-mod handshake;
-mod seal;
 #[cfg(test)]
 mod tests;
 
-use pogo_gossip::codec;
-pub use pogo_gossip::codec::{MAX_MESSAGE, Refusal};
-
-pub use self::{
-    frame::{FRAME_HEADER, Opener, Sealer},
-    handshake::{
-        ANSWER_BYTES, Dialling, HEAD_BYTES, HELLO_BYTES, Refused, Reject, Welcome,
-        check_answer_head, check_hello_head, is_for_calls,
-    },
-    seal::{Nonce, Realm},
+#[cfg(test)]
+use pogo_core::codec;
+use pogo_gossip::driver::link;
+pub use pogo_net::wire::{
+    ANSWER_BYTES, Dialling, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, MAX_DATAGRAM, MAX_MESSAGE,
+    Nonce, Opener, Realm, Refusal, Refused, Reject, Sealer, VERSION, Welcome, check_answer_head,
+    check_hello_head, is_for_calls,
 };
 
-/// The version of the format; peers of different ones do not understand each other.
-pub const VERSION: u8 = 1;
+use crate::message::Message;
 
-/// The longest datagram, seal included: below every usual MTU but jumbo-frame and loopback ones.
-pub const MAX_DATAGRAM: usize = 1400;
+/// Makes frames of gossip's messages.
+#[derive(Debug)]
+pub(crate) struct Encoder(pub(crate) Sealer);
+
+/// Makes messages of gossip of frames.
+#[derive(Debug)]
+pub(crate) struct Decoder(pub(crate) Opener);
+
+impl link::Encoder for Encoder {
+    type Message = Message;
+
+    fn encode(&mut self, message: &Message, out: &mut Vec<u8>) -> Result<(), Refusal> {
+        self.0.seal(message, out)
+    }
+}
+
+impl link::Decoder for Decoder {
+    type Message = Message;
+
+    fn length(&self, header: [u8; FRAME_HEADER]) -> Result<usize, Refusal> {
+        self.0.length(header)
+    }
+
+    fn decode(&mut self, frame: &mut [u8]) -> Result<Message, Refusal> {
+        self.0.open(frame)
+    }
+
+    fn sign_of_life(&self) -> Message {
+        Message::OwnedAck(0)
+    }
+}
+
+const _: () =
+    assert!(FRAME_HEADER == link::FRAME_HEADER, "links and streams have one form of frames");

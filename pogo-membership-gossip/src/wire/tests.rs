@@ -92,7 +92,7 @@ fn frames(opener: &Opener, mut bytes: &[u8]) -> Vec<Vec<u8>> {
 fn datagram_brings_its_packet_within_the_realm() {
     for realm in realms() {
         let mut datagram = realm.seal_datagram(&packet(), &[1; 24]).unwrap();
-        assert_eq!(realm.open_datagram(&mut datagram), Ok(packet()));
+        assert_eq!(realm.open_datagram::<Packet>(&mut datagram), Ok(packet()));
     }
 }
 
@@ -117,10 +117,10 @@ fn datagram_of_another_realm_is_refused() {
         (realm("other", Some(7)), Refusal::Seal),
     ] {
         let mut datagram = theirs.seal_datagram(&packet(), &[1; 24]).unwrap();
-        assert_eq!(ours.open_datagram(&mut datagram), Err(refusal));
+        assert_eq!(ours.open_datagram::<Packet>(&mut datagram), Err(refusal));
     }
     let mut datagram = realm("other", None).seal_datagram(&packet(), &[1; 24]).unwrap();
-    assert_eq!(realm("pogo", None).open_datagram(&mut datagram), Err(Refusal::Seal));
+    assert_eq!(realm("pogo", None).open_datagram::<Packet>(&mut datagram), Err(Refusal::Seal));
 }
 
 #[test]
@@ -130,11 +130,14 @@ fn no_altered_or_cut_datagram_opens() {
         for at in 0..whole.len() {
             let mut altered = whole.clone();
             altered[at] ^= 1;
-            assert!(realm.open_datagram(&mut altered).is_err(), "byte {at}");
-            assert!(realm.open_datagram(&mut whole[..at].to_vec()).is_err(), "cut at {at}");
+            assert!(realm.open_datagram::<Packet>(&mut altered).is_err(), "byte {at}");
+            assert!(
+                realm.open_datagram::<Packet>(&mut whole[..at].to_vec()).is_err(),
+                "cut at {at}"
+            );
         }
-        assert_eq!(realm.open_datagram(&mut [VERSION; 2000]), Err(Refusal::Oversized));
-        assert_eq!(realm.open_datagram(&mut [9; 60]), Err(Refusal::Version(9)));
+        assert_eq!(realm.open_datagram::<Packet>(&mut [VERSION; 2000]), Err(Refusal::Oversized));
+        assert_eq!(realm.open_datagram::<Packet>(&mut [9; 60]), Err(Refusal::Version(9)));
     }
 }
 
@@ -157,8 +160,10 @@ fn stream_brings_messages_in_order_both_ways() {
             for message in &sent {
                 from.seal(message, &mut bytes).unwrap();
             }
-            let received: Vec<_> =
-                frames(to, &bytes).iter_mut().map(|frame| to.open(frame).unwrap()).collect();
+            let received: Vec<_> = frames(to, &bytes)
+                .iter_mut()
+                .map(|frame| to.open::<Message>(frame).unwrap())
+                .collect();
             assert_eq!(received, sent);
         }
     }
@@ -174,13 +179,29 @@ fn repeated_reordered_reflected_and_spliced_frames_do_not_open() {
         let sent = frames(&one.acceptor.1, &bytes);
 
         let mut later = stream(&realm, &realm, 1).unwrap();
-        assert_eq!(later.acceptor.1.open(&mut sent[1].clone()), Err(Refusal::Seal), "left out");
-        assert_eq!(later.dialler.1.open(&mut sent[0].clone()), Err(Refusal::Seal), "reflected");
+        assert_eq!(
+            later.acceptor.1.open::<Message>(&mut sent[1].clone()),
+            Err(Refusal::Seal),
+            "left out"
+        );
+        assert_eq!(
+            later.dialler.1.open::<Message>(&mut sent[0].clone()),
+            Err(Refusal::Seal),
+            "reflected"
+        );
         let mut other = stream(&realm, &realm, 2).unwrap();
-        assert_eq!(other.acceptor.1.open(&mut sent[0].clone()), Err(Refusal::Seal), "spliced");
+        assert_eq!(
+            other.acceptor.1.open::<Message>(&mut sent[0].clone()),
+            Err(Refusal::Seal),
+            "spliced"
+        );
 
-        assert_eq!(one.acceptor.1.open(&mut sent[0].clone()), Ok(put(1)));
-        assert_eq!(one.acceptor.1.open(&mut sent[0].clone()), Err(Refusal::Seal), "repeated");
+        assert_eq!(one.acceptor.1.open::<Message>(&mut sent[0].clone()), Ok(put(1)));
+        assert_eq!(
+            one.acceptor.1.open::<Message>(&mut sent[0].clone()),
+            Err(Refusal::Seal),
+            "repeated"
+        );
     }
 }
 
@@ -195,7 +216,7 @@ fn frame_above_the_limit_is_neither_sent_nor_expected() {
     bytes.clear();
     stream.dialler.0.seal(&put(1), &mut bytes).unwrap();
     let opener = &mut stream.acceptor.1;
-    assert_eq!(opener.open(&mut frames(opener, &bytes)[0]), Ok(put(1)));
+    assert_eq!(opener.open::<Message>(&mut frames(opener, &bytes)[0]), Ok(put(1)));
 
     assert_eq!(opener.length(u32::MAX.to_le_bytes()), Err(Refusal::Oversized));
     assert_eq!(opener.length(15_u32.to_le_bytes()), Err(Refusal::Truncated));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
-    id::{BootId, ChildId, Incarnation, MemberName, RequestId, RunId},
+    id::{BootId, ChildId, FencingToken, Incarnation, MemberName, RequestId, RunId},
     membership::MemberStatus,
     node::Status,
     record::{Stage, Stamp, Version},
@@ -43,6 +43,7 @@ pub(super) struct World<L> {
     pub(super) picture: Picture,
     pub(super) oracle: Oracle,
     pub(super) nodes: BTreeMap<MemberName, NodeView>,
+    pub(super) claims: Option<BTreeMap<ChildId, (BootId, FencingToken)>>,
     pub(super) now: Timestamp,
 }
 
@@ -53,6 +54,7 @@ impl<L: Law> World<L> {
             picture: Picture::default(),
             oracle: Oracle::default(),
             nodes: BTreeMap::new(),
+            claims: None,
             now: Timestamp::ZERO,
         };
         for host in hosts {
@@ -174,7 +176,8 @@ impl<L: Law> World<L> {
 
     pub(super) fn rests(&mut self) -> Result<(), Violation> {
         self.law.may_rest(self.now, &self.picture, &self.oracle)?;
-        let rest = Rest { picture: &self.picture, oracle: &self.oracle, nodes: self.nodes.clone() };
+        let (nodes, claims) = (self.nodes.clone(), self.claims.clone());
+        let rest = Rest { picture: &self.picture, oracle: &self.oracle, nodes, claims };
         self.law.at_rest(self.now, &rest)
     }
 }

@@ -4,8 +4,9 @@
 //! ready, and no two to each other.
 //!
 //! Who gives way goes by a report, and that of an instance which has ended meanwhile may still be
-//! heard: as long as it takes to notice an end, and for longer while a division holds it back. Both
-//! of two may give way to such a third one; R6 then starts the child again as after any end (R8 b).
+//! heard: as long as it takes to notice an end, and for longer while a division or a slow feed holds
+//! it back. Both of two may give way to such a third one; R6 then starts the child again as after any
+//! end (R8 b).
 //!
 //! A member that is refused its name as it joins again gives way to whoever has that, and not to
 //! another instance: what it ran is placed anew, and may run nowhere for a moment (R13).
@@ -44,6 +45,8 @@ pub(super) struct DuplicatesEnd {
     were_ready: BTreeMap<ChildId, BTreeMap<BootId, Timestamp>>,
     /// The last division: since when, and until when if it has ended.
     division: Option<(Timestamp, Option<Timestamp>)>,
+    /// How slow the feed is, or was until lately, and when it last was.
+    slowest: (Duration, Timestamp),
     /// Who was refused since it last joined.
     refused: BTreeSet<MemberName>,
 }
@@ -69,6 +72,7 @@ impl DuplicatesEnd {
             left: Timestamp::ZERO,
             were_ready: BTreeMap::new(),
             division: None,
+            slowest: (Duration::ZERO, Timestamp::ZERO),
             refused: BTreeSet::new(),
         }
     }
@@ -84,6 +88,20 @@ impl DuplicatesEnd {
         };
     }
 
+    /// What a slow feed held back comes when it is fast again.
+    fn note_delay(&mut self, now: Timestamp, picture: &Picture) {
+        let (slowest, at) = self.slowest;
+        if picture.delay >= slowest || at + self.bound < now {
+            self.slowest = (picture.delay, now);
+        }
+    }
+
+    /// Whether the feed was so slow that what was said at a moment may only now be heard.
+    fn was_slow(&self, at: Timestamp, now: Timestamp) -> bool {
+        let (slowest, _) = self.slowest;
+        slowest > WAY && now <= at + slowest * 4 + self.bound
+    }
+
     /// Whether a division holds back what was said at a moment, or did until lately.
     fn was_held_back(&self, at: Timestamp, now: Timestamp) -> bool {
         self.division.is_some_and(|(since, until)| {
@@ -94,7 +112,9 @@ impl DuplicatesEnd {
     /// Whether the report of an instance that ran and has ended may only now be heard.
     fn heard_late(&self, now: Timestamp, child: &ChildId, but: [BootId; 2]) -> bool {
         let mut ended = self.were_ready.get(child).into_iter().flatten();
-        ended.any(|(boot, at)| !but.contains(boot) && self.was_held_back(*at, now))
+        ended.any(|(boot, at)| {
+            !but.contains(boot) && (self.was_held_back(*at, now) || self.was_slow(*at, now))
+        })
     }
 
     fn note_end(&mut self, now: Timestamp, child: &ChildId, one: &Instance) {
@@ -113,7 +133,8 @@ impl DuplicatesEnd {
         let youngest = instances.iter().map(|instance| instance.since).max()?;
         let grace = instances.iter().map(|instance| instance.plan.grace).max()?;
         let from = picture.disturbed.max(first_ready).max(youngest);
-        Some(from + self.bound + grace)
+        // Members that meet over ways that have become slow ask and answer on them a few times.
+        Some(from + self.bound + picture.delay * 4 + grace)
     }
 
     /// An instance gives way only to one that has been ready, and that does not give way to it.
@@ -192,6 +213,7 @@ impl Law for DuplicatesEnd {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.note_division(now, picture);
+        self.note_delay(now, picture);
         match fact {
             Fact::Refused { host, .. } => drop(self.refused.insert(host.clone())),
             Fact::Joined { host } => drop(self.refused.remove(host)),
@@ -322,6 +344,29 @@ mod tests {
             world.see(&Fact::Healed).unwrap();
             gives_way(&mut world, "a").unwrap();
             assert_eq!(gives_way(&mut world, "b").is_ok(), is_divided);
+        }
+    }
+
+    /// Two gave way to a third one, of whose death a slow feed told them late (random clusters on a store,
+    /// seed 3861).
+    #[test]
+    fn one_that_has_ended_is_heard_of_when_the_feed_is_fast_again() {
+        for (second, is_late) in [(30, true), (90, false)] {
+            let law = DuplicatesEnd::new(Duration::from_secs(5));
+            let mut world = World::of(law, &["a", "b", "c"]);
+            for host in ["a", "c"] {
+                world.starts(host, 1).unwrap();
+                world.readies(host, 1).unwrap();
+            }
+            world.see(&Fact::Delayed(Duration::from_secs(10))).unwrap();
+            world.exits("c", 1).unwrap();
+            world.at(second);
+            world.see(&Fact::Delayed(Duration::ZERO)).unwrap();
+            world.starts("b", 1).unwrap();
+            world.readies("b", 1).unwrap();
+            gives_way(&mut world, "a").unwrap();
+            world.exits("a", 1).unwrap();
+            assert_eq!(gives_way(&mut world, "b").is_ok(), is_late);
         }
     }
 

@@ -33,6 +33,8 @@ mod s16_handover;
 mod s17_time_advances;
 mod s18_no_harm;
 mod s19_purity;
+mod s20_absorbed;
+mod s21_mass_loss;
 
 #[cfg(test)]
 mod handmade;
@@ -53,8 +55,12 @@ use crate::{
     rest::Rest,
 };
 
-/// How long a node takes to repeat what had no answer, twice in a row.
-const REPEATED: Duration = Duration::from_millis(150);
+/// How long a node takes to repeat what had no answer, three times in a row: its requests share one
+/// back-off, so a single one may wait for so long.
+const REPEATED: Duration = Duration::from_millis(350);
+
+/// What members do takes time of its own, over the fastest ways too.
+const HANDLED: Duration = Duration::from_millis(1);
 
 /// How long a process that went on after a pause may take to end what it may not run any more.
 const KILL: Duration = Duration::from_millis(100);
@@ -136,7 +142,7 @@ impl Laws {
     /// The laws of a cluster that is set up like this.
     pub fn new(options: &Options) -> Self {
         let slack = options.slack();
-        let alarm = options.detection + options.failover_delay + slack;
+        let alarm = options.noticed_within() + options.failover_delay + slack;
         let timely = options.request_timeout + slack + Duration::from_secs(1);
         let start = options.start_timeout;
         // Over gossip a start may wait for state from peers that do not answer, until they are held
@@ -145,13 +151,19 @@ impl Laws {
             BackendKind::Gossip => slack + options.detection,
             // A publish whose answer is lost is repeated, and its start waits for that (seed 1728).
             BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => slack + REPEATED,
-            BackendKind::Hub | BackendKind::Store => slack,
+            BackendKind::Hub | BackendKind::Store => slack.max(HANDLED),
         };
-        Self(vec![
+        // Over a store a start may be under way that was decided before the others went; over gossip
+        // nobody's stay is ended like that.
+        let comes_back = match options.backend {
+            BackendKind::Hub => options.detection,
+            BackendKind::Gossip | BackendKind::Store => Duration::ZERO,
+        };
+        let mut laws: Vec<Box<dyn Law>> = vec![
             Box::new(b0_backend_contract::BackendContract),
             Box::new(s12_local_consistency::LocalConsistency),
             Box::new(s13_legal_effects::LegalEffects::default()),
-            Box::new(s01_at_most_one::AtMostOne::new(KILL)),
+            Box::new(s01_at_most_one::AtMostOne::new(KILL, options.lease_ttl)),
             Box::new(s02_fencing::Fencing::new(KILL)),
             Box::new(s03_self_fence::SelfFence::new(options.lease_ttl)),
             Box::new(s04_no_lost_change::NoLostChange),
@@ -161,6 +173,7 @@ impl Laws {
             Box::new(s08_bounded_movement::BoundedMovement::new(
                 slack + Duration::from_secs(2),
                 options.detection * 2,
+                options.restarts().quarantine_retry,
             )),
             Box::new(s09_restart_intensity::RestartIntensity::new(
                 options.restarts(),
@@ -170,7 +183,8 @@ impl Laws {
             Box::new(s11_monotone::Monotone::default()),
             Box::new(s15_quorum::Quorum::new(options.detection, slack)),
             Box::new(s14_drain::Drain::new(options.handover_timeout, slack)),
-            Box::new(s16_handover::HandedOver::new(alarm)),
+            Box::new(s16_handover::HandedOver::new(alarm, slack)),
+            Box::new(s21_mass_loss::MassLoss::new(comes_back, slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
             Box::new(s18_no_harm::NoHarm::new(start, slack + Duration::from_secs(2), alarm)),
             Box::new(l6_answers::Answers::new(timely)),
@@ -181,7 +195,12 @@ impl Laws {
             Box::new(l4_data_loss::DataLoss::default()),
             Box::new(l8_events::Events),
             Box::new(l5_quiet::Quiet::new(options.spread() + Duration::from_millis(250), alarm)),
-        ])
+        ];
+        // After a division what the other side wrote may stand above it, and over gossip nobody is told.
+        if options.backend != BackendKind::Gossip {
+            laws.push(Box::new(s20_absorbed::Absorbed::new(alarm)));
+        }
+        Self(laws)
     }
 
     /// Judges a fact; `picture` is the cluster just before it.

@@ -3,6 +3,10 @@
 //! An instance whose process stands still, or went on a moment ago, does not count: no lease can
 //! stop what does not run, and fencing tokens are for that (S2). Nor does one that blocks its thread
 //! and is reported to be stuck (R16), nor one that was begun under another mode (R25).
+//!
+//! Where a copy of the store serves under its old id and was not kept closed for a lease time, as the
+//! manual asks (docs/etcd.md), a claim may be granted that another member still relies on. For one lease
+//! time tokens alone keep the two apart (S2).
 
 use std::time::Duration;
 
@@ -19,12 +23,15 @@ pub(super) struct AtMostOne {
     kill: Duration,
     /// When a process that went on must be rid of what it may not run any more.
     due: Option<Timestamp>,
+    lease: Duration,
+    /// Until when a copy of the store may not know who relies on a claim.
+    unsure: Timestamp,
 }
 
 impl AtMostOne {
-    /// A process that goes on after a pause has `kill` to end its instances.
-    pub(super) fn new(kill: Duration) -> Self {
-        Self { kill, due: None }
+    /// A process that goes on after a pause has `kill` to end its instances; leases last for `lease`.
+    pub(super) fn new(kill: Duration, lease: Duration) -> Self {
+        Self { kill, due: None, lease, unsure: Timestamp::ZERO }
     }
 
     fn judge(
@@ -34,6 +41,9 @@ impl AtMostOne {
         instances: &[Instance],
         picture: &Picture,
     ) -> Result<(), Violation> {
+        if now < self.unsure {
+            return Ok(());
+        }
         let counts = |one: &&Instance| {
             one.exclusivity == Exclusivity::Strict
                 && !one.is_blocked()
@@ -60,6 +70,10 @@ impl Law for AtMostOne {
             self.on_picture(now, picture)?;
         }
         match fact {
+            Fact::CopyOpened => {
+                self.unsure = now + self.lease;
+                self.due = self.due.max(Some(self.unsure));
+            }
             Fact::Resumed { .. } => self.due = self.due.max(Some(now + self.kill)),
             Fact::Started(started) if !picture.of(&started.child).is_empty() => {
                 let mut instances = picture.of(&started.child).to_vec();
@@ -82,7 +96,7 @@ mod tests {
     use super::{super::handmade::*, *};
 
     fn world() -> World<AtMostOne> {
-        World::of(AtMostOne::new(Duration::from_secs(1)), &["a", "b"])
+        World::of(AtMostOne::new(Duration::from_secs(1), Duration::from_secs(10)), &["a", "b"])
     }
 
     fn strict(host: &str, run: u64) -> Fact {
@@ -116,6 +130,19 @@ mod tests {
         assert!(world.see(&Fact::Healed).is_err());
         world.exits("a", 1).unwrap();
         world.law.on_picture(world.now, &world.picture).unwrap();
+    }
+
+    /// A copy brought a member back whose lease had ended (random clusters, seed 639).
+    #[test]
+    fn copy_that_serves_at_once_excuses_it_for_a_lease_time() {
+        let mut world = world();
+        world.see(&Fact::CopyOpened).unwrap();
+        world.see(&strict("a", 1)).unwrap();
+        world.see(&strict("b", 1)).unwrap();
+        world.at(9);
+        world.see(&Fact::Healed).unwrap();
+        world.at(20);
+        assert!(world.see(&Fact::Healed).is_err());
     }
 
     /// It was not polled past its deadline, and its end was seen late (strict clusters, seed 18163).

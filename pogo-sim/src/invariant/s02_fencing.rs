@@ -4,6 +4,9 @@
 //!
 //! The model resource is here: instances write to it at random times, and writes may be long on
 //! their way. One that runs and was not paused is never behind (S1).
+//!
+//! At rest each strict instance holds the claim that its token is of: one that runs without may be
+//! started elsewhere at any moment (R25).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,6 +20,7 @@ use super::{Law, Violation};
 use crate::{
     fact::{Fact, Started},
     picture::Picture,
+    rest::Rest,
 };
 
 /// A child's tokens.
@@ -91,6 +95,25 @@ impl Law for Fencing {
         }
         Ok(())
     }
+
+    fn at_rest(&mut self, _now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
+        let Some(claims) = &rest.claims else { return Ok(()) };
+        let all =
+            rest.picture.instances.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it)));
+        for (child, one) in all.filter(|(_, one)| one.exclusivity == Exclusivity::Strict) {
+            let held = claims.get(child);
+            if !one.is_blocked()
+                && held.map(|(boot, token)| (*boot, Some(*token))) != Some((one.boot, one.token))
+            {
+                let what = format_args!(
+                    "{} runs it with {:?}, the store has {held:?}",
+                    one.host, one.token
+                );
+                return self.broken(Some(child), what);
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -125,6 +148,23 @@ mod tests {
         world.see(&granted("b", 1, Some(6))).unwrap();
         world.exits("b", 1).unwrap();
         assert!(world.see(&granted("a", 3, Some(5))).is_err());
+    }
+
+    #[test]
+    fn instance_at_rest_without_its_claim_breaks_it() {
+        let mut world = world();
+        world.see(&granted("a", 1, Some(5))).unwrap();
+        world.rests().unwrap();
+        let held = |host, token| Some([(child(), (boot(host), FencingToken::new(token)))].into());
+        for (claims, is_held) in [
+            (held("a", 5), true),
+            (held("a", 6), false),
+            (held("b", 5), false),
+            (Some(BTreeMap::new()), false),
+        ] {
+            world.claims = claims;
+            assert_eq!(world.rests().is_ok(), is_held);
+        }
     }
 
     #[test]

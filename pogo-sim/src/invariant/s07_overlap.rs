@@ -11,7 +11,8 @@
 //! stay so for ever; it has told its instances to stop (R13), and nobody can wait for the end of one that
 //! does not heed that. One that it has not told to stop breaks the law.
 //!
-//! A restart in place begins nothing: where there were two before, R8 settles it.
+//! A restart in place begins nothing: where there were two before, R8 settles it. Nor does what a
+//! child asks for whose successor is to start before it stops (R7).
 
 use std::time::Duration;
 
@@ -74,8 +75,13 @@ impl Overlap {
         let just_due = (slow || !late.is_zero() || picture.divided) && now <= due + on_its_way;
         let apart = !newer.view.keys().eq(older.view.keys());
         let ran_out = now >= due && (apart || just_due);
+        // It may begin what it had prepared, whoever owns that by now: on the other side of a division the
+        // owner has, perhaps, and nobody can have heard of it (R23).
+        let is_divided = picture.divided || now <= picture.disturbed + on_its_way;
+        let keeps = is_divided && picture.cordoned.contains_key(&started.host);
         trouble
-            && (just_met
+            && (keeps
+                || just_met
                 || !newer.sees_member(other.boot)
                 || !older.sees_member(started.boot)
                 || ran_out)
@@ -90,7 +96,11 @@ impl Law for Overlap {
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         let Fact::Started(started) = fact else { return Ok(()) };
         for other in picture.of(&started.child) {
-            if other.host != started.host && !self.is_explained(now, started, other, picture) {
+            let relieves = started.plan.start_first && other.is_running();
+            if other.host != started.host
+                && !relieves
+                && !self.is_explained(now, started, other, picture)
+            {
                 return self.broken(
                     Some(&started.child),
                     format_args!("started on {} while {} has it", started.host, other.host),
@@ -120,6 +130,21 @@ mod tests {
         assert!(world.starts("b", 1).is_err(), "the old one has not ended");
         world.exits("a", 1).unwrap();
         world.starts("b", 1).unwrap();
+    }
+
+    #[test]
+    fn successor_starts_beside_one_that_runs_where_the_child_asks_for_it() {
+        let mut world = world();
+        world.at(20);
+        let begins = |host: &str| {
+            let mut started = World::<Overlap>::start_of(host, 1);
+            started.plan.start_first = true;
+            Fact::Started(started)
+        };
+        world.see(&begins("a")).unwrap();
+        assert!(world.see(&begins("b")).is_err(), "it is not ready");
+        world.readies("a", 1).unwrap();
+        world.see(&begins("b")).unwrap();
     }
 
     #[test]

@@ -22,13 +22,15 @@ use crate::{
 pub(super) struct BoundedMovement {
     in_flight: Duration,
     unanswered: Duration,
+    quarantine: Duration,
 }
 
 impl BoundedMovement {
     /// A start that was decided may take `in_flight` to begin, and where others may not answer up to
-    /// `unanswered` more: it waits for them to have its report (R11).
-    pub(super) fn new(in_flight: Duration, unanswered: Duration) -> Self {
-        Self { in_flight, unanswered }
+    /// `unanswered` more: it waits for them to have its report (R11). One that killed its members is
+    /// not tried for `quarantine`.
+    pub(super) fn new(in_flight: Duration, unanswered: Duration, quarantine: Duration) -> Self {
+        Self { in_flight, unanswered, quarantine }
     }
 
     /// A cordon, the view that has it, the want and the stop each take their way through a feed.
@@ -50,6 +52,11 @@ impl BoundedMovement {
         let last_gain = host.view.values().max().copied().unwrap_or_default();
         if picture.divided || picture.has_stalled() || now <= picture.disturbed + self.unanswered {
             in_flight += self.unanswered;
+        }
+        // Whoever took it up in quarantine keeps it while cordoned, and tries it when that is over
+        // (R11, R23; random clusters, seed 1002582).
+        if picture.cordoned.contains_key(&started.host) && outlived_its_holder(started, picture) {
+            in_flight += self.quarantine;
         }
         !started.owned && now > last_gain.max(last_cordon(picture)) + in_flight
     }
@@ -99,6 +106,12 @@ impl Law for BoundedMovement {
     }
 }
 
+/// Whether the process that last ran the child is gone.
+fn outlived_its_holder(started: &Started, picture: &Picture) -> bool {
+    let last = picture.last.get(&started.child);
+    last.is_some_and(|it| picture.hosts.get(&it.host).is_none_or(|host| host.boot != it.boot))
+}
+
 /// When any cordon last changed.
 fn last_cordon(picture: &Picture) -> Timestamp {
     picture.cordoned.values().max().copied().unwrap_or_default()
@@ -108,9 +121,13 @@ fn last_cordon(picture: &Picture) -> Timestamp {
 mod tests {
     use super::{super::handmade::*, *};
 
+    fn law() -> BoundedMovement {
+        let second = Duration::from_secs(1);
+        BoundedMovement::new(second * 5, second * 10, second * 120)
+    }
+
     fn world() -> World<BoundedMovement> {
-        let law = BoundedMovement::new(Duration::from_secs(5), Duration::from_secs(10));
-        World::of(law, &["a", "b"])
+        World::of(law(), &["a", "b"])
     }
 
     #[test]
@@ -142,10 +159,7 @@ mod tests {
     /// Two sides of a division tried a failing child in turns (random clusters, seed 2205).
     #[test]
     fn attempts_elsewhere_do_not_make_a_holder_a_new_one() {
-        let mut world = World::of(
-            BoundedMovement::new(Duration::from_secs(5), Duration::from_secs(10)),
-            &["a", "b", "c"],
-        );
+        let mut world = World::of(law(), &["a", "b", "c"]);
         world.at(10);
         world.starts("a", 1).unwrap();
         world.starts("c", 1).unwrap();
@@ -185,6 +199,24 @@ mod tests {
         world.picture.ended.clear();
         world.at(17);
         assert!(world.see(&stray).is_err(), "its view was the same for long");
+    }
+
+    #[test]
+    fn cordoned_member_tries_what_it_has_in_quarantine() {
+        for (dies, is_legal) in [(true, true), (false, false)] {
+            let mut world = world();
+            world.starts("a", 1).unwrap();
+            if dies {
+                world.crashes("a");
+            } else {
+                world.exits("a", 1).unwrap();
+            }
+            world.see(&Fact::Cordon(name("b"))).unwrap();
+            world.at(100);
+            let started = World::<BoundedMovement>::start_of("b", 1);
+            let late = Fact::Started(Started { owned: false, ..started });
+            assert_eq!(world.see(&late).is_ok(), is_legal);
+        }
     }
 
     /// A strict one waited for an epoch that nobody there knew (random clusters, seed 2487).

@@ -2,7 +2,9 @@
 //! that fails for ever ends in quarantine; a start that hangs is given up in time (R10, R11).
 //!
 //! Restarts of one version on one process are counted, from its first start there or from the last
-//! change of that process' view: whoever takes a child over counts afresh.
+//! change of that process' view: whoever takes a child over counts afresh. But one that is quarantined
+//! stays so wherever it moves: its counters travel with its release. They end with a member that crashes
+//! or does not drain, and where anything else goes wrong nobody can say whether there was a release.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -13,6 +15,7 @@ use pogo_core::{
     id::{BootId, ChildId, RunId},
     node::{RestartPolicy, Status},
     record::Stamp,
+    spec::Exclusivity,
     time::Timestamp,
 };
 
@@ -53,6 +56,15 @@ pub(super) struct RestartIntensity {
     chains: BTreeMap<(BootId, ChildId), Chain>,
     /// Starts that must be ready, or told to stop, by then.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
+    quarantined: BTreeMap<ChildId, Quarantine>,
+}
+
+/// A child that has failed too often, and where and when it did last.
+#[derive(Debug)]
+struct Quarantine {
+    boot: BootId,
+    stamp: Option<Stamp>,
+    since: Timestamp,
 }
 
 impl RestartIntensity {
@@ -60,7 +72,8 @@ impl RestartIntensity {
     pub(super) fn new(policy: RestartPolicy, start_within: Duration) -> Self {
         // Clocks that count durations differ a little.
         let start_within = start_within.mul_f64(1.01);
-        Self { policy, start_within, chains: BTreeMap::new(), due: BTreeMap::new() }
+        let (chains, due, quarantined) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { policy, start_within, chains, due, quarantined }
     }
 
     fn on_start(
@@ -72,6 +85,7 @@ impl RestartIntensity {
         let Started { child, boot, run, .. } = started;
         self.due.insert((now + self.start_within, child.clone()), (*boot, *run));
         let stamp = started.record.map(|(stamp, _)| stamp);
+        self.judge_move(now, started, picture.is_restart(child, *boot))?;
         let key = (*boot, child.clone());
         let elsewhere = picture.last.get(child).is_some_and(|last| last.boot != *boot);
         let chain = self.chains.entry(key.clone()).or_default();
@@ -112,6 +126,46 @@ impl RestartIntensity {
         Ok(())
     }
 
+    /// A child that was quarantined where it was stays so where it goes.
+    fn judge_move(
+        &mut self,
+        now: Timestamp,
+        started: &Started,
+        is_restart: bool,
+    ) -> Result<(), Violation> {
+        let Some(before) = self.quarantined.remove(&started.child) else { return Ok(()) };
+        let waited = now.since(before.since);
+        let is_same = before.stamp == started.record.map(|(stamp, _)| stamp);
+        let is_over = waited >= self.policy.quarantine_retry;
+        // A member that has just come into its quorum may have begun afresh (docs/promises.md).
+        let is_quorum = matches!(started.exclusivity, Exclusivity::Quorum { .. });
+        if before.boot == started.boot || !is_same || is_over || is_restart || is_quorum {
+            return Ok(());
+        }
+        let host = &started.host;
+        let what = format_args!("{host} starts it {waited:?} after it was quarantined elsewhere");
+        self.broken(Some(&started.child), what)
+    }
+
+    /// What may end a quarantine before its time.
+    fn release(&mut self, fact: &Fact, picture: &Picture) {
+        match fact {
+            // Who has a quarantined child now is not seen, as it has no run there.
+            Fact::Leaving { deadline: None, .. } | Fact::Cordon(_) => self.quarantined.clear(),
+            // Where nobody else may run it, there is no release.
+            Fact::Leaving { .. } if picture.hosts.values().filter(|it| !it.leaving).count() < 2 => {
+                self.quarantined.clear();
+            }
+            // Its holder may know of a change, and drop it, before the next one does.
+            Fact::Asked { changes, .. } => {
+                self.quarantined.retain(|id, _| changes.iter().all(|(changed, _)| changed != id));
+            }
+            Fact::Stopped { .. } => {}
+            _ if fact.is_trouble() => self.quarantined.clear(),
+            _ => {}
+        }
+    }
+
     fn on_end(&mut self, now: Timestamp, child: &ChildId, ended: &Instance) {
         let Some(chain) = self.chains.get_mut(&(ended.boot, child.clone())) else { return };
         if ended.ready.is_some_and(|ready| now.since(ready) >= self.policy.window) {
@@ -132,6 +186,11 @@ impl RestartIntensity {
             *chain = Chain::default();
         }
         chain.ends.retain(|at| now.since(*at) < self.policy.window);
+        if self.policy.intensity.is_some_and(|most| chain.ends.len() > most as usize) {
+            let Chain { stamp, .. } = *chain;
+            let quarantine = Quarantine { boot: ended.boot, stamp, since: now };
+            self.quarantined.insert(child.clone(), quarantine);
+        }
     }
 
     fn judge_due(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
@@ -163,12 +222,19 @@ impl Law for RestartIntensity {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.judge_due(now, picture)?;
+        self.release(fact, picture);
         match fact {
             Fact::Started(started) => return self.on_start(now, started, picture),
             Fact::Exited { host, child, run, .. } => {
                 let mut all = picture.of(child).iter();
                 if let Some(ended) = all.find(|one| one.host == *host && one.run == *run) {
                     self.on_end(now, child, ended);
+                }
+                // While its member leaves a failure counts for nothing (R4), and the other side of a division
+                // has not heard of it.
+                let is_apart = picture.divided || picture.has_stalled();
+                if is_apart || picture.hosts.get(host).is_some_and(|host| host.leaving) {
+                    self.quarantined.remove(child);
                 }
             }
             Fact::Views { host, .. } | Fact::Jumped { host, .. } => {
@@ -299,6 +365,26 @@ mod tests {
                 Status::Quarantined { last: String::new() };
         }
         world.rests().unwrap();
+    }
+
+    #[test]
+    fn child_that_leaves_its_quarantine_by_a_move_breaks_it() {
+        let quarantined = || {
+            let mut world = world();
+            world.starts("a", 1).unwrap();
+            for run in 1..=5 {
+                again(&mut world, run, 6).unwrap();
+            }
+            world.exits("a", 6).unwrap();
+            world
+        };
+        assert!(quarantined().starts("b", 1).is_err());
+        let mut world = quarantined();
+        world.crashes("a");
+        world.starts("b", 1).unwrap();
+        let mut world = quarantined();
+        world.at(200);
+        world.starts("b", 1).unwrap();
     }
 
     #[test]

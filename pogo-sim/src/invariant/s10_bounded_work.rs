@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{id::MemberName, time::Timestamp};
 
 use super::{Law, Violation};
-use crate::{fact::Fact, picture::Picture};
+use crate::{fact::Fact, picture::Picture, rest::STRIKES};
 
 /// Effects of a node in a second, beside some for each input and each child.
 const EFFECTS: u64 = 2_048;
@@ -48,7 +48,9 @@ impl Law for BoundedWork {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         if let Fact::Phase(phase) = fact {
-            self.rests = *phase == "quiet" && picture.failures.is_empty();
+            // What may be quarantined is tried again at any time (R11).
+            let is_struck = picture.strikes.values().any(|boots| boots.len() >= STRIKES);
+            self.rests = *phase == "quiet" && picture.failures.is_empty() && !is_struck;
             self.seconds.clear();
         }
         let Fact::Handled { host, outputs, .. } = fact else { return Ok(()) };

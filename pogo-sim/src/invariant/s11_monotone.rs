@@ -1,11 +1,13 @@
 //! S11: nobody goes back: a feed never tells of a member under a lower incarnation than before, and a
 //! node never knows an older record of a child than it has known. A store that was restored may name
 //! members as they were, until they have joined again.
+//!
+//! Nor does a view name two starts under one name: to placement they would be one member (R13).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pogo_core::{
-    id::{BootId, ChildId, Incarnation},
+    id::{BootId, ChildId, Incarnation, MemberName},
     record::Stamp,
     time::Timestamp,
 };
@@ -19,6 +21,21 @@ pub(super) struct Monotone {
     told: BTreeMap<(BootId, BootId), Incarnation>,
     /// What each process knew when the cluster was last at rest.
     known: BTreeMap<(BootId, ChildId), Stamp>,
+    /// The name of each process.
+    names: BTreeMap<BootId, MemberName>,
+    /// The names of machines that are none of members.
+    machines: BTreeMap<MemberName, MemberName>,
+}
+
+impl Monotone {
+    fn judge_view(&self, host: &MemberName, members: &[BootId]) -> Result<(), Violation> {
+        let mut seen = BTreeSet::new();
+        let mut names = members.iter().filter_map(|boot| self.names.get(boot));
+        match names.find(|name| !seen.insert(*name)) {
+            Some(name) => self.broken(None, format_args!("{host} sees two starts as {name}")),
+            None => Ok(()),
+        }
+    }
 }
 
 impl Law for Monotone {
@@ -27,8 +44,19 @@ impl Law for Monotone {
     }
 
     fn on_fact(&mut self, _: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        if let Fact::DataLost { .. } = fact {
-            self.told.clear();
+        match fact {
+            // Incarnations may begin anew, and who had a name is known by those that went on alone.
+            Fact::DataLost { .. } => {
+                self.told.clear();
+                self.names.clear();
+            }
+            Fact::Twin { host, name } => drop(self.machines.insert(host.clone(), name.clone())),
+            Fact::Booted { host, boot } => {
+                let name = self.machines.get(host).unwrap_or(host);
+                self.names.insert(*boot, name.clone());
+            }
+            Fact::Views { host, members } => return self.judge_view(host, members),
+            _ => {}
         }
         let Fact::Sees { host, boot, incarnation, status: Some(_) } = fact else { return Ok(()) };
         let Some(reader) = picture.hosts.get(host) else { return Ok(()) };
@@ -80,6 +108,15 @@ mod tests {
         assert!(world.see(&told(2)).is_err());
         world.see(&Fact::DataLost { held: Vec::new() }).unwrap();
         world.see(&told(1)).unwrap();
+    }
+
+    #[test]
+    fn view_of_two_starts_under_one_name_breaks_it() {
+        let mut world = World::of(Monotone::default(), &["a", "b"]);
+        world.see(&Fact::Booted { host: name("b"), boot: boot("later") }).unwrap();
+        let views = |members| Fact::Views { host: name("a"), members };
+        world.see(&views(vec![boot("a"), boot("later")])).unwrap();
+        assert!(world.see(&views(vec![boot("a"), boot("b"), boot("later")])).is_err());
     }
 
     #[test]

@@ -7,6 +7,8 @@
 //! nothing over, whatever it says at its end: another may run elsewhere by then. What it was given
 //! stays good for the next attempt where it was never ready; what it said is given to nobody.
 //!
+//! A restart in place may be under way when another instance of the child hands over.
+//!
 //! Where members cannot reach each other, or one has crashed with what it had, none of this can be
 //! promised: only what was handed over since the last such trouble is held against them. Nor can it
 //! where the successor holds a slow member to be dead that lives: that one still writes.
@@ -52,13 +54,15 @@ struct Lineage {
 #[derive(Debug)]
 pub(super) struct HandedOver {
     known_after: Duration,
+    in_flight: Duration,
     lineages: BTreeMap<ChildId, Lineage>,
 }
 
 impl HandedOver {
-    /// What went wrong bears on states for so long.
-    pub(super) fn new(known_after: Duration) -> Self {
-        Self { known_after, lineages: BTreeMap::new() }
+    /// What went wrong bears on states for `known_after`; who restarts a child knows a state `in_flight`
+    /// after it was handed over.
+    pub(super) fn new(known_after: Duration, in_flight: Duration) -> Self {
+        Self { known_after, in_flight, lineages: BTreeMap::new() }
     }
 
     fn on_start(
@@ -88,7 +92,11 @@ impl HandedOver {
         let newer = newer.map(|state| (state.number, state.at, state.by));
         let used = lineage.states.get(at).and_then(|state| state.used);
         lineage.given.push((Instance::new(now, started), number));
-        let newer = newer.filter(|(_, at, by)| is_calm(*at) && !is_held_dead(picture, host, *by));
+        let is_restart = picture.is_restart(&started.child, started.boot);
+        let is_known = |at: Timestamp| !is_restart || at + self.in_flight < now;
+        let newer = newer.filter(|(_, at, by)| {
+            is_calm(*at) && is_known(*at) && !is_held_dead(picture, host, *by)
+        });
         if let Some((newer, ..)) = newer {
             return self
                 .broken(child, format_args!("{host} is given state {number}, {newer} is newer"));
@@ -107,7 +115,9 @@ impl HandedOver {
         lineage.given.retain(|(one, _)| one.boot != ended.boot || one.run != ended.run);
         lineage.owed = None;
         let told = ended.stopping.unwrap_or_default();
-        let kept_back = matches!(told, "ownership lost" | "terminated");
+        // That of one whose successor runs already is no start's (S20).
+        let is_absorbed = told == "moving" && ended.plan.start_first;
+        let kept_back = is_absorbed || matches!(told, "ownership lost" | "terminated");
         let Some(number) = state.filter(|_| !kept_back) else { return };
         lineage.states.push(State { number, at: now, by: ended.boot, used: None, is_lost: false });
         // Who ends it may know of that, or not yet.
@@ -183,7 +193,8 @@ mod tests {
     use super::{super::handmade::*, *};
 
     fn world() -> World<HandedOver> {
-        let mut world = World::of(HandedOver::new(Duration::from_secs(5)), &["a", "b"]);
+        let mut world =
+            World::of(HandedOver::new(Duration::from_secs(5), Duration::from_secs(1)), &["a", "b"]);
         world.at(10);
         world.starts("a", 1).unwrap();
         world

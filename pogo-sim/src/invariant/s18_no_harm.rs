@@ -4,7 +4,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use pogo_core::{id::ChildId, time::Timestamp};
+use pogo_core::{
+    id::{ChildId, MemberName, RequestId},
+    time::Timestamp,
+};
 
 use super::{Law, Violation};
 use crate::{
@@ -27,6 +30,8 @@ pub(super) struct NoHarm {
     in_flight: Duration,
     known_after: Duration,
     asked: BTreeMap<ChildId, Asked>,
+    /// What is not answered yet: a change may be held up, and takes effect when it is accepted.
+    open: BTreeMap<(MemberName, RequestId), Vec<ChildId>>,
     /// When any member's view, or its stay, last changed.
     shifted: Timestamp,
     /// When each child last had two instances.
@@ -41,6 +46,7 @@ impl NoHarm {
             in_flight,
             known_after,
             asked: BTreeMap::new(),
+            open: BTreeMap::new(),
             shifted: Timestamp::ZERO,
             doubled: BTreeMap::new(),
         }
@@ -57,6 +63,7 @@ impl NoHarm {
         let asked = self.asked.get(child);
         let asked_since = asked.is_some_and(|it| one.since <= it.last + self.in_flight);
         let trouble = picture.divided
+            || picture.has_stalled()
             || one.since <= picture.disturbed + self.known_after
             || now <= picture.disturbed + self.known_after;
         let cordoned = picture.cordoned.values().max().copied().unwrap_or_default();
@@ -86,7 +93,9 @@ impl Law for NoHarm {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         match fact {
-            Fact::Asked { changes, .. } => {
+            Fact::Asked { host, request, changes, .. } => {
+                let children = changes.iter().map(|(child, _)| child.clone()).collect();
+                self.open.insert((host.clone(), *request), children);
                 for (child, wanted) in changes {
                     let first = !self.asked.contains_key(child);
                     let asked = self.asked.entry(child.clone()).or_default();
@@ -95,7 +104,14 @@ impl Law for NoHarm {
                     asked.last = now;
                 }
             }
-            Fact::Views { .. }
+            Fact::Replied { host, request, .. } => {
+                for child in self.open.remove(&(host.clone(), *request)).unwrap_or_default() {
+                    self.asked.entry(child).or_default().last = now;
+                }
+            }
+            // A draining member is in no view any more, but counts for a quorum until it is gone.
+            Fact::Sees { status: None, .. }
+            | Fact::Views { .. }
             | Fact::Leaving { .. }
             | Fact::Stopped { .. }
             | Fact::Booted { .. }
@@ -159,6 +175,38 @@ mod tests {
         world.see(&told("terminated")).unwrap();
         world.asks(Some(ChildPlan { value: 1, ..ChildPlan::default() })).unwrap();
         world.see(&told("replaced")).unwrap();
+    }
+
+    /// The other member of its quorum had been draining for long (random clusters over gossip, seed
+    /// 1004077).
+    #[test]
+    fn member_that_is_gone_explains_a_quorum_that_is_lost() {
+        let mut world = world();
+        assert!(world.see(&told("ownership lost")).is_err());
+        let mut world = self::world();
+        world.loses("a", "b");
+        world.see(&told("ownership lost")).unwrap();
+    }
+
+    /// Its change was held up by slow ways, and the old version started meanwhile (the same seed, made
+    /// smaller).
+    #[test]
+    fn change_explains_a_stop_once_it_is_answered() {
+        let mut world = world();
+        world.asks(Some(ChildPlan { value: 1, ..ChildPlan::default() })).unwrap();
+        world.at(30);
+        world.starts("a", 2).unwrap();
+        world.at(40);
+        let told = Fact::StopAsked {
+            host: name("a"),
+            child: child(),
+            run: pogo_core::id::RunId::new(2),
+            reason: "replaced",
+        };
+        assert!(world.see(&told).is_err(), "it began after that change");
+        let (host, request, what) = (name("a"), RequestId::new(1), String::new());
+        world.see(&Fact::Replied { host, request, what }).unwrap();
+        world.see(&told).unwrap();
     }
 
     /// Its move had to wait for another one, and its start failed meanwhile (random clusters on a

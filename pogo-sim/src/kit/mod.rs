@@ -40,11 +40,13 @@
 
 mod calls;
 mod error;
+mod story;
 
 use std::{
     collections::BTreeSet,
     future::{Future, poll_fn},
     pin::pin,
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -56,7 +58,7 @@ use pogo_core::{
     node::{Input, StartChild, StartMode, StopReason},
     runtime::{Asker, Callable, ChildKinds, ChildRunner},
     spec::{ChildSpec, Restart, Shutdown},
-    time::Timestamp,
+    time::{Clock, Now, Timestamp, WallTime},
 };
 use tokio::{
     runtime::{self, Runtime},
@@ -64,8 +66,11 @@ use tokio::{
     time::Instant,
 };
 
-use self::calls::Net;
 pub use self::error::KitError;
+use self::{
+    calls::Net,
+    story::{last_error, story},
+};
 use crate::{
     fact::Fact,
     picture::Instance,
@@ -91,6 +96,19 @@ pub struct SimCluster {
     began: Instant,
     /// Permanent children that were started and not terminated.
     wanted: BTreeSet<ChildId>,
+    seed: u64,
+}
+
+/// The virtual time, as a process reads it.
+#[derive(Debug)]
+struct Virtual(Instant);
+
+impl Clock for Virtual {
+    fn now(&self) -> Now {
+        let elapsed = self.0.elapsed();
+        let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        Now { mono: Timestamp::from_start(elapsed), wall: WallTime::from_millis(millis) }
+    }
 }
 
 impl SimCluster {
@@ -131,17 +149,19 @@ impl SimCluster {
         let metadata = MemberMetadata { kinds: offered, ..MemberMetadata::default() };
         let net = Net::new(handle.clone(), plan.options.delay);
         let joins = net.clone();
+        let began = runtime.block_on(async { Instant::now() });
+        let (clock, ttl) = (Arc::new(Virtual(began)), plan.options.lease_ttl);
         let make = Box::new(move |member: &MemberName| {
             // They were made once without a fault.
-            let mut runner = ChildRunner::new(kinds().unwrap_or_default(), handle.clone());
+            let runner = ChildRunner::new(kinds().unwrap_or_default(), handle.clone());
+            let mut runner = runner.with_leases(Arc::<Virtual>::clone(&clock), ttl);
             joins.join(member, &mut runner);
             Box::new(Real(runner)) as Box<dyn Executor>
         });
         let mut world = World::new(&plan);
         world.employ(Workshop { metadata, make });
         world.begin(&plan);
-        let began = runtime.block_on(async { Instant::now() });
-        let mut cluster = Self { world, runtime, net, began, wanted: BTreeSet::new() };
+        let mut cluster = Self { world, runtime, net, began, wanted: BTreeSet::new(), seed };
         cluster.settle()?;
         Ok(cluster)
     }
@@ -176,7 +196,8 @@ impl SimCluster {
             let judged = self.world.judge_rest().map_err(|broken| KitError::broken(at, broken));
             match judged.and_then(|()| self.all_run()) {
                 Err(_) if at < deadline => {}
-                judged => return judged,
+                Err(error) => return Err(self.tell(error)),
+                Ok(()) => return Ok(()),
             }
         }
     }
@@ -214,6 +235,33 @@ impl SimCluster {
         self.ask(Want::Terminate(id.clone()))?;
         self.wanted.remove(&id);
         Ok(())
+    }
+
+    /// Has a member's process stand still for so long, as a suspended machine does: none of its children is polled
+    /// meanwhile, and others take its place where that outlasts its lease or the [`detection`](Self::detection).
+    ///
+    /// # Errors
+    /// [`KitError::Name`] where no member can have this name.
+    pub fn pause(&mut self, member: &str, lasts: Duration) -> Result<(), KitError> {
+        self.happen(Op::Pause { member: MemberName::new(member)?, lasts })
+    }
+
+    /// How long it takes until the others notice that a member is gone.
+    pub const fn detection(&self) -> Duration {
+        self.world.detection()
+    }
+
+    /// The members whose processes run now, in the order of their names.
+    pub fn members(&self) -> Vec<MemberName> {
+        self.world.live().cloned().collect()
+    }
+
+    /// What the last run of a child ended with, if one has ended.
+    ///
+    /// # Errors
+    /// [`KitError::Name`] where no child can have this id.
+    pub fn last_end(&self, id: &str) -> Result<Option<&str>, KitError> {
+        Ok(last_error(&ChildId::new(id)?, self.trace()))
     }
 
     /// Ends a member's process at once, as `kill -9` does.
@@ -346,9 +394,16 @@ impl SimCluster {
 
     fn judge(&self) -> Result<(), KitError> {
         match self.world.broken() {
-            Some((at, violation)) => Err(KitError::broken(at, violation.clone())),
+            Some((at, violation)) => Err(self.tell(KitError::broken(at, violation.clone()))),
             None => Ok(()),
         }
+    }
+
+    /// Shows what led to an error, which ends the test.
+    #[expect(clippy::print_stderr, reason = "a test shows it where it fails")]
+    fn tell(&self, error: KitError) -> KitError {
+        eprintln!("{}", story(self.seed, &error, self.trace()));
+        error
     }
 }
 
@@ -405,6 +460,12 @@ impl Executor for Real {
     }
     fn kept(&mut self, run: RunId, number: u64, refusal: Option<String>) {
         self.0.kept(run, number, refusal);
+    }
+    fn renew(&mut self, session: u64, until: Timestamp) {
+        self.0.renew(session, until);
+    }
+    fn set_paused(&mut self, is_paused: bool) {
+        self.0.set_paused(is_paused);
     }
     fn next_alarm(&self) -> Option<Timestamp> {
         self.0.next_alarm()

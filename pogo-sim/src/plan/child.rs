@@ -4,7 +4,7 @@ use std::{fmt, str::FromStr, time::Duration};
 
 use pogo_core::{
     id::{ChildId, Kind},
-    spec::{Args, ChildSpec, Exclusivity, Restart, Shutdown},
+    spec::{Args, ChildSpec, Exclusivity, Handover, Restart, Shutdown},
 };
 use serde_json::Value;
 
@@ -75,6 +75,8 @@ pub struct ChildPlan {
     pub exclusivity: Option<Exclusivity>,
     /// Whether its state is too large to be handed over.
     pub huge: bool,
+    /// Whether its successor starts before it stops where it moves (R7).
+    pub start_first: bool,
     /// Sets specs apart that behave the same.
     pub value: u32,
 }
@@ -89,6 +91,7 @@ impl Default for ChildPlan {
             grace: Duration::from_secs(1),
             exclusivity: None,
             huge: false,
+            start_first: false,
             value: 0,
         }
     }
@@ -102,7 +105,7 @@ impl ChildPlan {
             .restart(self.restart)
             .shutdown(Shutdown::Grace(self.grace.max(Duration::from_millis(1))));
         spec.exclusivity = self.exclusivity;
-        spec
+        if self.start_first { spec.handover(Handover::StartFirst) } else { spec }
     }
 
     /// Reads the behaviour out of a spec's arguments. Of a user's child nothing is known but what
@@ -171,6 +174,9 @@ impl fmt::Display for ChildPlan {
         if self.huge {
             f.write_str(" state=huge")?;
         }
+        if self.start_first {
+            f.write_str(" handover=start-first")?;
+        }
         if self.value != 0 {
             write!(f, " value={}", self.value)?;
         }
@@ -193,6 +199,7 @@ impl FromStr for ChildPlan {
                 "grace" => plan.grace = parse_millis(value)?,
                 "exclusivity" => plan.exclusivity = Some(parse_mode(value)?),
                 "state" if value == "huge" => plan.huge = true,
+                "handover" if value == "start-first" => plan.start_first = true,
                 "value" => plan.value = parse_word(value)?,
                 _ => return Err(PlanError::word(word)),
             }
@@ -255,6 +262,7 @@ mod tests {
             grace: Duration::from_millis(300),
             exclusivity: Some(Exclusivity::Strict),
             huge: true,
+            start_first: false,
             value: 4,
         };
         assert_eq!(plan.to_string().parse::<ChildPlan>().unwrap(), plan);
@@ -272,6 +280,7 @@ mod tests {
             "start=hang stop=block",
             "start=fail:1ms then=fail:2ms stop=block:3000ms exclusivity=available",
             "start=20ms stop=5ms exclusivity=quorum:3 state=huge",
+            "start=20ms stop=5ms handover=start-first",
         ] {
             assert_eq!(text.parse::<ChildPlan>().unwrap().to_string(), text);
         }

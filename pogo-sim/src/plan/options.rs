@@ -231,6 +231,15 @@ impl Options {
             .unwrap_or(Timing::WAN)
     }
 
+    /// The longest time from a member's silence to its death at the others: over gossip what the preset
+    /// promises, also where a plan names less.
+    pub(crate) fn noticed_within(&self) -> Duration {
+        match self.backend {
+            BackendKind::Hub | BackendKind::Store => self.detection,
+            BackendKind::Gossip => self.timing().detection.max(self.detection),
+        }
+    }
+
     const fn longest_tail(&self) -> Duration {
         if self.tail == 0 { Duration::ZERO } else { TAIL }
     }

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use pogo_core::id::MemberName;
+use pogo_core::id::{ChildId, MemberName};
 
 use super::{PlanError, millis, op::Words, parse_millis};
 
@@ -28,6 +28,8 @@ pub enum StoreOp {
     /// It ends a member's lease before its time, its claims with it. No strict child withstands
     /// that but by its token.
     Expire(MemberName),
+    /// An operator deletes the claim of a child.
+    Unclaim(ChildId),
     /// Its leader goes, and for 2 to 4 s there is none; a best-effort store loses the last so many
     /// writes.
     Failover(u64),
@@ -60,6 +62,7 @@ impl fmt::Display for StoreOp {
             Self::Compact => f.write_str("compact"),
             Self::Stale(member, by) => write!(f, "stale {member} {}", millis(*by)),
             Self::Expire(member) => write!(f, "expire {member}"),
+            Self::Unclaim(child) => write!(f, "unclaim {child}"),
             Self::Failover(lost) => write!(f, "failover {lost}"),
             Self::Wipe => f.write_str("wipe"),
             Self::BackUp => f.write_str("back-up"),
@@ -87,6 +90,7 @@ impl StoreOp {
             "compact" => Self::Compact,
             "stale" => Self::Stale(words.id()?, parse_millis(words.next()?)?),
             "expire" => Self::Expire(words.id()?),
+            "unclaim" => Self::Unclaim(words.id()?),
             "failover" => Self::Failover(words.id()?),
             "wipe" => Self::Wipe,
             "back-up" => Self::BackUp,
@@ -119,6 +123,7 @@ mod tests {
             StoreOp::Compact,
             StoreOp::Stale(m(), Duration::from_millis(300)),
             StoreOp::Expire(m()),
+            StoreOp::Unclaim(ChildId::new("c0").unwrap()),
             StoreOp::Failover(3),
             StoreOp::Wipe,
             StoreOp::BackUp,

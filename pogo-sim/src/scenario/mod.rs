@@ -1,6 +1,7 @@
 //! Plans by name: each makes, from a seed, a plan of one kind, and says what must have come out
 //! beside the laws.
 
+mod at_once;
 mod calm;
 mod chaos;
 mod children;
@@ -66,6 +67,7 @@ pub const ALL: &[Scenario] = &[
     strict::LONG_PAUSE,
     strict::CUT_OFF,
     swarm::SWARM,
+    at_once::AT_ONCE,
     stores::STORE_FAULTS,
 ];
 

@@ -251,6 +251,10 @@ impl Client {
                     owned.push(OwnedUpdate { key: key.clone(), value });
                 }
                 (Path::Claim(key), None, _) if self.waiting.remove(key) => freed.push(key.clone()),
+                // An operator deleted it: whoever gives one back has no need to be told.
+                (Path::Claim(key), None, _) if commit.author.as_ref() == Some(&self.id) => {
+                    freed.push(key.clone());
+                }
                 _ => {}
             }
         }

@@ -5,9 +5,18 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::{id::MemberName, time::Timestamp};
+use pogo_core::{
+    id::{BootId, ChildId, FencingToken, MemberName},
+    membership::DownReason,
+    record::Key,
+    time::Timestamp,
+};
 
-use super::{SessionId, Step, StoreModel, server::Backup};
+use super::{
+    SessionId, Step, StoreModel,
+    keys::{Entry, Path, Value},
+    server::Backup,
+};
 
 /// How long a store is without a leader at least; at most it is twice that.
 const ELECTION: Duration = Duration::from_secs(2);
@@ -259,9 +268,29 @@ impl StoreModel {
     /// fencing tokens withstand.
     pub fn expire(&mut self, now: Timestamp, member: &MemberName) {
         if let Some((_, Some(session))) = self.server.member(member) {
-            self.server.revoke(now, session, pogo_core::membership::DownReason::Failed);
+            self.server.revoke(now, session, DownReason::Failed);
             self.wake_feeds(now);
         }
+    }
+
+    /// An operator deletes the claim of a child; nothing happens where nobody holds it.
+    pub fn unclaim(&mut self, now: Timestamp, child: &ChildId) {
+        let key = Key::new(child.as_str());
+        let Some(owner) = self.server.claims().remove(&key) else { return };
+        // Its holder hears of it like those who wait for the claim.
+        self.server.commit(now, Some(owner), DownReason::Failed, vec![(Path::Claim(key), None)]);
+        self.wake_feeds(now);
+    }
+
+    /// Who holds the claim of each child, and with which token.
+    pub fn holders(&self) -> BTreeMap<ChildId, (BootId, FencingToken)> {
+        let claim = |(path, entry): (&Path, &Entry)| match (path, &entry.value) {
+            (Path::Claim(key), Value::Claim(owner, token)) => {
+                Some((ChildId::new(key.as_str()).ok()?, (owner.boot, *token)))
+            }
+            _ => None,
+        };
+        self.server.entries().filter_map(claim).collect()
     }
 
     /// The server comes back empty.

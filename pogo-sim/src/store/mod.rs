@@ -64,7 +64,7 @@ use self::{
     joining::Joiner,
     server::Server,
 };
-use crate::draw::Draws;
+use crate::{draw::Draws, queue::Queue};
 
 /// The backend's name for people.
 const NAME: &str = "store";
@@ -199,8 +199,7 @@ pub struct StoreModel {
     clients: BTreeMap<SessionId, Client>,
     /// What processes remember between their sessions.
     memories: BTreeMap<BootId, Memory>,
-    steps: BTreeMap<(Timestamp, u64), Step>,
-    decided: u64,
+    steps: Queue<Step>,
     told: VecDeque<(SessionId, Told)>,
     sweeps_at: Option<Timestamp>,
     /// The highest epoch that there ever was: an operator looks it up where no member can.
@@ -234,8 +233,7 @@ impl StoreModel {
             joiners: BTreeMap::new(),
             clients: BTreeMap::new(),
             memories: BTreeMap::new(),
-            steps: BTreeMap::new(),
-            decided: 0,
+            steps: Queue::default(),
             told: VecDeque::new(),
             sweeps_at: None,
             last_epoch: 0,
@@ -250,12 +248,12 @@ impl StoreModel {
 
     /// When the next thing happens in it that nobody asks for.
     pub fn next_step_at(&self) -> Option<Timestamp> {
-        self.steps.first_key_value().map(|((at, _), _)| *at)
+        self.steps.next_at()
     }
 
     /// Lets the next thing happen, at its time.
     pub fn step(&mut self) {
-        let Some(((at, _), step)) = self.steps.pop_first() else { return };
+        let Some((at, step)) = self.steps.take_next() else { return };
         match step {
             Step::Join(session) => self.join_arrives(at, session),
             Step::LookAgain(session) => self.look_again(at, session),
@@ -353,8 +351,7 @@ impl StoreModel {
     }
 
     fn add(&mut self, at: Timestamp, step: Step) {
-        self.steps.insert((at, self.decided), step);
-        self.decided += 1;
+        self.steps.add(at, step);
     }
 
     fn tell(&mut self, session: SessionId, told: Told) {

@@ -1,11 +1,10 @@
-//! What will happen, ordered by time and then by when it was decided.
+//! What will happen in a world.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use pogo_core::{
     id::{ChildId, FencingToken, MemberName, RequestId, RunId},
     node::{Answer, MembershipRequest, Request},
-    time::Timestamp,
 };
 
 use super::{
@@ -15,7 +14,7 @@ use super::{
 use crate::plan::Op;
 
 /// One process start of a host; what was decided for a former one is dropped when it comes due.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Process {
     pub(super) host: MemberName,
     pub(super) start: u64,
@@ -109,28 +108,4 @@ pub(super) enum ChildStep {
     Writes,
     /// It was aborted and has not ended.
     Stuck,
-}
-
-/// All that will happen. Entries are large and the tree moves them about, so it has them by pointer.
-#[derive(Debug, Default)]
-pub(super) struct Agenda {
-    entries: BTreeMap<(Timestamp, u64), Box<Happening>>,
-    decided: u64,
-}
-
-impl Agenda {
-    pub(super) fn add(&mut self, at: Timestamp, happening: Happening) {
-        self.entries.insert((at, self.decided), Box::new(happening));
-        self.decided += 1;
-    }
-
-    /// When the first comes due.
-    pub(super) fn next_at(&self) -> Option<Timestamp> {
-        self.entries.first_key_value().map(|((at, _), _)| *at)
-    }
-
-    /// Takes the first out.
-    pub(super) fn take_next(&mut self) -> Option<Happening> {
-        self.entries.pop_first().map(|(_, happening)| *happening)
-    }
 }

@@ -170,7 +170,12 @@ impl World {
         let plan = found.plan;
         let is_blocked = found.stopping && matches!(plan.stop, Stop::Blocks(_));
         match step {
-            ChildStep::Kills => self.crash(&process.host, false),
+            ChildStep::Kills => {
+                self.crash(&process.host, false);
+                if !self.picture.hosts.values().any(|host| host.joined) {
+                    self.killed_unseen = Some(self.now);
+                }
+            }
             // It is not polled any more; only its thread can end it.
             ChildStep::Ready
             | ChildStep::Ends
@@ -273,7 +278,7 @@ fn state_of(plan: ChildPlan, number: u64) -> Bytes {
 }
 
 /// The number of a state; 0, which none has, where it was garbled.
-fn read_state(state: &Bytes) -> u64 {
+pub(super) fn read_state(state: &Bytes) -> u64 {
     state.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
 }
 

@@ -162,10 +162,13 @@ impl World {
         let now = self.now;
         let what = format!("{:?}", ask.want);
         let told = children.iter().map(|child| (child.clone(), wanted)).collect();
-        let changes = children
-            .iter()
-            .map(|child| (child.clone(), self.oracle.asked(now, child, boot, wanted)))
-            .collect();
+        let mut changes = Vec::new();
+        for child in children {
+            let heard = self.heard_by(host, child);
+            let change = self.oracle.asked(now, child, boot, wanted);
+            self.oracle.heard(child, change, heard);
+            changes.push((child.clone(), change));
+        }
         self.see(Fact::Asked { host: host.clone(), request: id, what, changes: told });
         if let Some(member) = ask.want.cordons() {
             self.see(Fact::Cordon(member.clone()));
@@ -214,7 +217,9 @@ impl World {
         let mut verdicts = verdicts(reply, changes.len());
         if matches!(reply, Reply::Terminated(Ok(Terminated::NotFound))) {
             let overtaken = |(child, index): &(ChildId, ChangeIndex)| {
-                self.oracle.is_overtaken(child, *index) || self.is_to_be_restored(child)
+                self.oracle.is_overtaken(child, *index)
+                    || self.oracle.may_not_know(child, *index)
+                    || self.is_to_be_restored(child)
             };
             if changes.iter().any(|(child, _)| self.has_terminated(host, child)) {
                 verdicts.fill(Verdict::Unknown);

@@ -244,7 +244,7 @@ impl World {
             Output::StopChild { child, run, reason, shutdown } => {
                 self.stop_child(name, child, run, &reason, shutdown);
             }
-            Output::Absorb { run, state, .. } => self.absorb(name, run, state),
+            Output::Absorb { child, run, state } => self.absorb(name, child, run, state),
             Output::Kept { run, number, refusal, .. } => self.kept(name, run, number, refusal),
             Output::Reply(id, reply) => self.replied(name, id, &reply),
             Output::Event(event) => self.told(name, event),

@@ -11,7 +11,11 @@ use pogo_core::{
 };
 
 use super::World;
-use crate::{fact::Fact, oracle::Outcome, plan::BackendKind};
+use crate::{
+    fact::Fact,
+    oracle::{Heard, Outcome},
+    plan::BackendKind,
+};
 
 /// Whoever acknowledged a change may have ended this long before its author says so.
 const JUST_ENDED: Duration = Duration::from_secs(2);
@@ -26,7 +30,8 @@ impl World {
         }
         let Some(seen) = self.picture.hosts.get(host) else { return };
         let is_own = stamp.version.author == seen.boot;
-        let is_alone = seen.sees.keys().all(|boot| *boot == seen.boot);
+        // A process that is joining may be refused and take what it has with it, so it is no company.
+        let is_alone = !seen.sees.keys().any(|boot| *boot != seen.boot && seen.sees_member(*boot));
         // One that has not read a snapshot, or reads no more, may have it without showing that.
         // So may one that is late with everything.
         let all_show = self.picture.hosts.values().all(|other| {
@@ -45,6 +50,40 @@ impl World {
     /// one that started while cut off from all others has heard of none.
     pub(super) fn may_not_know(&self) -> bool {
         self.options.backend == BackendKind::Gossip && self.picture.divided
+    }
+
+    /// What a member can know of a child over gossip. Islands outlast what made them: after a
+    /// division, or once a process goes on, members meet only with the next dial (R12), and of two
+    /// under one name each has a cluster of its own until then (R13). Who is in the member's view and
+    /// answers is asked (R3), so what these have is known: a change that does not get round among
+    /// them is lost.
+    pub(super) fn heard_by(&self, host: &MemberName, child: &ChildId) -> Heard {
+        if self.options.backend != BackendKind::Gossip {
+            return Heard::All;
+        }
+        let others = self.hosts.keys().filter(|other| *other != host);
+        let (near, far): (Vec<_>, Vec<_>) = others.partition(|other| self.is_in_reach(host, other));
+        let known = near.into_iter().chain([host]).filter_map(|it| self.record_at(it, child));
+        let newest = known.max();
+        let version = newest.map(|(stamp, _)| stamp.version);
+        // Who has not joined keeps records, too, and is not asked for them.
+        if far.into_iter().any(|other| self.backend.version_at(other, child) > version) {
+            Heard::UpTo(newest)
+        } else {
+            Heard::All
+        }
+    }
+
+    /// Whether a member has had another in its view for long enough to have heard what that one has.
+    fn is_in_reach(&self, host: &MemberName, other: &MemberName) -> bool {
+        let lag = self.options.lag();
+        let hosts = &self.picture.hosts;
+        let (Some(here), Some(there)) = (hosts.get(host), hosts.get(other)) else { return false };
+        let is_stalled = |name| self.picture.is_stalled(name, self.now, lag);
+        here.sees.contains_key(&there.boot)
+            && here.view.get(&there.boot).is_none_or(|since| *since + lag <= self.now)
+            && !is_stalled(host)
+            && !is_stalled(other)
     }
 
     /// Whether a member may truly have read that there is no such child though there is one: the

@@ -34,7 +34,7 @@ use pogo_core::{
 };
 
 use self::{
-    agenda::{Agenda, Happening, Process},
+    agenda::{Happening, Process},
     backend::Backend,
     clients::Clients,
     host::{Host, Up},
@@ -53,6 +53,7 @@ use crate::{
     oracle::Oracle,
     picture::Picture,
     plan::{ChildPlan, Options, Plan},
+    queue::Queue,
     store::Strength,
 };
 
@@ -111,7 +112,7 @@ pub(crate) struct World {
     now: Timestamp,
     /// What has happened at this moment.
     happened: u32,
-    agenda: Agenda,
+    agenda: Queue<Happening>,
     backend: Backend,
     sessions: u64,
     hosts: BTreeMap<MemberName, Host>,
@@ -133,6 +134,8 @@ pub(crate) struct World {
     facts: u64,
     /// When a process last ended.
     last_end: Timestamp,
+    /// When a child last killed its member while no other had joined.
+    killed_unseen: Option<Timestamp>,
     /// Whether the store has lost data.
     has_lost_data: bool,
     /// How many members have to run for every child to be allowed to.
@@ -159,7 +162,7 @@ impl World {
             delay: options.delay,
             now: Timestamp::ZERO,
             happened: 0,
-            agenda: Agenda::default(),
+            agenda: Queue::default(),
             backend: Backend::new(plan),
             sessions: 0,
             hosts: BTreeMap::new(),
@@ -182,6 +185,7 @@ impl World {
             exported: 0,
             facts: 0,
             last_end: Timestamp::ZERO,
+            killed_unseen: None,
             has_lost_data: false,
             needed: healing::needed(plan),
             looks: 0,
@@ -211,6 +215,8 @@ impl World {
 
     /// Lets happen what is due by `until`, then goes there.
     pub(crate) fn run_until(&mut self, until: Timestamp) {
+        // What was done to the cluster since it last ran may have left events for its members.
+        self.watch_feeds();
         while self.violation.is_none() {
             let steps_at = self.backend.next_step_at();
             let next = self.agenda.next_at().into_iter().chain(steps_at).min();
@@ -223,7 +229,7 @@ impl World {
             if steps_at == Some(at) {
                 self.backend.step(at);
                 self.see_division();
-            } else if let Some(happening) = self.agenda.take_next() {
+            } else if let Some((_, happening)) = self.agenda.take_next() {
                 self.give(happening);
             }
             self.take_news();

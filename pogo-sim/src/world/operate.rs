@@ -89,10 +89,10 @@ impl World {
 
     pub(super) fn crash(&mut self, name: &MemberName, silent: bool) {
         let clock = self.true_clock();
-        self.end_twin(name, None);
+        self.end_twin(name);
         self.strike_announced(name);
-        let Some((process, up)) = self.end_process(name) else { return };
-        self.backend.crash(clock, &process, up.session, silent);
+        let Some((process, _)) = self.end_process(name) else { return };
+        self.backend.crash(clock, &process, silent);
         self.see(Fact::Crashed { host: name.clone(), silent });
         self.last_end = self.now;
         self.lose_changes();

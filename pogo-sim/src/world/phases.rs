@@ -19,6 +19,8 @@ use crate::{
 
 /// How often a cluster is looked at while it comes to rest.
 const LOOK: Duration = Duration::from_millis(250);
+/// Members that children kill are back, and killed again, within this.
+const KILLED_AGAIN: Duration = Duration::from_secs(60);
 
 impl World {
     pub(super) fn run(&mut self, plan: &Plan) {
@@ -27,19 +29,23 @@ impl World {
         let end = plan.ops.iter().map(|(at, _)| *at).max().unwrap_or_default();
         self.run_until(Timestamp::from_start(end));
         self.heal_all();
-        self.settle();
+        let is_at_rest = self.settle();
         self.running = self
             .picture
             .instances
             .iter()
             .filter_map(|(child, all)| Some((child.clone(), all.first()?.host.clone())))
             .collect();
-        self.stay_quiet();
-        self.serve();
+        if is_at_rest {
+            self.stay_quiet();
+            self.serve();
+        }
     }
 
-    /// Runs until the cluster is at rest, or breaks the law that it cannot come to keep.
-    fn settle(&mut self) {
+    /// Runs until the cluster is at rest, or breaks the law that it cannot come to keep. It never is where
+    /// children go on to kill one member after the other, each before the next has joined: nobody sees
+    /// that, so nothing is quarantined (R11).
+    fn settle(&mut self) -> bool {
         self.see(Fact::Phase("settle"));
         let deadline = self.now + self.options.settle;
         while self.violation.is_none() {
@@ -47,13 +53,19 @@ impl World {
             self.boot_enough(false);
             let judged = self.judge_rest();
             match judged {
-                Ok(()) if self.now >= self.rests_from => return,
+                Ok(()) if self.now >= self.rests_from => return true,
+                Err(_) if self.now >= deadline && self.is_killed_unseen() => return false,
                 Err(violation) if self.now >= deadline => {
                     self.violation.get_or_insert((self.now, violation));
                 }
                 Ok(()) | Err(_) => {}
             }
         }
+        false
+    }
+
+    fn is_killed_unseen(&self) -> bool {
+        self.killed_unseen.is_some_and(|at| self.now <= at + KILLED_AGAIN)
     }
 
     /// A cluster at rest stays as it is.
@@ -94,7 +106,9 @@ impl World {
             let (children, plan) = (vec![child.clone()], ChildPlan::default());
             self.want(via.clone(), Want::Start { children, plan, mode: StartMode::Start });
         }
-        self.settle();
+        if !self.settle() {
+            return;
+        }
         let vias = fresh.iter().skip(1).chain(&fresh).map(|(via, _)| via.clone());
         let others: Vec<_> = fresh.iter().map(|(_, child)| child.clone()).zip(vias).collect();
         for (child, via) in others {

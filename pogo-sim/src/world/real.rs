@@ -15,7 +15,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::World;
+use super::{World, children::read_state};
 use crate::{fact::Fact, invariant::Violation, picture::Picture, plan::Plan};
 
 /// Runs the children of one process.
@@ -25,6 +25,10 @@ pub(crate) trait Executor: Debug {
     fn absorb(&mut self, run: RunId, state: Bytes);
     /// Tells a run what became of state that it left with the cluster.
     fn kept(&mut self, run: RunId, number: u64, refusal: Option<String>);
+    /// The lease of a session, by its number, ends then.
+    fn renew(&mut self, session: u64, until: Timestamp);
+    /// The process stands still, or goes on.
+    fn set_paused(&mut self, is_paused: bool);
     fn next_alarm(&self) -> Option<Timestamp>;
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()>;
     fn take_inputs(&mut self, now: Timestamp) -> Vec<Input>;
@@ -52,6 +56,8 @@ impl World {
     }
 
     pub(super) fn start_real(&mut self, host: &MemberName, start: &StartChild) -> bool {
+        // It may hold its claim by a lease that has just begun.
+        self.renew_real(host);
         let Some(real) = self.real(host) else { return false };
         real.start(host, start.clone());
         true
@@ -70,10 +76,12 @@ impl World {
         true
     }
 
-    pub(super) fn absorb(&mut self, host: &MemberName, run: RunId, state: Bytes) {
+    pub(super) fn absorb(&mut self, host: &MemberName, child: ChildId, run: RunId, state: Bytes) {
         if let Some(real) = self.real(host) {
-            real.absorb(run, state);
+            return real.absorb(run, state);
         }
+        let state = read_state(&state);
+        self.see(Fact::Absorbed { host: host.clone(), child, run, state });
     }
 
     pub(super) fn kept(
@@ -94,20 +102,36 @@ impl World {
 
     /// Ready once a run has something to tell.
     pub(crate) fn poll_real(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let ups = self.hosts.values_mut().filter_map(|host| host.up.as_mut()?.real.as_mut());
+        let ups = self.hosts.values_mut().filter_map(|host| host.up.as_mut());
+        let ups = ups.filter(|up| !up.stall.is_paused()).filter_map(|up| up.real.as_mut());
         let told = ups.map(|real| real.poll(context)).filter(Poll::is_ready).count();
         if told > 0 { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Takes what runs have told.
+    /// Takes what runs have told, and tells them of their leases.
     pub(crate) fn take_real(&mut self) {
         let now = self.now;
         let names: Vec<MemberName> = self.hosts.keys().cloned().collect();
         for host in names {
+            if self.up(&host).is_none_or(|up| up.stall.is_paused()) {
+                continue;
+            }
+            self.renew_real(&host);
             let inputs = self.real(&host).map(|real| real.take_inputs(now)).unwrap_or_default();
             for input in inputs {
                 self.take_input(&host, input);
             }
+        }
+    }
+
+    fn renew_real(&mut self, host: &MemberName) {
+        let now = self.now;
+        let Some(up) = self.up(host) else { return };
+        let (clock, joins) = (up.clock, up.joins);
+        let Some(session) = up.session else { return };
+        let lease = self.backend.contact(now, session, clock).lease;
+        if let Some((lease, real)) = lease.zip(self.real(host)) {
+            real.renew(joins, clock.world_time(lease, now));
         }
     }
 
@@ -157,6 +181,16 @@ impl World {
         self.options.settle
     }
 
+    /// How long it takes until a death is noticed.
+    pub(crate) const fn detection(&self) -> Duration {
+        self.options.detection
+    }
+
+    /// Members whose process runs.
+    pub(crate) fn live(&self) -> impl Iterator<Item = &MemberName> {
+        self.hosts.iter().filter(|(_, host)| host.up.is_some()).map(|(name, _)| name)
+    }
+
     pub(crate) const fn picture(&self) -> &Picture {
         &self.picture
     }
@@ -186,7 +220,8 @@ impl World {
     /// When something happens next that no child brings about.
     pub(crate) fn next_at(&self) -> Option<Timestamp> {
         let steps = self.backend.next_step_at();
-        let ups = self.hosts.values().filter_map(|host| host.up.as_ref()?.real.as_ref());
+        let ups = self.hosts.values().filter_map(|host| host.up.as_ref());
+        let ups = ups.filter(|up| !up.stall.is_paused()).filter_map(|up| up.real.as_ref());
         let alarms = ups.filter_map(|real| real.next_alarm());
         self.agenda.next_at().into_iter().chain(steps).chain(alarms).min()
     }

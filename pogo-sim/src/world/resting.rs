@@ -99,7 +99,9 @@ impl World {
         if let Some(missing) = self.missing.as_ref().filter(|it| it.is_unchanged(self)) {
             return Err(missing.violation.clone());
         }
+        let claims = self.backend.store().map(|store| store.holders());
         let rest = Rest {
+            claims,
             picture: &self.picture,
             oracle: &self.oracle,
             nodes: self.expected_hosts().filter_map(|name| self.node_view(name)).collect(),

@@ -96,6 +96,9 @@ impl World {
         let until = now + lasts;
         let was_paused = up.stall.is_paused();
         up.stall.until = up.stall.until.max(Some(until));
+        if let Some(real) = &mut up.real {
+            real.set_paused(true);
+        }
         if !was_paused {
             self.backend.pause(clock, &process);
             self.see(Fact::Paused { host: name.clone() });
@@ -116,6 +119,9 @@ impl World {
         let clock = self.true_clock();
         let Some(up) = self.current(process).filter(|up| up.stall.is_paused()) else { return };
         up.stall.until = None;
+        if let Some(real) = &mut up.real {
+            real.set_paused(false);
+        }
         self.see(Fact::Resumed { host: process.host.clone() });
         self.fence(process);
         self.backend.resume(clock, process);
@@ -222,6 +228,10 @@ impl World {
         let now = self.now;
         let Some(up) = self.current(process) else { return };
         up.is_fenced = false;
+        if up.real.is_some() {
+            // Their polls look at the lease themselves.
+            return;
+        }
         let (clock, session) = (up.clock, up.session);
         // A blocked thread drops nothing.
         let strict: Vec<_> = up

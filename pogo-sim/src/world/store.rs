@@ -23,6 +23,9 @@ impl World {
             let held = self.held_by_all();
             self.see(Fact::DataLost { held });
         }
+        if may_lose && matches!(op, StoreOp::RestoreAbove) {
+            self.see(Fact::CopyOpened);
+        }
         self.see(Fact::Disturbed("the store"));
         if may_lose {
             self.on_store_loss();
@@ -116,6 +119,7 @@ fn operate(store: &mut StoreModel, now: Timestamp, op: &StoreOp) -> bool {
         StoreOp::Compact => store.compact(),
         StoreOp::Stale(member, by) => store.set_stale(now, member, *by),
         StoreOp::Expire(member) => store.expire(now, member),
+        StoreOp::Unclaim(child) => store.unclaim(now, child),
         StoreOp::Failover(lost) => store.fail_over(now, *lost),
         StoreOp::Wipe => store.wipe(now),
         StoreOp::BackUp => store.back_up(),

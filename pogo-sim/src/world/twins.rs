@@ -66,7 +66,7 @@ impl World {
         };
         twin.tries += 1;
         if twin.tries > TRIES {
-            return self.end_twin(&process.host, None);
+            return self.end_twin(&process.host);
         }
         let clock = Now { mono: self.now, ..twin.clock.read(self.now) };
         self.sessions += 1;
@@ -86,7 +86,7 @@ impl World {
             return false;
         }
         match what {
-            Tidings::Joined(session, ..) => self.end_twin(&process.host, Some(*session)),
+            Tidings::Joined(..) => self.end_twin(&process.host),
             Tidings::Refused(error) => {
                 let (host, why) = (process.host.clone(), error.to_string());
                 self.see(Fact::Refused { host, why });
@@ -100,7 +100,7 @@ impl World {
     /// Ends every second process.
     pub(super) fn end_twins(&mut self) {
         for host in self.twins.keys().cloned().collect::<Vec<_>>() {
-            self.end_twin(&host, None);
+            self.end_twin(&host);
         }
         let strays = self.hosts.iter().filter(|(machine, host)| **machine != host.name);
         for machine in strays.map(|(machine, _)| machine.clone()).collect::<Vec<_>>() {
@@ -110,9 +110,9 @@ impl World {
     }
 
     /// Ends the second process on a machine, if there is one.
-    pub(super) fn end_twin(&mut self, host: &MemberName, session: Option<Session>) {
+    pub(super) fn end_twin(&mut self, host: &MemberName) {
         if let Some(twin) = self.twins.remove(host) {
-            self.backend.crash(self.true_clock(), &twin.process, session, false);
+            self.backend.crash(self.true_clock(), &twin.process, false);
             self.see(Fact::Disturbed("the second process under a name has ended"));
         }
     }

@@ -1,6 +1,7 @@
 //! Users' own children in a simulated cluster.
 
 mod calls;
+mod paused;
 
 use std::{
     sync::{

@@ -4,6 +4,7 @@
 //! `RUSTFLAGS="--cfg pogo_mutants" cargo test -p pogo-sim --target-dir target/mutants --test main
 //! mutants -- --nocapture`; what is printed is kept in `MUTANTS.md`.
 
+mod plans;
 mod table;
 
 use std::{
@@ -138,44 +139,3 @@ fn collect(dir: &Path, planted: &mut BTreeSet<String>) {
         }
     }
 }
-
-/// A child is terminated while a member is away for longer than tombstones are looked through.
-const LONG_AWAY: &str = "\
-set backend=gossip
-0 boot m0
-0 boot m1
-0 boot m2
-2000 start m0 c0,c1,c2,c3,c4,c5 start=20ms stop=5ms
-6000 cut m2
-12000 terminate m0 c0
-12000 terminate m1 c1
-1250000 heal
-";
-
-/// A store is restored under its old id, with a higher revision, and without a child that was accepted since.
-const RESTORED_ABOVE: &str = "\
-set backend=store
-0 boot m0
-0 boot m1
-0 boot m2
-2000 start m0 c0,c1,c2 start=20ms stop=5ms
-6000 store back-up
-7000 start m1 c3 start=20ms stop=5ms
-12000 store restore-above
-30000 heal
-";
-
-/// The member that runs a temporary child crashes.
-const TEMPORARY_CRASH: &str = "\
-0 boot m0
-0 boot m1
-0 boot m2
-2000 start m0 c0,c1,c2 start=20ms then=end:60000ms stop=5ms restart=temporary
-4000 crash m0 silent
-14000 boot m0
-16000 crash m1 noticed
-20000 boot m1
-22000 crash m2 noticed
-24000 boot m2
-30000 heal
-";

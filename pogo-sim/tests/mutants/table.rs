@@ -5,6 +5,8 @@ use std::fmt;
 use pogo_core::spec::Exclusivity;
 use pogo_sim::{plan::BackendKind, scenario::cluster::Shape};
 
+use super::plans;
+
 /// A planted fault.
 #[derive(Debug)]
 pub(super) struct Mutant {
@@ -100,7 +102,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "restored store above is not noticed",
         "nobody writes back what a restored store has lost (R15, store)",
-        Over::Plan(super::RESTORED_ABOVE),
+        Over::Plan(plans::RESTORED_ABOVE),
         3,
     ),
     of("start bears no token", "the resource is told no token (R18)", STRICT, 5),
@@ -128,7 +130,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "temporary start is not marked first",
         "the one start is not recorded before it (R5)",
-        Over::Plan(super::TEMPORARY_CRASH),
+        Over::Plan(plans::TEMPORARY_CRASH),
         5,
     ),
     of("completed child starts again", "a normal end is a failure (R4)", hub("completed"), 5),
@@ -190,7 +192,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "tombstone dropped at GC",
         "a member that was away brings a child back (R19)",
-        Over::Plan(super::LONG_AWAY),
+        Over::Plan(plans::LONG_AWAY),
         3,
     ),
     of("nobody contradicts", "a suspect does not refute its death (gossip)", gossip("swarm"), 20),
@@ -200,5 +202,59 @@ pub(super) const MUTANTS: &[Mutant] = &[
         "lost records are never found (gossip)",
         gossip("terminated"),
         20,
+    ),
+    of(
+        "completion marks the newest version",
+        "a child that ends as it is replaced takes its replacement along (R4)",
+        hub("at-once"),
+        20,
+    ),
+    of(
+        "state of the superseded is dropped",
+        "the survivor never has what the other one left (R9)",
+        hub("netsplit"),
+        20,
+    ),
+    of(
+        "release forgets failures",
+        "a child leaves its quarantine by a move (R11)",
+        Over::Plan(plans::QUARANTINED_MOVE),
+        5,
+    ),
+    of(
+        "release never runs out",
+        "who released a child never takes it again (R7)",
+        Over::Plan(plans::RELEASE_NOT_TAKEN),
+        20,
+    ),
+    of(
+        "mass loss is not waited for",
+        "who is back first after an outage starts everything (R22)",
+        Over::Plan(plans::ALL_EVICTED),
+        10,
+    ),
+    of(
+        "claims are not doubted after a gap",
+        "a child runs on without its claim (R25)",
+        Over::Plan(plans::CLAIM_GONE_IN_A_GAP),
+        3,
+    ),
+    of(
+        "namesake's former start stays",
+        "two starts of one name own the same children (R13)",
+        Over::Plan(plans::NAMESAKE_IN_A_GAP),
+        5,
+    ),
+    of(
+        "drained holder ranks as before",
+        "its successor gives way to the one that it relieves (R8)",
+        Over::Plan(plans::START_FIRST_DRAIN),
+        20,
+    ),
+    of(
+        "who was away is believed",
+        "to one that was cut off all others are dead (gossip)",
+        gossip("swarm"),
+        200,
     ),
 ];

@@ -6,11 +6,16 @@ use std::{fs, path::Path};
 use pogo_sim::{plan::Plan, world::run_plan};
 
 fn holds(name: &str) {
+    assert!(starts_of(name) > 0);
+}
+
+/// How often the plan, which breaks no law, starts children.
+fn starts_of(name: &str) -> u64 {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
     let plan: Plan = fs::read_to_string(file).unwrap().parse().unwrap();
     let outcome = run_plan(&plan);
     assert_eq!(outcome.violation, None);
-    assert!(outcome.stats.starts > 0);
+    outcome.stats.starts
 }
 
 /// A draining member launched what it had prepared before it was asked to drain (S13).
@@ -324,4 +329,215 @@ fn member_renews_again_after_a_renewal_without_an_answer() {
 #[test]
 fn strict_child_of_a_slow_process_may_be_seen_to_end_late() {
     holds("slow-process-ends-late.plan");
+}
+
+/// A change got no certain answer, and the next try was told of a child that nobody else had heard of (R3).
+#[test]
+fn child_is_called_present_once_the_others_have_it_over_gossip() {
+    holds("gossip-present-only-here.plan");
+}
+
+/// Two members were found dead at one moment, and a change was accepted between the two (R3).
+#[test]
+fn change_waits_for_all_that_is_known_of_deaths_over_gossip() {
+    holds("gossip-deaths-at-one-moment.plan");
+}
+
+/// A member was alone but for one that was joining, and accepted a change (R3; the law).
+#[test]
+fn member_beside_a_newcomer_accepts_changes_alone_over_gossip() {
+    holds("gossip-alone-beside-a-newcomer.plan");
+}
+
+/// A member yielded a child that had just failed there, was handed it at once, and started it without a delay (R11).
+#[test]
+fn delay_outlasts_a_release_by_one_that_failed_too() {
+    holds("delay-outlasts-a-release.plan");
+}
+
+/// A cordoned member that waited for claims started their children where nobody else could own them (R23).
+#[test]
+fn cordoned_member_starts_nothing_though_nobody_else_may() {
+    assert_eq!(starts_of("cordoned-with-nobody-else.plan"), 0);
+}
+
+/// Two members that waited for no news started a child microseconds after they had met (S7; the law).
+#[test]
+fn start_takes_time_over_the_fastest_ways_too() {
+    holds("start-takes-its-time.plan");
+}
+
+/// Two instances gave way to a third one whose member had died, as the feed was slow (L2; the law).
+#[test]
+fn instances_may_give_way_to_one_of_whose_death_the_feed_tells_late() {
+    holds("death-told-by-a-slow-feed.plan");
+}
+
+/// An operator put a copy of the store back and let members reach it at once (S1; the law).
+#[test]
+fn tokens_keep_strict_runs_apart_where_a_copy_serves_at_once() {
+    holds("copy-that-serves-at-once.plan");
+}
+
+/// Children that crashes may have put into quarantine began together once all was quiet (S10; the law).
+#[test]
+fn children_that_were_struck_may_begin_in_a_cluster_at_rest() {
+    holds("struck-children-begin-at-rest.plan");
+}
+
+/// A member whose clock was ahead could write neither that a state was used nor the next one (R9).
+#[test]
+fn used_state_is_not_given_again_where_its_mark_was_refused_over_gossip() {
+    holds("gossip-used-state-is-not-given-again.plan");
+}
+
+/// A release was taken back before its member had left, and came ahead of the state that it named (R9).
+#[test]
+fn state_that_comes_behind_its_release_is_read_over_gossip() {
+    holds("gossip-state-behind-its-release.plan");
+}
+
+/// Two instances were told to stop at once, and each handed its state over (R9).
+#[test]
+fn of_two_that_hand_over_at_once_one_tells_its_loss_over_gossip() {
+    holds("gossip-two-hand-over-at-once.plan");
+}
+
+/// A member had been draining for long, in no view any more, when it left its quorum (S18; the law).
+#[test]
+fn quorum_may_end_with_a_member_that_drained_for_long_over_gossip() {
+    holds("gossip-quorum-ends-with-a-drain.plan");
+}
+
+/// An island replaced a child below its termination on another, which had the higher clock (S4, R2; the law; random
+/// clusters, seed 2944).
+#[test]
+fn changes_on_islands_that_have_not_met_are_ordered_by_their_clocks() {
+    holds("gossip-islands-go-by-their-clocks.plan");
+}
+
+/// A member that had formed an island over slow ways truly said that it knew no such child (S5, R12; the law; random
+/// clusters, seed 3271).
+#[test]
+fn island_may_say_that_there_is_no_child_of_which_it_has_not_heard() {
+    holds("gossip-island-has-not-heard.plan");
+}
+
+/// Members met again over ways as slow as their dials are patient, and a duplicate ran longer (L2, R8; the law; swarm,
+/// seed 346).
+#[test]
+fn duplicates_may_last_longer_where_ways_have_become_slow() {
+    holds("gossip-ways-that-became-slow.plan");
+}
+
+/// A member saw enough others again before it next read who answers, and tried a failing child beside its
+/// new holder as if it had never been out of its quorum (R17).
+#[test]
+fn quorum_that_members_make_whole_again_is_a_new_one() {
+    holds("quorum-begins-with-its-members.plan");
+}
+
+/// The time to take a released quorum child up was shorter than its taker's report took: its releaser and its
+/// taker both began it (R7, R17).
+#[test]
+fn released_quorum_child_is_waited_for_while_news_may_be_on_its_way() {
+    holds("released-to-a-taker-that-is-slow-to-tell.plan");
+}
+
+/// A member heard that it was uncordoned as the sides of a division were drawn anew, and was given a child (S8;
+/// the law).
+#[test]
+fn child_may_move_when_a_changed_division_brings_news_of_a_cordon() {
+    holds("cordon-is-told-as-a-division-changes.plan");
+}
+
+/// Members read what the end of all faults had brought them only when something else happened (S7; the world).
+#[test]
+fn members_read_at_once_what_the_end_of_a_division_brings() {
+    holds("news-at-the-end-of-all-faults.plan");
+}
+
+/// A start found the child present while its termination had no answer yet, and was accepted (R3).
+#[test]
+fn start_behind_an_unanswered_termination_holds_over_gossip() {
+    holds("gossip-start-behind-an-unanswered-end.plan");
+}
+
+/// A cordoned member launched what it had prepared for as long as its owner was cut off (R23).
+#[test]
+fn cordoned_member_gives_up_what_it_only_prepared() {
+    holds("cordoned-before-its-start.plan");
+}
+
+/// A newcomer took the name of a member that had been cut off, and had not heard of that (R17).
+#[test]
+fn newcomer_waits_for_what_its_predecessor_may_run_over_gossip() {
+    holds("gossip-newcomer-hears-of-its-predecessor.plan");
+}
+
+/// A child killed one member after the other, each before the next had joined, so nobody counted that (R11; the
+/// world).
+#[test]
+fn cluster_whose_members_die_unseen_need_not_come_to_rest() {
+    holds("gossip-killed-one-by-one.plan");
+    holds("killed-one-by-one.plan");
+}
+
+/// A member that came back after long had its former list, and clocks had gone back meanwhile (R13).
+#[test]
+fn member_that_was_away_never_sees_two_starts_of_one_name() {
+    holds("gossip-namesake-of-a-former-session.plan");
+}
+
+/// An instance gave way to one that was on its way to another member (R9).
+#[test]
+fn state_left_for_an_instance_follows_it_to_another_member() {
+    holds("state-follows-who-has-moved-on.plan");
+}
+
+/// Each took the other's state for one that somebody had been given (R9).
+#[test]
+fn loss_of_one_of_two_states_handed_over_at_once_is_told_on_the_hub() {
+    holds("two-hand-over-at-once.plan");
+}
+
+/// Nobody told the hub that a process had ended which did not know of its new stay (L3; the world).
+#[test]
+fn process_that_ends_as_it_joins_again_leaves_its_name_free() {
+    holds("hub-joins-again-as-it-crashes.plan");
+}
+
+/// The start was decided while the others were there (R22).
+#[test]
+fn member_whose_stay_was_ended_takes_nothing_over_that_it_had_decided_on() {
+    holds("start-decided-before-an-eviction.plan");
+    holds("start-decided-before-a-loss.plan");
+}
+
+/// The clocks were set right, and it asked nobody again (R2).
+#[test]
+fn member_that_was_refused_for_its_clock_joins_once_all_clocks_are_right_over_gossip() {
+    holds("gossip-refused-by-clocks-since-set-right.plan");
+}
+
+/// It was there, and had not said yet what it held (R17).
+#[test]
+fn quorum_child_is_not_started_beside_a_member_that_is_coming_back_with_it() {
+    holds("quorum-newcomer-beside-one-that-returns.plan");
+}
+
+/// The release was gone with its member before it was taken up (R11).
+#[test]
+fn quarantine_goes_on_after_a_drain_that_had_no_time() {
+    holds("quarantine-outlives-a-drain-without-time.plan");
+}
+
+/// Each was on its way when the law held that it must be there (S7, S16, S18, S20, L1; the laws).
+#[test]
+fn laws_wait_for_what_is_on_its_way() {
+    holds("cordoned-as-a-division-ends.plan");
+    holds("restart-as-another-hands-over.plan");
+    holds("gossip-replaced-by-a-slow-member.plan");
+    holds("state-left-over-a-slow-feed.plan");
+    holds("start-as-long-as-its-limit.plan");
 }

@@ -128,6 +128,13 @@ fn anything_at_any_time_keeps_the_laws() {
 }
 
 #[test]
+fn two_things_within_one_round_trip_keep_the_laws() {
+    for backend in [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip] {
+        holds_on(backend, "at-once", 0..40);
+    }
+}
+
+#[test]
 fn plan_that_went_through_its_text_runs_the_same() {
     let scenario = scenario::find("swarm").unwrap();
     let plan = (scenario.plan)(3);

@@ -18,6 +18,8 @@ mod catching_up;
 #[cfg(test)]
 mod conformance;
 #[cfg(test)]
+mod counters;
+#[cfg(test)]
 mod deadline;
 #[cfg(test)]
 mod divisions;

@@ -210,7 +210,11 @@ impl Replay {
                 }
             }
             Event::Evicted => *evicted = true,
-            Event::Reset { .. } | Event::Synced | Event::ClaimFree(_) | Event::Health(_) => {}
+            Event::Reset { .. }
+            | Event::Synced
+            | Event::ClaimFree(_)
+            | Event::Health(_)
+            | Event::Lost(..) => {}
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::{
     membership::Health,
+    mutant::planted,
     node::{Event, Node, timers::Timer},
 };
 
@@ -11,6 +12,9 @@ impl Node {
         let Some(window) = self.session.capabilities.as_ref().map(|it| it.detection) else {
             return;
         };
+        if planted("mass loss is not waited for") {
+            return;
+        }
         if self.is_degraded_lately() && self.members.len() * 2 < self.session.members_when_degraded
         {
             self.session.mass_loss = true;

@@ -215,7 +215,13 @@ fn plan_released(child: &Child, to: BootId, until: Timestamp, scene: &Scene<'_>)
         Step::Drop(DropWhy::TakenUp)
     } else if in_vain {
         Step::Drop(DropWhy::NobodyEligible)
-    } else if until <= scene.now || !scene.members.is_live(to) {
+    } else if scene.leaving == Leaving::Now && !child.reports.iter().any(Seen::is_holder) {
+        // Nobody here waits for that, and the others count the time themselves. Were it taken back
+        // before this member has left, its successor might hear of neither release nor state (R9).
+        Step::Nothing
+    } else if (until <= scene.now && !planted("release never runs out"))
+        || !scene.members.is_live(to)
+    {
         Step::Drop(DropWhy::NotTakenUp)
     } else {
         Step::WaitUntil(until)
@@ -247,11 +253,10 @@ fn plan_move(
     let draining = scene.leaving == Leaving::Drain;
     match child.owner {
         Some(owner) if owner == scene.me => None,
-        Some(_) if scene.cordoned && !draining && only_waits_for_its_claim(child, local) => {
-            Some(Step::Drop(DropWhy::Cordoned))
+        // A cordon keeps what is there, whether or not anybody else may own it.
+        _ if scene.cordoned && !draining => {
+            only_waits_for_its_claim(child, local).then_some(Step::Drop(DropWhy::Cordoned))
         }
-        // A cordon keeps what is there.
-        _ if scene.cordoned && !draining => None,
         _ if spec.restart == Restart::Temporary => None,
         // Whoever released it here keeps saying so until it has seen it held here.
         _ if matches!(&local.phase, Phase::Preparing(needs) if needs.report) => None,
@@ -275,7 +280,8 @@ fn plan_move(
 /// that the backend has not granted yet, which may take a lease time.
 fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
     let waits = matches!(&local.phase, Phase::Preparing(needs) if needs.claim && !needs.report);
-    waits && local.attempt == 0 && local.spec.restart != Restart::Temporary && child.state.is_none()
+    let is_unused = child.state.is_none() && local.missing.is_none();
+    waits && local.attempt == 0 && local.spec.restart != Restart::Temporary && is_unused
 }
 
 /// Whether the run may begin here. What belongs elsewhere by now waits to be wanted there: it
@@ -399,7 +405,7 @@ fn standing<'a>(
                 }
             }
             ReportPhase::Released { to, .. } => {
-                let until = seen.since + scene.config.handover_timeout;
+                let until = seen.since + scene.handover_timeout(spec);
                 if scene.members.is_live(*to) && until > scene.now {
                     return Standing::ReleasedElsewhere(until);
                 }

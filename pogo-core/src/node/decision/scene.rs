@@ -75,6 +75,15 @@ impl Scene<'_> {
             && (released.since < self.tenure.returned() || self.settling_gate(spec).is_some())
     }
 
+    /// How long a child that was released waits to be taken up. One of a quorum must not begin elsewhere
+    /// while its taker's report may still be on its way: a detection window at least (R7, R17).
+    pub(in crate::node) fn handover_timeout(&self, spec: &ChildSpec) -> Duration {
+        match self.bond(spec) {
+            Some(Bond::Quorum { .. }) => self.config.handover_timeout.max(self.tenure.window()),
+            Some(Bond::Lease { .. }) | None => self.config.handover_timeout,
+        }
+    }
+
     /// Why a run of `spec` may not begin here, if so (R16, R17).
     pub(in crate::node) fn tenure_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
         let bond = self.bond(spec)?;
@@ -112,10 +121,11 @@ impl Scene<'_> {
     /// How long those are waited for that may still run a quorum child.
     pub(super) fn wait_for_losses(&self, spec: &ChildSpec) -> Wait {
         let Some(Bond::Quorum { size }) = self.bond(spec) else { return Wait::None };
-        // More there cannot be; and they answer, so that what is seen of them is no old picture.
+        // More there cannot be; and they answer, so that what is seen of them is no old picture. What one
+        // runs that is only joining is not known yet.
         let all = size.saturating_add(size.get() - 1);
         let all_are_here = self.members.have_agreed()
-            && self.members.len() >= all.get() as usize
+            && self.members.active().count() >= all.get() as usize
             && self.tenure.until(Bond::Quorum { size: all }, self.members) > self.now;
         self.losses.wait(size, spec.shutdown, self.tenure.window(), all_are_here)
     }

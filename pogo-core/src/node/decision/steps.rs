@@ -113,7 +113,7 @@ impl Node {
             Step::Stop(cause) => self.stop(id, cause),
             Step::Release { to } => {
                 // What no attempt has used yet goes with it.
-                let unused = self.children.get(id).and_then(|child| child.state);
+                let unused = self.children.get(id).and_then(Child::unused_state);
                 self.begin_release(id, to, unused);
             }
             Step::Drop(why) => self.apply_drop(id, why),
@@ -196,7 +196,11 @@ impl Node {
         if let Some(child) = self.children.edit(id) {
             child.note(wall, note);
             if let Some(local) = child.local.take() {
+                let is_lost = local.tells_loss();
                 child.former = Former::of(local);
+                if is_lost {
+                    self.tell_state_missing(id);
+                }
             }
         }
         self.children.index_local(id);

@@ -92,7 +92,8 @@ fn stands_in_the_way(local: &Local, theirs: &Seen) -> bool {
 
 fn compare(key: ChildKey, a: Rank, b: Rank, local: &Local, scene: &Scene<'_>) -> Ordering {
     let start_first = local.spec.handover == Handover::StartFirst;
-    let stays = |boot| !start_first || !is_draining(boot, scene.members);
+    let pays_no_heed = !start_first || planted("drained holder ranks as before");
+    let stays = |boot| pays_no_heed || !is_draining(boot, scene.members);
     a.version
         .cmp(&b.version)
         .then(a.claim.cmp(&b.claim))

@@ -46,8 +46,9 @@ pub(in crate::node) struct Tenure {
     /// The window within which a contact counts: that of detection.
     window: Duration,
     runs: BTreeMap<Bond, usize>,
-    /// The sizes of quorum that children ask for, and whether this member is in each.
-    quorums: BTreeMap<NonZeroU32, bool>,
+    /// The sizes of quorum that children ask for, and until when this member was to be in each by
+    /// what was known when that last changed.
+    quorums: BTreeMap<NonZeroU32, Timestamp>,
     /// How often this member has come into a quorum: what was held before may run elsewhere.
     returns: u64,
     /// When it last came into one.
@@ -211,7 +212,7 @@ impl Node {
             // From now on views name all that are seen.
             self.publisher.view_changed();
         }
-        self.tenure.quorums.insert(size, false);
+        self.tenure.quorums.insert(size, Timestamp::ZERO);
         self.recount_losses();
         self.await_tenure();
     }
@@ -257,13 +258,6 @@ impl Node {
     }
 
     pub(in crate::node) fn on_contact(&mut self, contact: Contact) {
-        let now = self.now.mono;
-        for size in self.tenure.quorums.keys().copied().collect::<Vec<_>>() {
-            if self.tenure.until(Bond::Quorum { size }, &self.members) <= now {
-                // Read late: whether it went on meanwhile nobody knows.
-                self.tenure.quorums.insert(size, false);
-            }
-        }
         let known = std::mem::replace(&mut self.tenure.lease, contact.lease);
         if known.is_some_and(|until| until <= self.now.mono) {
             // Nobody looked while it may have been over, and claims free.
@@ -289,11 +283,10 @@ impl Node {
             .map(|bond| (*bond, self.tenure.until(*bond, &self.members)))
             .collect();
         let bounded = |until: &Timestamp| *until > now && *until != Timestamp::MAX;
-        let sizes = self.tenure.quorums.iter().filter(|(_, is_in)| **is_in);
         // Looked at before it would be over, so that it is known whether it went on.
         let early = self.tenure.window / 8;
-        let quorums: Vec<_> = sizes
-            .map(|(size, _)| self.tenure.until(Bond::Quorum { size: *size }, &self.members))
+        let in_them = self.tenure.quorums.values().copied().filter(|until| *until > now);
+        let quorums: Vec<_> = in_them
             .map(|until| if until == Timestamp::MAX { until } else { until.earlier_by(early) })
             .map(|look| look.max(now + early / 8))
             .collect();
@@ -317,8 +310,9 @@ impl Node {
         }
     }
 
-    /// A member is gone: what rested on its being there stops now, not at the next look (R17).
-    pub(in crate::node) fn judge_lost_quorums(&mut self) {
+    /// A member has come or is gone. What rested on its being there stops now, and a quorum that it
+    /// makes whole begins now, not at the next look (R17).
+    pub(in crate::node) fn judge_changed_quorums(&mut self) {
         if self.tenure.is_about_quorum() {
             self.judge_tenure();
         }
@@ -342,20 +336,19 @@ impl Node {
         }
     }
 
-    /// A member that comes into a quorum does not know what those do whom it has not met since.
+    /// A member that comes into a quorum does not know what those do whom it has not met since. Where
+    /// it was over by what was known, whether it went on meanwhile nobody knows.
     fn judge_quorums(&mut self) {
         let now = self.now.mono;
-        let sizes: Vec<_> = self.tenure.quorums.iter().map(|(size, was)| (*size, *was)).collect();
-        for (size, was) in sizes {
-            let is = self.tenure.until(Bond::Quorum { size }, &self.members) > now;
-            if is != was {
-                self.tenure.quorums.insert(size, is);
-                if is {
-                    self.tenure.returns += 1;
-                    self.tenure.returned = now;
-                    self.losses.meet_strangers();
-                    self.recount_losses();
-                }
+        let quorums: Vec<_> = self.tenure.quorums.iter().map(|(size, it)| (*size, *it)).collect();
+        for (size, known) in quorums {
+            let until = self.tenure.until(Bond::Quorum { size }, &self.members);
+            self.tenure.quorums.insert(size, until);
+            if known <= now && until > now {
+                self.tenure.returns += 1;
+                self.tenure.returned = now;
+                self.losses.meet_strangers();
+                self.recount_losses();
             }
         }
     }

@@ -84,7 +84,7 @@ pub(in crate::node) struct Desired {
 }
 
 /// A spec record without its spec.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::node) struct SpecRecordHead {
     pub(in crate::node) generation: crate::id::Generation,
     pub(in crate::node) restarts_asked: u64,
@@ -110,6 +110,11 @@ impl Desired {
             (Stage::Live | Stage::Spent(_), Some((spec, _))) => Some(spec),
             (Stage::Done, _) | (_, None) => None,
         }
+    }
+
+    /// Whether two members asked for the same at one moment, neither knowing of the other's write (R3).
+    pub(super) fn asks_the_same(&self, other: &Self) -> bool {
+        self.value.is_some() && self.value == other.value
     }
 
     /// The process that took the one start of a temporary child (R5).
@@ -189,6 +194,16 @@ impl Child {
 
     pub(in crate::node) fn is_temporary(&self) -> bool {
         self.wanted().is_some_and(|(spec, _)| spec.restart == Restart::Temporary)
+    }
+
+    /// The newest state that no instance has used, or that one would have to be newer than.
+    pub(in crate::node) fn unused_state(&self) -> Option<Lineage> {
+        self.state.max(self.local.as_ref().and_then(|local| local.missing))
+    }
+
+    /// Whether the handed-over state that stands is what this process wrote.
+    pub(in crate::node) fn has_state_by(&self, author: BootId) -> bool {
+        self.state_stamp.is_some_and(|stamp| stamp.version.author == author)
     }
 
     pub(in crate::node) fn report_by(&self, boot: BootId) -> Option<&Seen> {

@@ -3,7 +3,7 @@
 use super::members::{Member, ViewChange};
 use crate::{
     id::{BootId, MemberId},
-    membership::{DownReason, MemberInfo},
+    membership::{DownReason, MemberInfo, MemberStatus},
     mutant::planted,
     node::{Event, Node, wire::ViewRecord},
 };
@@ -12,11 +12,18 @@ impl Node {
     pub(in crate::node) fn on_member_info(&mut self, info: MemberInfo) {
         let boot = info.id.boot;
         // A snapshot names who took a name over before its end tells that the former one is gone:
-        // two of one name would own the same children (R13).
+        // two of one name would own the same children (R13). Where clocks went back meanwhile, the
+        // later one of two sessions may have the lower incarnation.
         let former = self.members.by_name(&info.id.name).map(|member| member.info.id.clone());
+        let is_successor = |former: &MemberId| {
+            let is_left_over = self.session.diff.lacks(former.boot);
+            former.incarnation < info.id.incarnation
+                || (is_left_over && info.status == MemberStatus::Active)
+        };
         if let Some(former) = former
             && former.boot != boot
-            && former.incarnation < info.id.incarnation
+            && is_successor(&former)
+            && !planted("namesake's former start stays")
         {
             self.on_member_down(&former, DownReason::Replaced);
         }
@@ -30,6 +37,7 @@ impl Node {
         self.after_keeping(boot, kept);
         if is_new && self.tenure.is_about_quorum() {
             self.publisher.view_changed();
+            self.judge_changed_quorums();
         }
     }
 
@@ -103,7 +111,7 @@ impl Node {
         }
         self.children.replace_member(boot, &self.members);
         self.publisher.view_changed();
-        self.judge_lost_quorums();
+        self.judge_changed_quorums();
         self.note_lost(&member.info.id, reason);
         if planted("observers miss a departure") {
             return;

@@ -3,11 +3,11 @@
 use super::child::Seen;
 use crate::{
     id::{BootId, ChildId, MemberId},
-    membership::{DownReason, Gone, OwnedUpdate},
+    membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate},
     mutant::planted,
     node::{
         Node,
-        runs::Phase,
+        runs::{Former, Phase},
         wire::{Garbage, OwnedKey, Report, ReportPhase, ViewRecord, from_packed},
     },
 };
@@ -21,7 +21,8 @@ impl Node {
         if member.boot == self.boot || !self.members.is_live(member.boot) {
             return;
         }
-        for update in updates {
+        // Where a member is asked for its children is for who asks.
+        for update in updates.into_iter().filter(|it| it.key.as_str() != CALLS_ADDRESS) {
             if let Err(garbage) = self.on_owned_update(member.boot, &update) {
                 self.drop_garbage(&update.key, &garbage);
             }
@@ -55,6 +56,9 @@ impl Node {
     }
 
     fn on_report(&mut self, id: &ChildId, by: BootId, report: Option<Report>) {
+        if report.is_none() {
+            self.inherit_failures(id, by);
+        }
         let Some(member) = self.members.get_mut(by) else { return };
         let known = self.children.get(id).is_some_and(|child| child.report_by(by).is_some());
         if report.is_none() {
@@ -63,6 +67,50 @@ impl Node {
             member.reports.insert(id.clone());
         }
         self.children.set_report(id, by, report, self.now.mono);
+    }
+
+    /// Whoever held a quarantined child back, or released it to this member, says no more of it, as where a
+    /// drain has no time: should it be started here next, the quarantine goes on (R11).
+    fn inherit_failures(&mut self, id: &ChildId, by: BootId) {
+        let Some(child) = self.children.get(id) else { return };
+        let Some(Seen { report, .. }) = child.report_by(by) else { return };
+        let waits = match &report.phase {
+            ReportPhase::Released { to, .. } => *to == self.boot,
+            ReportPhase::Backoff { .. } | ReportPhase::Quarantined { .. } => true,
+            ReportPhase::Starting
+            | ReportPhase::Running
+            | ReportPhase::Stopping
+            | ReportPhase::Moving { .. }
+            | ReportPhase::Stuck
+            | ReportPhase::Done => false,
+        };
+        if !waits || child.local.is_some() {
+            return;
+        }
+        if let Some(former) = Former::reported(report, &self.config.restart, self.now.mono)
+            && let Some(child) = self.children.get_mut(id)
+        {
+            child.former = Some(former);
+        }
+    }
+
+    /// A member died while this one was joining. What it was starting counts as if that had been seen
+    /// (R11), and what it ran may still run (R17).
+    pub(in crate::node) fn on_lost_unseen(&mut self, member: &MemberId, updates: &[OwnedUpdate]) {
+        if self.members.is_live(member.boot) {
+            return;
+        }
+        for OwnedUpdate { key, value } in updates {
+            if let Ok(OwnedKey::Report(id)) = OwnedKey::parse(key)
+                && let Some(Ok(report)) = value.as_ref().map(|bytes| Report::unpack(bytes))
+                && report.phase == ReportPhase::Starting
+                && !planted("death strikes nobody")
+                && let Some(child) = self.children.edit(&id)
+            {
+                child.strikes.add(report.version, member.boot);
+            }
+        }
+        self.note_lost(member, DownReason::Failed);
     }
 
     /// The member that reported `id` is gone.
@@ -95,6 +143,9 @@ impl Node {
             if crashed && !delay.is_zero() {
                 child.not_before = Some(now + delay);
             }
+        }
+        if !crashed {
+            self.inherit_failures(id, boot);
         }
         self.children.set_report(id, boot, None, now);
         // Its next start may be by that member's next process, which knows nothing of this one, and of

@@ -8,8 +8,7 @@ use crate::{
     membership::Gone,
     mutant::planted,
     node::{
-        Event, Node, Output,
-        runs::Phase,
+        Event, Node,
         wire::{
             Garbage, MemberRecord, SharedKey, SpecRecord, StateRecord, StrikesRecord, from_json,
             spec_key, state_key, strikes_key,
@@ -68,8 +67,12 @@ impl Node {
             return Err(Garbage::Json("the spec is another child's".to_owned()));
         }
         let desired = Desired::new(record.stamp, value, record.value);
+        let twin = known.filter(|known| known.asks_the_same(&desired)).map(|known| known.stamp);
         self.tell_overwritten(id, &desired);
         self.set_desired(id, desired);
+        if let Some(twin) = twin {
+            self.go_on_as_desired(id, twin);
+        }
         Ok(())
     }
 
@@ -124,23 +127,24 @@ impl Node {
             }
             return Ok(());
         }
+        // Who had seen it would have given its own a higher number.
+        let goes_on = child.local.as_ref().is_some_and(|local| local.keeps && local.run.is_some());
+        let unused = child.state.filter(|_| child.has_state_by(self.boot) && !goes_on);
+        let is_lost = value.as_ref().is_some_and(|value| Some(value.lineage) <= unused);
         child.state_stamp = Some(record.stamp);
         child.state = None;
         let Some(value) = value else { return Ok(()) };
         child.last_lineage = child.last_lineage.max(value.lineage);
-        let Some(by) = value.absorb_by else {
-            child.state = Some(value.lineage);
-            return Ok(());
-        };
-        let running = child.local.as_ref().and_then(|local| {
-            matches!(local.phase, Phase::Running { .. }).then_some(local.run).flatten()
-        });
-        if let (true, Some(run)) = (by == self.boot, running) {
-            self.emit(Output::Absorb { child: id.clone(), run, state: value.state });
-        }
-        if by == self.boot {
-            // It took the place of what the instance here keeps.
-            self.keep_again(id);
+        match value.absorb_by {
+            Some(by) if by == self.boot => self.absorb(id, record.stamp.version.author, value),
+            Some(_) => {}
+            None => {
+                child.state = Some(value.lineage);
+                if is_lost && record.stamp.version.author != self.boot {
+                    self.tell_state_overwritten(id);
+                }
+                self.read_late_state(id, value.lineage);
+            }
         }
         Ok(())
     }

@@ -12,21 +12,34 @@ use crate::{
         session::{Lookup, Purpose},
         wire::{SpecRecord, spec_key, to_json},
     },
-    record::Stamp,
+    record::{Record, Stamp},
     spec::{ChildSpec, SpecError},
 };
 
 /// What is next for a change.
 enum Next {
     Read,
-    Write { spec: Option<Arc<ChildSpec>>, restart: bool },
+    Write {
+        spec: Option<Arc<ChildSpec>>,
+        restart: bool,
+    },
+    /// The record that stands here, once more.
+    Repeat(Record),
     Finish(Reply),
 }
 
 impl Node {
     pub(super) fn enqueue(&mut self, id: ChangeId, change: Change) {
         let child = id.child.clone();
-        let open = OpenChange { id, change, in_flight: false, found: None, is_unsure: false };
+        let open = OpenChange {
+            id,
+            change,
+            in_flight: false,
+            found: None,
+            is_unsure: false,
+            is_repeat: false,
+            shared: None,
+        };
         self.requests.changes.entry(child.clone()).or_default().push_back(open);
         self.advance(&child);
     }
@@ -46,7 +59,7 @@ impl Node {
                 return;
             };
             let id = open.id.clone();
-            match self.next_of(open) {
+            match self.next_for_all(open) {
                 Next::Finish(reply) => {
                     self.tell_initial_differs(child);
                     self.finish_first(&id, reply);
@@ -55,6 +68,7 @@ impl Node {
                     self.outbox.get(spec_key(child), Lookup::Change(id));
                     self.set_in_flight(child);
                 }
+                Next::Repeat(record) => self.repeat(&id, record),
                 Next::Write { spec, restart } => match self.write_spec(&id, spec, restart) {
                     Some(refused) => self.finish_first(&id, refused),
                     None => self.set_in_flight(child),
@@ -74,6 +88,38 @@ impl Node {
         let present = self.children.get(id).and_then(|child| self.present(child));
         if present.is_some_and(|present| present != spec) {
             self.tell(Event::InitialDiffers { id: id.clone() });
+        }
+    }
+
+    /// Where the members keep the records between them, this one may be the only one that has what it
+    /// would call present or gone: an earlier write that nobody has acknowledged, or one whose other
+    /// holders have died. The others have to have it before a user relies on it (R3).
+    fn next_for_all(&self, open: &OpenChange) -> Next {
+        let next = self.next_of(open);
+        let Next::Finish(reply) = &next else { return next };
+        if self.session.has_compare_and_set() || !is_promise(&open.change, reply) {
+            return next;
+        }
+        // Who wrote it has it as well, while that process lives.
+        let is_held = |record: &Record| {
+            let author = record.stamp.version.author;
+            author != self.boot && self.members.is_active(author)
+        };
+        let known = self.known_record(&open.id.child).filter(|record| !is_held(record));
+        let unshared = known.filter(|record| open.shared < Some(record.stamp));
+        unshared.map_or(next, Next::Repeat)
+    }
+
+    fn known_stamp(&self, id: &ChildId) -> Option<Stamp> {
+        Some(self.children.get(id)?.desired.as_ref()?.stamp)
+    }
+
+    fn repeat(&mut self, id: &ChangeId, record: Record) {
+        let put = Put { key: spec_key(&id.child), record, expect: Expect::Newer };
+        self.outbox.put(put, Purpose::Change(id.clone()));
+        self.set_in_flight(&id.child);
+        if let Some(open) = self.current(id) {
+            open.is_repeat = true;
         }
     }
 
@@ -222,8 +268,13 @@ impl Node {
         (open.id == *id).then_some(open)
     }
 
-    pub(in crate::node) fn on_change_written(&mut self, id: &ChangeId) {
+    pub(in crate::node) fn on_change_written(&mut self, id: &ChangeId, stamp: Stamp) {
         let Some(open) = self.current(id) else { return };
+        if open.is_repeat {
+            (open.is_repeat, open.in_flight) = (false, false);
+            open.shared = Some(stamp);
+            return self.advance(&id.child);
+        }
         let reply = match &open.change {
             Change::Start { .. } => Reply::Started(vec![Ok(Started::Accepted)]),
             Change::Terminate => Reply::Terminated(Ok(Terminated::Accepted)),
@@ -235,8 +286,13 @@ impl Node {
 
     /// What the backend has is known, and has been merged: judging anew is all.
     pub(in crate::node) fn on_change_read(&mut self, id: &ChangeId, found: Option<Stamp>) {
+        let known = self.known_stamp(&id.child);
         if let Some(open) = self.current(id) {
-            open.in_flight = false;
+            if open.is_repeat && found > known {
+                // What stands there cannot be read here: nothing that is known could be put above it.
+                open.shared = found;
+            }
+            (open.is_repeat, open.in_flight) = (false, false);
             open.found = Some(Found(found));
             self.advance(&id.child);
         }
@@ -257,9 +313,27 @@ impl Node {
     }
 
     pub(in crate::node) fn on_change_refused(&mut self, id: &ChangeId, error: &MembershipError) {
+        let known = self.known_stamp(&id.child);
         let Some(open) = self.current(id) else { return };
+        if open.is_repeat {
+            // Nothing new was to be written, so the answer is what is known here.
+            (open.is_repeat, open.in_flight) = (false, false);
+            open.shared = known;
+            return self.advance(&id.child);
+        }
         let reply = open.change.failed(RequestError::Refused(error.clone()));
         self.finish_first(id, reply);
         self.advance(&id.child);
+    }
+}
+
+/// Whether a reply that writes nothing says that what was asked for holds. Of an initial child nobody
+/// is told that.
+fn is_promise(change: &Change, reply: &Reply) -> bool {
+    match (change, reply) {
+        (Change::Start { mode: StartMode::Initial, .. }, _) => false,
+        (Change::Start { .. }, Reply::Started(results)) => results.iter().all(Result::is_ok),
+        (Change::Terminate, Reply::Terminated(result)) => result.is_ok(),
+        (Change::Start { .. } | Change::Terminate | Change::Restart, _) => false,
     }
 }

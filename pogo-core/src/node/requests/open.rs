@@ -96,6 +96,10 @@ pub(super) struct OpenChange {
     pub(super) found: Option<Found>,
     /// Some member could not be asked, so what is not known here may be there all the same (R3).
     pub(super) is_unsure: bool,
+    /// What is under way is no new record, but the one that stands here already.
+    pub(super) is_repeat: bool,
+    /// The record that the others were found to have, too.
+    pub(super) shared: Option<Stamp>,
 }
 
 /// What a read found: a record of this place in the order, or none.

@@ -98,6 +98,9 @@ impl Node {
 
     /// Claims that may have passed on are asked for again; nothing begins before they are granted.
     pub(in crate::node) fn doubt_claims(&mut self) {
+        if planted("claims are not doubted after a gap") {
+            return;
+        }
         let held = |child: &Child| child.claim.is_some() && !child.claim_releasing;
         let ids: Vec<ChildId> =
             self.children.local().filter(|it| held(it.1)).map(|(id, _)| id.clone()).collect();

@@ -121,7 +121,7 @@ impl Node {
         let Some(child) = self.children.get(id) else { return };
         let desired = child.desired.as_ref().map(|it| it.stamp.version);
         let ran = child.local.as_ref().map(|it| it.version).or(desired);
-        if ran != desired {
+        if ran != desired && !planted("completion marks the newest version") {
             return self.drop_local(id, "completed, but another spec version is desired");
         }
         let Some(record) = self.staged_record(id, Stage::Done) else {
@@ -200,7 +200,8 @@ impl Node {
                 self.export(id, end.state, AfterExport::Release { to });
             }
             StopCause::Superseded { by } => {
-                self.export(id, end.state, AfterExport::Absorb { by });
+                let state = end.state.filter(|_| !planted("state of the superseded is dropped"));
+                self.export(id, state, AfterExport::Absorb { by });
             }
         }
     }

@@ -12,7 +12,7 @@ use crate::{
         wire::{More, Report, ReportPhase},
     },
     record::Version,
-    spec::{ChildSpec, Finding},
+    spec::{ChildSpec, Finding, Restart},
     time::Timestamp,
 };
 
@@ -34,6 +34,10 @@ pub(in crate::node) struct Local {
     pub(super) waits_for: Option<String>,
     /// State for every attempt until the first `ready` (R9), or what the child kept last.
     pub(super) inherited: Option<(Lineage, Bytes)>,
+    /// State that was handed over and is not read: nothing older is good any more.
+    pub(in crate::node) missing: Option<Lineage>,
+    /// Whether that is still to be told, should a run begin without it.
+    pub(super) tells_loss: bool,
     /// Whether the child keeps its state with the cluster while it runs.
     pub(in crate::node) keeps: bool,
     /// Since when another instance has run beside it, once it gives way.
@@ -175,6 +179,8 @@ pub(in crate::node) struct Former {
     failures: Failures,
     /// The delay or the quarantine that it was in.
     waits: Option<Phase>,
+    /// Whether that was on another member: it may have run well elsewhere since.
+    was_elsewhere: bool,
 }
 
 impl Former {
@@ -182,16 +188,33 @@ impl Former {
     pub(in crate::node) fn of(local: Local) -> Option<Box<Self>> {
         let Local { version, failures, phase, .. } = local;
         let waits = Some(phase).filter(|it| it.retries_at().is_some());
-        (!failures.is_clear()).then(|| Box::new(Self { version, failures, waits }))
+        (!failures.is_clear())
+            .then(|| Box::new(Self { version, failures, waits, was_elsewhere: false }))
+    }
+
+    /// The quarantine that a child is in by the last report of another member, if it is.
+    pub(in crate::node) fn reported(
+        report: &Report,
+        policy: &RestartPolicy,
+        now: Timestamp,
+    ) -> Option<Box<Self>> {
+        let mut failures = Failures::new(policy);
+        failures.inherit(report, policy, now);
+        let until = now + policy.quarantine_retry;
+        let waits = Some(Phase::Quarantined { until });
+        failures.is_excessive(policy).then(|| {
+            Box::new(Self { version: report.version, failures, waits, was_elsewhere: true })
+        })
     }
 
     /// Makes it bear on the next instance; answers what that one has to wait for first.
     pub(super) fn bear_on(self, local: &mut Local, now: Timestamp) -> Option<Phase> {
-        if self.version != local.version {
+        let waits = self.waits.filter(|it| it.retries_at() > Some(now));
+        if self.version != local.version || (self.was_elsewhere && waits.is_none()) {
             return None;
         }
         local.failures = self.failures;
-        self.waits.filter(|it| it.retries_at() > Some(now))
+        waits
     }
 }
 
@@ -227,6 +250,8 @@ impl Local {
             failure: None,
             waits_for: None,
             inherited: None,
+            missing: None,
+            tells_loss: false,
             keeps: false,
             beside: None,
             was_ready: false,
@@ -278,6 +303,30 @@ impl Local {
             endpoint: self.endpoint.clone(),
             more: More { finding: self.finding.clone(), failure },
         }
+    }
+
+    /// Whether handed-over state of this lineage is what the next attempt should be given.
+    pub(super) fn lacks(&self, lineage: Lineage) -> bool {
+        let has = self.inherited.as_ref().map(|(lineage, _)| *lineage);
+        !self.was_ready && Some(lineage) > has && Some(lineage) >= self.missing
+    }
+
+    /// Whether nothing of it has begun, been taken or been handed over.
+    pub(super) fn is_only_decided(&self) -> bool {
+        matches!(self.phase, Phase::Preparing(_))
+            && self.attempt == 0
+            && self.missing.is_none()
+            && self.spec.restart != Restart::Temporary
+    }
+
+    /// Whether its one start is being marked as taken (R5).
+    pub(super) const fn takes_its_start(&self) -> bool {
+        matches!(self.phase, Phase::Preparing(Needs { spent: true, .. }))
+    }
+
+    /// Whether a run was to be told that its state is lost, and has not begun.
+    pub(in crate::node) const fn tells_loss(&self) -> bool {
+        self.tells_loss
     }
 
     /// The member that it moves to, while it does.

@@ -1,5 +1,6 @@
 //! What runs here: each instance, from the decision to start it until nothing of it is left.
 
+mod absorbing;
 mod claims;
 mod exits;
 mod failures;

@@ -31,6 +31,7 @@ impl Node {
         }
         local.endpoint = endpoint;
         local.was_ready = true;
+        local.missing = None;
         let stays = local.keeps || planted("used state is kept");
         if !local.keeps {
             local.inherited = None;

@@ -8,6 +8,7 @@ use crate::{
     membership::{Expect, Put},
     node::{
         Event, Node,
+        picture::Child,
         session::Purpose,
         wire::{StateRecord, state_key},
     },
@@ -30,8 +31,9 @@ impl Node {
         // A child that was terminated meanwhile has no next start.
         let state = state.filter(|_| child.wanted().is_some());
         let Some(state) = state else {
-            // State that no attempt has used yet is still where it was.
-            let unused = child.state;
+            // State that no attempt has used yet is still where it was; or what stands there was used, and
+            // the one that should have followed it is missing.
+            let unused = child.unused_state();
             return self.after_export(id, then, unused);
         };
         let lineage = child.last_lineage.next();
@@ -59,21 +61,44 @@ impl Node {
     }
 
     pub(in crate::node) fn on_exported(&mut self, id: &ChildId) {
-        if let Some((then, lineage)) = self.exporting(id) {
-            self.after_export(id, then, Some(lineage));
+        let Some((then, lineage)) = self.exporting(id) else { return };
+        let Some(child) = self.children.get(id) else { return };
+        if matches!(then, AfterExport::Absorb { .. }) || child.has_state_by(self.boot) {
+            return self.after_export(id, then, Some(lineage));
         }
+        // Of two instances that hand over at once one can be followed.
+        let (stands, has_next) = (child.state, child.wanted().is_some());
+        if has_next {
+            self.tell_state_overwritten(id);
+        }
+        self.after_export(id, then, stands);
+    }
+
+    pub(in crate::node) fn tell_state_overwritten(&mut self, id: &ChildId) {
+        let reason = "another instance handed over its own at the same time".to_owned();
+        self.tell(Event::HandoverLost { id: id.clone(), reason });
     }
 
     pub(in crate::node) fn on_export_lost(&mut self, id: &ChildId, reason: &str) {
-        if let Some((then, _)) = self.exporting(id) {
-            self.tell(Event::HandoverLost { id: id.clone(), reason: reason.to_owned() });
-            self.after_export(id, then, None);
-        }
+        let Some((then, lineage)) = self.exporting(id) else { return };
+        self.tell(Event::HandoverLost { id: id.clone(), reason: reason.to_owned() });
+        // What this instance was given it has used. Whatever refuses its state (a clock that is ahead)
+        // may have refused that mark, too, so its successor is told to take nothing older.
+        let local = self.children.get(id).and_then(|child| child.local.as_ref());
+        let has_used = local.is_some_and(|local| local.was_ready && !local.keeps);
+        self.after_export(id, then, has_used.then_some(lineage));
     }
 
     /// Another handover's state was there: writes above it, with a newer lineage.
     pub(in crate::node) fn export_again(&mut self, id: &ChildId, put: Put) {
         let Some((then, _)) = self.exporting(id) else { return };
+        let is_lost = |child: &Child| {
+            child.state.is_some() && !child.has_state_by(self.boot) && child.wanted().is_some()
+        };
+        if self.children.get(id).is_some_and(is_lost) {
+            // Its author takes what is above its own for that of an instance which was given it.
+            self.tell_state_overwritten(id);
+        }
         let state = put
             .record
             .value
@@ -145,7 +170,9 @@ impl Node {
 
     /// Says that `to` may take the child.
     pub(super) fn release(&mut self, id: &ChildId, to: BootId, lineage: Option<Lineage>) {
-        let until = self.now.mono + self.config.handover_timeout;
+        let local = self.children.get(id).and_then(|child| child.local.as_ref());
+        let Some(local) = local else { return };
+        let until = self.now.mono + self.scene().handover_timeout(&local.spec);
         self.set_phase(id, Phase::Released { to, lineage, until }, "released");
     }
 }

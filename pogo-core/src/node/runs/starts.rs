@@ -16,7 +16,7 @@ use crate::{
         session::{Lookup, Purpose},
         wire::{Report, ReportPhase, StateRecord, spec_key, state_key},
     },
-    record::{Record, Stage},
+    record::{Record, Stage, Stamp},
 };
 
 /// Members that may die while a child starts before it is quarantined (R11).
@@ -33,12 +33,14 @@ impl Node {
         local.returns = self.tenure.returns();
         let mut waits = former.and_then(|former| former.bear_on(&mut local, self.now.mono));
         let mut excessive = false;
-        if let Some(report) = released {
+        if let Some(report) = released.filter(|_| !planted("release forgets failures")) {
             local.failures.inherit(report, &self.config.restart, self.now.mono);
             excessive = local.failures.is_excessive(&self.config.restart);
-            waits = None;
+            // Where it failed there, too, its delay here still holds.
+            waits = waits.filter(|_| report.failures > 0);
         }
         let lineage = handed_over(child);
+        local.missing = released_lineage(child);
         let needs = Needs {
             report: !planted("start before its report is told"),
             spent: child.is_temporary() && !planted("temporary start is not marked first"),
@@ -73,6 +75,18 @@ impl Node {
         }
     }
 
+    /// A store has ended this member's stay: what it was about to start, others may run by the time of
+    /// the next one, which decides anew (R22).
+    pub(in crate::node) fn undo_decided_starts(&mut self) {
+        let decided = self.children.local().filter(|(_, child)| {
+            child.state.is_none() && child.local.as_ref().is_some_and(Local::is_only_decided)
+        });
+        let decided: Vec<ChildId> = decided.map(|(id, _)| id.clone()).collect();
+        for id in decided {
+            self.drop_local(&id, "decided before its member's stay ended");
+        }
+    }
+
     /// Begins the instance of a newer version where the older one ran, cordoned or not.
     pub(super) fn restart_here(&mut self, id: &ChildId) {
         let wanted = self.children.get(id).is_some_and(|child| child.wanted().is_some());
@@ -88,8 +102,8 @@ impl Node {
         let Some(child) = self.children.get(id) else { return };
         let Some(local) = &child.local else { return };
         // One that was handed over since the last attempt is newer than what that was given.
-        let has = local.inherited.as_ref().map(|(lineage, _)| *lineage);
-        let lineage = handed_over(child).filter(|newest| !local.was_ready && Some(*newest) > has);
+        let newest = handed_over(child).max(local.missing);
+        let lineage = newest.filter(|newest| local.lacks(*newest));
         let needs = Needs {
             spent: false,
             // An attempt may kill its member too. During an outage nobody can be told, and the
@@ -120,12 +134,30 @@ impl Node {
         let Some(record) = self.staged_record(id, Stage::Spent(self.boot)) else { return };
         let expect = if self.session.has_compare_and_set() {
             let version = record.stamp.version;
-            Expect::Exactly(crate::record::Stamp { version, stage: Stage::Live })
+            Expect::Exactly(Stamp { version, stage: Stage::Live })
         } else {
             Expect::Newer
         };
         let put = Put { key: spec_key(id), record, expect };
         self.outbox.put(put, Purpose::Spent(id.clone()));
+    }
+
+    /// Two members asked for the same child at one moment, and the other one's write stands: what runs
+    /// here, or is complete, goes on as that (R3).
+    pub(in crate::node) fn go_on_as_desired(&mut self, id: &ChildId, former: Stamp) {
+        let Some(child) = self.children.edit(id) else { return };
+        let Some((_, version)) = child.wanted() else { return };
+        let is_it =
+            |local: &&mut Local| local.version == former.version && !local.takes_its_start();
+        let Some(local) = child.local.as_mut().filter(is_it) else { return };
+        local.version = version;
+        self.publisher.report_changed(id);
+        if former.stage > Stage::Live
+            && let Some(record) = self.staged_record(id, former.stage)
+        {
+            self.merge_shared(&spec_key(id), record.clone());
+            self.outbox.put_fact(spec_key(id), record);
+        }
     }
 
     /// The record is not what the start was to be taken of: what is there now decides.
@@ -152,22 +184,43 @@ impl Node {
 
     pub(in crate::node) fn on_state_read(&mut self, id: &ChildId, record: Option<Record>) {
         let Some(child) = self.children.get(id) else { return };
-        let expected = handed_over(child);
+        // The release that named it may be gone by now: this member has said that it takes the child.
+        let named = child.local.as_ref().and_then(|local| local.missing);
+        let expected = handed_over(child).max(named);
         let value = record.and_then(|record| record.value);
         let found = value.and_then(|bytes| StateRecord::unpack(&bytes).ok());
         let kind = child.local.as_ref().map(|local| &local.spec.kind);
         let found = found.filter(|it| Some(&it.kind) == kind);
         let state = found.filter(|it| it.absorb_by.is_none() && Some(it.lineage) >= expected);
-        if state.is_none() && expected.is_some() {
-            let reason = "the backend does not have it".to_owned();
-            self.tell(Event::HandoverLost { id: id.clone(), reason });
-        }
-        if let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut())
+        let missing = expected.filter(|_| state.is_none());
+        let Some(child) = self.children.edit(id) else { return };
+        child.last_lineage = child.last_lineage.max(expected.unwrap_or_default());
+        if let Some(local) = &mut child.local
             && let Phase::Preparing(needs) = &mut local.phase
         {
             needs.state = false;
+            local.missing = missing;
+            local.tells_loss = missing.is_some();
             local.keeps = state.as_ref().is_some_and(|it| it.is_kept);
             local.inherited = state.map(|it| (it.lineage, it.state));
+        }
+    }
+
+    pub(in crate::node) fn tell_state_missing(&mut self, id: &ChildId) {
+        let reason = "the backend does not have it".to_owned();
+        self.tell(Event::HandoverLost { id: id.clone(), reason });
+    }
+
+    /// State that comes while its start is prepared is read: the report that names it may be ahead of
+    /// it, or gone by now (R9).
+    pub(in crate::node) fn read_late_state(&mut self, id: &ChildId, lineage: Lineage) {
+        let local = self.children.get_mut(id).and_then(|child| child.local.as_mut());
+        if let Some(local) = local.filter(|local| local.lacks(lineage))
+            && let Phase::Preparing(needs) = &mut local.phase
+            && !needs.state
+        {
+            needs.state = true;
+            self.outbox.get(state_key(id), Lookup::State(id.clone()));
         }
     }
 
@@ -202,6 +255,7 @@ impl Node {
         local.finding = None;
         local.phase = Phase::Starting { since };
         let attempt = local.attempt;
+        let is_lost = std::mem::take(&mut local.tells_loss);
         let start = StartChild {
             child: id.clone(),
             run,
@@ -212,6 +266,9 @@ impl Node {
         };
         let spec = Arc::clone(&start.spec);
         self.enter_tenure(&spec);
+        if is_lost {
+            self.tell_state_missing(id);
+        }
         self.emit(Output::StartChild(start));
         self.tell(Event::RunStarted { id: id.clone(), run, attempt });
     }
@@ -230,7 +287,11 @@ fn released_to(child: &Child, me: BootId) -> Option<&Report> {
 /// The newest state that waits for an instance. A release names it whomever it is to: that member
 /// may be gone, and reports come ahead of the records.
 fn handed_over(child: &Child) -> Option<Lineage> {
-    child.reports.iter().filter_map(|seen| lineage_of(&seen.report)).max().max(child.state)
+    released_lineage(child).max(child.state)
+}
+
+fn released_lineage(child: &Child) -> Option<Lineage> {
+    child.reports.iter().filter_map(|seen| lineage_of(&seen.report)).max()
 }
 
 const fn lineage_of(report: &Report) -> Option<Lineage> {

@@ -16,7 +16,7 @@ pub(in crate::node) struct Session {
     pub(in crate::node) me: Option<MemberId>,
     pub(in crate::node) capabilities: Option<Capabilities>,
     state: State,
-    diff: ViewDiff,
+    pub(in crate::node) diff: ViewDiff,
     pub(in crate::node) health: Health,
     /// When the last degraded spell ended (R22).
     pub(in crate::node) degraded_at: Option<Timestamp>,
@@ -140,6 +140,7 @@ impl Node {
             membership::Event::ClaimFree(keys) => self.on_claims_free(&keys),
             membership::Event::Evicted => self.on_evicted(),
             membership::Event::Health(health) => self.on_health(health),
+            membership::Event::Lost(member, updates) => self.on_lost_unseen(&member, &updates),
         }
     }
 
@@ -187,6 +188,10 @@ impl Node {
             .collect();
         for id in strict {
             self.lose_ownership(&id);
+        }
+        // After those, whose claims are gone with their starts.
+        if self.session.is_evicted_by_store {
+            self.undo_decided_starts();
         }
         self.rejoin_when_clear();
     }

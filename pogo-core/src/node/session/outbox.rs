@@ -320,7 +320,7 @@ impl Node {
 
     fn on_written(&mut self, purpose: Purpose, record: &Record) {
         match purpose {
-            Purpose::Change(id) => self.on_change_written(&id),
+            Purpose::Change(id) => self.on_change_written(&id, record.stamp),
             Purpose::Spent(id) => self.on_spent(&id, record),
             Purpose::Done(id) => self.on_done_told(&id),
             Purpose::Export(id) => self.on_exported(&id),

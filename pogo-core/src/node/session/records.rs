@@ -49,11 +49,15 @@ impl Node {
         if planted("lost record is not restored") {
             return;
         }
-        let Some(desired) = self.children.get(id).and_then(|child| child.desired.as_ref()) else {
-            return;
-        };
-        let record = Record { stamp: desired.stamp, value: desired.bytes.clone() };
-        self.outbox.put_fact(spec_key(id), record);
+        if let Some(record) = self.known_record(id) {
+            self.outbox.put_fact(spec_key(id), record);
+        }
+    }
+
+    /// A spec record as it is known here.
+    pub(in crate::node) fn known_record(&self, id: &ChildId) -> Option<Record> {
+        let desired = self.children.get(id)?.desired.as_ref()?;
+        Some(Record { stamp: desired.stamp, value: desired.bytes.clone() })
     }
 
     /// Puts back what was asked of members, where the store lost it (R15): a cordon holds until it is

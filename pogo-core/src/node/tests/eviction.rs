@@ -103,6 +103,29 @@ fn members_that_went_before_the_eviction_count_as_gone_in_it() {
     assert!(solo.waits_for_the_many(&child), "{:?}", solo.status(&child));
 }
 
+/// It was about to take a child over, and did so although it saw nobody (random clusters on the hub, seed
+/// 20002432).
+#[test]
+fn start_that_was_decided_before_an_eviction_is_decided_anew_after_it() {
+    let (mut solo, _) = three_over_a_store();
+    solo.answers_publish = false;
+    let is_mine = |solo: &Solo, child: &str| {
+        solo.node.inspect().owner(&id(child)).is_some_and(|owner| owner.name.as_str() == "a")
+    };
+    let child = (0..100).map(|n| format!("q{n}")).find(|child| {
+        solo.start(spec(child)).unwrap();
+        is_mine(&solo, child)
+    });
+    let child = child.unwrap();
+    solo.answers_publish = true;
+    solo.event(membership::Event::Evicted);
+    solo.rejoin(&[]);
+    solo.advance(WINDOW.mul_f64(0.99));
+    assert!(!solo.has_started(&child));
+    solo.advance(WINDOW.mul_f64(0.01));
+    assert!(solo.has_started(&child));
+}
+
 #[test]
 fn member_that_was_evicted_alone_waits_for_nobody() {
     let (mut solo, child) = three_over_a_store();

@@ -119,7 +119,13 @@ fn released_after(reason: &ExitReason) -> Report {
     report
 }
 
-/// A member that is handed the child with this report.
+/// The same, where this member is to have it.
+fn released_to_a(reason: &ExitReason) -> Report {
+    let phase = ReportPhase::Released { to: boot("a"), lineage: None };
+    Report { phase, ..released_after(reason) }
+}
+
+/// A member whose child `b` has, and reports like this.
 fn taker(mut report: Report, config: &Config) -> Solo {
     let mut solo = Solo::with(config);
     solo.join("b");
@@ -127,7 +133,6 @@ fn taker(mut report: Report, config: &Config) -> Solo {
     let mut donor = Solo::new();
     donor.start(spec(&child)).unwrap();
     report.version = donor.node.inspect().record(&id(&child)).unwrap().0.version;
-    report.phase = ReportPhase::Released { to: boot("a"), lineage: None };
     solo.owned("b", &OwnedKey::Report(id(&child)), Some(report.pack().unwrap()));
     solo.event(membership::Event::Shared(donor.store.into_iter().collect()));
     solo
@@ -135,7 +140,7 @@ fn taker(mut report: Report, config: &Config) -> Solo {
 
 #[test]
 fn quarantine_goes_with_a_child_and_says_why() {
-    let report = released_after(&no());
+    let report = released_to_a(&no());
     for restart in [RestartPolicy::default(), RestartPolicy::counting(5, MINUTE)] {
         let solo = taker(report.clone(), &Config { restart, ..Config::default() });
         assert!(solo.started.is_empty());
@@ -148,9 +153,22 @@ fn quarantine_goes_with_a_child_and_says_why() {
 
 #[test]
 fn quarantine_for_what_one_member_refuses_stays_there() {
-    let report = released_after(&ExitReason::Unstartable("not here".into()));
+    let report = released_to_a(&ExitReason::Unstartable("not here".into()));
     for restart in [RestartPolicy::default(), RestartPolicy::counting(0, MINUTE)] {
         let solo = taker(report.clone(), &Config { restart, ..Config::default() });
         assert_eq!(solo.started.len(), 1);
     }
+}
+
+/// A drain that had no time left it behind, and the next member tried it at once (random clusters on the
+/// hub, seed 22001480).
+#[test]
+fn quarantine_goes_with_a_child_whose_member_leaves_before_it_has_released_it() {
+    let phase = ReportPhase::Quarantined { last: "no".to_owned() };
+    let report = Report { phase, ..released_after(&no()) };
+    let mut solo = taker(report, &Config::default());
+    solo.down("b", DownReason::Left);
+    solo.advance(Duration::from_secs(1));
+    assert!(solo.started.is_empty());
+    assert!(matches!(solo.status(&Solo::child_of("a")), Some(Status::Quarantined { .. })));
 }

@@ -113,3 +113,60 @@ fn what_was_kept_is_written_again_where_the_store_went_back() {
     solo.event(membership::Event::Synced);
     assert_eq!(given_after(&solo, "x").as_deref(), Some(&b"1"[..]));
 }
+
+/// What another instance leaves for the one here comes when that has moved on to `b`, which runs it or
+/// not; answers the record that stands then.
+fn left_after_a_move(solo: &mut Solo, b_runs_it: bool) -> StateRecord {
+    let child = Solo::child_of("b");
+    solo.running(&child);
+    solo.join("b");
+    solo.want("b", &child);
+    solo.exit(&child, ExitReason::Normal);
+    if b_runs_it {
+        solo.report("b", &child, ReportPhase::Running);
+    }
+    let (key, mut theirs) = (state_key(&id(&child)), left_elsewhere(solo, Some(boot("a"))));
+    let hlc = theirs.stamp.version.hlc;
+    theirs.stamp.version = Version::of(hlc, boot("c"), theirs.value.as_deref());
+    solo.store.insert(key.clone(), theirs.clone());
+    solo.event(membership::Event::Shared(vec![(key.clone(), theirs)]));
+    wire::from_packed(solo.store[&key].value.as_ref().unwrap()).unwrap()
+}
+
+fn losses(solo: &Solo) -> usize {
+    solo.events.iter().filter(|event| matches!(event, Event::HandoverLost { .. })).count()
+}
+
+/// It reached an instance that was none any more, and nobody said a word (random clusters on the hub,
+/// seed 352).
+#[test]
+fn state_that_was_left_for_an_instance_follows_it_where_it_has_gone() {
+    let mut solo = Solo::new();
+    let passed_on = left_after_a_move(&mut solo, true);
+    assert_eq!((passed_on.absorb_by, &passed_on.state[..]), (Some(boot("b")), &b"other"[..]));
+    assert_eq!(losses(&solo), 0);
+}
+
+#[test]
+fn state_that_was_left_for_an_instance_which_nobody_runs_now_is_told_to_be_lost() {
+    let mut solo = Solo::new();
+    left_after_a_move(&mut solo, false);
+    assert_eq!(losses(&solo), 1);
+}
+
+/// It stood above the other one's, which nobody had been given, and neither member said a word (random
+/// clusters on the hub, seed 904).
+#[test]
+fn of_two_states_that_are_handed_over_at_one_moment_the_loss_of_one_is_told() {
+    let mut solo = Solo::new();
+    let child = Solo::child_of("b");
+    solo.running(&child);
+    solo.join("b");
+    solo.want("b", &child);
+    solo.overtaken = Some(left_elsewhere(&solo, None));
+    solo.leaves(&child, b"mine");
+    let record = solo.store[&state_key(&id(&child))].clone();
+    let stands: StateRecord = wire::from_packed(&record.value.unwrap()).unwrap();
+    assert_eq!(&stands.state[..], b"mine");
+    assert_eq!(losses(&solo), 1);
+}

@@ -66,6 +66,24 @@ fn state_that_nobody_can_be_given_is_lost_and_told_so() {
     assert!(!solo.store.contains_key(&Key::new("state/x")), "it is older than what others have");
 }
 
+/// Clocks had gone back meanwhile, and both owned the same children (random clusters over gossip, seed
+/// 722).
+#[test]
+fn later_start_under_a_name_takes_the_place_of_one_that_a_new_snapshot_does_not_name() {
+    let mut solo = Solo::new();
+    let mut former = info("b", MemberStatus::Active);
+    former.id.incarnation = Incarnation::new(9);
+    solo.event(membership::Event::MemberUp(former));
+    solo.event(membership::Event::Evicted);
+    solo.input(Input::Joined { me: member_id("a"), capabilities: capabilities() });
+    solo.event(membership::Event::Reset { rolled_back: false });
+    let mut later = info("b", MemberStatus::Active);
+    (later.id.boot, later.id.incarnation) = (boot("later"), Incarnation::new(2));
+    solo.event(membership::Event::MemberUp(later));
+    assert!(!solo.node.members.is_live(boot("b")));
+    assert!(solo.node.members.is_live(boot("later")));
+}
+
 #[test]
 fn requests_through_a_member_whose_name_is_taken_are_answered_at_once() {
     let mut solo = Solo::new();

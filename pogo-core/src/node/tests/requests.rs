@@ -151,6 +151,11 @@ fn garbage_in_records_is_dropped_and_told() {
     let mut solo = Solo::new();
     solo.join("b");
     solo.owned("b", &OwnedKey::Report(id("x")), Some(bytes::Bytes::from_static(&[1, 2, 3])));
+    let address = OwnedUpdate {
+        key: Key::new(membership::CALLS_ADDRESS),
+        value: Some(bytes::Bytes::from_static(b"10.0.0.5:7947")),
+    };
+    solo.event(membership::Event::Owned(member_id("b"), vec![address]));
     let mut record = solo.node.new_record(Some(bytes::Bytes::from_static(b"{not json")));
     record.stamp.version.hlc += 1;
     solo.event(membership::Event::Shared(vec![(Key::new("spec/x"), record)]));
@@ -160,13 +165,119 @@ fn garbage_in_records_is_dropped_and_told() {
     assert_eq!(solo.status("x"), None);
 }
 
-#[test]
-fn termination_of_an_unknown_id_writes_a_tombstone_where_a_member_cannot_be_asked() {
+/// A node whose backend keeps records between its members.
+fn between_members() -> Solo {
     let mut solo = Solo::joining(&Config::default());
     let between_members = Capabilities { compare_and_set: Guarantee::None, ..capabilities() };
     solo.input(Input::Joined { me: member_id("a"), capabilities: between_members });
     solo.event(membership::Event::Reset { rolled_back: false });
+    solo.event(membership::Event::MemberUp(info("a", MemberStatus::Joining)));
     solo.event(membership::Event::Synced);
+    solo
+}
+
+/// A first try had no certain answer, and the second was told that the child was present, which nobody
+/// else had heard of (simulation, random clusters over gossip, seed 1000749).
+#[test]
+fn what_the_members_keep_is_given_to_the_others_before_it_is_called_present_or_gone() {
+    let mut solo = between_members();
+    solo.running("x");
+    let key = Key::new("spec/x");
+    let present = solo.store[&key].clone();
+    solo.puts.clear();
+    assert!(matches!(solo.start(spec("x")), Ok(Started::AlreadyPresent(_))));
+    assert_eq!(solo.puts.pop().map(|put| put.record), Some(present));
+    solo.terminate("x");
+    solo.exit("x", ExitReason::Normal);
+    let gone = solo.store[&key].clone();
+    solo.puts.clear();
+    assert_eq!(solo.terminate("x"), Terminated::NotFound);
+    assert_eq!(solo.puts.pop().map(|put| put.record), Some(gone));
+}
+
+/// The same record as another member would have written it a moment later.
+fn written_by_b(record: &Record) -> Record {
+    let version = Version::of(record.stamp.version.hlc + 1, boot("b"), record.value.as_deref());
+    let stamp = crate::record::Stamp { version, stage: crate::record::Stage::Live };
+    Record { stamp, value: record.value.clone() }
+}
+
+#[test]
+fn what_another_member_here_wrote_is_called_present_without_a_write() {
+    let mut solo = between_members();
+    solo.running("x");
+    let key = Key::new("spec/x");
+    let theirs = written_by_b(&solo.store[&key]);
+    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
+    solo.event(membership::Event::Shared(vec![(key, theirs.clone())]));
+    solo.puts.clear();
+    assert!(matches!(solo.start(spec("x")), Ok(Started::AlreadyPresent(_))));
+    assert!(solo.puts.is_empty());
+    solo.down("b", DownReason::Failed);
+    assert!(matches!(solo.start(spec("x")), Ok(Started::AlreadyPresent(_))));
+    assert_eq!(solo.puts.pop().map(|put| put.record), Some(theirs), "its author is gone");
+}
+
+#[test]
+fn repeated_write_that_is_refused_is_answered_with_what_is_known_here() {
+    let mut solo = between_members();
+    solo.running("x");
+    solo.answers_put = false;
+    let (specs, mode) = (vec![spec("x")], StartMode::Start);
+    solo.request(Request::Start { specs, mode, all_or_nothing: false });
+    let refused = MembershipError::Denied { backend: "test", reason: "no access".to_owned() };
+    solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(refused)));
+    let Some((_, Reply::Started(results))) = solo.replies.last() else { panic!("no reply") };
+    assert!(matches!(results[0], Ok(Started::AlreadyPresent(_))), "{results:?}");
+}
+
+#[test]
+fn repeated_write_that_meets_what_cannot_be_read_here_is_not_tried_for_ever() {
+    let mut solo = between_members();
+    solo.running("x");
+    let newer = Record {
+        value: Some(bytes::Bytes::from_static(b"?")),
+        ..solo.store[&Key::new("spec/x")].clone()
+    };
+    solo.overtaken = Some(written_by_b(&newer));
+    assert!(matches!(solo.start(spec("x")), Ok(Started::AlreadyPresent(_))));
+    assert!(solo.overtaken.is_none(), "it was met");
+}
+
+/// The later write was taken for a restart that somebody had asked for.
+#[test]
+fn child_that_two_members_ask_for_at_one_moment_runs_once() {
+    let mut solo = between_members();
+    solo.running("x");
+    let key = Key::new("spec/x");
+    let theirs = written_by_b(&solo.store[&key]);
+    solo.event(membership::Event::Shared(vec![(key, theirs.clone())]));
+    assert_eq!((solo.started.len(), solo.stopped.len()), (1, 0));
+    let report = solo.published[&OwnedKey::Report(id("x")).to_key()].clone().unwrap();
+    assert_eq!(wire::from_packed::<Report>(&report).unwrap().version, theirs.stamp.version);
+}
+
+#[test]
+fn temporary_child_that_two_members_ask_for_at_one_moment_runs_once_and_is_complete() {
+    use crate::{record::Stage, spec::Restart};
+    let mut solo = between_members();
+    solo.start(spec("x").restart(Restart::Temporary)).unwrap();
+    solo.ready("x");
+    let key = Key::new("spec/x");
+    let theirs = written_by_b(&solo.store[&key]);
+    solo.event(membership::Event::Shared(vec![(key.clone(), theirs.clone())]));
+    assert_eq!(solo.store[&key].stamp.stage, Stage::Spent(boot("a")));
+    solo.exit("x", ExitReason::Normal);
+    let later = written_by_b(&theirs);
+    solo.event(membership::Event::Shared(vec![(key.clone(), later.clone())]));
+    assert_eq!(solo.store[&key].stamp.version, later.stamp.version);
+    assert_eq!(solo.store[&key].stamp.stage, Stage::Done);
+    assert_eq!((solo.started.len(), solo.stopped.len()), (1, 0));
+}
+
+#[test]
+fn termination_of_an_unknown_id_writes_a_tombstone_where_a_member_cannot_be_asked() {
+    let mut solo = between_members();
     let reason = "a member does not answer".to_owned();
     solo.get_error = Some(MembershipError::Unavailable { backend: "test", reason });
     solo.request(Request::Terminate(id("x")));

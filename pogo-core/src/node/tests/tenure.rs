@@ -310,6 +310,21 @@ fn newcomer_waits_for_those_whom_it_cannot_see() {
     assert!(!solo.started.is_empty());
 }
 
+/// All whom the cluster can have were there, and one of them was only about to say what it ran (random
+/// clusters on a store, seed 21004748).
+#[test]
+fn newcomer_waits_for_one_that_joins_with_it_and_may_run_something() {
+    let mut solo = solo(false);
+    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
+    solo.agree("b");
+    solo.event(membership::Event::MemberUp(info("c", MemberStatus::Joining)));
+    for n in 0..20 {
+        solo.start(quorum(&format!("c{n}"), 2)).unwrap();
+    }
+    solo.hear_for(WINDOW / 2, &["b", "c"]);
+    assert!(solo.started.is_empty(), "{} are started", solo.started.len());
+}
+
 #[test]
 fn session_that_ends_lets_a_quorum_run_go_on_for_the_window_only() {
     let child = Solo::child_of_then_a("a");
@@ -471,4 +486,18 @@ fn what_was_released_to_a_member_that_lost_its_quorum_since_is_waited_for_like_a
     assert!(solo.started.is_empty(), "who is lost may run it");
     solo.hear_for(WINDOW, &["b", "c", "d"]);
     assert_eq!(solo.started.len(), 1);
+}
+
+/// What it was about to start was undone first, and with it what told that the claim was gone.
+#[test]
+fn claim_of_a_start_that_an_eviction_undid_is_relied_on_no_more() {
+    let mut solo = solo(true);
+    solo.renew();
+    solo.claims = Some(ClaimOutcome::Held { token: FencingToken::new(7) });
+    solo.answers_publish = false;
+    solo.start(strict("x")).unwrap();
+    solo.advance(Duration::ZERO);
+    assert!(solo.node.children.get(&id("x")).unwrap().claim.is_some() && solo.started.is_empty());
+    solo.event(membership::Event::Evicted);
+    assert_eq!(solo.node.children.get(&id("x")).unwrap().claim, None);
 }

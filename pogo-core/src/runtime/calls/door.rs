@@ -11,6 +11,9 @@ use tokio::{
 use super::{here::Here, served::serve};
 use crate::membership::Incoming;
 
+/// Streams that are served at once: another member has one. Further ones wait until one of them ends.
+const MOST: usize = 4096;
+
 /// What is asked of this member; it ends when this is dropped.
 #[derive(Debug)]
 pub(in crate::runtime) struct Door(AbortHandle);
@@ -26,7 +29,7 @@ impl Door {
             let mut served = JoinSet::new();
             loop {
                 tokio::select! {
-                    stream = streams.recv() => match stream.map(|take_up| take_up()) {
+                    stream = streams.recv(), if served.len() < MOST => match stream.map(|take_up| take_up()) {
                         Some(Ok(stream)) => drop(served.spawn(serve(Arc::clone(&here), stream))),
                         // It broke meanwhile.
                         Some(Err(_)) => {}

@@ -15,6 +15,7 @@ mod door;
 mod errand;
 mod error;
 mod here;
+pub mod laws;
 mod line;
 mod mailbox;
 mod out;

@@ -122,3 +122,24 @@ fn write_does_not_wait_for_ever_for_clocks_that_nobody_tells() {
     assert_eq!(net.sees(0).len(), 1);
     assert!(write(&mut net, 0).is_ok(), "there is nobody to be ahead of");
 }
+
+/// It went by what they had said when it met them first, and stayed out for good (random clusters over
+/// gossip, seed 21003050).
+#[test]
+fn newcomer_that_was_refused_for_its_clock_may_join_once_the_others_have_set_theirs() {
+    let mut net = Net::new(3);
+    net.join(0, "m0");
+    net.join(1, "m1");
+    net.run(Duration::from_secs(1));
+    step_ahead(&mut net, [2]);
+    let refused = net.join(2, "m2");
+    net.run(Duration::from_secs(1));
+    let error = net.hosts[2].failed.get(&refused);
+    assert!(matches!(error, Some(MembershipError::ClockAhead { .. })), "{error:?}");
+    step_ahead(&mut net, [0, 1]);
+    for _ in 0..2 {
+        net.join(2, "m2");
+        net.run(Duration::from_secs(1));
+    }
+    assert_eq!(net.sees(2).len(), 3, "{:?}", net.hosts[2].failed);
+}

@@ -13,12 +13,14 @@ use pogo_core::{
 };
 
 use super::{Joiner, News, Session, Tidings};
-use crate::plan::Plan;
+use crate::{plan::Plan, world::agenda::Process};
 
 #[derive(Debug)]
 pub(in crate::world) struct HubBackend {
     hub: Hub,
     sessions: BTreeMap<Session, memory::SessionId>,
+    /// The session that each process was given last, whether or not it knows by now.
+    last: BTreeMap<Process, Session>,
     news: VecDeque<News>,
     /// When the agenda wakes it next.
     due: Option<Timestamp>,
@@ -39,6 +41,7 @@ impl HubBackend {
         Self {
             hub: Hub::new(config),
             sessions: BTreeMap::new(),
+            last: BTreeMap::new(),
             news: VecDeque::new(),
             due: None,
             changed: false,
@@ -52,6 +55,7 @@ impl HubBackend {
         let what = match self.hub.join(now, &name, boot, metadata) {
             Ok((id, me)) => {
                 self.sessions.insert(session, id);
+                self.last.insert(process.clone(), session);
                 Tidings::Joined(session, me, self.hub.capabilities())
             }
             Err(error) => Tidings::Refused(error),
@@ -72,7 +76,9 @@ impl HubBackend {
         }
     }
 
-    pub(super) fn crash(&mut self, now: Now, session: Option<Session>, silent: bool) {
+    /// A process has ended, and its session with it.
+    pub(super) fn crash(&mut self, now: Now, process: &Process, silent: bool) {
+        let session = self.last.remove(process);
         let Some(session) = session.and_then(|session| self.sessions.get(&session)) else { return };
         let how = if silent { Crash::Silent } else { Crash::Noticed };
         self.changed = true;

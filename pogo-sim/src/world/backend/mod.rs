@@ -12,7 +12,7 @@ use pogo_core::{
     id::{BootId, ChildId, MemberId, MemberName, RequestId},
     membership::{Capabilities, Event, MemberMetadata, MembershipError},
     node::{Answer, Contact, MembershipRequest},
-    record::Stamp,
+    record::{Stamp, Version},
     time::{Now, Timestamp},
 };
 use pogo_gossip::engine::Engine;
@@ -148,17 +148,11 @@ impl Backend {
     }
 
     /// A process ends without a word; in silence, its machine goes with it.
-    pub(super) fn crash(
-        &mut self,
-        now: Now,
-        process: &Process,
-        session: Option<Session>,
-        silent: bool,
-    ) {
+    pub(super) fn crash(&mut self, now: Now, process: &Process, silent: bool) {
         match self {
             Self::Hub(hub) => {
                 hub.hold(now, &process.host, false);
-                hub.crash(now, session, silent);
+                hub.crash(now, process, silent);
             }
             Self::Gossip(net) => net.crash(now.mono, process, silent),
             // A store hears of neither.
@@ -169,7 +163,7 @@ impl Backend {
     /// A process ends by itself; what is left of its session goes with it.
     pub(super) fn stop(&mut self, now: Now, process: &Process, session: Option<Session>) {
         match self {
-            Self::Hub(hub) => hub.crash(now, session, false),
+            Self::Hub(hub) => hub.crash(now, process, false),
             Self::Gossip(net) => net.stop(now.mono, process, session),
             Self::Store(store) => store.crash(process),
         }
@@ -334,11 +328,14 @@ impl Backend {
     /// Whether a member's own process keeps this change of a child, or a later one, of which its node
     /// need not know yet: a change of its own that is not acknowledged stands there.
     pub(super) fn keeps_at(&self, host: &MemberName, child: &ChildId, stamp: Stamp) -> bool {
+        self.version_at(host, child).is_some_and(|it| it >= stamp.version)
+    }
+
+    /// The change of a child that a member's own process keeps, also one that has not joined.
+    pub(super) fn version_at(&self, host: &MemberName, child: &ChildId) -> Option<Version> {
         match self {
-            Self::Gossip(net) => {
-                net.version(host, &store::spec_key(child)).is_some_and(|it| it >= stamp.version)
-            }
-            Self::Hub(_) | Self::Store(_) => false,
+            Self::Gossip(net) => net.version(host, &store::spec_key(child)),
+            Self::Hub(_) | Self::Store(_) => None,
         }
     }
 

@@ -49,7 +49,10 @@ use super::{
     backend::{Joiner, News, Session, Tidings},
     host::HostClock,
 };
-use crate::plan::{Op, Plan};
+use crate::{
+    plan::{Op, Plan},
+    queue::Queue,
+};
 
 /// The scope of every session.
 const SCOPE: &str = "sim";
@@ -92,8 +95,7 @@ pub(super) struct Net<E> {
     join_within: Duration,
     is_encoded: bool,
     now: Timestamp,
-    steps: BTreeMap<(Timestamp, u64), Step>,
-    decided: u64,
+    steps: Queue<Step>,
     machines: Vec<Machine<E>>,
     /// Both ends of each stream; the other end of one is found by its number.
     ends: BTreeMap<LinkId, End>,
@@ -144,8 +146,7 @@ impl<E: Endpoint> Net<E> {
             join_within: options.join_within,
             is_encoded: options.encoded,
             now: Timestamp::ZERO,
-            steps: BTreeMap::new(),
-            decided: 0,
+            steps: Queue::default(),
             machines,
             ends: BTreeMap::new(),
             dials: BTreeMap::new(),
@@ -276,7 +277,7 @@ impl<E: Endpoint> Net<E> {
     }
 
     pub(super) fn next_step_at(&self) -> Option<Timestamp> {
-        self.steps.first_key_value().map(|((at, _), _)| *at)
+        self.steps.next_at()
     }
 
     pub(super) fn poll_news(&mut self) -> Option<News> {
@@ -286,7 +287,7 @@ impl<E: Endpoint> Net<E> {
     /// Lets the next thing happen, at its time.
     pub(super) fn step(&mut self, now: Timestamp) {
         self.now = now;
-        let Some((_, step)) = self.steps.pop_first() else { return };
+        let Some((_, step)) = self.steps.take_next() else { return };
         match step {
             Step::Timeout(place, start) => self.timeout(place, start),
             Step::Late(place, start, input) => self.late(place, start, *input),
@@ -308,8 +309,7 @@ impl<E: Endpoint> Net<E> {
     }
 
     fn add_at(&mut self, at: Timestamp, step: Step) {
-        self.steps.insert((at, self.decided), step);
-        self.decided += 1;
+        self.steps.add(at, step);
     }
 
     fn place(&self, name: &MemberName) -> Option<Place> {

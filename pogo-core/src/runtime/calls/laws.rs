@@ -1,0 +1,81 @@
+//! What holds of the frames in which members ask each other, whatever bytes come: no panic, and what was understood is
+//! understood again after it was written anew. The fuzz targets of gossip call this, which panics where a law is broken.
+
+use std::fmt::Debug;
+
+use bytes::BytesMut;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{
+    Unread,
+    wire::{Answer, Outcome, Question, put, take},
+};
+use crate::id::ChildId;
+
+/// Of what comes to a member, and of what comes back.
+///
+/// # Panics
+/// Where a law is broken.
+pub fn frames(bytes: &[u8]) {
+    frames_of::<Question>(bytes);
+    frames_of::<Answer>(bytes);
+}
+
+fn frames_of<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
+    let mut came = BytesMut::from(bytes);
+    while let Ok(Some((head, body))) = take::<T>(&mut came) {
+        let mut again = Vec::new();
+        assert_eq!(put(&head, &body, &mut again), Ok(()), "{head:?}");
+        let understood = take::<T>(&mut BytesMut::from(&again[..]));
+        assert_eq!(understood, Ok(Some((head, body))));
+    }
+}
+
+/// Frames as members send them, one of each kind, for a corpus.
+pub fn samples() -> Vec<Vec<u8>> {
+    let question = |number, child| Question::Call {
+        number,
+        within_ms: 5_000,
+        child,
+        kind: "counter".to_owned(),
+        replies: true,
+    };
+    let questions = ChildId::new("counter/1").map(|child| question(300, child)).into_iter();
+    let questions = questions.chain([Question::Cancel { number: u64::MAX }]);
+    let outcomes = [
+        Outcome::Replied { token: Some(7) },
+        Outcome::Taken,
+        Outcome::Unread(Unread::Illegible("no number".to_owned())),
+        Outcome::Lost,
+        Outcome::Unsaid("no JSON".to_owned()),
+    ];
+    let answers = outcomes.into_iter().map(|outcome| Answer { number: 300, outcome });
+    let mut samples: Vec<_> = questions.map(|it| sample(&it)).collect();
+    samples.extend(answers.map(|it| sample(&it)));
+    samples
+}
+
+fn sample(head: &impl Serialize) -> Vec<u8> {
+    let mut frame = Vec::new();
+    let has_form = put(head, b"{\"add\":1}", &mut frame).is_ok();
+    debug_assert!(has_form, "a head of a few bytes has a form");
+    frame
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn laws_hold_for_real_frames_and_whatever_is_one_bit_away() {
+        for mut sample in samples() {
+            assert!(sample.len() > 10);
+            frames(&sample);
+            for bit in 0..sample.len() * 8 {
+                sample[bit / 8] ^= 1 << (bit % 8);
+                frames(&sample);
+                sample[bit / 8] ^= 1 << (bit % 8);
+            }
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Which of this machine's addresses the others reach it by, where it listens on all of them.
+//!
+//! Never a loopback one while there is another, nor one of a family that it does not listen on.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+/// Addresses of nobody: the way there is the default route. Nothing is sent to them.
+const ANYWHERE: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+];
+
+/// Any port will do to ask for a way.
+const PORT: u16 = 9;
+
+/// What a machine knows of its addresses.
+#[derive(Debug)]
+pub struct Machine {
+    /// Its own address on the way to another.
+    pub way: fn(SocketAddr) -> Option<IpAddr>,
+    /// Those of all its interfaces that are up, in order.
+    pub addresses: fn() -> Vec<IpAddr>,
+}
+
+/// The one that this runs on.
+pub const THIS: Machine = Machine { way, addresses };
+
+/// What speaks for an address that nothing else speaks for.
+pub const STOPGAP: &str = "it is this machine's first";
+
+/// An address of a machine, and what speaks for it.
+pub type Choice = (IpAddr, &'static str);
+
+impl Machine {
+    /// Its address on the way to somebody else, if there is one that others can use.
+    pub fn towards(&self, bound: SocketAddr, other: SocketAddr) -> Option<IpAddr> {
+        (self.way)(other).filter(|ip| *ip != other.ip() && suits(bound, *ip))
+    }
+
+    /// The address by which others reach it; `None` where it has no other than loopback.
+    pub fn chosen(&self, bound: SocketAddr, others: &[SocketAddr]) -> Option<Choice> {
+        let first = || {
+            let mut all = (self.addresses)();
+            all.retain(|ip| suits(bound, *ip));
+            // Those that a machine gives itself where nobody else does.
+            all.sort_by_key(|ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local()));
+            all.first().copied()
+        };
+        self.leading(bound, others).or_else(|| Some((first()?, STOPGAP)))
+    }
+
+    /// Its address on a way that leads to others; `None` while it has none, as before its network is up.
+    fn leading(&self, bound: SocketAddr, others: &[SocketAddr]) -> Option<Choice> {
+        let towards = |other: &SocketAddr| self.towards(bound, *other);
+        let named = |other: &SocketAddr| self.owns(bound, other.ip()).then(|| other.ip());
+        let anywhere = ANYWHERE.map(|ip| SocketAddr::new(ip, PORT));
+        None.or_else(|| Some((others.iter().find_map(towards)?, "it leads to the others")))
+            .or_else(|| Some((others.iter().find_map(named)?, "it is among the seeds")))
+            .or_else(|| Some((anywhere.iter().find_map(towards)?, "it has the default route")))
+    }
+
+    /// The address to tell the others from now on, where `advertise` is not set: the `present` one
+    /// for as long as the machine has it. Looks up no name, so it may be asked every few seconds.
+    pub fn chosen_now(
+        &self,
+        bound: SocketAddr,
+        present: SocketAddr,
+        is_stopgap: bool,
+        others: &[SocketAddr],
+    ) -> SocketAddr {
+        if !bound.ip().is_unspecified() || (!is_stopgap && self.owns(bound, present.ip())) {
+            return present;
+        }
+        let choice = self.leading(bound, others);
+        choice.map_or(present, |(ip, _)| SocketAddr::new(ip, present.port()))
+    }
+
+    /// Whether it is this very process, listening on `bound`, that is found at an address.
+    pub fn is_here(&self, bound: SocketAddr, addr: SocketAddr) -> bool {
+        let is_own = || addr.ip().is_loopback() || (self.way)(addr) == Some(addr.ip());
+        addr.port() == bound.port()
+            && if bound.ip().is_unspecified() { is_own() } else { addr.ip() == bound.ip() }
+    }
+
+    fn owns(&self, bound: SocketAddr, ip: IpAddr) -> bool {
+        suits(bound, ip) && (self.way)(SocketAddr::new(ip, PORT)) == Some(ip)
+    }
+}
+
+/// Whether others can reach who listens on `bound` by an address of its machine. Who listens on all
+/// IPv6 addresses takes IPv4 too; a link-local IPv6 address means another machine on each link.
+const fn suits(bound: SocketAddr, ip: IpAddr) -> bool {
+    let is_reachable = match ip {
+        IpAddr::V4(_) => true,
+        IpAddr::V6(ip) => bound.is_ipv6() && !ip.is_unicast_link_local(),
+    };
+    is_reachable && !ip.is_loopback() && !ip.is_unspecified()
+}
+
+/// The routing table says that; nothing is sent.
+fn way(to: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr = match to {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(to).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}
+
+fn addresses() -> Vec<IpAddr> {
+    let all = if_addrs::get_if_addrs().unwrap_or_default().into_iter();
+    all.filter(if_addrs::Interface::is_oper_up).map(|it| it.ip()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `10.0.0.5` and `fd00::5` on a network of its own, `192.168.1.5` with the default route.
+    const HOST: Machine = Machine {
+        way: |to| {
+            let text = match to.ip().to_string() {
+                ip if ip.starts_with("127.") => "127.0.0.1",
+                ip if ip.starts_with("10.0.0.") => "10.0.0.5",
+                ip if ip.starts_with("fd00::") => "fd00::5",
+                ip if ip.starts_with("fe80::") => "fe80::5",
+                _ if to.is_ipv4() => "192.168.1.5",
+                _ => return None,
+            };
+            text.parse().ok()
+        },
+        addresses: || vec![],
+    };
+
+    /// Behind no router, as in a laboratory.
+    const ISLAND: Machine = Machine {
+        way: |to| to.ip().is_loopback().then_some(to.ip()),
+        addresses: || {
+            let all = ["127.0.0.1", "169.254.3.3", "10.0.0.5", "::1", "fe80::5", "fd00::5"];
+            all.iter().filter_map(|ip| ip.parse().ok()).collect()
+        },
+    };
+
+    const OFFLINE: Machine =
+        Machine { way: |_| None, addresses: || vec![IpAddr::V4(Ipv4Addr::LOCALHOST)] };
+
+    fn socket(ip: &str) -> SocketAddr {
+        SocketAddr::new(ip.parse().unwrap(), 7946)
+    }
+
+    fn chosen(machine: &Machine, bound: &str, others: &[&str]) -> Option<String> {
+        let others: Vec<_> = others.iter().map(|ip| socket(ip)).collect();
+        machine.chosen(socket(bound), &others).map(|(ip, _)| ip.to_string())
+    }
+
+    #[test]
+    fn others_reach_a_machine_by_its_address_on_the_way_to_them() {
+        for (bound, others, wanted) in [
+            ("0.0.0.0", &["10.0.0.1"][..], "10.0.0.5"),
+            // Debian's line for the machine's own name, and the machine itself.
+            ("0.0.0.0", &["127.0.1.1", "10.0.0.1"], "10.0.0.5"),
+            ("0.0.0.0", &["10.0.0.5", "172.16.0.1"], "192.168.1.5"),
+            ("0.0.0.0", &["127.0.1.1"], "192.168.1.5"),
+            ("0.0.0.0", &["127.0.1.1", "10.0.0.5"], "10.0.0.5"),
+            ("0.0.0.0", &[], "192.168.1.5"),
+            // IPv6 is of no use to who listens on IPv4.
+            ("0.0.0.0", &["fd00::1"], "192.168.1.5"),
+            ("::", &["fd00::1"], "fd00::5"),
+            ("::", &["fe80::1", "10.0.0.1"], "10.0.0.5"),
+            ("::", &[], "192.168.1.5"),
+        ] {
+            assert_eq!(chosen(&HOST, bound, others).as_deref(), Some(wanted), "{bound} {others:?}");
+        }
+    }
+
+    #[test]
+    fn machine_without_a_route_is_reached_by_its_first_address() {
+        assert_eq!(chosen(&ISLAND, "0.0.0.0", &["127.0.0.1"]).as_deref(), Some("10.0.0.5"));
+        assert_eq!(chosen(&ISLAND, "::", &[]).as_deref(), Some("10.0.0.5"));
+        assert_eq!(chosen(&OFFLINE, "0.0.0.0", &[]), None);
+    }
+
+    #[test]
+    fn machine_knows_its_own_addresses() {
+        for (bound, addr, is_here) in [
+            ("0.0.0.0", "10.0.0.5", true),
+            ("0.0.0.0", "127.0.1.1", true),
+            ("0.0.0.0", "10.0.0.1", false),
+            ("10.0.0.5", "10.0.0.5", true),
+            ("10.0.0.5", "192.168.1.5", false),
+        ] {
+            assert_eq!(HOST.is_here(socket(bound), socket(addr)), is_here, "{bound} {addr}");
+        }
+        assert!(!HOST.is_here(socket("0.0.0.0"), SocketAddr::new(socket("10.0.0.5").ip(), 1)));
+    }
+
+    #[test]
+    fn address_stays_until_the_machine_has_it_no_more() {
+        let any = socket("0.0.0.0");
+        for (present, wanted) in [
+            ("10.0.0.5", "10.0.0.5"),
+            ("192.168.1.5", "192.168.1.5"),
+            ("192.168.1.77", "10.0.0.5"),
+            ("127.0.0.1", "10.0.0.5"),
+        ] {
+            let now = HOST.chosen_now(any, socket(present), false, &[socket("10.0.0.1")]);
+            assert_eq!(now, socket(wanted), "{present}");
+        }
+        assert_eq!(OFFLINE.chosen_now(any, socket("10.0.0.5"), false, &[]), socket("10.0.0.5"));
+        let bound = socket("127.0.0.1");
+        assert_eq!(HOST.chosen_now(bound, bound, false, &[]), bound);
+    }
+
+    /// `eth0` 10.0.0.5 is gone for a moment; the bridge of containers stays.
+    #[test]
+    fn address_is_the_same_after_its_interface_was_gone_for_a_moment() {
+        const GONE: Machine = Machine {
+            way: |to| to.ip().to_string().starts_with("172.17.").then(|| [172, 17, 0, 1].into()),
+            addresses: || vec![[127, 0, 0, 1].into(), [172, 17, 0, 1].into()],
+        };
+        const BACK: Machine = Machine {
+            way: |to| {
+                let is_bridge = to.ip().to_string().starts_with("172.17.");
+                Some(if is_bridge { [172, 17, 0, 1].into() } else { [10, 0, 0, 5].into() })
+            },
+            addresses: || vec![[127, 0, 0, 1].into(), [10, 0, 0, 5].into(), [172, 17, 0, 1].into()],
+        };
+        let (any, seeds) = (socket("0.0.0.0"), [socket("10.0.0.1")]);
+        let first = BACK.chosen_now(any, socket("10.0.0.5"), false, &seeds);
+        let meanwhile = GONE.chosen_now(any, first, false, &seeds);
+        let after = BACK.chosen_now(any, meanwhile, false, &seeds);
+        assert_eq!(after, first);
+    }
+}

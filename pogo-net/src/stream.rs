@@ -1,0 +1,270 @@
+//! Streams over TCP whose both sides have proved that they belong together.
+
+use std::{
+    fmt, io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf, BytesMut};
+use pogo_core::{
+    backend::random,
+    membership::{Incoming, Stream},
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
+    net::TcpStream,
+};
+
+use crate::wire::{
+    ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Realm, Refusal, Refused,
+    Reject, Sealer, check_answer_head, check_hello_head, is_for_calls,
+};
+
+/// What is sealed at once.
+const PART: usize = 64 * 1024;
+/// What is read at once.
+const SPACE: usize = 16 * 1024;
+
+/// A connection after its handshake, and what its frames are made with.
+#[derive(Debug)]
+pub struct Proved {
+    /// The connection.
+    pub tcp: TcpStream,
+    /// Seals what is sent over it.
+    pub sealer: Sealer,
+    /// Opens what comes over it.
+    pub opener: Opener,
+}
+
+/// Who may open a stream to this process.
+#[derive(Debug, Clone, Copy)]
+pub struct Realms<'a> {
+    /// For links of gossip, where there are any.
+    pub links: Option<&'a Realm>,
+    /// For calls.
+    pub calls: &'a Realm,
+}
+
+/// What a stream is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "whoever accepts streams has to know each")]
+pub enum Purpose {
+    /// Links of gossip.
+    Links,
+    /// What children are asked.
+    Calls,
+}
+
+/// Why a handshake made no stream.
+#[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "there are two sides to it")]
+pub enum Failed {
+    /// The other side does not belong here, or says that this one does not.
+    #[error(transparent)]
+    Rejected(#[from] Reject),
+    /// The connection broke.
+    #[error("the handshake broke off: {0}")]
+    Broke(#[from] io::Error),
+}
+
+/// The acceptor's side of the handshake; the error is `None` where the connection broke.
+///
+/// # Errors
+/// Why the other side was turned away, and was told so if it could understand.
+///
+/// # Cancel safety
+/// Dropping the future closes the connection.
+pub async fn welcome(
+    mut tcp: TcpStream,
+    realms: Realms<'_>,
+) -> Result<(Proved, Purpose), Option<Refusal>> {
+    tcp.set_nodelay(true).map_err(broke)?;
+    let mut hello = [0; HELLO_BYTES];
+    let (head, rest) = hello.split_first_chunk_mut::<HEAD_BYTES>().ok_or(None)?;
+    tcp.read_exact(head).await.map_err(broke)?;
+    if let Err(refused) = check_hello_head(*head) {
+        return Err(turn_away(tcp, refused).await);
+    }
+    let purpose = if is_for_calls(*head) { Purpose::Calls } else { Purpose::Links };
+    let realm = match purpose {
+        Purpose::Calls => Some(realms.calls),
+        Purpose::Links => realms.links,
+    };
+    let realm = realm.ok_or(Some(Refusal::Foreign))?;
+    tcp.read_exact(rest).await.map_err(broke)?;
+    let salt = random().map_err(broke)?;
+    let mut welcome = match realm.accept(&hello, &salt) {
+        Ok(welcome) => welcome,
+        Err(refused) => return Err(turn_away(tcp, refused).await),
+    };
+    tcp.write_all(&welcome.answer).await.map_err(broke)?;
+    let mut header = [0; FRAME_HEADER];
+    tcp.read_exact(&mut header).await.map_err(broke)?;
+    let mut proof = vec![0; welcome.opener.length(header).map_err(Some)?];
+    tcp.read_exact(&mut proof).await.map_err(broke)?;
+    welcome.opener.check_proof(&mut proof).map_err(Some)?;
+    Ok((Proved { tcp, sealer: welcome.sealer, opener: welcome.opener }, purpose))
+}
+
+async fn turn_away(mut tcp: TcpStream, (refusal, answer): Refused) -> Option<Refusal> {
+    if let Some(answer) = answer {
+        // Who has gone already needs no answer.
+        drop(tcp.write_all(&answer).await);
+        drop(tcp.shutdown().await);
+    }
+    Some(refusal)
+}
+
+/// A connection that ends in the middle of its handshake; a broken one says nothing of its other
+/// side.
+#[expect(clippy::needless_pass_by_value, reason = "it is made to stand in `map_err`")]
+fn broke(error: io::Error) -> Option<Refusal> {
+    (error.kind() == io::ErrorKind::UnexpectedEof).then_some(Refusal::Truncated)
+}
+
+/// The dialler's side of the handshake.
+///
+/// # Errors
+/// [`Failed`].
+///
+/// # Cancel safety
+/// Dropping the future closes the connection.
+pub async fn introduce(mut tcp: TcpStream, realm: &Realm) -> Result<Proved, Failed> {
+    let (hello, dialling) = realm.dial(random()?).map_err(io::Error::other)?;
+    let mut answer = [0; ANSWER_BYTES];
+    let (head, rest) = answer.split_first_chunk_mut::<HEAD_BYTES>().ok_or(Reject::Foreign)?;
+    tcp.set_nodelay(true)?;
+    tcp.write_all(&hello).await?;
+    tcp.read_exact(head).await?;
+    check_answer_head(*head)?;
+    tcp.read_exact(rest).await?;
+    let (mut sealer, opener) = dialling.welcomed(&answer)?;
+    let mut proof = Vec::new();
+    sealer.prove(&mut proof).map_err(io::Error::other)?;
+    tcp.write_all(&proof).await?;
+    Ok(Proved { tcp, sealer, opener })
+}
+
+const _: () = assert!(size_of::<Nonce>() == 24, "salts are drawn by the length of a nonce");
+
+/// Bytes over a connection, sealed part by part.
+pub struct Sealed {
+    proved: Proved,
+    /// Where the system puts what comes.
+    space: Box<[u8]>,
+    /// What has come, sealed.
+    came: BytesMut,
+    /// The same, opened and not read yet.
+    opened: BytesMut,
+    /// What is to go out, sealed.
+    out: BytesMut,
+}
+
+impl Sealed {
+    /// Nothing but the handshake went over the connection.
+    pub fn new(proved: Proved) -> Self {
+        let (empty, space) = (BytesMut::new, vec![0; SPACE].into());
+        Self { proved, space, came: empty(), opened: empty(), out: empty() }
+    }
+
+    /// Leaves this thread's runtime for that of whoever reads it.
+    ///
+    /// # Errors
+    /// Where the connection broke.
+    pub fn pass(self) -> io::Result<Incoming> {
+        let Self { proved: Proved { tcp, sealer, opener }, space, came, opened, out } = self;
+        let tcp = tcp.into_std()?;
+        Ok(Box::new(move || {
+            let proved = Proved { tcp: TcpStream::from_std(tcp)?, sealer, opener };
+            Ok(Box::new(Self { proved, space, came, opened, out }) as Stream)
+        }))
+    }
+
+    fn write_out(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.out.is_empty() {
+            let written = ready!(Pin::new(&mut self.proved.tcp).poll_write(context, &self.out))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.out.advance(written);
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Opens the next part where it is there whole.
+    fn open_next(&mut self) -> Result<bool, Refusal> {
+        let Some(header) = self.came.first_chunk::<FRAME_HEADER>() else { return Ok(false) };
+        let length = self.proved.opener.length(*header)?;
+        if self.came.len() < FRAME_HEADER + length {
+            return Ok(false);
+        }
+        self.came.advance(FRAME_HEADER);
+        let mut part = self.came.split_to(length);
+        let opened = self.proved.opener.open_bytes(&mut part)?.len();
+        part.truncate(opened);
+        self.opened = part;
+        Ok(true)
+    }
+}
+
+impl AsyncRead for Sealed {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        while this.opened.is_empty() {
+            if this.open_next().map_err(io::Error::other)? {
+                continue;
+            }
+            let mut read = ReadBuf::new(&mut this.space);
+            ready!(Pin::new(&mut this.proved.tcp).poll_read(cx, &mut read))?;
+            if read.filled().is_empty() {
+                // What breaks off in the middle is as good as nothing.
+                return Poll::Ready(Ok(()));
+            }
+            this.came.extend_from_slice(read.filled());
+        }
+        let part = this.opened.split_to(this.opened.len().min(buf.remaining()));
+        buf.put_slice(&part);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Sealed {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = &mut *self;
+        ready!(this.write_out(cx))?;
+        let part = buf.get(..buf.len().min(PART)).unwrap_or_default();
+        let mut sealed = Vec::with_capacity(part.len() + 32);
+        this.proved.sealer.seal_bytes(part, &mut sealed).map_err(io::Error::other)?;
+        this.out.extend_from_slice(&sealed);
+        // It is taken; the rest of it goes out with the next write, or a flush.
+        match this.write_out(cx) {
+            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
+            Poll::Ready(Ok(())) | Poll::Pending => Poll::Ready(Ok(part.len())),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.write_out(cx))?;
+        Pin::new(&mut self.proved.tcp).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.write_out(cx))?;
+        Pin::new(&mut self.proved.tcp).poll_shutdown(cx)
+    }
+}
+
+impl fmt::Debug for Sealed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sealed").field("proved", &self.proved).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,178 @@
+//! S20: what an instance hands over as it gives way reaches the one that it gave way to, or the loss
+//! is told (R8, R9).
+//!
+//! Nothing is promised where anything goes wrong meanwhile, where a client changes the child, or where
+//! the other one stops before it can have heard.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use pogo_core::{
+    id::{ChildId, MemberName, RunId},
+    time::Timestamp,
+};
+
+use super::{Law, Violation};
+use crate::{
+    fact::Fact,
+    picture::{Instance, Picture},
+};
+
+/// A state, and whose it is by now.
+#[derive(Debug)]
+struct Owed {
+    state: u64,
+    to: (MemberName, RunId),
+}
+
+#[derive(Debug)]
+pub(super) struct Absorbed {
+    within: Duration,
+    owed: BTreeMap<ChildId, Owed>,
+    /// When each state must have been taken over, the next one first.
+    due: VecDeque<(Timestamp, ChildId, u64)>,
+    /// When clients last changed each child.
+    asked: BTreeMap<ChildId, Timestamp>,
+}
+
+impl Absorbed {
+    /// A state is taken over `within` the end of its instance, and as much later as news takes.
+    pub(super) fn new(within: Duration) -> Self {
+        Self { within, owed: BTreeMap::new(), due: VecDeque::new(), asked: BTreeMap::new() }
+    }
+
+    /// An instance has ended. A later state takes the place of one that is still on its way.
+    fn on_end(
+        &mut self,
+        now: Timestamp,
+        child: &ChildId,
+        ended: &Instance,
+        state: Option<u64>,
+        picture: &Picture,
+    ) {
+        let is_heir = (ended.host.clone(), ended.run);
+        self.owed.retain(|id, owed| id != child || owed.to != is_heir);
+        let gives_way = match ended.stopping {
+            Some("superseded") => true,
+            Some("moving") => ended.plan.start_first,
+            _ => false,
+        };
+        let was_asked = self.asked.get(child).is_some_and(|at| now <= *at + self.within);
+        let is_calm = !picture.divided && !picture.has_stalled();
+        let is_owed = gives_way && is_calm && !was_asked;
+        let Some(state) = state.filter(|_| is_owed) else { return };
+        let mut others =
+            picture.of(child).iter().filter(|one| one.boot != ended.boot && one.is_running());
+        if let (Some(heir), None) = (others.next(), others.next()) {
+            let to = (heir.host.clone(), heir.run);
+            self.owed.insert(child.clone(), Owed { state, to });
+            let until = now + self.within + picture.delay;
+            let at = self.due.partition_point(|(due, ..)| *due <= until);
+            self.due.insert(at, (until, child.clone(), state));
+        }
+    }
+
+    fn judge_due(&mut self, now: Timestamp) -> Result<(), Violation> {
+        while self.due.front().is_some_and(|(at, ..)| *at < now) {
+            let Some((_, child, state)) = self.due.pop_front() else { break };
+            if let Some(owed) = self.owed.get(&child).filter(|owed| owed.state == state) {
+                let heir = &owed.to.0;
+                return self.broken(Some(&child), format_args!("{heir} never had state {state}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Law for Absorbed {
+    fn name(&self) -> &'static str {
+        "S20 absorbed"
+    }
+
+    fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        // A member that leaves in order has written what it leaves.
+        if fact.is_trouble() && !matches!(fact, Fact::Stopped { .. }) {
+            self.owed.clear();
+        }
+        match fact {
+            Fact::Exited { host, child, run, exported, .. } => {
+                let mut all = picture.of(child).iter();
+                if let Some(ended) = all.find(|one| one.host == *host && one.run == *run) {
+                    self.on_end(now, child, ended, *exported, picture);
+                }
+            }
+            Fact::StopAsked { host, child, run, .. } => {
+                let is_heir = |owed: &Owed| owed.to.0 == *host && owed.to.1 == *run;
+                if self.owed.get(child).is_some_and(is_heir) {
+                    self.owed.remove(child);
+                }
+            }
+            Fact::Absorbed { child, state, .. }
+                if self.owed.get(child).is_some_and(|owed| owed.state == *state) =>
+            {
+                self.owed.remove(child);
+            }
+            Fact::HandoverLost { child, .. } => drop(self.owed.remove(child)),
+            Fact::Asked { changes, .. } => {
+                for (child, _) in changes {
+                    self.owed.remove(child);
+                    self.asked.insert(child.clone(), now);
+                }
+            }
+            _ => {}
+        }
+        self.judge_due(now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::handmade::*, *};
+
+    /// Two run it, and the first gives way with a state.
+    fn gave_way() -> World<Absorbed> {
+        let mut world = World::of(Absorbed::new(Duration::from_secs(5)), &["a", "b"]);
+        for host in ["a", "b"] {
+            world.starts(host, 1).unwrap();
+            world.readies(host, 1).unwrap();
+        }
+        let (host, run) = (name("a"), RunId::new(1));
+        let reason = "superseded";
+        world.see(&Fact::StopAsked { host: host.clone(), child: child(), run, reason }).unwrap();
+        let how = "ended normally".to_owned();
+        world.see(&Fact::Exited { host, child: child(), run, how, exported: Some(7) }).unwrap();
+        world
+    }
+
+    fn is_kept_after(world: &mut World<Absorbed>) -> bool {
+        world.at(9);
+        world.see(&Fact::Phase("later")).is_ok()
+    }
+
+    #[test]
+    fn state_that_the_survivor_never_has_breaks_it() {
+        let absorbed =
+            |state| Fact::Absorbed { host: name("b"), child: child(), run: RunId::new(1), state };
+        assert!(!is_kept_after(&mut gave_way()));
+        for (state, is_kept) in [(7, true), (6, false)] {
+            let mut world = gave_way();
+            world.see(&absorbed(state)).unwrap();
+            assert_eq!(is_kept_after(&mut world), is_kept);
+        }
+    }
+
+    #[test]
+    fn what_came_between_explains_it() {
+        let mut world = gave_way();
+        world.see(&Fact::HandoverLost { host: name("a"), child: child() }).unwrap();
+        assert!(is_kept_after(&mut world), "its loss was told");
+        let mut world = gave_way();
+        world.stops("b", 1).unwrap();
+        assert!(is_kept_after(&mut world), "the survivor stops");
+        let mut world = gave_way();
+        world.crashes("b");
+        assert!(is_kept_after(&mut world), "its member is gone");
+    }
+}

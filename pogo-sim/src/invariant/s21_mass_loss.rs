@@ -1,0 +1,112 @@
+//! S21: whose store ended its stay, and who finds fewer than half of the members there that it knew,
+//! takes nothing over for a detection window (R22): the others run on, and are about to be back.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use pogo_core::{id::BootId, time::Timestamp};
+
+use super::{Law, Violation};
+use crate::{fact::Fact, picture::Picture};
+
+/// A process whose stay was ended.
+#[derive(Debug)]
+struct Return {
+    /// How many members it knew.
+    knew: usize,
+    /// When it had read who is there.
+    since: Option<Timestamp>,
+    /// When it last heard that somebody is gone.
+    lost: Option<Timestamp>,
+}
+
+#[derive(Debug)]
+pub(super) struct MassLoss {
+    window: Duration,
+    in_flight: Duration,
+    returns: BTreeMap<BootId, Return>,
+}
+
+impl MassLoss {
+    /// Members take `window` to be back. A start that was decided before one more was gone begins
+    /// `in_flight` after that at the latest.
+    pub(super) fn new(window: Duration, in_flight: Duration) -> Self {
+        // Clocks that count durations differ a little.
+        Self { window: window.mul_f64(0.98), in_flight, returns: BTreeMap::new() }
+    }
+}
+
+impl Law for MassLoss {
+    fn name(&self) -> &'static str {
+        "S21 mass loss"
+    }
+
+    fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        let host = fact.host().and_then(|host| picture.hosts.get(host));
+        let Some(host) = host else { return Ok(()) };
+        match fact {
+            Fact::Evicted { .. } => {
+                let back = Return { knew: host.sees.len(), since: None, lost: None };
+                self.returns.insert(host.boot, back);
+            }
+            Fact::Sees { status: None, .. } => {
+                if let Some(back) = self.returns.get_mut(&host.boot) {
+                    back.lost = Some(now);
+                }
+            }
+            Fact::Synced { .. } => {
+                if let Some(back) = self.returns.get_mut(&host.boot) {
+                    back.since.get_or_insert(now);
+                }
+            }
+            Fact::Started(started) if !picture.is_restart(&started.child, started.boot) => {
+                let Some(back) = self.returns.get(&started.boot) else { return Ok(()) };
+                let waits = back.since.is_some_and(|since| now < since + self.window)
+                    && back.lost.is_none_or(|lost| lost + self.in_flight < now);
+                let mut others = picture.of(&started.child).iter();
+                let other = others.find(|one| one.boot != started.boot && one.is_running());
+                if let Some(other) = other.filter(|_| waits && host.sees.len() * 2 < back.knew) {
+                    let (sees, knew) = (host.sees.len(), back.knew);
+                    let what = format_args!(
+                        "{} takes it from {}, and sees {sees} of {knew} members",
+                        started.host, other.host
+                    );
+                    return self.broken(Some(&started.child), what);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::handmade::*, *};
+
+    /// Everybody's stay ends, and one is back first.
+    fn back_first(sees: &[&str]) -> World<MassLoss> {
+        let mut world = World::of(
+            MassLoss::new(Duration::from_secs(5), Duration::from_secs(1)),
+            &["a", "b", "c"],
+        );
+        world.starts("b", 1).unwrap();
+        world.readies("b", 1).unwrap();
+        world.see(&Fact::Evicted { host: name("a") }).unwrap();
+        world.at(10);
+        world.see(&Fact::SnapshotBegan { host: name("a") }).unwrap();
+        for other in sees {
+            world.sees("a", other);
+        }
+        world.see(&Fact::Synced { host: name("a") }).unwrap();
+        world
+    }
+
+    #[test]
+    fn who_is_back_first_and_takes_over_at_once_breaks_it() {
+        assert!(back_first(&["a"]).starts("a", 1).is_err());
+        back_first(&["a", "c"]).starts("a", 1).unwrap();
+        let mut world = back_first(&["a"]);
+        world.at(16);
+        world.starts("a", 1).unwrap();
+    }
+}

@@ -1,0 +1,125 @@
+//! Plans of single mutants, without their seeds.
+
+/// A child is terminated while a member is away for longer than tombstones are looked through.
+pub(super) const LONG_AWAY: &str = "\
+set backend=gossip
+0 boot m0
+0 boot m1
+0 boot m2
+2000 start m0 c0,c1,c2,c3,c4,c5 start=20ms stop=5ms
+6000 cut m2
+12000 terminate m0 c0
+12000 terminate m1 c1
+1250000 heal
+";
+
+/// A store is restored under its old id, with a higher revision, and without a child that was accepted since.
+pub(super) const RESTORED_ABOVE: &str = "\
+set backend=store
+0 boot m0
+0 boot m1
+0 boot m2
+2000 start m0 c0,c1,c2 start=20ms stop=5ms
+6000 store back-up
+7000 start m1 c3 start=20ms stop=5ms
+12000 store restore-above
+30000 heal
+";
+
+/// The member that runs a temporary child crashes.
+pub(super) const TEMPORARY_CRASH: &str = "\
+0 boot m0
+0 boot m1
+0 boot m2
+2000 start m0 c0,c1,c2 start=20ms then=end:60000ms stop=5ms restart=temporary
+4000 crash m0 silent
+14000 boot m0
+16000 crash m1 noticed
+20000 boot m1
+22000 crash m2 noticed
+24000 boot m2
+30000 heal
+";
+
+/// A member that has children in quarantine drains.
+pub(super) const QUARANTINED_MOVE: &str = "\
+0 boot m0
+0 boot m1
+0 boot m2
+2000 start m0 c0,c1,c2,c3,c4,c5,c6,c7 start=20ms then=fail:10ms stop=5ms
+25000 drain m0 20000ms
+60000 heal
+";
+
+/// A newcomer stands still just when children are released to it; another one comes, takes them up after a
+/// while, and goes when the first may own nothing any more.
+pub(super) const RELEASE_NOT_TAKEN: &str = "\
+set handover-timeout=1000ms
+0 boot m0
+2000 start m0 c0,c1,c2,c3,c4,c5,c6,c7,c8,c9,c10,c11,c12,c13,c14,c15,c16,c17,c18,c19 start=20ms stop=400ms grace=3000ms
+6000 boot m1
+6300 pause m1 4000ms
+6350 boot m2
+14000 cordon m0 m1
+16000 crash m2 noticed
+30000 heal
+";
+
+/// Everybody's stay ends at once, and they are back one after the other.
+pub(super) const ALL_EVICTED: &str = "\
+set latency=300ms
+0 boot m0
+0 boot m1
+0 boot m2
+0 boot m3
+0 boot m4
+6000 start m0 c0,c1,c2,c3,c4,c5,c6,c7,c8,c9 start=20ms stop=5ms
+20000 evict m0
+20000 evict m1
+20000 evict m2
+20000 evict m3
+20000 evict m4
+50000 heal
+";
+
+/// Claims are deleted, and nobody hears of it.
+pub(super) const CLAIM_GONE_IN_A_GAP: &str = "\
+set backend=store
+set mode=strict
+0 boot m0
+0 boot m1
+0 boot m2
+3000 start m0 c0,c1,c2 start=20ms stop=5ms
+8000 store unclaim c0
+8000 store unclaim c1
+8000 store gap m0
+8000 store gap m1
+8000 store gap m2
+20000 heal
+";
+
+/// A member is back under its name before another one has heard that it was gone.
+pub(super) const NAMESAKE_IN_A_GAP: &str = "\
+set backend=store
+set lease-ttl=2000ms
+set detection=3000ms
+0 boot m0
+0 boot m1
+0 boot m2
+3000 start m0 c0,c1,c2,c3,c4,c5 start=20ms stop=5ms
+8000 store stale m0 6000ms
+8000 crash m1 silent
+8500 boot m1
+13000 store gap m0
+20000 heal
+";
+
+/// A member drains whose children go on until their successors run.
+pub(super) const START_FIRST_DRAIN: &str = "\
+0 boot m0
+0 boot m1
+0 boot m2
+2000 start m0 c0,c1,c2,c3,c4,c5 start=20ms stop=5ms handover=start-first
+8000 drain m0 20000ms
+40000 heal
+";

@@ -1,0 +1,298 @@
+//! A member of its own process whose children count what they are asked to, for tests that kill, drain and cut off some
+//! of several.
+//!
+//! Its arguments are a backend's URL, the member's name and the mode of its children (`strict` or the size of a
+//! quorum). With a folder, the number of members that ask and a number of seconds, it also starts 100 counters, asks
+//! them for so long, and puts into the folder what came of it. Once all have, it compares that with what the children have. It
+//! prints `takes part`, `has begun to ask`, `has asked`, and `counted:` with the figures, or ends with an error that says what is wrong.
+#![expect(clippy::print_stdout, reason = "the test reads what it prints")]
+
+use std::{
+    collections::BTreeMap,
+    error::Error,
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use pogo::{
+    CallError, Callable, Child, ChildContext, ChildId, ChildSpec, Exclusivity, Exit, Shutdown,
+    Supervisor,
+};
+use serde_json::{Value, json};
+use tokio::{
+    task::JoinSet,
+    time::{Instant, MissedTickBehavior, interval},
+};
+
+const COUNTERS: u64 = 100;
+/// What each may take to end: where it is bound to a quorum its successor waits for so long.
+const GRACE: Shutdown = Shutdown::Grace(Duration::from_millis(500));
+/// What a call waits at most: longer than a child needs to begin elsewhere.
+const PATIENCE: Duration = Duration::from_secs(8);
+/// How much later than that a call may return on a busy machine.
+const SLACK: Duration = Duration::from_secs(2);
+/// Callers of each member, and how often each asks.
+const CALLERS: u64 = 4;
+const EACH: Duration = Duration::from_millis(15);
+/// Whatever waits for others ends after this.
+const WITHIN: Duration = Duration::from_secs(60);
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Counts, and replies once the cluster has the sum.
+struct Counter;
+
+impl Child for Counter {
+    const KIND: &'static str = "counter";
+    type Args = ();
+    type State = u64;
+
+    async fn run(&self, (): (), cx: ChildContext<u64>) -> Exit {
+        let mut sum = cx.inherited()?.unwrap_or(0);
+        cx.ready();
+        loop {
+            tokio::select! {
+                (add, reply) = cx.called::<Self>() => {
+                    sum += add;
+                    // Who gets no reply does not know whether it counted.
+                    if add == 0 || cx.keep(&sum).await.is_ok() {
+                        reply.send(sum);
+                    }
+                }
+                _ = cx.stopping() => return Ok(cx.hand_over(&sum)?),
+            }
+        }
+    }
+}
+
+impl Callable for Counter {
+    type Request = u64;
+    type Reply = u64;
+}
+
+/// What came of the calls to one child.
+#[derive(Debug, Clone, Copy, Default)]
+struct Count {
+    /// It replied.
+    done: u64,
+    /// It may have done it.
+    unsure: u64,
+}
+
+/// What came of all calls of one member.
+#[derive(Debug, Default)]
+struct Report {
+    counts: BTreeMap<ChildId, Count>,
+    /// By the name of the error.
+    errors: BTreeMap<&'static str, u64>,
+    longest: Duration,
+}
+
+impl Report {
+    fn note(&mut self, id: &ChildId, outcome: Result<u64, CallError>) -> Result<(), Failure> {
+        let count = self.counts.entry(id.clone()).or_default();
+        let error = match outcome {
+            Ok(_sum) => {
+                count.done += 1;
+                return Ok(());
+            }
+            Err(error) => error,
+        };
+        if error.may_have_run() {
+            count.unsure += 1;
+        }
+        let name = if let CallError::Timeout { may_have_run, .. } = error {
+            if may_have_run { "late" } else { "unread" }
+        } else if matches!(error, CallError::Lost { .. }) {
+            "lost"
+        } else if matches!(error, CallError::NoWay { .. }) {
+            "no way"
+        } else {
+            // Nothing else can come of a child that is there and takes what it is asked.
+            return Err(format!("{id}: {error}").into());
+        };
+        *self.errors.entry(name).or_default() += 1;
+        Ok(())
+    }
+
+    fn add(&mut self, other: Self) {
+        for (id, Count { done, unsure }) in other.counts {
+            let sum = self.counts.entry(id).or_default();
+            sum.done += done;
+            sum.unsure += unsure;
+        }
+        for (name, count) in other.errors {
+            *self.errors.entry(name).or_default() += count;
+        }
+        self.longest = self.longest.max(other.longest);
+    }
+
+    fn to_json(&self) -> Value {
+        let counts = self.counts.iter();
+        let counts: Vec<_> =
+            counts.map(|(id, it)| json!([id.as_str(), it.done, it.unsure])).collect();
+        json!({ "counts": counts, "errors": self.errors, "longest_ms": self.longest.as_millis() })
+    }
+}
+
+/// Asks one child after the other until the time is over.
+async fn ask(
+    member: Supervisor,
+    ids: Arc<Vec<ChildId>>,
+    first: usize,
+    until: Instant,
+) -> Result<Report, Failure> {
+    let mut report = Report::default();
+    let mut pace = interval(EACH);
+    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for id in ids.iter().cycle().skip(first) {
+        pace.tick().await;
+        let began = Instant::now();
+        if began >= until {
+            break;
+        }
+        let outcome = member.call::<Counter>(id, &1).within(PATIENCE).await;
+        let took = began.elapsed();
+        if took > PATIENCE + SLACK {
+            return Err(format!("{id}: a call took {took:?} and ended as {outcome:?}").into());
+        }
+        report.longest = report.longest.max(took);
+        if let Err(error) = &outcome {
+            let status = member.lookup(id).await?.map(|child| (child.member, child.status));
+            println!("{error}: {status:?}");
+        }
+        report.note(id, outcome)?;
+    }
+    Ok(report)
+}
+
+async fn ask_all(member: &Supervisor, lasts: Duration) -> Result<Report, Failure> {
+    let spec = |n| Ok::<_, Failure>(ChildSpec::new::<Counter>(n, &())?.shutdown(GRACE));
+    let specs = (0..COUNTERS).map(spec).collect::<Result<Vec<_>, _>>()?;
+    let ids: Arc<Vec<_>> = Arc::new(specs.iter().map(|spec| spec.id.clone()).collect());
+    for spec in specs {
+        member.start_child(spec).await?;
+    }
+    for id in ids.iter() {
+        member.wait_running(id, WITHIN).await?;
+    }
+    println!("has begun to ask");
+    let until = Instant::now() + lasts;
+    let mut callers = JoinSet::new();
+    for caller in 0..CALLERS {
+        let first = usize::try_from(caller * COUNTERS / CALLERS)?;
+        callers.spawn(ask(member.clone(), Arc::clone(&ids), first, until));
+    }
+    let mut all = Report::default();
+    while let Some(report) = callers.join_next().await {
+        all.add(report??);
+    }
+    Ok(all)
+}
+
+/// What all members that ask have put into the folder.
+async fn reports(folder: &Path, askers: usize) -> Result<Vec<Value>, Failure> {
+    let mut look = interval(Duration::from_millis(50));
+    let until = Instant::now() + WITHIN;
+    loop {
+        look.tick().await;
+        let files: Result<Vec<PathBuf>, _> =
+            fs::read_dir(folder)?.map(|file| file.map(|it| it.path())).collect();
+        let files = files?.into_iter().filter(|it| it.extension().is_some_and(|it| it == "report"));
+        let reports: Result<Vec<_>, Failure> =
+            files.map(|file| Ok(serde_json::from_slice(&fs::read(file)?)?)).collect();
+        let reports = reports?;
+        if reports.len() == askers {
+            return Ok(reports);
+        }
+        if Instant::now() > until {
+            return Err(format!("{} of {askers} members have asked", reports.len()).into());
+        }
+    }
+}
+
+/// What a child has counted. It may still be on its way from a member that has just gone.
+async fn sum(member: &Supervisor, id: &ChildId) -> Result<u64, Failure> {
+    let until = Instant::now() + WITHIN;
+    loop {
+        match member.call::<Counter>(id, &0).within(PATIENCE).await {
+            Ok(sum) => return Ok(sum),
+            Err(error) if error.is_retryable() && Instant::now() < until => {}
+            Err(error) => return Err(format!("{error}: {:?}", member.lookup(id).await?).into()),
+        }
+    }
+}
+
+/// Compares what was told with what the children have.
+async fn judge(member: &Supervisor, reports: &[Value]) -> Result<String, Failure> {
+    let mut told: BTreeMap<String, Count> = BTreeMap::new();
+    for counts in reports.iter().filter_map(|report| report["counts"].as_array()) {
+        for count in counts {
+            let id = count[0].as_str().ok_or("no id")?;
+            let sum = told.entry(id.to_owned()).or_default();
+            sum.done += count[1].as_u64().ok_or("no number")?;
+            sum.unsure += count[2].as_u64().ok_or("no number")?;
+        }
+    }
+    if told.len() as u64 != COUNTERS {
+        return Err(format!("only {} children were asked", told.len()).into());
+    }
+    let mut all = Count::default();
+    for (id, Count { done, unsure }) in told {
+        let id = ChildId::new(id)?;
+        let sum = sum(member, &id).await?;
+        if !(done..=done + unsure).contains(&sum) {
+            let most = done + unsure;
+            return Err(format!("{id} has {sum}, and {done} to {most} were told").into());
+        }
+        all.done += done;
+        all.unsure += unsure;
+    }
+    let errors: Vec<_> = reports.iter().map(|it| it["errors"].to_string()).collect();
+    let longest = reports.iter().filter_map(|it| it["longest_ms"].as_u64()).max();
+    Ok(format!(
+        "counted: {} calls, {} more may have been; errors {}; the longest took {} ms",
+        all.done,
+        all.unsure,
+        errors.join(" "),
+        longest.unwrap_or_default()
+    ))
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn main() -> Result<(), Failure> {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [url, name, mode, asks @ ..] = arguments.as_slice() else {
+        return Err("give a backend's URL, a name and a mode".into());
+    };
+    let exclusivity = match mode.as_str() {
+        "strict" => Exclusivity::Strict,
+        size => Exclusivity::Quorum { size: size.parse()? },
+    };
+    let member = Supervisor::builder("counters").backend(url).name(name).kind(Counter);
+    let member = member.exclusivity(exclusivity).accept_best_effort_claims().start().await?;
+    member.ready().await?;
+    println!("takes part");
+    if let [folder, askers, seconds] = asks {
+        let folder = Path::new(folder);
+        let report = ask_all(&member, Duration::from_secs(seconds.parse()?)).await?;
+        // Under its name it is there whole.
+        let draft = folder.join(name);
+        fs::write(&draft, report.to_json().to_string())?;
+        fs::rename(&draft, draft.with_extension("report"))?;
+        println!("has asked");
+        let reports = reports(folder, askers.parse()?).await?;
+        println!("{}", judge(&member, &reports).await?);
+    }
+    #[cfg(unix)]
+    {
+        use tokio::signal::unix::{SignalKind, signal};
+        signal(SignalKind::terminate())?.recv().await;
+    }
+    #[cfg(not(unix))]
+    std::future::pending::<()>().await;
+    member.shutdown().await;
+    Ok(())
+}

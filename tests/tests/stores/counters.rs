@@ -1,0 +1,136 @@
+//! Members are killed, drained and cut off from their store for a minute, and their children are asked all the while:
+//! what was acknowledged is counted once, every error is of its kind, and no call hangs.
+
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::{
+    etcd::EtcdServer,
+    members::{TTL, WITHIN},
+    proxy::Route,
+    redis::RedisServer,
+    strict::Process,
+    wait::{eventually, throughout},
+};
+
+/// Those that ask, and live on.
+const ASKERS: usize = 3;
+/// Those that are killed and drained.
+const MORTALS: [usize; 2] = [3, 4];
+const MEMBERS: usize = 6;
+/// How long they ask, in seconds.
+const LASTS: &str = "60";
+/// Children that a death follows within a second on their start are held to have caused it.
+const CALM: Duration = Duration::from_millis(2500);
+
+struct Cluster {
+    scheme: &'static str,
+    members: Vec<Process>,
+    /// The way of each to the store.
+    routes: Vec<Route>,
+    reports: TempDir,
+}
+
+impl Cluster {
+    fn start(&self, at: usize) -> Process {
+        let [endpoint] = self.routes[at].endpoints().try_into().expect("one server");
+        let (scheme, ttl) = (self.scheme, TTL.as_secs());
+        let url = format!("{scheme}://{endpoint}/counters?new=yes&ttl={ttl}s&calls=127.0.0.1:0");
+        let (name, askers) = (format!("m{at}"), ASKERS.to_string());
+        let reports = self.reports.path().to_str().expect("a path in UTF-8");
+        let asks = if at < ASKERS { &[reports, &askers, LASTS][..] } else { &[] };
+        Process::start("counting_member", &[&[url.as_str(), &name, "strict"][..], asks].concat())
+    }
+
+    /// Nothing happens for a while but that those who ask go on.
+    async fn askers_live(&mut self, lasts: Duration) {
+        let askers = &mut self.members[..ASKERS];
+        throughout("those who ask live", lasts, || {
+            askers.iter_mut().try_for_each(|it| match it.end() {
+                None => Ok(()),
+                Some(ended) => Err(format!("{ended:?}: {:?}", it.since(None))),
+            })
+        })
+        .await;
+    }
+
+    fn have_asked(&self) -> bool {
+        self.members[..ASKERS].iter().all(|it| it.last("has asked").is_some())
+    }
+
+    async fn ends(&mut self, at: usize, signal: Signal) {
+        self.members[at].signal(signal);
+        let member = std::sync::Mutex::new(&mut self.members[at]);
+        eventually("the process ends", WITHIN, || async {
+            member.lock().expect("no panic under this lock").end().ok_or("it lives")
+        })
+        .await;
+    }
+}
+
+async fn counted_for_a_minute(scheme: &'static str, routes: Vec<Route>) {
+    let reports = tempfile::tempdir().expect("a folder");
+    let mut cluster = Cluster { scheme, members: Vec::new(), routes, reports };
+    for at in 0..MEMBERS {
+        let member = cluster.start(at);
+        cluster.members.push(member);
+    }
+    for asker in &cluster.members[..ASKERS] {
+        eventually("it asks", Duration::from_secs(60), || async {
+            asker.last("has begun to ask").ok_or_else(|| asker.since(None))
+        })
+        .await;
+    }
+    let mut rounds = 0;
+    while !cluster.have_asked() {
+        for (mortal, signal) in MORTALS.into_iter().zip([Signal::KILL, Signal::TERM]) {
+            cluster.ends(mortal, signal).await;
+            cluster.askers_live(TTL).await;
+            cluster.members[mortal] = cluster.start(mortal);
+            eventually("it takes part again", WITHIN, || async {
+                cluster.members[mortal].last("takes part").ok_or("it does not")
+            })
+            .await;
+            cluster.askers_live(CALM).await;
+        }
+        // One that asks, and one that does not.
+        let cut_off = [5, 2][rounds % 2];
+        cluster.routes[cut_off].cut_off();
+        cluster.askers_live(TTL * 2).await;
+        cluster.routes[cut_off].reconnect();
+        cluster.askers_live(CALM).await;
+        rounds += 1;
+    }
+    assert!(rounds >= 2, "only {rounds} rounds in {LASTS} s");
+    let mut counted = Vec::new();
+    for asker in &cluster.members[..ASKERS] {
+        let line = eventually("all is counted", WITHIN, || async {
+            asker.last("counted:").ok_or_else(|| asker.since(None))
+        });
+        counted.push(line.await.1);
+    }
+    let line = &counted[0];
+    println!("{scheme}, {rounds} rounds: {line}");
+}
+
+#[tokio::test]
+async fn calls_are_counted_once_while_members_on_etcd_are_killed_drained_and_cut_off() {
+    let server = EtcdServer::start().await;
+    let mut routes = Vec::new();
+    for _ in 0..MEMBERS {
+        routes.push(server.route().await);
+    }
+    counted_for_a_minute("etcd", routes).await;
+}
+
+#[tokio::test]
+async fn calls_are_counted_once_while_members_on_redis_are_killed_drained_and_cut_off() {
+    let server = RedisServer::start().await;
+    let mut routes = Vec::new();
+    for _ in 0..MEMBERS {
+        routes.push(server.route().await);
+    }
+    counted_for_a_minute("redis", routes).await;
+}
