@@ -19,6 +19,8 @@ use crate::{
 };
 
 const LOGIN_LASTS: Duration = Duration::from_secs(3);
+/// Long enough for the server to check a password within a request, and over more than once in this test.
+const TTL: Duration = Duration::from_secs(6);
 /// Between two starts of children.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -30,6 +32,7 @@ async fn logins_that_end_every_three_seconds_are_not_noticed() {
     let table = Table::default();
     let members = ["ash", "birch"].map(|name| {
         let config = config(&[server.endpoint()]).credentials(USER, PASSWORD);
+        let config = config.ttl(TTL).expect("a lease time");
         let member = Supervisor::builder(SCOPE).cluster("logins").name(name);
         started(with_writers(member.membership(Arc::new(EtcdMembership::new(config))), &table))
     });

@@ -30,6 +30,7 @@ mod etcd;
 #[cfg(test)]
 mod fixtures;
 #[cfg(test)]
+mod folders;
 mod full_store;
 #[cfg(test)]
 mod hung_disk;

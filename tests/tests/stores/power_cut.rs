@@ -6,6 +6,7 @@ use tempfile::TempDir;
 
 use crate::{
     etcd::{EtcdCluster, EtcdServer},
+    folders::folder,
     strict::Process,
     wait::eventually,
 };
@@ -63,7 +64,7 @@ impl Members {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_names_are_back_after_a_power_cut_of_everybody_and_the_only_server() {
     let server = EtcdServer::start().await;
-    let folder = TempDir::new().expect("a folder");
+    let folder = folder();
     let mut members = Members::new(&[server.endpoint()], &folder);
     members.start();
     members.all_take_part(&server).await;
@@ -78,7 +79,7 @@ async fn all_names_are_back_after_a_power_cut_of_everybody_and_the_only_server()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_names_are_back_after_a_power_cut_of_everybody_and_three_servers() {
     let cluster = EtcdCluster::start().await;
-    let folder = TempDir::new().expect("a folder");
+    let folder = folder();
     let mut members = Members::new(&cluster.endpoints(), &folder);
     members.start();
     members.all_take_part(&cluster.servers()[0]).await;

@@ -3,15 +3,16 @@
 use std::{
     io::{BufRead, BufReader},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
     thread,
     time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use tempfile::TempDir;
 
-use crate::{bed::program, etcd::EtcdServer, redis::RedisServer, wait::eventually};
+use crate::{
+    bed::program, etcd::EtcdServer, folders::folder, redis::RedisServer, wait::eventually,
+};
 
 const TTL: Duration = Duration::from_secs(2);
 const WITHIN: Duration = Duration::from_secs(30);
@@ -21,8 +22,8 @@ const SLACK: Duration = Duration::from_millis(100);
 const SETTLED: Duration = Duration::from_millis(1_500);
 /// How often a child may be about to move as its writer is frozen: members that meet late on a busy machine still settle.
 const TRIES: usize = 5;
-const CLUSTERS: usize = 25;
-const BATCHES: usize = 2;
+const CLUSTERS: usize = 10;
+const BATCHES: usize = 5;
 
 /// A line that a process printed, and when it was read.
 pub(crate) type Line = (Instant, String);
@@ -55,15 +56,19 @@ impl Process {
         kill_process(Pid::from_child(&self.child), signal).expect("the process is there");
     }
 
+    fn lines(&self) -> MutexGuard<'_, Vec<Line>> {
+        self.lines.lock().expect("no panic under this lock")
+    }
+
     /// What it printed after that, oldest first.
     pub(crate) fn since(&self, then: Option<Instant>) -> Vec<Line> {
-        let lines = self.lines.lock().expect("no panic under this lock");
+        let lines = self.lines();
         let is_after = |at: Instant| then.is_none_or(|then| at > then);
         lines.iter().filter(|(at, _)| is_after(*at)).cloned().collect()
     }
 
     pub(crate) fn last(&self, part: &str) -> Option<Line> {
-        self.since(None).into_iter().rfind(|(_, line)| line.contains(part))
+        self.lines().iter().rfind(|(_, line)| line.contains(part)).cloned()
     }
 
     /// How it ended, if it has.
@@ -75,7 +80,7 @@ impl Process {
     fn writes(&self) -> Option<(Instant, Instant)> {
         let (last, line) = self.last("wrote entry")?;
         let same = |it: &str| it.contains("wrote entry") && token(it) == token(&line);
-        let first = self.since(None).into_iter().find(|(_, line)| same(line))?.0;
+        let first = self.lines().iter().find(|(_, line)| same(line))?.0;
         Some((last, first))
     }
 }
@@ -126,7 +131,7 @@ async fn writer_and_other([ash, birch]: &[Process; 2]) -> (&Process, &Process) {
 /// Freezes the member that writes for three lease times, and lets it go on. Returns how much later
 /// than its deadline another ran.
 async fn freeze(endpoint: String, cluster: String) -> Duration {
-    let folder = TempDir::new().expect("a folder");
+    let folder = folder();
     let database = folder.path().join("ledger.db").display().to_string();
     let url = format!("etcd://{endpoint}/{cluster}?new=yes&ttl={}s", TTL.as_secs());
     let members = members(&url, &database).await;

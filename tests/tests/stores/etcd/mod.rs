@@ -336,6 +336,8 @@ impl EtcdServer {
             "initial-cluster-token": TOKEN,
             "initial-cluster-state": "new",
             "enable-grpc-gateway": true,
+            // The least: with its default each login keeps a processor busy for a tenth of a second.
+            "bcrypt-cost": 4,
             "logger": "zap",
             "log-outputs": ["stderr"],
         });

@@ -103,9 +103,9 @@ async fn hand_out(servers: &[&EtcdServer], source: &EtcdServer) {
     if others.is_empty() {
         return;
     }
-    let snapshot = source.machine.read(SNAPSHOT).await;
+    let snapshot = source.machine.read(SNAPSHOT);
     for server in others {
-        server.machine.write(SNAPSHOT, &snapshot).await;
+        server.machine.write(SNAPSHOT, &snapshot);
     }
 }
 

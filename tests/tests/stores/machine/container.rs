@@ -1,7 +1,6 @@
 //! Servers in containers.
 
 use std::{
-    fs,
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     process,
@@ -14,14 +13,20 @@ use std::{
 };
 
 use async_trait::async_trait;
+use rustix::process::{getgid, getuid};
+use tempfile::TempDir;
 use testcontainers::{
-    ContainerAsync, ContainerRequest, GenericImage, ImageExt, core::IntoContainerPort,
+    ContainerAsync, ContainerRequest, GenericImage, ImageExt,
+    core::{IntoContainerPort, Mount},
     runners::AsyncRunner,
 };
 use tokio::{process::Command, sync::OnceCell};
 
 use super::{Binds, Engine, Machine, Reached};
-use crate::bed::{bed, on_bed, output, seconds};
+use crate::{
+    bed::{bed, on_bed, output, seconds},
+    folders::folder,
+};
 
 /// Says on everything that this run makes which run that was, and when.
 const RUN_LABEL: &str = "pogo.stores.run";
@@ -49,6 +54,7 @@ pub(super) struct Container {
     engine: &'static Engine,
     name: String,
     image: String,
+    folder: TempDir,
     network: Option<Arc<Network>>,
     made: Mutex<Option<Arc<ContainerAsync<GenericImage>>>>,
 }
@@ -62,6 +68,7 @@ impl Container {
             engine,
             name: fresh_name(),
             image: image.clone(),
+            folder: folder(),
             network: network.clone(),
             made: Mutex::default(),
         };
@@ -72,10 +79,13 @@ impl Container {
         self.made.lock().expect("no panic under this lock").clone()
     }
 
-    fn request(&self, files: &[(String, Vec<u8>)]) -> ContainerRequest<GenericImage> {
+    fn request(&self) -> ContainerRequest<GenericImage> {
         let (name, tag) = self.image.rsplit_once(':').unwrap_or((&self.image, "latest"));
         let mut request = GenericImage::new(name, tag)
             .with_container_name(&self.name)
+            .with_mount(Mount::bind_mount(self.folder.path().display().to_string(), FOLDER))
+            // What it leaves there is this user's to read and remove.
+            .with_user(format!("{}:{}", getuid().as_raw(), getgid().as_raw()))
             .with_cmd(self.engine.command(self.path(self.engine.settings)))
             .with_label(RUN_LABEL, RUN.as_str())
             .with_label(STARTED_LABEL, seconds().to_string())
@@ -90,14 +100,11 @@ impl Container {
         if let Some(network) = &self.network {
             request = request.with_network(&network.0);
         }
-        for (file, content) in files {
-            request = request.with_copy_to(self.path(file), content.clone());
-        }
         request
     }
 
-    async fn make(&self, files: &[(String, Vec<u8>)]) -> Arc<ContainerAsync<GenericImage>> {
-        let request = self.request(files);
+    async fn make(&self) -> Arc<ContainerAsync<GenericImage>> {
+        let request = self.request();
         let made = on_bed(request.start()).await;
         let made = Arc::new(made.unwrap_or_else(|error| panic!("no container: {error}")));
         *self.made.lock().expect("no panic under this lock") = Some(Arc::clone(&made));
@@ -106,13 +113,6 @@ impl Container {
             said(["network", "connect", "bridge", &self.name]).await;
         }
         made
-    }
-
-    async fn start_again(&self, files: &[(String, Vec<u8>)]) {
-        for (file, content) in files {
-            self.write(file, content).await;
-        }
-        said(["start", &self.name]).await;
     }
 }
 
@@ -134,27 +134,18 @@ impl Machine for Container {
         format!("{FOLDER}/{file}")
     }
 
-    async fn read(&self, file: &str) -> Vec<u8> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let to = folder.path().join("file");
-        let from = format!("{}:{}", self.name, self.path(file));
-        said(["cp", &from, to.to_str().expect("a path that is text")]).await;
-        fs::read(to).expect("it was copied")
-    }
-
-    async fn write(&self, file: &str, content: &[u8]) {
-        let folder = tempfile::tempdir().expect("a folder");
-        let from = folder.path().join("file");
-        fs::write(&from, content).expect("a file");
-        let to = format!("{}:{}", self.name, self.path(file));
-        said(["cp", from.to_str().expect("a path that is text"), &to]).await;
+    fn folder(&self) -> &Path {
+        self.folder.path()
     }
 
     async fn start(&self, files: &[(String, Vec<u8>)]) -> Reached {
+        for (file, content) in files {
+            self.write(file, content);
+        }
         let container = match self.made() {
-            None => self.make(files).await,
+            None => self.make().await,
             Some(made) => {
-                self.start_again(files).await;
+                said(["start", &self.name]).await;
                 made
             }
         };

@@ -3,7 +3,7 @@
 mod container;
 mod process;
 
-use std::{env, fmt::Debug, net::SocketAddr};
+use std::{env, fmt::Debug, fs, net::SocketAddr, path::Path};
 
 use async_trait::async_trait;
 
@@ -61,11 +61,18 @@ pub(crate) trait Machine: Debug + Send + Sync {
     /// A file of this name, as the server sees it.
     fn path(&self, file: &str) -> String;
 
+    /// Where its files are, as this test sees them.
+    fn folder(&self) -> &Path;
+
     /// What is in a file of this name.
-    async fn read(&self, file: &str) -> Vec<u8>;
+    fn read(&self, file: &str) -> Vec<u8> {
+        fs::read(self.folder().join(file)).expect("the file is there")
+    }
 
     /// Puts a file of this name beside it.
-    async fn write(&self, file: &str, content: &[u8]);
+    fn write(&self, file: &str, content: &[u8]) {
+        fs::write(self.folder().join(file), content).expect("a file");
+    }
 
     /// Writes its files, and starts it. Only while it does not run.
     async fn start(&self, files: &[(String, Vec<u8>)]) -> Reached;

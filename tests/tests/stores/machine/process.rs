@@ -7,7 +7,7 @@ use std::{
     path::Path,
     process::{self, Child, Command, Stdio},
     sync::{
-        Mutex, Once,
+        Mutex,
         atomic::{AtomicU16, Ordering},
     },
 };
@@ -17,12 +17,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::{Binds, Engine, Machine, Reached};
-use crate::bed::output;
-
-/// What the names of folders begin with; the run's process id follows.
-const PREFIX: &str = "pogo-stores-";
-/// The file with the process id of the server.
-const PID: &str = "pid";
+use crate::{
+    bed::output,
+    folders::{PID, folder},
+};
 
 /// One process and its folder; both go with it.
 #[derive(Debug)]
@@ -37,12 +35,8 @@ pub(super) struct LocalProcess {
 
 impl LocalProcess {
     pub(super) fn new(engine: &'static Engine) -> Self {
-        static OLD: Once = Once::new();
-        OLD.call_once(remove_old);
-        let prefix = format!("{PREFIX}{}-", process::id());
-        let folder = tempfile::Builder::new().prefix(&prefix).tempdir().expect("a folder");
         let [client, metrics, peer] = [(); 3].map(|()| free_address());
-        Self { engine, folder, client, metrics, peer, child: Mutex::default() }
+        Self { engine, folder: folder(), client, metrics, peer, child: Mutex::default() }
     }
 
     fn signal(&self, signal: Signal) {
@@ -67,17 +61,13 @@ impl Machine for LocalProcess {
         self.folder.path().join(file).to_str().expect("a path that is text").to_owned()
     }
 
-    async fn read(&self, file: &str) -> Vec<u8> {
-        fs::read(self.path(file)).expect("the file is there")
-    }
-
-    async fn write(&self, file: &str, content: &[u8]) {
-        fs::write(self.path(file), content).expect("a file");
+    fn folder(&self) -> &Path {
+        self.folder.path()
     }
 
     async fn start(&self, files: &[(String, Vec<u8>)]) -> Reached {
         for (file, content) in files {
-            fs::write(self.path(file), content).expect("a file");
+            self.write(file, content);
         }
         let log = fs::OpenOptions::new().create(true).append(true).open(self.path("log"));
         let log = log.expect("a log");
@@ -145,23 +135,4 @@ fn free_address() -> SocketAddr {
     let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let free = ports.by_ref().take(10_000).map(address).find(|it| TcpListener::bind(it).is_ok());
     free.expect("a free port")
-}
-
-/// Removes what runs left behind that were killed, and only that: the run is over, and the process is its server.
-fn remove_old() {
-    let is_running = |pid: &str| Path::new("/proc").join(pid).exists();
-    for entry in fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        let run = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next());
-        if run.is_none_or(is_running) {
-            continue;
-        }
-        let pid = fs::read_to_string(entry.path().join(PID)).unwrap_or_default();
-        let command = fs::read_to_string(Path::new("/proc").join(&pid).join("cmdline"));
-        if command.is_ok_and(|command| command.contains(&name)) {
-            let pid = pid.parse().ok().and_then(Pid::from_raw);
-            let _ = pid.map(|pid| kill_process(pid, Signal::KILL));
-        }
-        drop(fs::remove_dir_all(entry.path()));
-    }
 }

@@ -142,16 +142,16 @@ impl RedisServer {
     /// Takes a copy of all that it has; another takes its place.
     pub(crate) async fn back_up(&self) {
         self.does(&["save"]).await;
-        let copy = self.machine.read(&self.dump()).await;
-        self.machine.write("backup.rdb", &copy).await;
+        let copy = self.machine.read(&self.dump());
+        self.machine.write("backup.rdb", &copy);
     }
 
     /// Starts it with the copy in the place of what it has.
     pub(crate) async fn restore(&self) {
-        let copy = self.machine.read("backup.rdb").await;
+        let copy = self.machine.read("backup.rdb");
         self.kill().await;
         self.data.fetch_add(1, Ordering::Relaxed);
-        self.machine.write(&self.dump(), &copy).await;
+        self.machine.write(&self.dump(), &copy);
         self.is_restored.store(true, Ordering::Relaxed);
         self.start_again().await;
     }
