@@ -3,7 +3,7 @@
 //! Every id is a newtype so that a child id can never be passed for a member name. Text ids are
 //! checked once, where they enter, and are cheap to clone afterwards.
 
-use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
+use std::{borrow::Borrow, cmp::Ordering, fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
@@ -53,12 +53,40 @@ pub(crate) fn check_text(what: &'static str, text: &str, max: usize) -> Result<(
     }
 }
 
+/// The order of `str`. Ids are the keys of nearly every table, and so short that a call of `memcmp`
+/// takes longer than comparing them, eight bytes at a time.
+#[inline]
+fn compare(mut one: &[u8], mut other: &[u8]) -> Ordering {
+    while let (Some(a), Some(b)) = (one.split_first_chunk(), other.split_first_chunk()) {
+        if a.0 != b.0 {
+            return u64::from_be_bytes(*a.0).cmp(&u64::from_be_bytes(*b.0));
+        }
+        (one, other) = (a.1, b.1);
+    }
+    let differs = one.iter().zip(other).find(|(a, b)| a != b);
+    differs.map_or_else(|| one.len().cmp(&other.len()), |(a, b)| a.cmp(b))
+}
+
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident, $what:literal, $max:expr) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
         #[serde(try_from = "String", into = "String")]
         pub struct $name(Arc<str>);
+
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &Self) -> Ordering {
+                compare(self.0.as_bytes(), other.0.as_bytes())
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
 
         impl $name {
             /// The longest accepted text, in bytes.
@@ -346,6 +374,18 @@ impl fmt::Debug for MemberId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_are_in_the_order_of_their_texts() {
+        let ends = ["a", "b", "ab", "ba", "é", "abcdefgh", "bacdefgg"];
+        let texts = (0..18).flat_map(|len| ends.map(|end| "a".repeat(len) + end));
+        let ids: Vec<ChildId> = texts.map(|text| ChildId::new(text).unwrap()).collect();
+        for one in &ids {
+            for other in &ids {
+                assert_eq!(one.cmp(other), one.as_str().cmp(other.as_str()), "{one}, {other}");
+            }
+        }
+    }
 
     #[test]
     fn text_ids_refuse_what_r26_forbids() {

@@ -41,13 +41,16 @@ impl Draws {
 
     /// A number below `bound`; 0 where the bound is 0.
     pub fn below(&self, purpose: &str, entity: &str, counter: u64, bound: u64) -> u64 {
+        if bound == 0 {
+            return 0;
+        }
         let wide = u128::from(self.bits(purpose, entity, counter)) * u128::from(bound);
         u64::try_from(wide >> 64).unwrap_or(0)
     }
 
     /// True in `per_mille` of 1,000 cases.
     pub fn chance(&self, purpose: &str, entity: &str, counter: u64, per_mille: u32) -> bool {
-        self.below(purpose, entity, counter, 1000) < u64::from(per_mille)
+        per_mille > 0 && self.below(purpose, entity, counter, 1000) < u64::from(per_mille)
     }
 
     /// An exponentially distributed time, at most ten times its mean.

@@ -1,67 +1,42 @@
 //! What will happen, by time and then in the order in which it was decided.
 
-use std::{cmp::Ordering, collections::BinaryHeap};
+use std::{cmp::Reverse, collections::BinaryHeap};
 
 use pogo_core::time::Timestamp;
+use slab::Slab;
 
 /// All that will happen.
 #[derive(Debug, Clone)]
 pub(crate) struct Queue<T> {
-    entries: BinaryHeap<Entry<T>>,
+    /// When, as which decision, and what: entries are moved about, and what happens is large.
+    order: BinaryHeap<Reverse<(Timestamp, u64, usize)>>,
+    waiting: Slab<T>,
     decided: u64,
-}
-
-/// Entries are moved about, and what they hold is large: it is there by pointer.
-#[derive(Debug, Clone)]
-struct Entry<T> {
-    at: Timestamp,
-    number: u64,
-    what: Box<T>,
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { entries: BinaryHeap::new(), decided: 0 }
+        Self { order: BinaryHeap::new(), waiting: Slab::new(), decided: 0 }
     }
 }
 
 impl<T> Queue<T> {
     pub(crate) fn add(&mut self, at: Timestamp, what: T) {
-        self.entries.push(Entry { at, number: self.decided, what: Box::new(what) });
+        self.order.push(Reverse((at, self.decided, self.waiting.insert(what))));
         self.decided += 1;
     }
 
     /// When the first comes due.
     pub(crate) fn next_at(&self) -> Option<Timestamp> {
-        self.entries.peek().map(|entry| entry.at)
+        self.order.peek().map(|Reverse((at, ..))| *at)
     }
 
     /// Takes the first out.
     pub(crate) fn take_next(&mut self) -> Option<(Timestamp, T)> {
-        self.entries.pop().map(|entry| (entry.at, *entry.what))
+        let Reverse((at, _, place)) = self.order.pop()?;
+        Some((at, self.waiting.try_remove(place)?))
     }
 }
-
-/// The greatest is the first to happen.
-impl<T> Ord for Entry<T> {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.number).cmp(&(self.at, self.number))
-    }
-}
-
-impl<T> PartialOrd for Entry<T> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl<T> PartialEq for Entry<T> {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl<T> Eq for Entry<T> {}
 
 #[cfg(test)]
 mod tests {

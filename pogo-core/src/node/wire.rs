@@ -275,9 +275,11 @@ impl ViewRecord {
         self.cordons % 2 == 1
     }
 
-    /// All that are seen.
-    pub(super) fn all(&self) -> impl Iterator<Item = BootId> {
-        self.members.iter().chain(&self.inactive).copied()
+    /// Whether it names nobody but these, which are in ascending order as its own are.
+    pub(super) fn is_within(&self, boots: &[BootId]) -> bool {
+        let mut rest = boots.iter();
+        self.members.iter().all(|boot| rest.any(|it| it == boot))
+            && self.inactive.iter().all(|boot| boots.contains(boot))
     }
 
     /// Whether this member is seen.

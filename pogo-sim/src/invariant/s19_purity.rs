@@ -9,7 +9,7 @@ use std::{
 };
 
 use pogo_core::time::Timestamp;
-use xxhash_rust::xxh3::Xxh3;
+use rustc_hash::FxHasher;
 
 use super::Violation;
 use crate::fact::Fact;
@@ -19,7 +19,7 @@ pub const PURITY: &str = "S19 purity";
 
 /// The hash over a trace.
 #[derive(Clone, Default)]
-pub struct TraceHash(Xxh3);
+pub struct TraceHash(FxHasher);
 
 impl TraceHash {
     /// Takes the next fact in.

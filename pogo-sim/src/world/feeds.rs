@@ -1,5 +1,7 @@
 //! The feeds of a hub: when each is read, and when the hub's own deadline comes.
 
+use std::ops::RangeBounds;
+
 use pogo_core::id::MemberName;
 
 use super::{
@@ -22,7 +24,7 @@ impl World {
             };
             self.take_event(&process.host, event);
         }
-        self.watch_feed(&process.host);
+        self.watch_feeds_of(&process.host..=&process.host);
     }
 
     /// Schedules the delivery of what the backend has for each member, and its own deadline, where
@@ -33,31 +35,29 @@ impl World {
         if !self.hub().is_some_and(HubBackend::take_changed) {
             return;
         }
-        let names: Vec<MemberName> = self.hosts.keys().cloned().collect();
-        let mut has_reader = false;
-        for name in &names {
-            has_reader |= self.watch_feed(name);
-        }
+        let has_reader = self.watch_feeds_of(..);
         let now = self.now;
         if has_reader && let Some(due) = self.hub().and_then(|hub| hub.new_deadline(now)) {
             self.agenda.add(due, Happening::HubTimeout);
         }
     }
 
-    /// Schedules the delivery of what the backend has for a member; answers whether it reads.
-    fn watch_feed(&mut self, name: &MemberName) -> bool {
+    /// Schedules the delivery of what the backend has for these members; answers whether one reads.
+    fn watch_feeds_of(&mut self, names: impl RangeBounds<MemberName>) -> bool {
         let Backend::Hub(hub) = &self.backend else { return false };
-        let Some(host) = self.hosts.get_mut(name) else { return false };
-        let start = host.starts;
-        let Some(up) = &mut host.up else { return false };
-        let Some(session) = up.session else { return false };
-        let due = hub.next_event_at(session).map(|due| due.max(self.now));
-        if let Some(due) = due.filter(|due| up.delivers_at.is_none_or(|at| *due < at)) {
-            up.delivers_at = Some(due);
-            let process = Process { host: name.clone(), start };
-            self.agenda.add(due, Happening::Deliver(process));
+        let mut has_reader = false;
+        for (name, host) in self.hosts.range_mut(names) {
+            let Some(up) = &mut host.up else { continue };
+            let Some(session) = up.session else { continue };
+            has_reader = true;
+            let due = hub.next_event_at(session).map(|due| due.max(self.now));
+            if let Some(due) = due.filter(|due| up.delivers_at.is_none_or(|at| *due < at)) {
+                up.delivers_at = Some(due);
+                let process = Process { host: name.clone(), start: host.starts };
+                self.agenda.add(due, Happening::Deliver(process));
+            }
         }
-        true
+        has_reader
     }
 
     /// The hub does what has fallen due whenever a member reads its feed.

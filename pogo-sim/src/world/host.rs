@@ -108,6 +108,9 @@ impl HostClock {
     pub(super) fn local_time(self, at: Timestamp) -> Timestamp {
         let (jumped_at, before) = self.jump;
         let jumped = if at < jumped_at { before } else { self.jumped };
+        if self.drift == 0 {
+            return Timestamp::ZERO + at.since(self.started) + jumped;
+        }
         let nanos = at.since(self.started).as_nanos() * self.rate() / MILLION;
         Timestamp::ZERO + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)) + jumped
     }
@@ -115,8 +118,11 @@ impl HostClock {
     /// The first moment of the simulation's time at which the monotonic clock shows that, or has
     /// shown it; no earlier than now.
     pub(super) fn world_time(self, local: Timestamp, now: Timestamp) -> Timestamp {
-        let since = local.since(Timestamp::ZERO + self.jumped).as_nanos();
-        let nanos = (since * MILLION).div_ceil(self.rate());
+        let since = local.since(Timestamp::ZERO + self.jumped);
+        if self.drift == 0 {
+            return (self.started + since).max(now);
+        }
+        let nanos = (since.as_nanos() * MILLION).div_ceil(self.rate());
         let since = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         (self.started + since).max(now)
     }

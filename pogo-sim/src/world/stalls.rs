@@ -39,13 +39,18 @@ impl Stall {
     pub(super) const fn is_paused(&self) -> bool {
         self.until.is_some()
     }
+
+    fn is_prompt(&self, now: Timestamp) -> bool {
+        self.by.is_zero() && self.busy_until <= now
+    }
 }
 
 impl World {
     /// Lets something happen, or notes that the process which it concerns does it later.
     pub(super) fn give(&mut self, happening: Happening) {
-        let Some(process) = happening.process().cloned() else { return self.happen(happening) };
-        let Some(up) = self.current(&process) else { return };
+        let now = self.now;
+        let Some(process) = happening.process() else { return self.happen(happening) };
+        let Some(up) = self.current(process) else { return };
         let stall = &mut up.stall;
         // What comes while a process catches up waits for its turn, too.
         if stall.is_paused() || !stall.held.is_empty() {
@@ -57,7 +62,10 @@ impl World {
             }
             return;
         }
-        self.pass_on(&process, happening);
+        if stall.is_prompt(now) {
+            return self.happen(happening);
+        }
+        self.pass_on(&process.clone(), happening);
     }
 
     /// Lets a process that does not stand still do something, at once or, if it is slow, later.
@@ -67,7 +75,7 @@ impl World {
         let stall = &mut up.stall;
         let is_wake = matches!(happening, Happening::Wake(_));
         let is_late = matches!(happening, Happening::Late(..) | Happening::Fence(_));
-        if is_late || (stall.by.is_zero() && stall.busy_until <= now) {
+        if is_late || stall.is_prompt(now) {
             return self.happen(happening);
         }
         if is_wake && std::mem::replace(&mut stall.is_waking, true) {

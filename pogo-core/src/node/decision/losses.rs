@@ -138,7 +138,8 @@ impl Node {
             let lacking = views().filter(|view| !view.names(*boot)).count();
             count(&mut loss.lacked, lacking + 1, now);
         }
-        let knowing = |view: &&ViewRecord| view.all().all(|boot| members.is_live(boot));
+        let live = members.boots();
+        let knowing = |view: &&ViewRecord| view.is_within(&live);
         count(&mut self.losses.known, views().filter(knowing).count() + 1, now);
         if before != self.losses.clone_counts() {
             self.children.unblock();
