@@ -238,12 +238,23 @@ impl Oracle {
             .iter()
             .enumerate()
             .filter(|(_, later)| matches!(later.outcome, Outcome::Accepted { .. }));
+        let earlier = changes.get(..at).unwrap_or_default();
         let mut later = later.map(|(place, later)| (place > at, later));
-        later.any(
-            |(asked_after, later)| {
-                if later.boot == change.boot { asked_after } else { self.follows(later, change) }
-            },
-        )
+        later.any(|(asked_after, later)| {
+            if later.boot == change.boot {
+                asked_after && !self.may_come_after(change, later, earlier)
+            } else {
+                self.follows(later, change)
+            }
+        })
+    }
+
+    /// Whether a change that never had its answer was still under way when `later` was asked for, and that
+    /// asked for what an earlier one did: it may have found that present, and written nothing.
+    fn may_come_after(&self, change: &Change, later: &Change, earlier: &[Change]) -> bool {
+        change.outcome == Outcome::Unknown
+            && later.asked <= change.asked + self.horizon
+            && earlier.iter().any(|it| it.wanted == later.wanted)
     }
 
     /// Whether `later`, asked of another member, knew of `change`.
@@ -269,9 +280,7 @@ impl Oracle {
     fn was_lost_to(&self, later: &Change, change: &Change) -> bool {
         let Outcome::Accepted { at, stamp: below } = later.outcome else { return false };
         let is_above = match change.outcome {
-            Outcome::Accepted { stamp: above, .. } => {
-                above.zip(below).is_some_and(|(above, below)| below <= above)
-            }
+            Outcome::Accepted { stamp: above, .. } => above.is_some() && below <= above,
             Outcome::Unknown => true,
             Outcome::Refused => false,
         };

@@ -163,7 +163,7 @@ impl<A: Address> Engine<A> {
     }
 
     /// What a member has published, as this peer has it.
-    fn published_by(&self, scope: &Scope, member: &Announced) -> Vec<OwnedUpdate> {
+    pub(super) fn published_by(&self, scope: &Scope, member: &Announced) -> Vec<OwnedUpdate> {
         let boot = member.info.id.boot;
         let records = self.owned.state(member.peer);
         let of_member = records.filter(|(key, _)| key.scope == *scope && key.boot == boot);

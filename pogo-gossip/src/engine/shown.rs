@@ -180,7 +180,17 @@ impl<A: Address> Engine<A> {
         let mut updates = updates.into_iter().peekable();
         while let Some((OwnedKey { scope, boot, key }, value)) = updates.next() {
             let Some(key) = key else {
+                let was_announced = self.is_announced(peer, &scope, boot);
                 self.announce_stay(peer, &scope, boot, value.as_deref());
+                if !was_announced {
+                    // A namesake may have held it back: what has not changed since is news, too.
+                    while updates.next_if(|(it, _)| it.scope == scope && it.boot == boot).is_some()
+                    {
+                    }
+                    let all =
+                        self.shown.member(&scope, boot).map(|it| self.published_by(&scope, it));
+                    self.announce_records(peer, &scope, boot, all.unwrap_or_default());
+                }
                 continue;
             };
             let mut batch = vec![OwnedUpdate { key, value }];
@@ -189,10 +199,21 @@ impl<A: Address> Engine<A> {
             {
                 batch.extend(key.map(|key| OwnedUpdate { key, value }));
             }
-            if let Some(member) = self.shown.member(&scope, boot).filter(|it| it.peer == peer) {
-                let event = Event::Owned(member.info.id.clone(), batch);
-                self.tell(&scope, Some(boot), &event);
-            }
+            self.announce_records(peer, &scope, boot, batch);
+        }
+    }
+
+    fn announce_records(
+        &mut self,
+        peer: PeerId,
+        scope: &Scope,
+        boot: BootId,
+        batch: Vec<OwnedUpdate>,
+    ) {
+        let member = self.shown.member(scope, boot).filter(|it| it.peer == peer);
+        if let Some(member) = member.filter(|_| !batch.is_empty()) {
+            let event = Event::Owned(member.info.id.clone(), batch);
+            self.tell(scope, Some(boot), &event);
         }
     }
 

@@ -119,7 +119,7 @@ fn deaf_peer_is_dead_and_returns() {
 }
 
 #[test]
-fn flapping_cut_heals() {
+fn flapping_cut_heals_and_who_is_in_reach_is_back_within_a_window() {
     let mut network = Network::cluster(Timing::LAN, 10, 9);
     let (left, right) = ([0, 1, 2, 3, 4], [5, 6, 7, 8, 9]);
     for flap in 0..20 {
@@ -129,11 +129,21 @@ fn flapping_cut_heals() {
     network.split(&left, &right, false);
     let took = network.run_until(secs(30), Network::is_whole);
     let side = |each: usize| left.contains(&each);
-    let wrong =
-        network.deaths().filter(|death| side(death.by) == side(network.index(death.update.peer)));
+    let wrong: Vec<_> = network
+        .deaths()
+        .filter(|death| side(death.by) == side(network.index(death.update.peer)))
+        .collect();
+    for death in &wrong {
+        let mut later = network.noticed.iter().filter(|it| it.by == death.by && it.at >= death.at);
+        let back = later.find(|it| {
+            it.update.peer == death.update.peer && it.update.refutation > death.update.refutation
+        });
+        let lasted = back.expect("it contradicts").at.since(death.at);
+        assert!(lasted <= Timing::LAN.detection, "one of its own side is dead for {lasted:?}");
+    }
     println!(
         "a cut that came and went for 60 s: whole after {took:?}, {} deaths, {} of them on the own side",
         network.deaths().count(),
-        wrong.count()
+        wrong.len()
     );
 }

@@ -67,6 +67,10 @@ impl Law for Quiet {
         "L5 quiet"
     }
 
+    fn counts_inputs(&self) -> bool {
+        true
+    }
+
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, _: &Picture) -> Result<(), Violation> {
         if matches!(fact, Fact::Asked { .. } | Fact::Replied { .. } | Fact::Joined { .. })
             || fact.is_trouble()

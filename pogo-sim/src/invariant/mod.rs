@@ -65,6 +65,9 @@ const HANDLED: Duration = Duration::from_millis(1);
 /// How long a process that went on after a pause may take to end what it may not run any more.
 const KILL: Duration = Duration::from_millis(100);
 
+/// How often inputs of nodes tell the laws the time, while nothing else happens.
+const TICK: Duration = Duration::from_millis(100);
+
 /// A law that was broken.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{law}: {what}")]
@@ -81,6 +84,11 @@ pub struct Violation {
 pub trait Law: Debug {
     /// Its id and name.
     fn name(&self) -> &'static str;
+
+    /// Whether it has to see each [`Fact::Handled`]. To other laws some of them tell the time.
+    fn counts_inputs(&self) -> bool {
+        false
+    }
 
     /// Judges a fact; `picture` is the cluster just before it.
     ///
@@ -136,7 +144,13 @@ pub trait Law: Debug {
 
 /// All laws of a run.
 #[derive(Debug)]
-pub struct Laws(Vec<Box<dyn Law>>);
+pub struct Laws {
+    all: Vec<Box<dyn Law>>,
+    /// Where among them those are that count the inputs of nodes.
+    counting: Vec<usize>,
+    /// Until when an input tells the others nothing: they know the picture, and the time well enough.
+    idle_until: Timestamp,
+}
 
 impl Laws {
     /// The laws of a cluster that is set up like this.
@@ -186,7 +200,12 @@ impl Laws {
             Box::new(s16_handover::HandedOver::new(alarm, slack)),
             Box::new(s21_mass_loss::MassLoss::new(comes_back, slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
-            Box::new(s18_no_harm::NoHarm::new(start, slack + Duration::from_secs(2), alarm)),
+            Box::new(s18_no_harm::NoHarm::new(
+                start,
+                slack + Duration::from_secs(2),
+                alarm,
+                options.noticed_within(),
+            )),
             Box::new(l6_answers::Answers::new(timely)),
             Box::new(l7_service::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),
@@ -200,7 +219,9 @@ impl Laws {
         if options.backend != BackendKind::Gossip {
             laws.push(Box::new(s20_absorbed::Absorbed::new(alarm)));
         }
-        Self(laws)
+        let counting = laws.iter().enumerate().filter(|(_, law)| law.counts_inputs());
+        let counting = counting.map(|(at, _)| at).collect();
+        Self { all: laws, counting, idle_until: Timestamp::ZERO }
     }
 
     /// Judges a fact; `picture` is the cluster just before it.
@@ -213,7 +234,14 @@ impl Laws {
         fact: &Fact,
         picture: &Picture,
     ) -> Result<(), Violation> {
-        self.0.iter_mut().try_for_each(|law| law.on_fact(now, fact, picture))
+        let is_input = matches!(fact, Fact::Handled { .. });
+        if is_input && now < self.idle_until {
+            return self.counting.iter().try_for_each(|at| {
+                self.all.get_mut(*at).map_or(Ok(()), |law| law.on_fact(now, fact, picture))
+            });
+        }
+        self.idle_until = if is_input { now + TICK } else { now };
+        self.all.iter_mut().try_for_each(|law| law.on_fact(now, fact, picture))
     }
 
     /// Judges the whole picture.
@@ -221,7 +249,7 @@ impl Laws {
     /// # Errors
     /// The first law that it breaks.
     pub fn on_picture(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
-        self.0.iter_mut().try_for_each(|law| law.on_picture(now, picture))
+        self.all.iter_mut().try_for_each(|law| law.on_picture(now, picture))
     }
 
     /// Judges whether the cluster can be at rest, without asking any node.
@@ -234,7 +262,7 @@ impl Laws {
         picture: &Picture,
         oracle: &Oracle,
     ) -> Result<(), Violation> {
-        self.0.iter_mut().try_for_each(|law| law.may_rest(now, picture, oracle))
+        self.all.iter_mut().try_for_each(|law| law.may_rest(now, picture, oracle))
     }
 
     /// Judges the cluster at rest.
@@ -242,6 +270,6 @@ impl Laws {
     /// # Errors
     /// The first law that it breaks.
     pub fn at_rest(&mut self, now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
-        self.0.iter_mut().try_for_each(|law| law.at_rest(now, rest))
+        self.all.iter_mut().try_for_each(|law| law.at_rest(now, rest))
     }
 }

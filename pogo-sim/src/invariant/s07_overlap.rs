@@ -66,7 +66,13 @@ impl Overlap {
             || slow
             || now <= picture.disturbed + known_after;
 
-        let just_met = now <= newer.gained.max(older.gained) + on_its_way;
+        let in_view = older.view.get(&started.boot).copied().unwrap_or_default();
+        // What went wrong may hold up a start that was decided, which gives way only to what runs (R8).
+        let is_held_up = other.ready.is_none()
+            && newer.gained >= other.held
+            && now <= newer.gained + known_after;
+        let just_met =
+            is_held_up || now <= newer.gained.max(older.gained).max(in_view) + on_its_way;
         // Whose cordon was taken back is its children's owner before the others know.
         let cordoned = [&started.host, &other.host];
         let cordoned = cordoned.iter().filter_map(|host| picture.cordoned.get(*host)).max();

@@ -85,7 +85,7 @@ impl RestartIntensity {
         let Started { child, boot, run, .. } = started;
         self.due.insert((now + self.start_within, child.clone()), (*boot, *run));
         let stamp = started.record.map(|(stamp, _)| stamp);
-        self.judge_move(now, started, picture.is_restart(child, *boot))?;
+        self.judge_move(now, started, picture)?;
         let key = (*boot, child.clone());
         let elsewhere = picture.last.get(child).is_some_and(|last| last.boot != *boot);
         let chain = self.chains.entry(key.clone()).or_default();
@@ -131,7 +131,7 @@ impl RestartIntensity {
         &mut self,
         now: Timestamp,
         started: &Started,
-        is_restart: bool,
+        picture: &Picture,
     ) -> Result<(), Violation> {
         let Some(before) = self.quarantined.remove(&started.child) else { return Ok(()) };
         let waited = now.since(before.since);
@@ -139,6 +139,18 @@ impl RestartIntensity {
         let is_over = waited >= self.policy.quarantine_retry;
         // A member that has just come into its quorum may have begun afresh (docs/promises.md).
         let is_quorum = matches!(started.exclusivity, Exclusivity::Quorum { .. });
+        let is_restart = picture.is_restart(&started.child, started.boot);
+        // Who takes its holder for dead begins afresh.
+        let stays = picture.hosts.values().any(|it| it.boot == before.boot && !it.leaving);
+        let is_unseen = picture
+            .hosts
+            .get(&started.host)
+            .is_some_and(|it| !it.sees.is_empty() && !it.sees_member(before.boot));
+        let is_troubled = picture.disturbed > Timestamp::ZERO
+            && before.since <= picture.disturbed + self.start_within;
+        if (stays && is_unseen) || is_troubled {
+            return Ok(());
+        }
         if before.boot == started.boot || !is_same || is_over || is_restart || is_quorum {
             return Ok(());
         }

@@ -46,6 +46,10 @@ impl Law for BoundedWork {
         "S10 bounded work"
     }
 
+    fn counts_inputs(&self) -> bool {
+        true
+    }
+
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         if let Fact::Phase(phase) = fact {
             // What may be quarantined is tried again at any time (R11).

@@ -35,9 +35,8 @@ impl Quorum {
     }
 
     fn is_excused(&self, one: &Instance, now: Timestamp, picture: &Picture) -> bool {
-        let slow = picture.hosts.get(&one.host).is_some_and(|host| !host.slow.is_zero());
         let recently = self.window + one.plan.grace + self.slack;
-        one.is_blocked() || slow || picture.is_excused(one, now, recently)
+        one.is_blocked() || picture.is_stalled(&one.host, now, recently)
     }
 
     /// Who is in the minority after this cut stops within the window and its own grace.
@@ -71,6 +70,14 @@ impl Quorum {
     }
 }
 
+/// Whether its process has lost its name to another and stops it, and is one more than its quorum is a
+/// majority of: who sees all members that there can be waits for nobody else.
+fn is_one_too_many(one: &Instance, picture: &Picture) -> bool {
+    let Exclusivity::Quorum { size } = one.exclusivity else { return false };
+    let is_refused = picture.hosts.get(&one.host).is_some_and(|host| !host.joined);
+    is_refused && one.stopping.is_some() && picture.hosts.len() >= 2 * size.get() as usize
+}
+
 impl Law for Quorum {
     fn name(&self) -> &'static str {
         "S15 quorum"
@@ -91,6 +98,7 @@ impl Law for Quorum {
                 let other = others.find(|one| {
                     matches!(one.exclusivity, Exclusivity::Quorum { .. })
                         && !self.is_excused(one, now, picture)
+                        && !is_one_too_many(one, picture)
                 });
                 if let Some(other) = other {
                     let (host, there) = (&started.host, &other.host);

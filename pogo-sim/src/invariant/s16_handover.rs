@@ -7,7 +7,8 @@
 //! nothing over, whatever it says at its end: another may run elsewhere by then. What it was given
 //! stays good for the next attempt where it was never ready; what it said is given to nobody.
 //!
-//! A restart in place may be under way when another instance of the child hands over.
+//! A restart in place, or a start beside another instance (which S7 judges), may be under way when that
+//! one hands over or becomes ready.
 //!
 //! Where members cannot reach each other, or one has crashed with what it had, none of this can be
 //! promised: only what was handed over since the last such trouble is held against them. Nor can it
@@ -25,6 +26,9 @@ use crate::{
     fact::{Fact, Started},
     picture::{Host, Instance, Picture},
 };
+
+/// Over slower ways than this the answer to a probe comes too late.
+const PROBE: Duration = Duration::from_millis(200);
 
 /// A state that was handed over.
 #[derive(Debug)]
@@ -75,8 +79,10 @@ impl HandedOver {
         let host = &started.host;
         let lineage = self.lineages.entry(started.child.clone()).or_default();
         let owed = lineage.owed.take();
-        let is_calm =
-            |since: Timestamp| !picture.divided && picture.disturbed + self.known_after < since;
+        let is_race = is_race(now, started, picture, self.in_flight);
+        let is_calm = |since: Timestamp| {
+            !is_race && !picture.divided && picture.disturbed + self.known_after < since
+        };
         let Some(number) = started.inherited else {
             return match owed {
                 Some((owed, at, by)) if is_calm(at) && !is_held_dead(picture, host, by) => {
@@ -93,7 +99,8 @@ impl HandedOver {
         let used = lineage.states.get(at).and_then(|state| state.used);
         lineage.given.push((Instance::new(now, started), number));
         let is_restart = picture.is_restart(&started.child, started.boot);
-        let is_known = |at: Timestamp| !is_restart || at + self.in_flight < now;
+        let is_second = !picture.of(&started.child).is_empty();
+        let is_known = |at: Timestamp| !(is_restart || is_second) || at + self.in_flight < now;
         let newer = newer.filter(|(_, at, by)| {
             is_calm(*at) && is_known(*at) && !is_held_dead(picture, host, *by)
         });
@@ -102,7 +109,7 @@ impl HandedOver {
                 .broken(child, format_args!("{host} is given state {number}, {newer} is newer"));
         }
         match used {
-            Some(used) if is_calm(used) => self.broken(
+            Some(used) if is_calm(used) && is_known(used) => self.broken(
                 child,
                 format_args!("{host} is given state {number}, which was used at {used:?}"),
             ),
@@ -130,10 +137,21 @@ impl HandedOver {
     }
 }
 
-/// Whether a member does not see a process that runs on, too slow to be seen. (Nor does it see one
+/// Whether the last instance began and ended elsewhere while this start was under way, on a member that had
+/// just met others: where views settle sooner than news comes, both take the child for an orphan (R6).
+fn is_race(now: Timestamp, started: &Started, picture: &Picture, in_flight: Duration) -> bool {
+    let is_recent =
+        |at: Timestamp| at > Timestamp::ZERO && now <= at + in_flight + picture.delay * 2;
+    let last = picture.last.get(&started.child);
+    last.is_some_and(|last| last.boot != started.boot && is_recent(last.since))
+        && picture.hosts.get(&started.host).is_some_and(|host| is_recent(host.gained))
+}
+
+/// Whether a member does not see a process that runs on, too slow or far to be seen. (Nor does it see one
 /// that has left in order and has not ended yet; of those that are not slow that is no excuse.)
 fn is_held_dead(picture: &Picture, holds: &MemberName, boot: BootId) -> bool {
-    let runs_slowly = |host: &Host| host.boot == boot && !host.slow.is_zero();
+    let is_far = |host: &Host| picture.delay > PROBE && !host.leaving;
+    let runs_slowly = |host: &Host| host.boot == boot && (!host.slow.is_zero() || is_far(host));
     picture.hosts.values().any(runs_slowly)
         && picture.hosts.get(holds).is_some_and(|host| !host.sees.contains_key(&boot))
 }

@@ -36,6 +36,10 @@ impl Law for TimeAdvances {
         "S17 time advances"
     }
 
+    fn counts_inputs(&self) -> bool {
+        true
+    }
+
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         let Fact::Handled { host, input, outputs, .. } = fact else { return Ok(()) };
         self.children = self.children.max(picture.instances.len() + picture.last.len());

@@ -29,6 +29,7 @@ pub(super) struct NoHarm {
     start_timeout: Duration,
     in_flight: Duration,
     known_after: Duration,
+    window: Duration,
     asked: BTreeMap<ChildId, Asked>,
     /// What is not answered yet: a change may be held up, and takes effect when it is accepted.
     open: BTreeMap<(MemberName, RequestId), Vec<ChildId>>,
@@ -39,12 +40,19 @@ pub(super) struct NoHarm {
 }
 
 impl NoHarm {
-    /// A step takes up to `in_flight`; what went wrong is known to all after `known_after`.
-    pub(super) fn new(start_timeout: Duration, in_flight: Duration, known_after: Duration) -> Self {
+    /// A step takes up to `in_flight`; what went wrong is known to all after `known_after`; an answer
+    /// counts for `window`.
+    pub(super) fn new(
+        start_timeout: Duration,
+        in_flight: Duration,
+        known_after: Duration,
+        window: Duration,
+    ) -> Self {
         Self {
             start_timeout,
             in_flight,
             known_after,
+            window,
             asked: BTreeMap::new(),
             open: BTreeMap::new(),
             shifted: Timestamp::ZERO,
@@ -81,6 +89,8 @@ impl NoHarm {
             }
             "superseded" => trouble || shifted || self.doubled.contains_key(child),
             "supervisor stopped" => leaving,
+            // Over such ways too few answers come back within the window of a lease or a quorum.
+            "ownership lost" if picture.delay * 4 >= self.window => true,
             _ => leaving || shifted || trouble,
         }
     }
@@ -144,7 +154,8 @@ mod tests {
 
     fn world() -> World<NoHarm> {
         let second = Duration::from_secs(1);
-        let mut world = World::of(NoHarm::new(second * 5, second, second * 5), &["a", "b"]);
+        let mut world =
+            World::of(NoHarm::new(second * 5, second, second * 5, second * 5), &["a", "b"]);
         world.at(8);
         world.asks(Some(ChildPlan::default())).unwrap();
         world.at(10);

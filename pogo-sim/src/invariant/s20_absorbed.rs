@@ -2,7 +2,7 @@
 //! is told (R8, R9).
 //!
 //! Nothing is promised where anything goes wrong meanwhile, where a client changes the child, or where
-//! the other one stops before it can have heard.
+//! the other one stops before it can have heard. Of three, it is not seen which one it gave way to.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -63,12 +63,19 @@ impl Absorbed {
         let is_calm = !picture.divided && !picture.has_stalled();
         let is_owed = gives_way && is_calm && !was_asked;
         let Some(state) = state.filter(|_| is_owed) else { return };
-        let mut others =
-            picture.of(child).iter().filter(|one| one.boot != ended.boot && one.is_running());
-        if let (Some(heir), None) = (others.next(), others.next()) {
+        let mut others = picture.of(child).iter().filter(|one| one.boot != ended.boot);
+        let third = picture.last.get(child).filter(|last| {
+            last.boot != ended.boot
+                && last.told.is_some_and(|at| now <= at + self.within + picture.delay)
+        });
+        if let (Some(heir), None) = (others.next(), others.next())
+            && heir.is_running()
+            && third.is_none_or(|third| third.boot == heir.boot)
+        {
             let to = (heir.host.clone(), heir.run);
             self.owed.insert(child.clone(), Owed { state, to });
-            let until = now + self.within + picture.delay;
+            // It may go by way of a third one that has given way meanwhile.
+            let until = now + self.within + picture.delay * 2;
             let at = self.due.partition_point(|(due, ..)| *due <= until);
             self.due.insert(at, (until, child.clone(), state));
         }

@@ -53,6 +53,8 @@ impl Law for MassLoss {
                     back.lost = Some(now);
                 }
             }
+            // By its own clock the window may be over.
+            Fact::Jumped { .. } => drop(self.returns.remove(&host.boot)),
             Fact::Synced { .. } => {
                 if let Some(back) = self.returns.get_mut(&host.boot) {
                     back.since.get_or_insert(now);

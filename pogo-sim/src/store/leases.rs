@@ -212,6 +212,7 @@ impl StoreModel {
     /// The session has ended, and its member is told so.
     pub(super) fn end(&mut self, session: SessionId) {
         let Some(client) = self.clients.remove(&session) else { return };
+        self.ended.insert(session, client.renewed(Timestamp::MAX));
         for id in client.open.into_keys() {
             self.answer(session, id, ambiguous("the session has ended"));
         }

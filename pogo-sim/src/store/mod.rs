@@ -197,6 +197,8 @@ pub struct StoreModel {
     faults: Faults,
     joiners: BTreeMap<SessionId, Joiner>,
     clients: BTreeMap<SessionId, Client>,
+    /// The last renewals of sessions that were ended: their strict runs are held to these.
+    ended: BTreeMap<SessionId, Timestamp>,
     /// What processes remember between their sessions.
     memories: BTreeMap<BootId, Memory>,
     steps: Queue<Step>,
@@ -232,6 +234,7 @@ impl StoreModel {
             faults: Faults::default(),
             joiners: BTreeMap::new(),
             clients: BTreeMap::new(),
+            ended: BTreeMap::new(),
             memories: BTreeMap::new(),
             steps: Queue::default(),
             told: VecDeque::new(),
@@ -301,7 +304,8 @@ impl StoreModel {
     /// When the last renewal was sent that was confirmed by now; the lease lasts for its time
     /// from then (R16).
     pub fn renewed(&self, now: Timestamp, session: SessionId) -> Option<Timestamp> {
-        self.clients.get(&session).map(|client| client.renewed(now))
+        let client = self.clients.get(&session);
+        client.map(|client| client.renewed(now)).or_else(|| self.ended.get(&session).copied())
     }
 
     /// The first member of those that count which has not found out how its session stands, has not read

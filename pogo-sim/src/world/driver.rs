@@ -14,7 +14,7 @@ use super::{
     agenda::{Happening, Process},
     backend::{Joiner, News, Session, Tidings},
     boot_id,
-    host::Up,
+    host::{Host, Up},
     node_config,
     stalls::Stall,
 };
@@ -106,6 +106,7 @@ impl World {
                     up.session = Some(session);
                     up.delivers_at = None;
                 }
+                self.see_islands(host);
                 self.see(Fact::Joined { host: host.clone() });
                 self.handle(host, "joined", Input::Joined { me, capabilities });
             }
@@ -174,14 +175,15 @@ impl World {
         {
             self.watch.take(name, &input, up.node.inspect(), &self.picture);
         }
-        let Some((process, up)) = self.process_mut(name) else { return };
+        let Some(Host { starts, up: Some(up), .. }) = self.hosts.get_mut(name) else { return };
         up.node.handle(clock, input);
-        let outputs: Vec<Output> = std::iter::from_fn(|| up.node.poll_output()).collect();
+        let mut outputs = std::mem::take(&mut self.outputs);
+        outputs.extend(std::iter::from_fn(|| up.node.poll_output()));
         let next = up.deadline(now);
         let wakes = next.filter(|_| next != up.wakes_at);
         up.wakes_at = next;
         if let Some(at) = wakes {
-            self.agenda.add(at, Happening::Wake(process));
+            self.agenda.add(at, Happening::Wake(Process { host: name.clone(), start: *starts }));
         }
         self.stats.inputs += 1;
         let (host, count) = (name.clone(), outputs.len());
@@ -189,13 +191,16 @@ impl World {
         if may_change_view(label) {
             self.see_view(name);
         }
-        let reads = |output: &Output| matches!(output, Output::ReadContact);
-        let (reading, others): (Vec<_>, Vec<_>) = outputs.into_iter().partition(reads);
-        for output in others {
-            self.carry_out(name, output);
+        let mut reads = false;
+        for output in outputs.drain(..) {
+            match output {
+                Output::ReadContact => reads = true,
+                output => self.carry_out(name, output),
+            }
         }
+        self.outputs = outputs;
         // Last, since what follows from it comes after all this.
-        if !reading.is_empty() {
+        if reads {
             self.tell_contact(name);
         }
         if self.stats.inputs.is_multiple_of(CHECK_EVERY.max(self.oracle.size())) {

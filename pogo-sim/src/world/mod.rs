@@ -113,6 +113,8 @@ pub(crate) struct World {
     /// What has happened at this moment.
     happened: u32,
     agenda: Queue<Happening>,
+    /// Room for what a node asks for; empty between inputs.
+    outputs: Vec<node::Output>,
     backend: Backend,
     sessions: u64,
     hosts: BTreeMap<MemberName, Host>,
@@ -163,6 +165,7 @@ impl World {
             now: Timestamp::ZERO,
             happened: 0,
             agenda: Queue::default(),
+            outputs: Vec::new(),
             backend: Backend::new(plan),
             sessions: 0,
             hosts: BTreeMap::new(),

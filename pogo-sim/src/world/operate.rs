@@ -21,6 +21,9 @@ use crate::{
 /// How long members take beside their time of detection to make a new stream and be in step again.
 const MOMENT: Duration = Duration::from_secs(2);
 
+/// How often seeds that never answered are dialled (R12).
+const SEEDS_DIALLED: Duration = Duration::from_secs(10);
+
 impl World {
     /// Makes the hosts that a plan boots and puts its operations on the agenda.
     pub(super) fn take_plan(&mut self, plan: &Plan) {
@@ -178,7 +181,19 @@ impl World {
             return;
         }
         self.backend.forget((&from, &to));
-        let until = self.now + self.options.detection + self.options.slack() + MOMENT;
+        self.see_apart(from, to, self.options.detection);
+    }
+
+    /// A newcomer whose seeds know nothing of some members meets those when they dial theirs next (R12).
+    pub(super) fn see_islands(&mut self, host: &MemberName) {
+        let others = self.backend.unknown_to(host);
+        if !others.is_empty() {
+            self.see_apart([host.clone()].into(), others, SEEDS_DIALLED);
+        }
+    }
+
+    fn see_apart(&mut self, from: BTreeSet<MemberName>, to: BTreeSet<MemberName>, lasts: Duration) {
+        let until = self.now + lasts + self.options.slack() + MOMENT;
         self.rests_from = self.rests_from.max(until);
         self.agenda.add(until, Happening::Noticed);
         self.see(Fact::Forgotten { from, to, until });

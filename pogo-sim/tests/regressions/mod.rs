@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use pogo_sim::{plan::Plan, world::run_plan};
+use pogo_sim::{fact::Fact, plan::Plan, world::run_plan};
 
 fn holds(name: &str) {
     assert!(starts_of(name) > 0);
@@ -540,4 +540,70 @@ fn laws_wait_for_what_is_on_its_way() {
     holds("gossip-replaced-by-a-slow-member.plan");
     holds("state-left-over-a-slow-feed.plan");
     holds("start-as-long-as-its-limit.plan");
+}
+
+/// They had its strikes, and were tried again together with it for ever (R11).
+#[test]
+fn innocents_that_start_beside_a_child_that_kills_come_out_of_quarantine() {
+    let start = "seed 1
+        0 boot m0
+        0 boot m1
+        1000 cordon m1 m1
+        2000 start m1 c0,c1,c2,c3,c4,c5,c6,c7 start=20ms stop=5ms
+        2000 start m1 poison start=kill:50ms stop=5ms";
+    let boots = (1..900).map(|nth| format!("{} boot m0", nth * 3_000));
+    let lines: Vec<String> = start.lines().map(|it| it.trim().to_owned()).chain(boots).collect();
+    let outcome = run_plan(&lines.join("\n").parse().unwrap());
+    assert_eq!(outcome.violation, None);
+    let crashes = outcome.trace.iter().filter(|(_, fact)| matches!(fact, Fact::Crashed { .. }));
+    assert!(crashes.count() > 10);
+    assert_eq!(outcome.running.len(), 8, "{:?}", outcome.running);
+}
+
+/// Only what had changed since was told of it, and its child was listed as pending for ever (R13).
+#[test]
+fn member_that_a_namesake_held_back_is_shown_with_all_its_reports() {
+    holds("gossip-held-back-by-a-namesake.plan");
+}
+
+/// Its delay ended before the answer came, and it began with a token that had passed on (R25).
+#[test]
+fn strict_child_is_not_tried_again_while_its_claim_is_in_doubt() {
+    holds("attempt-on-a-doubted-claim.plan");
+}
+
+/// The model forgot the lease with the session; real stores do not (R16; the model).
+#[test]
+fn strict_child_of_an_evicted_member_is_gone_by_its_deadline() {
+    holds("store-evicted-during-a-pause.plan");
+}
+
+/// Views settled sooner than news came, or a start that was decided was held up (S7, S16, S20; the laws).
+#[test]
+fn laws_allow_for_starts_that_cross() {
+    holds("state-used-as-a-second-starts.plan");
+    holds("run-begins-and-ends-during-a-start.plan");
+    holds("store-newcomer-seen-as-it-starts.plan");
+    holds("store-start-held-up-by-a-cut.plan");
+    holds("store-three-instances-give-way.plan");
+}
+
+/// Members could not hear each other in time, or count their time otherwise (S7, S9, S15, S16, S18, S21; the laws).
+#[test]
+fn laws_allow_for_members_that_are_apart_or_late() {
+    holds("gossip-all-seeds-are-new.plan");
+    holds("gossip-too-far-to-be-heard.plan");
+    holds("gossip-quarantine-of-one-unseen.plan");
+    holds("store-quarantined-while-evicted.plan");
+    holds("gossip-one-process-too-many.plan");
+    holds("quorum-lost-while-slow.plan");
+    holds("gossip-answers-slower-than-the-window.plan");
+    holds("clock-jumps-over-a-mass-loss.plan");
+}
+
+/// One had no answer, the other was lost with the store and put back (S4; the oracle).
+#[test]
+fn change_that_is_in_doubt_may_come_after_a_later_one() {
+    holds("gossip-present-before-an-open-write.plan");
+    holds("store-tombstone-put-back-late.plan");
 }

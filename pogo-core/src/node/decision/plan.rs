@@ -3,6 +3,8 @@
 //! Pure, and level-triggered: it is given the picture and no reason, so it gives the same answer
 //! however the picture came about, and running it again changes nothing.
 
+use std::time::Duration;
+
 use super::{
     losses::Wait,
     scene::{Leaving, Scene},
@@ -21,6 +23,10 @@ use crate::{
     spec::{ChildSpec, Handover, Restart},
     time::Timestamp,
 };
+
+/// A child that strikes have quarantined, and that runs for so long beside a member that lives, was not to
+/// blame: twice the time for which a death counts against it (R11).
+const TRIAL: Duration = Duration::from_secs(2);
 
 /// The one next step of a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -304,7 +310,7 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
     match &local.phase {
         // Its claim went while something else was waited for.
         Phase::Preparing(needs)
-            if needs.is_met() && child.claim.is_none() && scene.is_strict(&local.spec) =>
+            if needs.is_met() && !child.is_sure_of_its_claim() && scene.is_strict(&local.spec) =>
         {
             Step::Retry
         }
@@ -324,7 +330,10 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
             Step::Nothing
         }
         Phase::Running { since } => {
-            let stable = *since + scene.config.restart.window;
+            let window = scene.config.restart.window;
+            let is_on_trial =
+                local.failures.is_clear() && child.strikes.are_too_many(local.version);
+            let stable = *since + if is_on_trial { window.min(TRIAL) } else { window };
             if stable <= scene.now { Step::ClearFailures } else { Step::WaitUntil(stable) }
         }
         Phase::Backoff { until } | Phase::Quarantined { until } => {

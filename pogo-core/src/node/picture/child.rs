@@ -22,6 +22,7 @@ const HISTORY: usize = 10;
 
 /// Everything that a node knows of one child.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(in crate::node) struct Child {
     pub(in crate::node) key: ChildKey,
     /// The spec record, tombstones and completed ones too.
@@ -54,6 +55,8 @@ pub(in crate::node) struct Child {
     pub(in crate::node) claim_held_by: Option<MemberName>,
     /// The token of the claim, while this member holds it.
     pub(in crate::node) claim: Option<FencingToken>,
+    /// Whether it may have passed on, and is asked for again.
+    pub(in crate::node) claim_in_doubt: bool,
     /// Whether it is being given back; it must not be asked for before that is done.
     pub(in crate::node) claim_releasing: bool,
     /// Whether this member asks for it (R7).
@@ -178,6 +181,7 @@ impl Child {
             passed_on: None,
             claim_held_by: None,
             claim: None,
+            claim_in_doubt: false,
             claim_releasing: false,
             wanted_here: false,
             history: VecDeque::new(),
@@ -190,6 +194,11 @@ impl Child {
     pub(in crate::node) fn wanted(&self) -> Option<(&Arc<ChildSpec>, Version)> {
         let desired = self.desired.as_ref()?;
         desired.spec().map(|spec| (spec, desired.stamp.version))
+    }
+
+    /// Whether a run may begin on its claim (R25).
+    pub(in crate::node) const fn is_sure_of_its_claim(&self) -> bool {
+        self.claim.is_some() && !self.claim_in_doubt
     }
 
     pub(in crate::node) fn is_temporary(&self) -> bool {

@@ -8,6 +8,9 @@ use crate::{
     record::{Stamp, Version},
 };
 
+/// Members that may die while a child starts before it is quarantined.
+const MOST: usize = 3;
+
 /// Processes that died while a child started (R11).
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Strikes {
@@ -78,6 +81,11 @@ impl Strikes {
     /// How many bear on this write.
     pub(in crate::node) fn against(&self, version: Version) -> usize {
         if self.version == Some(version) { self.seen.union(&self.recorded).count() } else { 0 }
+    }
+
+    /// Whether they quarantine this write.
+    pub(in crate::node) fn are_too_many(&self, version: Version) -> bool {
+        self.against(version) >= MOST
     }
 
     pub(in crate::node) fn is_recorded(&self) -> bool {

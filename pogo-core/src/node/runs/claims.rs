@@ -35,6 +35,7 @@ impl Node {
 
     fn on_claim_held(&mut self, id: &ChildId, token: FencingToken) {
         let Some(child) = self.children.edit(id) else { return };
+        child.claim_in_doubt = false;
         let former = child.claim.replace(token);
         if former.is_some_and(|former| former != token) {
             // It was lost and granted anew: the run still holds the former token.
@@ -91,6 +92,7 @@ impl Node {
             child.claim_held_by = None;
             // Late news, or the truth: only asking again tells.
             if child.claim.is_some() && !child.claim_releasing {
+                child.claim_in_doubt = true;
                 self.outbox.acquire(id);
             }
         }
@@ -106,6 +108,7 @@ impl Node {
             self.children.local().filter(|it| held(it.1)).map(|(id, _)| id.clone()).collect();
         for id in ids {
             let Some(child) = self.children.edit(&id) else { continue };
+            child.claim_in_doubt = true;
             let Some(local) = &mut child.local else { continue };
             match &mut local.phase {
                 Phase::Preparing(needs) => {

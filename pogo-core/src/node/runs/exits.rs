@@ -239,7 +239,7 @@ impl Node {
 
     /// Quarantined children are tried again after this time, spread so that they do not all come
     /// at once.
-    fn quarantine_until(&mut self) -> Timestamp {
+    pub(super) fn quarantine_until(&mut self) -> Timestamp {
         let full = self.config.restart.quarantine_retry;
         let spread = u64::try_from((full / 4).as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
         self.now.mono + full + Duration::from_nanos(self.rng.next_u64() % spread)

@@ -19,9 +19,6 @@ use crate::{
     record::{Record, Stage, Stamp},
 };
 
-/// Members that may die while a child starts before it is quarantined (R11).
-const STRIKES: usize = 3;
-
 impl Node {
     /// Begins an instance: asks for everything that its run needs.
     pub(in crate::node) fn prepare(&mut self, id: &ChildId) {
@@ -44,15 +41,19 @@ impl Node {
         let needs = Needs {
             report: !planted("start before its report is told"),
             spent: child.is_temporary() && !planted("temporary start is not marked first"),
-            claim: self.is_strict(spec) && child.claim.is_none(),
+            claim: self.is_strict(spec) && !child.is_sure_of_its_claim(),
             state: lineage.is_some() && !planted("handed-over state is not read"),
             strikes: child.strikes.against(version) > 0 && !child.strikes.is_recorded(),
         };
-        let struck_out = child.strikes.against(version) >= STRIKES;
+        let struck_out = child.strikes.are_too_many(version);
         if struck_out {
-            local.failures.last = format!("{STRIKES} members died while it started");
+            local.failures.last =
+                format!("{} members died while it started", child.strikes.against(version));
         }
-        if struck_out || excessive {
+        if struck_out {
+            // Those that started beside the one to blame have its strikes: each is tried at a time of its own.
+            waits = Some(Phase::Quarantined { until: self.quarantine_until() });
+        } else if excessive {
             let until = self.now.mono + self.config.restart.quarantine_retry;
             waits = Some(Phase::Quarantined { until });
         }
@@ -109,7 +110,7 @@ impl Node {
             // An attempt may kill its member too. During an outage nobody can be told, and the
             // child is not to wait for that.
             report: self.session.is_live() && self.session.health == Health::Healthy,
-            claim: self.is_strict(&local.spec) && child.claim.is_none(),
+            claim: self.is_strict(&local.spec) && !child.is_sure_of_its_claim(),
             state: lineage.is_some(),
             strikes: false,
         };

@@ -134,6 +134,14 @@ impl Backend {
         }
     }
 
+    /// The members that this one does not know of, and that are at none of its seeds.
+    pub(super) fn unknown_to(&self, host: &MemberName) -> BTreeSet<MemberName> {
+        match self {
+            Self::Gossip(net) => net.unknown_to(host),
+            Self::Hub(_) | Self::Store(_) => BTreeSet::new(),
+        }
+    }
+
     /// A session needs round trips to all others, or does not any more.
     pub(super) fn probe_all(
         &mut self,

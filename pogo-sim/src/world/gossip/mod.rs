@@ -114,6 +114,20 @@ impl Net<Engine> {
         running.any(|running| running.engine.peers().any(is_refuted))
     }
 
+    /// The members that this one does not know of, and that are at none of its seeds.
+    pub(super) fn unknown_to(&self, host: &MemberName) -> BTreeSet<MemberName> {
+        let running = self.place(host).and_then(|me| self.machines.get(me)?.running.as_ref());
+        let Some(running) = running else { return BTreeSet::new() };
+        let unknown = self.machines.iter().enumerate().filter(|(place, other)| {
+            other.name != *host
+                && other.is_seed
+                && other.running.is_some()
+                && !running.seeds.contains(place)
+                && running.engine.peers().all(|peer| peer.addr != other.addr)
+        });
+        unknown.map(|(_, other)| other.name.clone()).collect()
+    }
+
     /// The version of a shared record that a member's process has.
     pub(super) fn version(&self, host: &MemberName, key: &Key) -> Option<Version> {
         let running = self.machines.get(self.place(host)?)?.running.as_ref()?;
@@ -384,24 +398,29 @@ impl<E: Endpoint> Net<E> {
         let Some(machine) = self.machines.get_mut(place) else { return };
         let Some(running) = &mut machine.running else { return };
         running.engine.handle(running.clock.read(now), input);
-        let outputs: Vec<Output> = std::iter::from_fn(|| running.engine.poll_output()).collect();
+
         let next = running.deadline(now);
-        let process = Process { host: machine.name.clone(), start: running.start };
+        let start = running.start;
         if next != running.wakes_at {
             running.wakes_at = next;
             if let Some(at) = next {
-                self.add_at(at, Step::Timeout(place, process.start));
+                self.add_at(at, Step::Timeout(place, start));
             }
         }
-        for output in outputs {
-            self.carry_out(place, &process, output);
+        // None of them reaches an engine before a later step.
+        while let Some(output) = self.poll_output(place) {
+            self.carry_out(place, start, output);
         }
     }
 
-    fn carry_out(&mut self, place: Place, process: &Process, output: Output) {
+    fn poll_output(&mut self, place: Place) -> Option<Output> {
+        self.machines.get_mut(place)?.running.as_mut()?.engine.poll_output()
+    }
+
+    fn carry_out(&mut self, place: Place, start: u64, output: Output) {
         let what = match output {
             Output::Datagram { to, packet } => return self.send_datagram(place, to, packet),
-            Output::Dial(target) => return self.dial(place, process.start, target),
+            Output::Dial(target) => return self.dial(place, start, target),
             Output::Send { link, message } => return self.send(link, message),
             Output::Close(link) => return self.close(link),
             Output::Joined { session, me } => {
@@ -419,7 +438,8 @@ impl<E: Endpoint> Net<E> {
             Output::Event { session, event } => Tidings::Event(Session(session.0), event),
             Output::Answer { call, answer } => Tidings::Answer(RequestId::new(call.0), answer),
         };
-        self.news.push_back(News { process: process.clone(), what });
+        let Some(host) = self.machines.get(place).map(|it| it.name.clone()) else { return };
+        self.news.push_back(News { process: Process { host, start }, what });
     }
 
     fn send_datagram(&mut self, from: Place, addr: std::net::SocketAddr, packet: Packet) {
