@@ -5,10 +5,11 @@
 use std::time::Duration;
 
 use pogo::Health;
+use tokio::time::timeout;
 
 use crate::{
-    etcd::EtcdCluster,
-    members::{TTL, WITHIN},
+    etcd::{EtcdCluster, EtcdServer},
+    members::{Member, TTL, WITHIN, process},
     society::{accepted, all_meet, health, owned_by, started},
     wait::{eventually, throughout},
     writers::{Table, writing},
@@ -66,4 +67,20 @@ async fn strict_child_runs_once_while_its_member_is_served_by_a_leader_whose_dis
     for child in &children {
         table.assert_promises_kept(child);
     }
+}
+
+/// The member asks for nothing else, so that only the proof of its renewals can show it.
+#[tokio::test]
+async fn renewals_by_a_leader_whose_disk_hangs_do_not_count() {
+    let server = EtcdServer::start().await;
+    let member = Member::join(&process(&[server.endpoint()]), "unproved", "ash").await;
+    server.hang_disk().await;
+    // As long as nobody writes it waits for nothing.
+    timeout(TTL, server.put("another/application", "1")).await.expect_err("nothing is written");
+    eventually("its deadline passes", WITHIN, || async {
+        let deadline = member.presence.lease_deadline().expect("it has a lease");
+        if deadline < member.now() { Ok(()) } else { Err(deadline.since(member.now())) }
+    })
+    .await;
+    server.release_disk();
 }

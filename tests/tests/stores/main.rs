@@ -31,6 +31,7 @@ mod etcd;
 mod fixtures;
 #[cfg(test)]
 mod folders;
+#[cfg(test)]
 mod full_store;
 #[cfg(test)]
 mod hung_disk;

@@ -6,6 +6,7 @@ use std::{
     fs,
     future::ready,
     io,
+    path::PathBuf,
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -31,6 +32,7 @@ impl HungDisk {
         let pid = process.to_string();
         let strace = Command::new("strace")
             .args(["-f", "-qq", "-o", "/dev/null", "-e", &trace, "-e", &inject, "-p", &pid])
+            .args(logs(process).into_iter().flat_map(|log| ["-P".into(), log]))
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -55,6 +57,16 @@ impl Drop for HungDisk {
         let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
         drop(self.0.wait());
     }
+}
+
+/// The files of its log, which alone are held: a server that hangs on its database answers no renewals either, and so
+/// misleads nobody.
+fn logs(process: u32) -> Vec<PathBuf> {
+    let open = fs::read_dir(format!("/proc/{process}/fd")).expect("in a container it takes root");
+    let files = open.flatten().filter_map(|it| fs::read_link(it.path()).ok());
+    let logs: Vec<_> = files.filter(|it| it.extension().is_some_and(|it| it == "wal")).collect();
+    assert!(!logs.is_empty(), "the server has no log open");
+    logs
 }
 
 /// Each thread has a tracer.

@@ -91,6 +91,8 @@ pub(crate) struct Messages {
 #[derive(Debug)]
 pub(crate) struct EtcdServer {
     name: String,
+    /// Dropped before the machine: a server that is killed while it is held never ends, nor does what holds it.
+    hung: Mutex<Option<HungDisk>>,
     machine: Box<dyn Machine>,
     settings: Settings,
     login_keys: LoginKeys,
@@ -104,7 +106,6 @@ pub(crate) struct EtcdServer {
     /// Which of these the cluster has its id from.
     id_from: AtomicU32,
     login: Login,
-    hung: Mutex<Option<HungDisk>>,
 }
 
 impl EtcdServer {
@@ -204,8 +205,8 @@ impl EtcdServer {
 
     /// As `kill -9`.
     pub(crate) async fn kill(&self) {
-        self.machine.kill().await;
         self.release_disk();
+        self.machine.kill().await;
         self.targets.clear();
         // One that forwards ports may keep its clients' connections.
         self.front.break_connections();
