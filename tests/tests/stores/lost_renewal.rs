@@ -1,10 +1,12 @@
 //! Single answers that are lost on the way.
 
-use pogo::ChildId;
+use pogo::{Builder, ChildId};
 
 use crate::{
     etcd::EtcdServer,
     members::{TTL, WITHIN},
+    proxy::Route,
+    redis::{self, RedisServer},
     society::{accepted, owned_by, started},
     wait::{eventually, throughout},
     writers::{Table, writing},
@@ -14,7 +16,22 @@ use crate::{
 async fn renewal_that_gets_no_answer_stops_no_strict_child() {
     let server = EtcdServer::start().await;
     let (route, table) = (server.route().await, Table::default());
-    let ash = started(writing(&route.endpoints(), "renewal", "ash", &table)).await;
+    let ash = writing(&route.endpoints(), "renewal", "ash", &table);
+    children_run_on(ash, &route, &table).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewal_that_gets_no_answer_from_redis_stops_no_strict_child() {
+    let server = RedisServer::start().await;
+    let (route, table) = (server.route().await, Table::default());
+    let ash = writing(&route.endpoints(), "renewal", "ash", &table);
+    let ash = ash.membership(redis::process(&route.endpoints())).accept_best_effort_claims();
+    children_run_on(ash, &route, &table).await;
+}
+
+/// The connections of a member fall silent again and again.
+async fn children_run_on(ash: Builder, route: &Route, table: &Table) {
+    let ash = started(ash).await;
     let ids: [ChildId; 3] = owned_by("ash", &["ash"]);
     accepted(&ash, &ids).await;
     eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;

@@ -490,7 +490,7 @@ impl Net {
         self.ends.insert(theirs, (to, mine));
         self.later(LATENCY, to, Input::LinkUp { link: theirs, dialled: None });
         self.later(LATENCY, host, Input::LinkUp { link: mine, dialled: Some(target) });
-        if self.closes == Some(to) {
+        if self.closes == Some(to) || self.closes == Some(host) {
             self.later(LATENCY * 3, host, Input::LinkDown(mine));
             self.later(LATENCY * 3, to, Input::LinkDown(theirs));
         }

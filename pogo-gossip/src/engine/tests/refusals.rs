@@ -5,9 +5,11 @@ use std::time::Duration;
 use pogo_core::node::Answer;
 
 use super::{
-    net::{Net, publish, put, record},
+    super::Input,
+    net::{Net, addr, publish, put, record},
     went,
 };
+use crate::swim::{Body, Packet};
 
 /// That nobody is missed for a while, though host 0 is refused by host 1, and that what each of the
 /// two writes reaches the other soon.
@@ -42,6 +44,21 @@ fn member_that_refuses_streams_of_one_other_lives_for_everybody() {
 #[test]
 fn member_that_refuses_all_of_one_other_lives_for_everybody() {
     nobody_dies_of_a_refusal(true);
+}
+
+#[test]
+fn member_whose_proxy_refuses_is_left_to_the_failure_detector() {
+    for (speaks_from, deaths) in [(addr(1), 1), (addr(9), 0)] {
+        let mut net = Net::formed(2);
+        let (at, from) = (net.now, net.hosts[1].engine.as_ref().unwrap().config.me);
+        let packet = Packet { from, body: Body::Gossip, updates: Vec::new() };
+        net.pause(1, true);
+        net.run(Duration::from_millis(1));
+        net.handle(0, Input::Datagram { from: speaks_from, packet });
+        net.refuse(0, 1, true);
+        net.run(Duration::from_millis(100));
+        assert_eq!(went(&net, 0, at).len(), deaths, "it speaks from {speaks_from}");
+    }
 }
 
 #[test]
@@ -108,5 +125,5 @@ fn member_that_closes_each_link_at_once_is_dialled_ever_later() {
     net.lose_link(0);
     net.run(Duration::from_secs(10));
     let dials = net.dials.iter().filter(|(at, by, _)| *at >= began && *by == 0).count();
-    assert!(dials <= 35, "{dials}");
+    assert!((10..=35).contains(&dials), "{dials}");
 }

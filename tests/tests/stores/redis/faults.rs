@@ -135,6 +135,25 @@ async fn log_that_is_cut_under_its_readers_costs_no_news() {
     all_recover(&members).await;
 }
 
+/// Nothing but the number of the next entry shows that there were others.
+#[tokio::test]
+async fn log_that_is_cut_and_goes_on_costs_no_news() {
+    let server = RedisServer::start().await;
+    let [writer, reader] = members(&server, "gap").await;
+    let [log] = &server.keys("*:log").await[..] else { panic!("one log") };
+    let route = reader.route.as_ref().expect("its own");
+    route.cut_off();
+    // The first answers the question for news that the server holds already.
+    let keys = ["asked for", "cut", "kept"];
+    for key in keys {
+        writer.writes(key, "value").await;
+    }
+    server.does(&["xtrim", log, "maxlen", "1"]).await;
+    route.reconnect();
+    let knows = |told: &Told, key: &str| told.shared.contains_key(&Key::new(key));
+    reader.sees("all that was written", |told| keys.iter().all(|key| knows(told, key))).await;
+}
+
 /// As far as scripts see it, the server's clock is what they read it to be last.
 #[tokio::test]
 async fn clock_of_the_server_that_steps_ends_no_stay() {
