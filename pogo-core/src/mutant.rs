@@ -1,4 +1,4 @@
-//! Faults planted on purpose, so that the laws of the simulator are seen to find them.
+//! Faults planted on purpose, so that tests and the laws of the simulator are seen to find them.
 //!
 //! They exist where everything is compiled with `--cfg pogo_mutants`, and nowhere else: elsewhere
 //! [`planted`] is `false` for the compiler too, which drops what it guards. It is no cargo feature, as
@@ -13,7 +13,10 @@ pub const fn planted(_name: &str) -> bool {
 
 #[cfg(pogo_mutants)]
 mod plant {
-    use std::cell::Cell;
+    use std::{cell::Cell, env, sync::LazyLock};
+
+    /// The fault of the whole process: real backends run on threads of their own.
+    static EVERYWHERE: LazyLock<Option<String>> = LazyLock::new(|| env::var("POGO_MUTANT").ok());
 
     thread_local! {
         static PLANTED: Cell<Option<&'static str>> = const { Cell::new(None) };
@@ -26,7 +29,7 @@ mod plant {
 
     /// Whether the fault of this name is planted.
     pub fn planted(name: &str) -> bool {
-        PLANTED.get() == Some(name)
+        PLANTED.get() == Some(name) || EVERYWHERE.as_deref() == Some(name)
     }
 }
 

@@ -42,6 +42,10 @@ impl<'a> Renewals<'a> {
         for _ in 0..TRIES {
             let sent = shared.clock.now().mono;
             let is_taken = match self.ask().await {
+                Ok(()) if pogo_core::mutant::planted("etcd's word proves a renewal") => {
+                    shared.renewed.acknowledge(sent);
+                    return Ok(());
+                }
                 Ok(()) => true,
                 // The stream has the login that it was opened with. The read gets a new one.
                 Err(Meaning::LoginEnded(_)) => {

@@ -46,6 +46,7 @@ impl Look {
             .iter()
             .zip(found)
             .any(|((_, at), there)| there.is_none_or(|there| there.mod_revision() < *at));
+        let lacks = lacks && !pogo_core::mutant::planted("raised revision hides a loss");
         let is_other = memory.life.is_some_and(|(_, id)| id != cluster);
         Ok(Self { stands, cluster, is_older: is_other || revision < memory.revision || lacks })
     }

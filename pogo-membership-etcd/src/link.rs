@@ -33,7 +33,7 @@ pub(crate) async fn run(
 ) {
     tokio::select! {
         () = hold(&shared, feed, connection, mark) => {}
-        never = stand_in(&shared) => match never {},
+        never = stand_in(&shared), if !pogo_core::mutant::planted("no stand-in on etcd") => match never {},
     }
 }
 
@@ -128,6 +128,9 @@ async fn take_over(
         let refused = match answer {
             Ok(answer) if answer.succeeded() => return Ok(()),
             Ok(_gone) => return Err(Fall::Ended),
+            Err(Meaning::Full) if pogo_core::mutant::planted("full etcd ends a stay") => {
+                return Err(Fall::Ended);
+            }
             Err(refused @ (Meaning::Full | Meaning::Refused(_))) => refused,
             Err(Meaning::LeaseGone) => return Err(Fall::Ended),
             Err(meaning) => return Err(fall(meaning)),

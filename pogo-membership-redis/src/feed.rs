@@ -70,7 +70,9 @@ fn in_sequence(answer: Value, after: i64) -> Result<Option<Vec<Entry>>, Meaning>
         let id = entry.text()?.unwrap_or_default();
         let number =
             id.split('-').next().and_then(|number| number.parse().ok()).unwrap_or_default();
-        if number != after + 1 + i64::try_from(entries.len()).unwrap_or(i64::MAX) {
+        if number != after + 1 + i64::try_from(entries.len()).unwrap_or(i64::MAX)
+            && !pogo_core::mutant::planted("gap in the log is passed over")
+        {
             return Ok(None);
         }
         let mut fields = pairs(entry.next().unwrap_or_default())?.into_iter();

@@ -47,7 +47,7 @@ pub(crate) async fn keep_alive(
             Ok(beat) => beat,
             Err(meaning) => return meaning,
         };
-        if shared.room.is_full() {
+        if shared.room.is_full() && !pogo_core::mutant::planted("full Redis is full for ever") {
             // Nothing more, and yet it is refused where there is no room.
             let key = shared.keys.last(&shared.me.name);
             if connection.ask(cmd("APPEND").arg(key).arg(""), Duration::ZERO).await.is_ok() {

@@ -78,7 +78,8 @@ pub(crate) async fn goes_on(
     memory: &Remembered,
 ) -> Result<bool, Meaning> {
     let look = Look::at(connection, keys, memory).await?;
-    Ok(look.life == Some(entered.life) && !look.is_older)
+    let is_older = look.is_older && !pogo_core::mutant::planted("replica is taken to know all");
+    Ok(look.life == Some(entered.life) && !is_older)
 }
 
 /// Finds out in which life the store is, and begins a new one where this process is the first to notice that the

@@ -29,7 +29,7 @@ pub(crate) async fn run(
 ) {
     tokio::select! {
         () = hold(&shared, feed, connection, mark) => {}
-        never = stand_in(&shared) => match never {},
+        never = stand_in(&shared), if !pogo_core::mutant::planted("no stand-in on Redis") => match never {},
     }
 }
 

@@ -57,7 +57,9 @@ impl Server {
                 )));
             }
         }
-        if let Some(policy) = field("maxmemory_policy").filter(|policy| *policy != "noeviction") {
+        if let Some(policy) = field("maxmemory_policy").filter(|policy| *policy != "noeviction")
+            && !pogo_core::mutant::planted("server that evicts is taken")
+        {
             return Err(misconfigured(format!(
                 "the server deletes keys where its memory is full (maxmemory-policy {policy}), members and children \
                  among them: set `maxmemory-policy noeviction`"

@@ -231,3 +231,20 @@ fn every_rule_that_the_code_cites_is_explained() {
         assert!(unknown.is_empty(), "{} cites {unknown:?}, which are no rules", file.display());
     }
 }
+
+#[test]
+fn every_fault_that_is_planted_in_a_backend_has_its_row_and_every_row_its_fault() {
+    let mut files = Vec::new();
+    for folder in LOGS.iter().filter(|it| !it.starts_with("pogo-core")) {
+        source_files(&root().join(folder), &mut files);
+    }
+    let read = |file| std::fs::read_to_string(file).expect("UTF-8 source");
+    let code: String = files.iter().map(read).collect();
+    let (for_laws, for_tests) = (page("pogo-sim/MUTANTS.md"), page("docs/planted-faults.md"));
+    let mut planted: BTreeSet<&str> = between(&code, "planted(\"", '"').collect();
+    planted.retain(|name| !for_laws.contains(&format!("\n| {name} |")));
+    let rows = for_tests.lines().filter(|line| line.ends_with("` |"));
+    let rows: BTreeSet<&str> =
+        rows.filter_map(|row| row.split('|').nth(1)).map(str::trim).collect();
+    assert_eq!(planted, rows);
+}

@@ -81,7 +81,7 @@ impl<A: Address> Engine<A> {
         let (mut dead, mut silent) = (Vec::new(), Vec::new());
         for (link, silence) in self.links.silences() {
             silence.look();
-            if silence.is_final() {
+            if silence.is_final() && !pogo_core::mutant::planted("silent link is kept") {
                 dead.push(link);
             } else if silence.is_to_be_broken(patience) {
                 silent.push(link);

@@ -45,6 +45,7 @@ impl<A: Address> Engine<A> {
     /// A datagram of a peer came from this address.
     pub(super) fn note_source(&mut self, peer: PeerId, from: &A) {
         match self.swim.peer(peer) {
+            Some(_) if pogo_core::mutant::planted("proxy refuses for its peer") => false,
             Some(held) if held.life < Life::Dead && held.addr != *from => {
                 self.refusals.fronted.insert(peer)
             }
@@ -82,6 +83,7 @@ impl<A: Address> Engine<A> {
             let is_mesh = self.is_mesh();
             let may_know = |it: &PeerId| {
                 *it != peer
+                    && !pogo_core::mutant::planted("nobody is asked about a refusal")
                     && !askers.contains(it)
                     && !self.refusals.refused.contains(it)
                     && (is_mesh || self.links.to(*it).is_some())

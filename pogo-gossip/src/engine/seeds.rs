@@ -123,6 +123,9 @@ impl<A: Address> Engine<A> {
     /// Where not everybody has a link to everybody, a look would make too many.
     fn misses_others(&self) -> bool {
         let misses_one = || self.swim.peers().any(|it| it.life == Life::Dead);
-        self.alive().next().is_none() || (self.is_mesh() && misses_one())
+        self.alive().next().is_none()
+            || (self.is_mesh()
+                && misses_one()
+                && !pogo_core::mutant::planted("only the lonely look for more"))
     }
 }

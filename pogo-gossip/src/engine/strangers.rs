@@ -14,7 +14,7 @@ use crate::{
 impl<A: Address> Engine<A> {
     /// Looks at who is at the other end of a new link.
     pub(super) fn greet(&mut self, hello: &Hello<A>) {
-        if self.is_stranger(hello) {
+        if self.is_stranger(hello) && !pogo_core::mutant::planted("clusters meet in silence") {
             let alive = hello.peers.iter().filter(|it| it.life < Life::Dead);
             self.shown.strangers.insert(hello.peer, alive.map(|it| it.addr.clone()).collect());
         }

@@ -32,7 +32,9 @@ impl Book {
     /// Takes what somebody says of a peer.
     pub(super) fn learn(&mut self, place: Place) -> Told {
         let known = self.places.get(&place.peer);
-        if known.is_some_and(|it| it.version >= place.version) {
+        if known.is_some_and(|it| {
+            it.version >= place.version || pogo_core::mutant::planted("first place stays")
+        }) {
             return Told::Known;
         }
         if !place.is_genuine() {
@@ -72,6 +74,41 @@ impl Book {
     pub(super) fn ways_home(&self, peer: Identity) -> Vec<Multiaddr> {
         let Some(met) = self.met.get(&peer) else { return Vec::new() };
         let (direct, _) = self.ways(peer);
-        direct.into_iter().filter(|addr| addr.ip_addr() == Some(*met)).collect()
+        let is_any = pogo_core::mutant::planted("any address proves a death");
+        direct.into_iter().filter(|addr| is_any || addr.ip_addr() == Some(*met)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::samples::{keypair, peer};
+
+    fn addr(host: u8) -> Multiaddr {
+        format!("/ip4/192.0.2.{host}/tcp/7947").parse().unwrap()
+    }
+
+    fn place(version: u64, addresses: &[Multiaddr]) -> Place {
+        Place::new(&keypair(1), peer(1), version, addresses).unwrap()
+    }
+
+    #[test]
+    fn peer_is_dialled_where_it_said_last_that_it_is() {
+        let mut book = Book::default();
+        assert_eq!(book.learn(place(1, &[addr(1)])), Told::News);
+        assert_eq!(book.learn(place(3, &[addr(3)])), Told::News);
+        assert_eq!(book.learn(place(2, &[addr(2)])), Told::Known, "it was overtaken");
+        assert_eq!(book.ways(peer(1)), (vec![addr(3)], vec![]));
+    }
+
+    #[test]
+    fn death_is_looked_for_only_where_a_peer_was_met() {
+        let mut book = Book::default();
+        book.learn(place(1, &[addr(1), addr(2)]));
+        assert!(book.ways_home(peer(1)).is_empty(), "it was never met");
+        book.met_at(peer(1), addr(2).ip_addr().unwrap());
+        assert_eq!(book.ways_home(peer(1)), [addr(2)]);
+        book.met_at(peer(1), addr(9).ip_addr().unwrap());
+        assert!(book.ways_home(peer(1)).is_empty(), "it was met at its router");
     }
 }

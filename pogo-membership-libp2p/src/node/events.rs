@@ -142,7 +142,7 @@ impl Node {
         let links = self.links.iter().map(|(link, open)| (*link, open.peer));
         let links: Vec<(LinkId, Identity)> = links.collect();
         for (link, peer) in links {
-            if !self.admits(peer) {
+            if !self.admits(peer) && !pogo_core::mutant::planted("who is off the list stays") {
                 tracing::warn!(target: LOG, %peer, "a peer is no longer on the allow-list");
                 self.broke(link);
             }

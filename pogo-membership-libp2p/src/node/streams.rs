@@ -88,7 +88,9 @@ impl NetworkBehaviour for Behaviour {
     ) -> Result<(), ConnectionDenied> {
         // What comes through a relay has the relay's address.
         let Some(ip) = remote.ip_addr().filter(|_| !is_relayed(remote)) else { return Ok(()) };
-        if self.strangers.values().filter(|it| **it == ip).count() >= STRANGERS {
+        if self.strangers.values().filter(|it| **it == ip).count() >= STRANGERS
+            && !pogo_core::mutant::planted("strangers are not counted")
+        {
             self.counters.note(|it| it.crowded_out += 1);
             return Err(ConnectionDenied::new(Crowded));
         }

@@ -119,6 +119,9 @@ fn each_planted_fault_has_its_row_and_each_row_its_fault() {
     for dir in ["pogo-core/src/node", "pogo-gossip/src", "pogo-sim/src/store"] {
         collect(&root.join(dir), &mut planted);
     }
+    // Those are for tests to find, not for laws.
+    let others = fs::read_to_string(root.join("docs/planted-faults.md")).unwrap();
+    planted.retain(|name| !others.contains(&format!("\n| {name} |")));
     let rows: BTreeSet<String> = MUTANTS.iter().map(|mutant| mutant.name.to_owned()).collect();
     assert_eq!(planted, rows);
     let page = fs::read_to_string(root.join("pogo-sim/MUTANTS.md")).unwrap();
