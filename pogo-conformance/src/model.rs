@@ -131,6 +131,7 @@ impl Model {
             Event::Evicted => self.evicted = true,
             Event::Health(health) => self.health.push(health),
             Event::Lost(id, _) => self.on_lost(&id, truth),
+            Event::StrangerLost => {}
             other => {
                 truth
                     .breach(&self.me, &format!("an event that the suite does not know: {other:?}"));

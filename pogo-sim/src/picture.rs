@@ -209,7 +209,13 @@ impl Picture {
                 self.doubt(now, Some(host));
                 self.end_host(host);
             }
-            Fact::Stopped { host } => self.end_host(host),
+            Fact::Stopped { host } => {
+                // With a stuck child it ends as one that crashed (R7).
+                if self.instances.values().flatten().any(|one| one.host == *host && one.stuck) {
+                    self.disturbed = now;
+                }
+                self.end_host(host);
+            }
             Fact::Evicted { host } => {
                 self.disturbed = now;
                 self.doubt(now, Some(host));

@@ -43,6 +43,9 @@ pub enum Event {
     /// A member died while this one was joining, and had published this: whoever had joined saw it die. It comes
     /// within the first snapshot, after what is there.
     Lost(MemberId, Vec<OwnedUpdate>),
+    /// A process of which this member knows nothing is held to be dead, or nobody answered who could tell: it may
+    /// be the former bearer of its name, and only cut off. It comes within the first snapshot.
+    StrangerLost,
 }
 
 /// One owned record set or removed.

@@ -72,7 +72,8 @@ impl ViewDiff {
             | Event::ClaimFree(_)
             | Event::Evicted
             | Event::Health(_)
-            | Event::Lost(..) => {}
+            | Event::Lost(..)
+            | Event::StrangerLost => {}
         }
         None
     }

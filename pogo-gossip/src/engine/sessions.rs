@@ -156,6 +156,7 @@ impl<A: Address> Engine<A> {
         let is_gone = |(id, _): &(MemberId, _)| self.shown.member(&scope, id.boot).is_none();
         let missed = missed.unwrap_or_default().into_iter().filter(is_gone);
         events.extend(missed.map(|(id, updates)| Event::Lost(id, updates)));
+        events.extend(self.has_lost_a_stranger().then_some(Event::StrangerLost));
         events.push(Event::Synced);
         for event in events {
             self.emit(Output::Event { session, event });

@@ -160,6 +160,16 @@ impl<A: Address> Engine<A> {
         }
     }
 
+    /// Whether a peer is held to be dead whose members were never shown here, or no seed has answered.
+    pub(super) fn has_lost_a_stranger(&self) -> bool {
+        let misses_a_seed = (0..self.config.seeds).any(|seed| !self.seeds.has_seen(seed));
+        (misses_a_seed && self.alive().next().is_none())
+            || self
+                .swim
+                .peers()
+                .any(|it| it.life == Life::Dead && !self.shown.stays.contains_key(&it.peer))
+    }
+
     /// Hides a peer that is dead or has left, and its members with it.
     pub(super) fn hide(&mut self, peer: PeerId) {
         if !self.shown.peers.remove(&peer) {

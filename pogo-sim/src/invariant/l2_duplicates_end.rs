@@ -78,7 +78,8 @@ impl DuplicatesEnd {
     }
 
     fn note_division(&mut self, now: Timestamp, picture: &Picture) {
-        self.division = match (self.division, picture.divided) {
+        // Who stands still is as good as cut off.
+        self.division = match (self.division, picture.divided || picture.has_stalled()) {
             (None, false) => None,
             (None, true) => Some((now, None)),
             // Words may be under way for so long after the end of one.

@@ -195,7 +195,7 @@ impl Laws {
             )),
             Box::new(s10_bounded_work::BoundedWork::new(options.sync_interval, options.detection)),
             Box::new(s11_monotone::Monotone::default()),
-            Box::new(s15_quorum::Quorum::new(options.detection, slack)),
+            Box::new(s15_quorum::Quorum::new(options.noticed_within(), slack)),
             Box::new(s14_drain::Drain::new(options.handover_timeout, slack)),
             Box::new(s16_handover::HandedOver::new(alarm, slack)),
             Box::new(s21_mass_loss::MassLoss::new(comes_back, slack)),

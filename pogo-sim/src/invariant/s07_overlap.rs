@@ -83,8 +83,9 @@ impl Overlap {
         let ran_out = now >= due && (apart || just_due);
         // It may begin what it had prepared, whoever owns that by now: on the other side of a division the
         // owner has, perhaps, and nobody can have heard of it (R23).
-        let is_divided = picture.divided || now <= picture.disturbed + on_its_way;
-        let keeps = is_divided && picture.cordoned.contains_key(&started.host);
+        let is_divided = picture.divided || now <= picture.disturbed + on_its_way.max(known_after);
+        let keeps = is_divided
+            && [&started.host, &other.host].iter().any(|it| picture.cordoned.contains_key(*it));
         trouble
             && (keeps
                 || just_met

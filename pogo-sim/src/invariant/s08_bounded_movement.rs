@@ -55,7 +55,9 @@ impl BoundedMovement {
         }
         // Whoever took it up in quarantine keeps it while cordoned, and tries it when that is over
         // (R11, R23; random clusters, seed 1002582).
-        if picture.cordoned.contains_key(&started.host) && outlived_its_holder(started, picture) {
+        let has_failed =
+            picture.failures.contains_key(&started.child) || outlived_its_holder(started, picture);
+        if picture.cordoned.contains_key(&started.host) && has_failed {
             in_flight += self.quarantine;
         }
         !started.owned && now > last_gain.max(last_cordon(picture)) + in_flight

@@ -37,12 +37,14 @@ pub(super) struct Drain {
     handover: Duration,
     slack: Duration,
     leavers: BTreeMap<MemberName, Leaver>,
+    /// When clients last asked for the end of each child: its holder may hear of that only as it leaves.
+    terminated: BTreeMap<ChildId, Timestamp>,
 }
 
 impl Drain {
     /// Last writes of children that stop are waited for `handover` long.
     pub(super) fn new(handover: Duration, slack: Duration) -> Self {
-        Self { handover, slack, leavers: BTreeMap::new() }
+        Self { handover, slack, leavers: BTreeMap::new(), terminated: BTreeMap::new() }
     }
 
     fn begin(
@@ -61,6 +63,9 @@ impl Drain {
         });
         let ran = alone
             .filter(|(_, one)| one.plan.restart == Restart::Permanent)
+            .filter(|(child, one)| {
+                self.terminated.get(*child).is_none_or(|at| *at + self.slack < one.since)
+            })
             .map(|(child, _)| (*child).clone())
             .collect();
         self.leavers.insert(host.clone(), Leaver { since: now, until, ran });
@@ -108,12 +113,14 @@ impl Law for Drain {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        if self.leavers.is_empty() && !matches!(fact, Fact::Leaving { .. }) {
+        if self.leavers.is_empty() && !matches!(fact, Fact::Leaving { .. } | Fact::Asked { .. }) {
             return Ok(());
         }
         match fact {
             Fact::Leaving { host, deadline } => self.begin(now, host, *deadline, picture),
             Fact::Asked { changes, .. } => {
+                let ended = changes.iter().filter(|(_, wanted)| wanted.is_none());
+                self.terminated.extend(ended.map(|(child, _)| (child.clone(), now)));
                 for leaver in self.leavers.values_mut() {
                     leaver.ran.retain(|child| !changes.iter().any(|(changed, _)| changed == child));
                 }

@@ -69,7 +69,8 @@ impl NoHarm {
         picture: &Picture,
     ) -> bool {
         let asked = self.asked.get(child);
-        let asked_since = asked.is_some_and(|it| one.since <= it.last + self.in_flight);
+        let asked_since =
+            asked.is_some_and(|it| one.since <= it.last + self.in_flight + picture.delay * 4);
         let trouble = picture.divided
             || picture.has_stalled()
             || one.since <= picture.disturbed + self.known_after

@@ -35,12 +35,20 @@ pub(super) struct Absorbed {
     due: VecDeque<(Timestamp, ChildId, u64)>,
     /// When clients last changed each child.
     asked: BTreeMap<ChildId, Timestamp>,
+    /// When a process last ended without a word: one may still give way to what it ran.
+    lost: Option<Timestamp>,
 }
 
 impl Absorbed {
     /// A state is taken over `within` the end of its instance, and as much later as news takes.
     pub(super) fn new(within: Duration) -> Self {
-        Self { within, owed: BTreeMap::new(), due: VecDeque::new(), asked: BTreeMap::new() }
+        Self {
+            within,
+            owed: BTreeMap::new(),
+            due: VecDeque::new(),
+            asked: BTreeMap::new(),
+            lost: None,
+        }
     }
 
     /// An instance has ended. A later state takes the place of one that is still on its way.
@@ -60,7 +68,8 @@ impl Absorbed {
             _ => false,
         };
         let was_asked = self.asked.get(child).is_some_and(|at| now <= *at + self.within);
-        let is_calm = !picture.divided && !picture.has_stalled();
+        let is_noticed = self.lost.is_none_or(|at| at + self.within + picture.delay < now);
+        let is_calm = is_noticed && !picture.divided && !picture.has_stalled();
         let is_owed = gives_way && is_calm && !was_asked;
         let Some(state) = state.filter(|_| is_owed) else { return };
         let mut others = picture.of(child).iter().filter(|one| one.boot != ended.boot);
@@ -121,6 +130,7 @@ impl Law for Absorbed {
             {
                 self.owed.remove(child);
             }
+            Fact::Crashed { .. } | Fact::Abandoned { .. } => self.lost = Some(now),
             Fact::HandoverLost { child, .. } => drop(self.owed.remove(child)),
             Fact::Asked { changes, .. } => {
                 for (child, _) in changes {

@@ -6,7 +6,10 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{id::BootId, time::Timestamp};
 
 use super::{Law, Violation};
-use crate::{fact::Fact, picture::Picture};
+use crate::{
+    fact::{Fact, Started},
+    picture::Picture,
+};
 
 /// A process whose stay was ended.
 #[derive(Debug)]
@@ -35,6 +38,16 @@ impl MassLoss {
     }
 }
 
+/// Whether another member gave the child up, so that it is not taken from anybody.
+fn is_released(started: &Started, picture: &Picture) -> bool {
+    let last = picture.last.get(&started.child).filter(|last| last.boot != started.boot);
+    let told = last
+        .filter(|it| matches!(it.stopping, Some("moving" | "supervisor stopped")))
+        .and_then(|last| last.told);
+    started.inherited.is_some()
+        || picture.of(&started.child).iter().all(|one| Some(one.since) < told)
+}
+
 impl Law for MassLoss {
     fn name(&self) -> &'static str {
         "S21 mass loss"
@@ -60,7 +73,11 @@ impl Law for MassLoss {
                     back.since.get_or_insert(now);
                 }
             }
-            Fact::Started(started) if !picture.is_restart(&started.child, started.boot) => {
+
+            Fact::Started(started)
+                if !is_released(started, picture)
+                    && !picture.is_restart(&started.child, started.boot) =>
+            {
                 let Some(back) = self.returns.get(&started.boot) else { return Ok(()) };
                 let waits = back.since.is_some_and(|since| now < since + self.window)
                     && back.lost.is_none_or(|lost| lost + self.in_flight < now);

@@ -13,7 +13,7 @@ use pogo_core::{
 use super::World;
 use crate::{
     fact::Fact,
-    oracle::{Heard, Outcome},
+    oracle::{Change, Heard, Outcome},
     plan::BackendKind,
 };
 
@@ -67,7 +67,13 @@ impl World {
         let newest = known.max();
         let version = newest.map(|(stamp, _)| stamp.version);
         // Who has not joined keeps records, too, and is not asked for them.
-        if far.into_iter().any(|other| self.backend.version_at(other, child) > version) {
+        // What waits for one that stands still is not seen.
+        let is_paused = |other| self.picture.hosts.get(other).is_some_and(|it| it.paused.is_some());
+        let is_unheard = |change: &Change| change.outcome == Outcome::Unknown;
+        let may_wait = self.oracle.changes(child).iter().any(is_unheard);
+        if far.into_iter().any(|other| {
+            (may_wait && is_paused(other)) || self.backend.version_at(other, child) > version
+        }) {
             Heard::UpTo(newest)
         } else {
             Heard::All
@@ -80,7 +86,10 @@ impl World {
         let hosts = &self.picture.hosts;
         let (Some(here), Some(there)) = (hosts.get(host), hosts.get(other)) else { return false };
         let is_stalled = |name| self.picture.is_stalled(name, self.now, lag);
-        here.sees.contains_key(&there.boot)
+        // It may have stood still for all the time between two divisions.
+        let has_slept = self.picture.divided && here.resumed.is_some();
+        !has_slept
+            && here.sees.contains_key(&there.boot)
             && here.view.get(&there.boot).is_none_or(|since| *since + lag <= self.now)
             && !is_stalled(host)
             && !is_stalled(other)

@@ -607,3 +607,43 @@ fn change_that_is_in_doubt_may_come_after_a_later_one() {
     holds("gossip-present-before-an-open-write.plan");
     holds("store-tombstone-put-back-late.plan");
 }
+
+/// It saw all five members that there can be, itself in the place of the one that ran the child (R17).
+#[test]
+fn member_that_replaces_one_that_is_cut_off_waits_for_its_quorum_children() {
+    holds("gossip-replaces-one-that-is-cut-off.plan");
+    holds("gossip-replaces-one-after-joining-alone.plan");
+}
+
+/// It ran on across a wipe, and a member with a late feed did not hear of that (R17).
+#[test]
+fn quorum_child_stops_when_a_store_ends_the_stay_of_its_member() {
+    holds("store-quorum-across-a-wipe.plan");
+}
+
+/// The child was released, kept under a cordon or changed just before (S7, S8, S14, S18, S21; the laws).
+#[test]
+fn laws_allow_for_what_was_decided_before() {
+    holds("released-during-a-mass-loss.plan");
+    holds("cordon-heard-before-the-start.plan");
+    holds("store-starts-wait-for-room.plan");
+    holds("gossip-quarantine-kept-under-a-cordon.plan");
+    holds("terminated-as-a-drain-begins.plan");
+    holds("store-replaced-over-a-late-feed.plan");
+}
+
+/// Somebody stood still, was an island, or ended as a crashed one (S4, S7, S16, S20; the laws).
+#[test]
+fn laws_allow_for_what_nobody_could_hear() {
+    holds("gossip-tombstone-waits-for-a-sleeper.plan");
+    holds("gossip-asleep-between-two-cuts.plan");
+    holds("gossip-twin-that-nobody-dials.plan");
+    holds("gossip-stuck-member-ends-as-crashed.plan");
+    holds("gives-way-to-one-that-is-gone.plan");
+}
+
+/// It went on, and read the report of one that had died meanwhile (L2; the law).
+#[test]
+fn instance_may_give_way_to_a_report_that_waited_through_a_pause() {
+    holds("gossip-report-waits-through-a-pause.plan");
+}

@@ -214,7 +214,8 @@ impl Replay {
             | Event::Synced
             | Event::ClaimFree(_)
             | Event::Health(_)
-            | Event::Lost(..) => {}
+            | Event::Lost(..)
+            | Event::StrangerLost => {}
         }
     }
 }

@@ -26,6 +26,8 @@ pub(in crate::node) struct Losses {
     lost: BTreeMap<BootId, Loss>,
     /// Since when the views of so many members name nobody whom this one does not see.
     known: Vec<Timestamp>,
+    /// Whether one was lost before this member could learn who it is.
+    misses_a_stranger: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -53,6 +55,11 @@ impl Losses {
         self.known.clear();
     }
 
+    /// Somebody may be there besides all who can be: this member may have taken its place.
+    pub(in crate::node) const fn miss_a_stranger(&mut self) {
+        self.misses_a_stranger = true;
+    }
+
     /// How long a child with this shutdown waits for those who may still run it.
     pub(super) fn wait(
         &self,
@@ -77,7 +84,7 @@ impl Losses {
             until = until.max(*since + stopped_within);
         }
         // Where everybody there can be is here, nobody is a stranger.
-        if !all_are_here {
+        if !all_are_here || self.misses_a_stranger {
             let Some(since) = self.known.get(enough) else {
                 return Wait::Blocked(PendingReason::NoQuorum { size });
             };

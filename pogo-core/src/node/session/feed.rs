@@ -7,6 +7,7 @@ use crate::{
     membership::{self, Capabilities, DownReason, Gone, Health, MemberStatus, ViewDiff},
     node::{Node, Output, runs::Phase, wire::MemberRecord},
     record::Stamp,
+    spec::{ChildSpec, Exclusivity},
     time::Timestamp,
 };
 
@@ -138,6 +139,7 @@ impl Node {
             }
             membership::Event::Owned(member, updates) => self.on_owned(&member, updates),
             membership::Event::ClaimFree(keys) => self.on_claims_free(&keys),
+            membership::Event::StrangerLost => self.losses.miss_a_stranger(),
             membership::Event::Evicted => self.on_evicted(),
             membership::Event::Health(health) => self.on_health(health),
             membership::Event::Lost(member, updates) => self.on_lost_unseen(&member, &updates),
@@ -180,13 +182,20 @@ impl Node {
     fn on_evicted(&mut self) {
         self.session.state = State::Evicted;
         self.begin_eviction();
-        let strict: Vec<ChildId> = self
+        // Others count from now on for how long a quorum child may run here, and one whose feed is late
+        // does not hear in time that this member is back (R17).
+        let is_over = |spec: &ChildSpec| match self.exclusivity_of(spec) {
+            Exclusivity::Available => false,
+            Exclusivity::Quorum { .. } => self.session.is_evicted_by_store,
+            Exclusivity::Strict => true,
+        };
+        let over: Vec<ChildId> = self
             .children
             .local()
-            .filter(|(_, child)| child.local.as_ref().is_some_and(|it| self.is_strict(&it.spec)))
+            .filter(|(_, child)| child.local.as_ref().is_some_and(|it| is_over(&it.spec)))
             .map(|(id, _)| id.clone())
             .collect();
-        for id in strict {
+        for id in over {
             self.lose_ownership(&id);
         }
         // After those, whose claims are gone with their starts.

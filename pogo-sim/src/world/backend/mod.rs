@@ -134,7 +134,7 @@ impl Backend {
         }
     }
 
-    /// The members that this one does not know of, and that are at none of its seeds.
+    /// The members that this one does not know of, where one of the two is at none of the other's seeds.
     pub(super) fn unknown_to(&self, host: &MemberName) -> BTreeSet<MemberName> {
         match self {
             Self::Gossip(net) => net.unknown_to(host),

@@ -114,15 +114,16 @@ impl Net<Engine> {
         running.any(|running| running.engine.peers().any(is_refuted))
     }
 
-    /// The members that this one does not know of, and that are at none of its seeds.
+    /// The members that this one does not know of, where one of the two is at none of the other's seeds.
     pub(super) fn unknown_to(&self, host: &MemberName) -> BTreeSet<MemberName> {
-        let running = self.place(host).and_then(|me| self.machines.get(me)?.running.as_ref());
-        let Some(running) = running else { return BTreeSet::new() };
+        let running =
+            self.place(host).and_then(|me| Some((me, self.machines.get(me)?.running.as_ref()?)));
+        let Some((me, running)) = running else { return BTreeSet::new() };
         let unknown = self.machines.iter().enumerate().filter(|(place, other)| {
-            other.name != *host
-                && other.is_seed
-                && other.running.is_some()
-                && !running.seeds.contains(place)
+            let is_far =
+                |it: &Running<Engine>| !(it.seeds.contains(&me) && running.seeds.contains(place));
+            *place != me
+                && other.running.as_ref().is_some_and(is_far)
                 && running.engine.peers().all(|peer| peer.addr != other.addr)
         });
         unknown.map(|(_, other)| other.name.clone()).collect()
