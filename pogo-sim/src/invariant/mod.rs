@@ -219,6 +219,10 @@ impl Laws {
         if options.backend != BackendKind::Gossip {
             laws.push(Box::new(s20_absorbed::Absorbed::new(alarm)));
         }
+        Self::of(laws)
+    }
+
+    fn of(laws: Vec<Box<dyn Law>>) -> Self {
         let counting = laws.iter().enumerate().filter(|(_, law)| law.counts_inputs());
         let counting = counting.map(|(at, _)| at).collect();
         Self { all: laws, counting, idle_until: Timestamp::ZERO }

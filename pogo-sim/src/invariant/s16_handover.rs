@@ -109,7 +109,7 @@ impl HandedOver {
                 .broken(child, format_args!("{host} is given state {number}, {newer} is newer"));
         }
         match used {
-            Some(used) if is_calm(used) && is_known(used) => self.broken(
+            Some(used) if is_calm(used) && (!is_second || is_known(used)) => self.broken(
                 child,
                 format_args!("{host} is given state {number}, which was used at {used:?}"),
             ),

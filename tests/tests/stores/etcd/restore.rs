@@ -78,7 +78,7 @@ pub(super) async fn restore(servers: &[&EtcdServer], source: &EtcdServer, restor
     let data = source.data.load(Ordering::Relaxed) + 1;
     let id_from = if restored.keeps_id { source.id_from.load(Ordering::Relaxed) } else { data };
     let token = if id_from == 0 { TOKEN.to_owned() } else { format!("restored-{id_from}") };
-    hand_out(servers, source).await;
+    hand_out(servers, source);
     for server in servers {
         server.unpack(data, &token).await;
     }
@@ -98,7 +98,7 @@ pub(super) async fn restore(servers: &[&EtcdServer], source: &EtcdServer, restor
 }
 
 /// Puts the snapshot of `source` beside each of the others.
-async fn hand_out(servers: &[&EtcdServer], source: &EtcdServer) {
+fn hand_out(servers: &[&EtcdServer], source: &EtcdServer) {
     let others: Vec<_> = servers.iter().filter(|server| !std::ptr::eq(**server, source)).collect();
     if others.is_empty() {
         return;
