@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     fact::Fact,
+    picture::Picture,
     plan::{BackendKind, ChildPlan, Op, Plan},
     world::Outcome,
 };
@@ -49,5 +50,25 @@ fn check(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
             }
         }
     }
+    for group in groups.into_iter().flatten() {
+        stays_together(group, &divided, outcome)?;
+    }
     runs_exactly(plan, outcome, 10)
+}
+
+/// Members of one side never hold each other to be dead, whatever the other side says when it is back.
+fn stays_together(
+    side: &BTreeSet<MemberName>,
+    divided: &Picture,
+    outcome: &Outcome,
+) -> Result<(), String> {
+    for (at, fact) in &outcome.trace {
+        let Fact::Sees { host, boot, status: None, .. } = fact else { continue };
+        let lost =
+            side.iter().find(|name| divided.hosts.get(*name).is_some_and(|it| it.boot == *boot));
+        if let Some(lost) = lost.filter(|lost| *lost != host && side.contains(host)) {
+            return Err(format!("{host} loses {lost}, of its own side, at {at:?}"));
+        }
+    }
+    Ok(())
 }

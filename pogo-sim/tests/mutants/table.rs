@@ -254,7 +254,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     of(
         "who was away is believed",
         "to one that was cut off all others are dead (gossip)",
-        gossip("swarm"),
-        200,
+        gossip("netsplit"),
+        20,
     ),
 ];
