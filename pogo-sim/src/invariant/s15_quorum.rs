@@ -92,6 +92,7 @@ impl Law for Quorum {
             | Fact::Unlinked { .. }
             | Fact::Linked { .. }
             | Fact::Booted { .. }
+            | Fact::Delayed(_)
             | Fact::Disturbed(_) => self.due.clear(),
             Fact::Started(started) if matches!(started.exclusivity, Exclusivity::Quorum { .. }) => {
                 let mut others = picture.of(&started.child).iter();

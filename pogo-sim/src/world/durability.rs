@@ -17,7 +17,8 @@ use crate::{
     plan::BackendKind,
 };
 
-/// Whoever acknowledged a change may have ended this long before its author says so.
+/// Whoever acknowledged a change may have ended this long before its author says so, and as much earlier
+/// as its word is on the way.
 const JUST_ENDED: Duration = Duration::from_secs(2);
 
 impl World {
@@ -39,7 +40,7 @@ impl World {
         });
         // What a slow process has not got round to does not show either.
         let all_show = all_show && !self.is_anybody_late();
-        let nobody_ended = self.now > self.last_end + JUST_ENDED;
+        let nobody_ended = self.now > self.last_end + JUST_ENDED + self.picture.delay;
         if is_own && !is_alone && all_show && nobody_ended {
             let what = format!("accepts a change of {child} that no other member has");
             self.see(Fact::BackendBroke { host: host.clone(), what });

@@ -647,3 +647,16 @@ fn laws_allow_for_what_nobody_could_hear() {
 fn instance_may_give_way_to_a_report_that_waited_through_a_pause() {
     holds("gossip-report-waits-through-a-pause.plan");
 }
+
+/// An older denial came after the grant; the claim was forgotten, and the child ran nowhere (R25).
+#[test]
+fn claim_is_given_back_though_a_denial_came_after_its_grant() {
+    holds("denial-after-its-grant.plan");
+}
+
+/// Ways had become slow meanwhile (B0, S15; the laws).
+#[test]
+fn laws_allow_for_ways_that_become_slow() {
+    holds("gossip-acknowledged-by-one-that-died.plan");
+    holds("feed-slows-as-a-cut-begins.plan");
+}

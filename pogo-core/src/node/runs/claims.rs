@@ -77,6 +77,9 @@ impl Node {
             child.local.as_ref().is_some_and(|it| matches!(it.phase, Phase::Preparing(_)));
         if had_it {
             self.lose_ownership(id);
+            // Answers overtake each other: where this one is older than the grant, the claim is still held
+            // here, and nobody else can give it back.
+            self.outbox.acquire(id.clone());
         } else if prepares {
             self.drop_local(id, "its claim is held elsewhere");
         }
