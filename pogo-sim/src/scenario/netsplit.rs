@@ -62,7 +62,8 @@ fn stays_together(
     divided: &Picture,
     outcome: &Outcome,
 ) -> Result<(), String> {
-    for (at, fact) in &outcome.trace {
+    // Before the cut a join whose answer was lost may end a stay.
+    for (at, fact) in outcome.trace.iter().skip_while(|(_, fact)| !matches!(fact, Fact::Cut(_))) {
         let Fact::Sees { host, boot, status: None, .. } = fact else { continue };
         let lost =
             side.iter().find(|name| divided.hosts.get(*name).is_some_and(|it| it.boot == *boot));
