@@ -43,6 +43,16 @@ impl<A: Address> Engine<A> {
         self.check_question(id);
     }
 
+    /// A link to a peer stands: what it has not answered may have been lost with another, or never sent.
+    pub(super) fn ask_again(&mut self, peer: PeerId, link: LinkId) {
+        let open = self.questions.open.iter().filter(|(_, it)| it.missing.contains(&peer));
+        let open: Vec<_> =
+            open.map(|(id, it)| Message::Get { question: *id, keys: it.keys.clone() }).collect();
+        for message in open {
+            self.send(link, message);
+        }
+    }
+
     /// Another peer asks.
     pub(super) fn on_get(&mut self, link: LinkId, question: u64, keys: Vec<ScopedKey>) {
         let found = keys.into_iter().filter_map(|key| Some((self.shared.get(&key)?.clone(), key)));

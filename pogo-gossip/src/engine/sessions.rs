@@ -335,7 +335,8 @@ impl<A: Address> Engine<A> {
                 tracing::info!(target: LOG, session = ?id, "a later start has this member's name");
                 self.end(id);
                 self.emit(Output::Event { session: id, event: Event::Evicted });
-                self.publish_gone(scope, boot, None, Waiter::Nobody);
+                // It has not left: its children still run (R17).
+                self.publish_gone(scope, boot, Some(&Stay::Failed), Waiter::Nobody);
             }
             State::Ended => {}
         }

@@ -411,7 +411,7 @@ impl<A: Address> Engine<A> {
         self.repeat_for(peer);
     }
 
-    /// A link to a peer stands: what it has not acknowledged is sent again.
+    /// A link to a peer stands: what it has not acknowledged or answered is sent again.
     pub(super) fn repeat_for(&mut self, peer: PeerId) {
         let Some(link) = self.links.told(peer) else { return };
         let batches: Vec<_> = self
@@ -428,5 +428,6 @@ impl<A: Address> Engine<A> {
         for (batch, records) in batches {
             self.send_batch(link, batch, records);
         }
+        self.ask_again(peer, link);
     }
 }

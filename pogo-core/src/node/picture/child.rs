@@ -42,6 +42,8 @@ pub(in crate::node) struct Child {
     /// A handed-over state that no instance has used yet, by the feed.
     pub(in crate::node) state: Option<Lineage>,
     pub(super) state_stamp: Option<Stamp>,
+    /// Whether its last holder stopped it and released it to nobody, so that no report names its state (R9).
+    pub(in crate::node) was_put_down: bool,
     /// The highest lineage seen, so that the next is newer.
     pub(in crate::node) last_lineage: Lineage,
     pub(in crate::node) strikes: Strikes,
@@ -174,6 +176,7 @@ impl Child {
             owner: None,
             state: None,
             state_stamp: None,
+            was_put_down: false,
             last_lineage: Lineage::default(),
             strikes: Strikes::default(),
             has_run: false,
@@ -219,9 +222,16 @@ impl Child {
         self.reports.iter().find(|seen| seen.by == boot)
     }
 
+    /// A member says no more of it, and has not crashed.
+    pub(super) fn note_put_down(&mut self, by: BootId) {
+        self.was_put_down |=
+            self.wanted().is_some() && self.report_by(by).is_some_and(Seen::is_holder);
+    }
+
     /// Sets or removes another member's report.
     pub(super) fn set_report(&mut self, by: BootId, report: Option<Report>, now: Timestamp) {
         let at = self.reports.iter().position(|seen| seen.by == by);
+        self.was_put_down &= report.is_none();
         self.has_run |= report.as_ref().is_some_and(|it| it.phase == ReportPhase::Running);
         if let Some(to) = at.and_then(|at| self.reports.get(at)?.report.released_to())
             && report.as_ref().and_then(Report::released_to) != Some(to)

@@ -57,7 +57,7 @@ impl Node {
 
     fn on_report(&mut self, id: &ChildId, by: BootId, report: Option<Report>) {
         if report.is_none() {
-            self.inherit_failures(id, by);
+            self.on_report_withdrawn(id, by);
         }
         let Some(member) = self.members.get_mut(by) else { return };
         let known = self.children.get(id).is_some_and(|child| child.report_by(by).is_some());
@@ -67,6 +67,13 @@ impl Node {
             member.reports.insert(id.clone());
         }
         self.children.set_report(id, by, report, self.now.mono);
+    }
+
+    fn on_report_withdrawn(&mut self, id: &ChildId, by: BootId) {
+        self.inherit_failures(id, by);
+        if let Some(child) = self.children.get_mut(id) {
+            child.note_put_down(by);
+        }
     }
 
     /// Whoever held a quarantined child back, or released it to this member, says no more of it, as where a
@@ -145,7 +152,7 @@ impl Node {
             }
         }
         if !crashed {
-            self.inherit_failures(id, boot);
+            self.on_report_withdrawn(id, boot);
         }
         self.children.set_report(id, boot, None, now);
         // Its next start may be by that member's next process, which knows nothing of this one, and of

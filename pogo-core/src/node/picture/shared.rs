@@ -93,6 +93,7 @@ impl Node {
         if let Some(child) = self.children.get_mut(id) {
             child.terminated = former.or_else(|| child.terminated.take().filter(|_| ended));
             child.has_run &= !ended;
+            child.was_put_down &= !ended;
         }
         if !ended {
             return;

@@ -10,6 +10,8 @@ use crate::{
 
 /// Members that may die while a child starts before it is quarantined.
 const MOST: usize = 3;
+/// So many further deaths each make its quarantine longer.
+const LONGER: u32 = 6;
 
 /// Processes that died while a child started (R11).
 #[derive(Debug, Clone, Default)]
@@ -86,6 +88,12 @@ impl Strikes {
     /// Whether they quarantine this write.
     pub(in crate::node) fn are_too_many(&self, version: Version) -> bool {
         self.against(version) >= MOST
+    }
+
+    /// How many turns later than others of its quarantine this write is tried: the one to blame has killed
+    /// again since, and must not do so before they have had their trial.
+    pub(in crate::node) fn turn(&self, version: Version) -> u32 {
+        u32::try_from(self.against(version).saturating_sub(MOST)).unwrap_or(LONGER).min(LONGER)
     }
 
     pub(in crate::node) fn is_recorded(&self) -> bool {

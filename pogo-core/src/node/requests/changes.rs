@@ -100,10 +100,13 @@ impl Node {
         if self.session.has_compare_and_set() || !is_promise(&open.change, reply) {
             return next;
         }
-        // Who wrote it has it as well, while that process lives.
+        // Who wrote it has it as well, while that process lives. A write of this member that was given up may
+        // stand above it, which only writing tells.
         let is_held = |record: &Record| {
             let author = record.stamp.version.author;
-            author != self.boot && self.members.is_active(author)
+            author != self.boot
+                && self.members.is_active(author)
+                && !self.outbox.has_given_up_writes()
         };
         let known = self.known_record(&open.id.child).filter(|record| !is_held(record));
         let unshared = known.filter(|record| open.shared < Some(record.stamp));

@@ -99,6 +99,12 @@ impl<'a> Inspect<'a> {
         Some((desired.stamp, desired.spec().is_some()))
     }
 
+    /// When this member decided to run the child, while it has it. Its run may begin much later: it waits
+    /// for its report, claim and state.
+    pub fn taken(&self, id: &ChildId) -> Option<Timestamp> {
+        Some(self.0.children.get(id)?.local.as_ref()?.taken)
+    }
+
     /// The spec of a child as it is known, where that is not a tombstone.
     pub fn spec(&self, id: &ChildId) -> Option<&'a ChildSpec> {
         let desired = self.0.children.get(id)?.desired.as_ref()?;

@@ -28,6 +28,8 @@ impl Node {
             return;
         }
         match outcome {
+            // It came into doubt while this answer was on its way.
+            ClaimOutcome::Held { .. } if self.outbox.will_acquire(id) => {}
             ClaimOutcome::Held { token } => self.on_claim_held(id, token),
             ClaimOutcome::HeldBy { owner, .. } => self.on_claim_denied(id, &owner),
         }
@@ -77,9 +79,6 @@ impl Node {
             child.local.as_ref().is_some_and(|it| matches!(it.phase, Phase::Preparing(_)));
         if had_it {
             self.lose_ownership(id);
-            // Answers overtake each other: where this one is older than the grant, the claim is still held
-            // here, and nobody else can give it back.
-            self.outbox.acquire(id.clone());
         } else if prepares {
             self.drop_local(id, "its claim is held elsewhere");
         }

@@ -56,6 +56,7 @@ impl Node {
         self.leave_tenure(&spec);
         let outcome = match &asked {
             Some(_) if end.finished => Outcome::Complete,
+            Some(StopCause::StartTimeout) if restart == Restart::Temporary => Outcome::Complete,
             Some(_) => Outcome::Ended,
             None => outcome(restart, &end, self.is_leaving()),
         };
@@ -66,11 +67,10 @@ impl Node {
         }
         let completed = outcome == Outcome::Complete;
         if completed
-            && end.reason != ExitReason::Normal
-            && asked.is_none()
+            && let Some(failure) = failure_of(&end, asked.as_ref())
             && let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut())
         {
-            local.failure = Some(end.reason.to_string());
+            local.failure = Some(failure.to_string());
         }
         let reason = end.reason.clone();
         self.tell(Event::RunExited { id: id.clone(), run, reason, completed });
@@ -267,5 +267,14 @@ fn outcome(restart: Restart, end: &RunEnd, leaves: bool) -> Outcome {
         Outcome::Held
     } else {
         Outcome::Ended
+    }
+}
+
+/// What the last run of a child has failed of, if it has.
+fn failure_of<'a>(end: &'a RunEnd, asked: Option<&StopCause>) -> Option<&'a ExitReason> {
+    match asked {
+        None => Some(&end.reason).filter(|reason| **reason != ExitReason::Normal),
+        Some(StopCause::StartTimeout) if !end.finished => Some(&ExitReason::StartTimeout),
+        Some(_) => None,
     }
 }

@@ -46,6 +46,8 @@ pub(in crate::node) struct Local {
     pub(in crate::node) failures: Failures,
     /// How often this member had come into a quorum when it took the child (R17).
     pub(in crate::node) returns: u64,
+    /// When it took the child.
+    pub(in crate::node) taken: Timestamp,
 }
 
 /// What an instance does.
@@ -238,7 +240,12 @@ impl Phase {
 }
 
 impl Local {
-    pub(super) fn new(version: Version, spec: Arc<ChildSpec>, policy: &RestartPolicy) -> Self {
+    pub(super) fn new(
+        version: Version,
+        spec: Arc<ChildSpec>,
+        policy: &RestartPolicy,
+        taken: Timestamp,
+    ) -> Self {
         Self {
             version,
             spec,
@@ -257,6 +264,7 @@ impl Local {
             was_ready: false,
             failures: Failures::new(policy),
             returns: 0,
+            taken,
         }
     }
 

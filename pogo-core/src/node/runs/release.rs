@@ -62,6 +62,10 @@ impl Node {
 
     pub(in crate::node) fn on_exported(&mut self, id: &ChildId) {
         let Some((then, lineage)) = self.exporting(id) else { return };
+        if matches!(then, AfterExport::Absorb { by } if !self.members.is_live(by)) {
+            let reason = "the member that was to take it over is gone".to_owned();
+            self.tell(Event::HandoverLost { id: id.clone(), reason });
+        }
         let Some(child) = self.children.get(id) else { return };
         if matches!(then, AfterExport::Absorb { .. }) || child.has_state_by(self.boot) {
             return self.after_export(id, then, Some(lineage));

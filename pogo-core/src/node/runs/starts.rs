@@ -16,7 +16,7 @@ use crate::{
         session::{Lookup, Purpose},
         wire::{Report, ReportPhase, StateRecord, spec_key, state_key},
     },
-    record::{Record, Stage, Stamp},
+    record::{Record, Stage, Stamp, Version},
 };
 
 impl Node {
@@ -26,7 +26,7 @@ impl Node {
         let Some(child) = self.children.get(id) else { return };
         let Some((spec, version)) = child.wanted() else { return };
         let released = released_to(child, self.boot).filter(|report| report.version == version);
-        let mut local = Local::new(version, Arc::clone(spec), &self.config.restart);
+        let mut local = Local::new(version, Arc::clone(spec), &self.config.restart, self.now.mono);
         local.returns = self.tenure.returns();
         let mut waits = former.and_then(|former| former.bear_on(&mut local, self.now.mono));
         let mut excessive = false;
@@ -36,23 +36,25 @@ impl Node {
             // Where it failed there, too, its delay here still holds.
             waits = waits.filter(|_| report.failures > 0);
         }
-        let lineage = handed_over(child);
+        // The feed of a store may bring a state later than the end of its author's report.
+        let may_have_state = handed_over(child).is_some()
+            || (child.was_put_down && self.session.has_compare_and_set());
         local.missing = released_lineage(child);
         let needs = Needs {
             report: !planted("start before its report is told"),
             spent: child.is_temporary() && !planted("temporary start is not marked first"),
             claim: self.is_strict(spec) && !child.is_sure_of_its_claim(),
-            state: lineage.is_some() && !planted("handed-over state is not read"),
+            state: may_have_state && !planted("handed-over state is not read"),
             strikes: child.strikes.against(version) > 0 && !child.strikes.is_recorded(),
         };
         let struck_out = child.strikes.are_too_many(version);
         if struck_out {
             local.failures.last =
                 format!("{} members died while it started", child.strikes.against(version));
-        }
-        if struck_out {
             // Those that started beside the one to blame have its strikes: each is tried at a time of its own.
-            waits = Some(Phase::Quarantined { until: self.quarantine_until() });
+            let later = (self.config.restart.quarantine_retry / 3)
+                .saturating_mul(child.strikes.turn(version));
+            waits = Some(Phase::Quarantined { until: self.quarantine_until() + later });
         } else if excessive {
             let until = self.now.mono + self.config.restart.quarantine_retry;
             waits = Some(Phase::Quarantined { until });
@@ -63,6 +65,7 @@ impl Node {
         if let Some(child) = self.children.edit(id) {
             child.note(wall, if begins { "preparing" } else { "held back: it failed before" });
             child.not_before = None;
+            child.was_put_down = false;
             child.claim_held_by = None;
             child.local = Some(local);
         }
@@ -106,7 +109,9 @@ impl Node {
         let newest = handed_over(child).max(local.missing);
         let lineage = newest.filter(|newest| local.lacks(*newest));
         let needs = Needs {
-            spent: false,
+            // Strikes may have held it back before its first attempt (R5).
+            spent: child.is_temporary()
+                && child.desired.as_ref().is_some_and(|it| it.spent_by().is_none()),
             // An attempt may kill its member too. During an outage nobody can be told, and the
             // child is not to wait for that.
             report: self.session.is_live() && self.session.health == Health::Healthy,
@@ -161,10 +166,11 @@ impl Node {
         }
     }
 
-    /// The record is not what the start was to be taken of: what is there now decides.
-    pub(in crate::node) fn drop_unspent(&mut self, id: &ChildId) {
+    /// The record is not what the start was to be taken of: what is there now decides. An instance of
+    /// another version waits for an answer of its own.
+    pub(in crate::node) fn drop_unspent(&mut self, id: &ChildId, of: Version) {
         let local = self.children.get(id).and_then(|child| child.local.as_ref());
-        if local.is_some_and(|it| matches!(it.phase, Phase::Preparing(needs) if needs.spent)) {
+        if local.is_some_and(|it| it.version == of && it.takes_its_start()) {
             self.drop_local(id, "its one start could not be taken");
         }
         self.children.revisit(id);
@@ -226,11 +232,7 @@ impl Node {
     }
 
     /// Takes note that a preparing instance has one need less.
-    pub(super) fn meet(
-        &mut self,
-        id: &ChildId,
-        met: impl FnOnce(crate::record::Version, &mut Needs),
-    ) {
+    pub(super) fn meet(&mut self, id: &ChildId, met: impl FnOnce(Version, &mut Needs)) {
         let Some(child) = self.children.edit(id) else { return };
         let Some(local) = &mut child.local else { return };
         if let Phase::Preparing(needs) = &mut local.phase {

@@ -83,6 +83,7 @@ pub(in crate::node) enum Open {
     Publish(Vec<OwnedKey>),
     Put(Vec<(Put, Purpose)>),
     Get(Vec<(Key, Lookup)>),
+    /// In the order of the ids.
     Acquire(Vec<ChildId>),
     Release(Vec<ChildId>),
     Leave,
@@ -94,6 +95,8 @@ pub(in crate::node) struct Outbox {
     ready: Batch,
     failed: Batch,
     open: BTreeMap<RequestId, Open>,
+    /// The open ones that write a change of which the user was told that nobody knows what became of it.
+    given_up: BTreeSet<RequestId>,
     last: RequestId,
     backoff: Backoff,
 }
@@ -112,6 +115,7 @@ impl Default for Outbox {
             ready: Batch::default(),
             failed: Batch::default(),
             open: BTreeMap::new(),
+            given_up: BTreeSet::new(),
             last: RequestId::default(),
             backoff: Backoff::new(Duration::from_millis(50), Duration::from_secs(2)),
         }
@@ -136,30 +140,16 @@ impl Outbox {
         self.ready.acquires.insert(id);
     }
 
+    /// Whether a claim is to be asked for once more: what is answered before that is out of date.
+    pub(in crate::node) fn will_acquire(&self, id: &ChildId) -> bool {
+        self.ready.acquires.contains(id)
+    }
+
     /// What was to be asked about the claim before is void: it would take back what is given.
     pub(in crate::node) fn release(&mut self, id: ChildId) {
         self.ready.acquires.remove(&id);
         self.failed.acquires.remove(&id);
         self.ready.releases.insert(id);
-    }
-
-    /// The claims that may be given back now. One that is being asked for waits for the answer:
-    /// requests may overtake each other, and so may their answers.
-    fn take_releases(&mut self) -> Vec<ChildId> {
-        let releases = std::mem::take(&mut self.ready.releases);
-        if releases.is_empty() {
-            return Vec::new();
-        }
-        let asked_for: BTreeSet<&ChildId> = self
-            .open
-            .values()
-            .filter_map(|open| if let Open::Acquire(ids) = open { Some(ids) } else { None })
-            .flatten()
-            .collect();
-        let (waiting, free): (BTreeSet<_>, BTreeSet<_>) =
-            releases.into_iter().partition(|id| asked_for.contains(id));
-        self.ready.releases = waiting;
-        free.into_iter().collect()
     }
 
     /// Takes up again what failed.
@@ -188,6 +178,19 @@ impl Outbox {
             batch.puts.retain(|(_, purpose)| purpose.request() != Some(request));
             batch.gets.retain(|(_, lookup)| lookup.request() != Some(request));
         }
+        for (id, open) in &self.open {
+            if let Open::Put(puts) = open
+                && puts.iter().any(|(_, purpose)| purpose.request() == Some(request))
+            {
+                self.given_up.insert(*id);
+            }
+        }
+    }
+
+    /// Whether a change may stand in this member's own part of the backend that the node has not heard of,
+    /// and that later changes do not wait for.
+    pub(in crate::node) fn has_given_up_writes(&self) -> bool {
+        !self.given_up.is_empty()
     }
 
     /// What a child wanted to keep and is not sent gives way to what it keeps now: an outage may be long.
@@ -213,6 +216,21 @@ impl Outbox {
             || !self.failed.puts.is_empty()
             || self.open.values().any(|open| matches!(open, Open::Put(_)))
     }
+}
+
+/// The claims that may be asked for or given back now. One that is being asked for waits for the answer:
+/// requests may overtake each other, and so may their answers (R25).
+fn take_unasked(claims: &mut BTreeSet<ChildId>, open: &BTreeMap<RequestId, Open>) -> Vec<ChildId> {
+    if claims.is_empty() {
+        return Vec::new();
+    }
+    let is_asked_for = |id: &ChildId| {
+        open.values().any(|it| matches!(it, Open::Acquire(ids) if ids.binary_search(id).is_ok()))
+    };
+    let (waiting, free): (Vec<_>, Vec<_>) =
+        std::mem::take(claims).into_iter().partition(is_asked_for);
+    claims.extend(waiting);
+    free
 }
 
 fn take_batch<T>(items: &mut Vec<T>) -> Vec<T> {
@@ -243,13 +261,12 @@ impl Node {
             let keys = batch.iter().map(|(key, _)| key.clone()).collect();
             self.ask(Open::Get(batch), MembershipRequest::Get(keys));
         }
-        let releases = self.outbox.take_releases();
+        let releases = take_unasked(&mut self.outbox.ready.releases, &self.outbox.open);
         if !releases.is_empty() {
             let keys = releases.iter().map(claim_key).collect();
             self.ask(Open::Release(releases), MembershipRequest::Release(keys));
         }
-        let acquires: Vec<_> =
-            std::mem::take(&mut self.outbox.ready.acquires).into_iter().collect();
+        let acquires = take_unasked(&mut self.outbox.ready.acquires, &self.outbox.open);
         if !acquires.is_empty() {
             let keys = acquires.iter().map(claim_key).collect();
             self.ask(Open::Acquire(acquires), MembershipRequest::Acquire(keys));
@@ -260,6 +277,7 @@ impl Node {
     pub(in crate::node) fn on_answer(&mut self, request: RequestId, answer: Answer) {
         // A late answer of a former session, or a driver's mistake: either way nobody waits.
         let Some(open) = self.outbox.open.remove(&request) else { return };
+        self.outbox.given_up.remove(&request);
         match (open, answer) {
             (open, Answer::Failed(error)) => self.on_request_failed(open, &error),
             (Open::Status(_), Answer::Done) => self.on_status_told(),
@@ -334,10 +352,16 @@ impl Node {
     /// Something else stands there: it has been merged, and decides.
     fn on_stale(&mut self, purpose: Purpose, put: Put, found: Option<Stamp>) {
         match purpose {
-            Purpose::Change(id) => self.on_change_read(&id, found),
+            Purpose::Change(id) => {
+                match found.filter(|it| it.version == put.record.stamp.version) {
+                    // An earlier try has come through, and the child has begun or is complete by now (R3).
+                    Some(stamp) => self.on_change_written(&id, stamp),
+                    None => self.on_change_read(&id, found),
+                }
+            }
             // The record that was to be marked is gone or newer: there is nothing left to mark.
             Purpose::Done(id) => self.on_done_told(&id),
-            Purpose::Spent(id) => self.drop_unspent(&id),
+            Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
             Purpose::Export(id) => self.export_again(&id, put),
             Purpose::Keep(id, run, number) => self.on_keep_stale(&id, run, number, found),
             Purpose::Strikes(id) => self.put_strikes(&id),

@@ -381,3 +381,27 @@ fn termination_of_a_child_that_the_store_has_lost_is_written_where_nothing_stand
     assert_eq!(solo.terminate("x"), Terminated::Accepted);
     assert_eq!(solo.puts.last().unwrap().expect, membership::Expect::Absent);
 }
+
+/// It was written anew, and the job ran twice for one request (R3, R5).
+#[test]
+fn start_whose_answer_was_lost_is_not_written_again_over_its_own_completion() {
+    let mut solo = Solo::new();
+    let (specs, mode) = (vec![spec("x")], StartMode::Start);
+    solo.node.handle(
+        solo.now,
+        Input::Client(RequestId::new(99), Request::Start { specs, mode, all_or_nothing: false }),
+    );
+    let Some(Output::Membership(request, MembershipRequest::Put(mut puts))) =
+        solo.node.poll_output()
+    else {
+        panic!("no write")
+    };
+    let mut done = puts.remove(0).record;
+    done.stamp.stage = crate::record::Stage::Done;
+    let stale = membership::PutOutcome::Stale { current: Some(done) };
+    solo.input(Input::Answer(request, Answer::Put(vec![stale])));
+    assert!(
+        matches!(&solo.replies[..], [(_, Reply::Started(all))] if matches!(all[..], [Ok(Started::Accepted)]))
+    );
+    assert!(solo.puts.is_empty() && solo.started.is_empty());
+}

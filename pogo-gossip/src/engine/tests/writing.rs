@@ -233,3 +233,15 @@ fn write_on_a_link_that_breaks_goes_over_the_other() {
     }
     assert_eq!(records(&net, 1), ["spec/a"]);
 }
+
+/// It waited a detection window and failed, and a start with it.
+#[test]
+fn read_on_a_link_that_breaks_is_answered_over_the_next() {
+    let mut net = Net::formed(2);
+    net.run(Duration::from_secs(2));
+    let get = net.request(0, MembershipRequest::Get(vec![Key::new("spec/a")]));
+    net.lose_link(0);
+    net.run(Duration::from_millis(200));
+    let (_, answer) = net.hosts[0].answers.get(&get).expect("an answer");
+    assert!(matches!(answer, Answer::Got(_)), "{answer:?}");
+}
