@@ -348,6 +348,8 @@ pub struct Started {
     pub record: Option<(Stamp, bool)>,
     /// Whether that member is the owner by its own view.
     pub owned: bool,
+    /// How long ago that member decided to run the child.
+    pub decided: Duration,
 }
 
 impl Fact {

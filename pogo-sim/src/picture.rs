@@ -84,6 +84,8 @@ pub struct Host {
     pub slow: Duration,
     /// When it last became faster.
     pub sped_up: Option<Timestamp>,
+    /// When its monotonic clock last jumped ahead.
+    pub jumped: Option<Timestamp>,
 }
 
 /// How a process' last instance of a child ended.
@@ -114,7 +116,7 @@ pub struct Instance {
     pub stamp: Option<Stamp>,
     /// When it started.
     pub since: Timestamp,
-    /// Since when its process has had the child, restarts in place included.
+    /// Since when its process has had the child: from its decision on, restarts in place included.
     pub held: Timestamp,
     /// When it became ready.
     pub ready: Option<Timestamp>,
@@ -297,7 +299,8 @@ impl Picture {
                     host.slow = *by;
                 });
             }
-            Fact::Jumped { .. } | Fact::Stepped { .. } => {}
+            Fact::Jumped { host, .. } => self.with_host(host, |host| host.jumped = Some(now)),
+            Fact::Stepped { .. } => {}
             _ => return,
         }
         self.disturbed = now;
@@ -467,6 +470,7 @@ impl Host {
             paused: None,
             resumed: None,
             sped_up: None,
+            jumped: None,
             slow: Duration::ZERO,
         }
     }
@@ -504,7 +508,7 @@ impl Instance {
             token: started.token,
             stamp: started.record.map(|(stamp, _)| stamp),
             since: now,
-            held: now,
+            held: now.earlier_by(started.decided),
             ready: None,
             stopping: None,
             told: None,

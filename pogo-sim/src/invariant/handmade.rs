@@ -120,6 +120,7 @@ impl<L: Law> World<L> {
             token: None,
             record: Some((stamp(5), true)),
             owned: true,
+            decided: std::time::Duration::ZERO,
         }
     }
 

@@ -37,7 +37,9 @@ impl DesiredIsRunning {
 
     /// Nobody runs it, which is right where nobody may; else says where it should be and what is said of it.
     fn judge_missing(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
-        if rest.nobody_may_run(child) {
+        // A cordoned member begins what was handed over to it, once it has the claim (R23).
+        let mut listed = rest.nodes.values().filter_map(|node| node.children.get(child));
+        if rest.nobody_may_run(child) && !listed.any(|it| it.status == Status::Starting) {
             return Ok(());
         }
         if rest.is_short_of_members(child) {

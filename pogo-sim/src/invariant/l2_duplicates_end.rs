@@ -33,6 +33,8 @@ const WAY: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct DuplicatesEnd {
     bound: Duration,
+    /// Over slower ways than this members that have lost each other do not meet again.
+    too_slow: Duration,
     /// When each duplicate must have ended.
     due: BTreeMap<ChildId, Timestamp>,
     stale: Stale,
@@ -65,6 +67,7 @@ impl DuplicatesEnd {
     pub(super) fn new(bound: Duration) -> Self {
         Self {
             bound,
+            too_slow: Duration::MAX,
             due: BTreeMap::new(),
             stale: Stale::Nobodys,
             yielded: BTreeMap::new(),
@@ -75,6 +78,11 @@ impl DuplicatesEnd {
             slowest: (Duration::ZERO, Timestamp::ZERO),
             refused: BTreeSet::new(),
         }
+    }
+
+    /// The same where a dial is given up before it is answered over ways that are `too_slow`.
+    pub(super) fn apart_from(self, too_slow: Duration) -> Self {
+        Self { too_slow, ..self }
     }
 
     fn note_division(&mut self, now: Timestamp, picture: &Picture) {
@@ -127,7 +135,8 @@ impl DuplicatesEnd {
     fn deadline(&self, instances: &[Instance], picture: &Picture) -> Option<Timestamp> {
         // What blocks its thread was told to end, and nothing but its process can end it.
         let blocked = instances.iter().filter(|one| one.is_blocked()).count();
-        if picture.divided || picture.has_stalled() || instances.len() - blocked < 2 {
+        let is_apart = picture.divided || picture.has_stalled() || picture.delay > self.too_slow;
+        if is_apart || instances.len() - blocked < 2 {
             return None;
         }
         let first_ready = instances.iter().filter_map(|instance| instance.ready).min()?;
@@ -224,7 +233,12 @@ impl Law for DuplicatesEnd {
                 let boot = picture.hosts.get(host).map(|host| host.boot);
                 self.judge_yield(now, child, boot.unwrap_or(BootId::from_random(0)), picture)?;
             }
-            Fact::StopAsked { child, .. } => drop(self.ended.insert(child.clone(), now)),
+            Fact::StopAsked { host, child, .. } => {
+                self.ended.insert(child.clone(), now);
+                if let Some(told) = picture.of(child).iter().find(|one| one.host == *host) {
+                    self.note_end(now, child, told);
+                }
+            }
             Fact::Exited { host, child, run, .. } => {
                 let mut all = picture.of(child).iter();
                 let told = all.find(|one| one.host == *host && one.run == *run);

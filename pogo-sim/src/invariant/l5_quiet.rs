@@ -103,8 +103,8 @@ impl Law for Quiet {
         }
     }
 
-    fn may_rest(&mut self, now: Timestamp, _: &Picture, _: &Oracle) -> Result<(), Violation> {
-        if now < self.stirred + self.spread {
+    fn may_rest(&mut self, now: Timestamp, picture: &Picture, _: &Oracle) -> Result<(), Violation> {
+        if now < self.stirred + self.spread || picture.hosts.values().any(|host| !host.joined) {
             return self.broken(None, format_args!("it is not at rest"));
         }
         Ok(())

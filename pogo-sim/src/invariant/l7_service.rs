@@ -36,7 +36,8 @@ impl Law for Service {
         for (child, wanted) in &self.asked {
             let running = rest.picture.of(child).iter().filter(|one| one.is_running()).count();
             let nobody_may = rest.nobody_may_run(child) || rest.is_short_of_members(child);
-            let excused = running == 0 && nobody_may;
+            // One that began beside a child which kills may be in quarantine with that (R11).
+            let excused = running == 0 && (nobody_may || !rest.is_healthy(child));
             if running != usize::from(*wanted) && !excused {
                 let what = format_args!("{running} run, {} asked for", usize::from(*wanted));
                 return self.broken(Some(child), what);

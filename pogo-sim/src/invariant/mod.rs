@@ -159,14 +159,7 @@ impl Laws {
         let alarm = options.noticed_within() + options.failover_delay + slack;
         let timely = options.request_timeout + slack + Duration::from_secs(1);
         let start = options.start_timeout;
-        // Over gossip a start may wait for state from peers that do not answer, until they are held
-        // to be dead; what they run is not heard of any sooner (random clusters, seeds 770, 1138).
-        let in_flight = match options.backend {
-            BackendKind::Gossip => slack + options.detection,
-            // A publish whose answer is lost is repeated, and its start waits for that (seed 1728).
-            BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => slack + REPEATED,
-            BackendKind::Hub | BackendKind::Store => slack.max(HANDLED),
-        };
+        let in_flight = start_in_flight(options);
         // Over a store a start may be under way that was decided before the others went; over gossip
         // nobody's stay is ended like that.
         let comes_back = match options.backend {
@@ -184,11 +177,14 @@ impl Laws {
             Box::new(s05_no_resurrection::NoResurrection::new(alarm)),
             Box::new(s06_no_phantom::NoPhantom::default()),
             Box::new(s07_overlap::Overlap::new(options.view_settle, alarm, in_flight)),
-            Box::new(s08_bounded_movement::BoundedMovement::new(
-                slack + Duration::from_secs(2),
-                options.detection * 2,
-                options.restarts().quarantine_retry,
-            )),
+            Box::new(
+                s08_bounded_movement::BoundedMovement::new(
+                    slack + Duration::from_secs(2),
+                    options.noticed_within() * 2,
+                    options.restarts().quarantine_retry,
+                )
+                .releasing_for(options.handover_timeout),
+            ),
             Box::new(s09_restart_intensity::RestartIntensity::new(
                 options.restarts(),
                 start + slack,
@@ -209,7 +205,7 @@ impl Laws {
             Box::new(l6_answers::Answers::new(timely)),
             Box::new(l7_service::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),
-            Box::new(l2_duplicates_end::DuplicatesEnd::new(alarm + Duration::from_secs(1))),
+            Box::new(duplicates_end(options, alarm)),
             Box::new(l3_agreement::Agreement),
             Box::new(l4_data_loss::DataLoss::default()),
             Box::new(l8_events::Events),
@@ -275,5 +271,26 @@ impl Laws {
     /// The first law that it breaks.
     pub fn at_rest(&mut self, now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
         self.all.iter_mut().try_for_each(|law| law.at_rest(now, rest))
+    }
+}
+
+/// How long a start that was decided may take to begin.
+fn start_in_flight(options: &Options) -> Duration {
+    let slack = options.slack();
+    // Over gossip a start may wait for state from peers that do not answer, until they are held
+    // to be dead; what they run is not heard of any sooner (random clusters, seeds 770, 1138).
+    match options.backend {
+        BackendKind::Gossip => slack + options.detection,
+        // A publish whose answer is lost is repeated, and its start waits for that (seed 1728).
+        BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => slack + REPEATED,
+        BackendKind::Hub | BackendKind::Store => slack.max(HANDLED),
+    }
+}
+
+fn duplicates_end(options: &Options, alarm: Duration) -> l2_duplicates_end::DuplicatesEnd {
+    let law = l2_duplicates_end::DuplicatesEnd::new(alarm + Duration::from_secs(1));
+    match options.backend {
+        BackendKind::Gossip => law.apart_from(options.feed_delay(options.noticed_within() / 20)),
+        BackendKind::Hub | BackendKind::Store => law,
     }
 }

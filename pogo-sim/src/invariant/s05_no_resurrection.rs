@@ -46,7 +46,7 @@ impl NoResurrection {
     ) -> Result<(), Violation> {
         let key = (started.child.clone(), version);
         let Some((boot, at)) = self.spent.insert(key, (started.boot, now)) else { return Ok(()) };
-        if picture.divided || at <= self.apart + self.known_after {
+        if boot != started.boot && (picture.divided || at <= self.apart + self.known_after) {
             return Ok(());
         }
         let host = &started.host;
@@ -61,7 +61,8 @@ impl Law for NoResurrection {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        if fact.is_about_links() {
+        // A backend that loses data may lose the mark, with nobody left to put it back.
+        if fact.is_about_links() || matches!(fact, Fact::Disturbed(_)) {
             self.apart = now;
         }
         let Fact::Started(started) = fact else { return Ok(()) };

@@ -67,17 +67,23 @@ impl Overlap {
             || now <= picture.disturbed + known_after;
 
         let in_view = older.view.get(&started.boot).copied().unwrap_or_default();
-        // What went wrong may hold up a start that was decided, which gives way only to what runs (R8).
-        let is_held_up = other.ready.is_none()
-            && newer.gained >= other.held
-            && now <= newer.gained + known_after;
-        let just_met =
-            is_held_up || now <= newer.gained.max(older.gained).max(in_view) + on_its_way;
+        let met = newer.gained.max(older.gained).max(in_view);
+        let just_met = now <= met + on_its_way;
         // Whose cordon was taken back is its children's owner before the others know.
         let cordoned = [&started.host, &other.host];
         let cordoned = cordoned.iter().filter_map(|host| picture.cordoned.get(*host)).max();
         let cordoned = cordoned.copied().unwrap_or_default();
         let due = newer.gained.max(cordoned) + self.view_settle;
+        // What went wrong may hold up a start that was decided before the two could agree. It gives way only to
+        // what is known to run its own version, or a newer one (R8).
+        let decided = now.earlier_by(started.decided);
+        let is_unheard =
+            |at: Timestamp| picture.divided || now <= at.max(picture.disturbed) + on_its_way;
+        let goes_on = other.ready.is_none_or(is_unheard)
+            || other.stamp < started.record.map(|(stamp, _)| stamp);
+        let is_held_up = goes_on
+            && decided + on_its_way < now
+            && decided <= met.max(cordoned) + self.view_settle + on_its_way;
         let just_due = (slow || !late.is_zero() || picture.divided) && now <= due + on_its_way;
         let apart = !newer.view.keys().eq(older.view.keys());
         let ran_out = now >= due && (apart || just_due);
@@ -89,6 +95,7 @@ impl Overlap {
         trouble
             && (keeps
                 || just_met
+                || is_held_up
                 || !newer.sees_member(other.boot)
                 || !older.sees_member(started.boot)
                 || ran_out)

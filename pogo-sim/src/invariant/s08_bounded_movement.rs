@@ -23,6 +23,7 @@ pub(super) struct BoundedMovement {
     in_flight: Duration,
     unanswered: Duration,
     quarantine: Duration,
+    release: Duration,
 }
 
 impl BoundedMovement {
@@ -30,7 +31,12 @@ impl BoundedMovement {
     /// `unanswered` more: it waits for them to have its report (R11). One that killed its members is
     /// not tried for `quarantine`.
     pub(super) fn new(in_flight: Duration, unanswered: Duration, quarantine: Duration) -> Self {
-        Self { in_flight, unanswered, quarantine }
+        Self { in_flight, unanswered, quarantine, release: Duration::ZERO }
+    }
+
+    /// The same where a release stands for so long unless its author sees it taken up.
+    pub(super) const fn releasing_for(self, release: Duration) -> Self {
+        Self { release, ..self }
     }
 
     /// A cordon, the view that has it, the want and the stop each take their way through a feed.
@@ -60,7 +66,13 @@ impl BoundedMovement {
         if picture.cordoned.contains_key(&started.host) && has_failed {
             in_flight += self.quarantine;
         }
-        !started.owned && now > last_gain.max(last_cordon(picture)) + in_flight
+        // What was released to it waits for an earlier release, whose author has missed that it was taken up (R7).
+        let stopped = picture.last.get(&started.child).and_then(|last| last.told);
+        if stopped.is_some_and(|at| at <= picture.disturbed + self.unanswered) {
+            in_flight += self.release;
+        }
+        !started.owned
+            && now.earlier_by(started.decided) > last_gain.max(last_cordon(picture)) + in_flight
     }
 
     fn is_explained(&self, started: &Started, last: &Instance, picture: &Picture) -> bool {

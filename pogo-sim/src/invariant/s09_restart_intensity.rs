@@ -38,6 +38,8 @@ struct Chain {
     tries: u32,
     /// Its first failure since then, and the last.
     fails: Option<(Timestamp, Timestamp)>,
+    /// Whether another member ran it beside the last instance, or just before.
+    had_company: bool,
 }
 
 impl Chain {
@@ -89,7 +91,10 @@ impl RestartIntensity {
         let key = (*boot, child.clone());
         let elsewhere = picture.last.get(child).is_some_and(|last| last.boot != *boot);
         let chain = self.chains.entry(key.clone()).or_default();
-        if chain.stamp != stamp || elsewhere || !picture.is_restart(child, *boot) {
+        // It gave way to that one, which handed it back with counters of its own.
+        let is_back = chain.had_company
+            && chain.ends.back().is_some_and(|end| started.decided < now.since(*end));
+        if chain.stamp != stamp || elsewhere || is_back || !picture.is_restart(child, *boot) {
             *chain = Chain { stamp, ..Chain::default() };
             return Ok(());
         }
@@ -109,7 +114,8 @@ impl RestartIntensity {
         // Clocks that count durations differ a little.
         let least = doubled.min(self.policy.longest_delay).mul_f64(0.495);
         chain.tries += 1;
-        chain.starts.push_back(now);
+        // Where a quorum was waited for, the failure that is counted was long before.
+        chain.starts.push_back(now.min(*end + self.policy.longest_delay));
         // A restart comes up to the longest delay after the failure that is counted.
         let window = self.policy.window.saturating_sub(self.policy.longest_delay);
         chain.starts.retain(|at| now.since(*at) < window);
@@ -148,7 +154,13 @@ impl RestartIntensity {
             .is_some_and(|it| !it.sees.is_empty() && !it.sees_member(before.boot));
         let is_troubled = picture.disturbed > Timestamp::ZERO
             && before.since <= picture.disturbed + self.start_within;
-        if (stays && is_unseen) || is_troubled {
+        // Nor has one heard of it that came after its holder had left, unless a third took it up in between.
+        let came_later = !stays
+            && picture
+                .hosts
+                .get(&started.host)
+                .is_some_and(|it| it.view.get(&it.boot).is_some_and(|since| *since > before.since));
+        if (stays && is_unseen) || is_troubled || came_later {
             return Ok(());
         }
         if before.boot == started.boot || !is_same || is_over || is_restart || is_quorum {
@@ -241,6 +253,10 @@ impl Law for RestartIntensity {
                 let mut all = picture.of(child).iter();
                 if let Some(ended) = all.find(|one| one.host == *host && one.run == *run) {
                     self.on_end(now, child, ended);
+                    if let Some(chain) = self.chains.get_mut(&(ended.boot, child.clone())) {
+                        let last = picture.last.get(child).filter(|it| it.boot != ended.boot);
+                        chain.had_company = picture.of(child).len() > 1 || last.is_some();
+                    }
                 }
                 // While its member leaves a failure counts for nothing (R4), and the other side of a division
                 // has not heard of it.

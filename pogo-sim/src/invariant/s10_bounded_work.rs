@@ -54,9 +54,10 @@ impl Law for BoundedWork {
         if let Fact::Phase(phase) = fact {
             // What may be quarantined is tried again at any time (R11).
             let is_struck = picture.strikes.values().any(|boots| boots.len() >= STRIKES);
-            self.rests = *phase == "quiet" && picture.failures.is_empty() && !is_struck;
+            self.rests = *phase == "quiet" && !is_struck;
             self.seconds.clear();
         }
+        self.rests &= !fact.is_trouble();
         let Fact::Handled { host, outputs, .. } = fact else { return Ok(()) };
         let at = now.as_nanos() / 1_000_000_000;
         self.children =
@@ -75,7 +76,7 @@ impl Law for BoundedWork {
             let what = format_args!("{host} had {effects} effects of {inputs} inputs in a second");
             return self.broken(None, what);
         }
-        if self.rests && inputs > AT_REST + self.looks {
+        if self.rests && picture.failures.is_empty() && inputs > AT_REST + self.looks {
             return self
                 .broken(None, format_args!("{host} took {inputs} inputs in a second of rest"));
         }

@@ -1,7 +1,8 @@
 //! S15: instances of a child that needs a quorum never overlap, on whichever sides of a division
 //! they are; and the side that is too small has stopped its own in time (R17).
 //!
-//! Pauses excuse, and slowness: nobody stops anything while it stands still.
+//! Pauses excuse, and slowness: nobody stops anything while it stands still. So does a clock that jumps
+//! ahead while its member waits: R17 rests on clocks that count durations alike.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,6 +25,8 @@ use crate::{
 pub(super) struct Quorum {
     window: Duration,
     slack: Duration,
+    /// Whether a second process was started under a name.
+    has_twins: bool,
     /// Instances on a side that is too small, and when they must have ended.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
 }
@@ -31,12 +34,19 @@ pub(super) struct Quorum {
 impl Quorum {
     /// A member counts for `window` after its last answer, and a step takes `slack`.
     pub(super) fn new(window: Duration, slack: Duration) -> Self {
-        Self { window, slack, due: BTreeMap::new() }
+        Self { window, slack, has_twins: false, due: BTreeMap::new() }
     }
 
     fn is_excused(&self, one: &Instance, now: Timestamp, picture: &Picture) -> bool {
         let recently = self.window + one.plan.grace + self.slack;
         one.is_blocked() || picture.is_stalled(&one.host, now, recently)
+    }
+
+    /// Whether namesakes make more processes than its quorum is a majority of. Members count names, so
+    /// none of them can know.
+    fn are_too_many(&self, one: &Instance, picture: &Picture) -> bool {
+        let Exclusivity::Quorum { size } = one.exclusivity else { return false };
+        self.has_twins && picture.hosts.len() >= 2 * size.get() as usize
     }
 
     /// Who is in the minority after this cut stops within the window and its own grace.
@@ -70,14 +80,6 @@ impl Quorum {
     }
 }
 
-/// Whether its process has lost its name to another and stops it, and is one more than its quorum is a
-/// majority of: who sees all members that there can be waits for nobody else.
-fn is_one_too_many(one: &Instance, picture: &Picture) -> bool {
-    let Exclusivity::Quorum { size } = one.exclusivity else { return false };
-    let is_refused = picture.hosts.get(&one.host).is_some_and(|host| !host.joined);
-    is_refused && one.stopping.is_some() && picture.hosts.len() >= 2 * size.get() as usize
-}
-
 impl Law for Quorum {
     fn name(&self) -> &'static str {
         "S15 quorum"
@@ -87,6 +89,7 @@ impl Law for Quorum {
         self.judge_due(now, picture)?;
         match fact {
             Fact::Cut(groups) => self.on_cut(now, groups, picture),
+            Fact::Twin { .. } => self.has_twins = true,
             // What else goes wrong, or no longer does, may bring its side together again.
             Fact::Healed
             | Fact::Unlinked { .. }
@@ -95,11 +98,14 @@ impl Law for Quorum {
             | Fact::Delayed(_)
             | Fact::Disturbed(_) => self.due.clear(),
             Fact::Started(started) if matches!(started.exclusivity, Exclusivity::Quorum { .. }) => {
+                let jumped = picture.hosts.get(&started.host).and_then(|host| host.jumped);
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| {
                     matches!(one.exclusivity, Exclusivity::Quorum { .. })
                         && !self.is_excused(one, now, picture)
-                        && !is_one_too_many(one, picture)
+                        && !self.are_too_many(one, picture)
+                        && jumped
+                            .is_none_or(|at| now > at + self.window + one.plan.grace + self.slack)
                 });
                 if let Some(other) = other {
                     let (host, there) = (&started.host, &other.host);

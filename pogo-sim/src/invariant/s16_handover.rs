@@ -17,7 +17,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
-    id::{BootId, ChildId, MemberName},
+    id::{BootId, ChildId},
     time::Timestamp,
 };
 
@@ -85,7 +85,7 @@ impl HandedOver {
         };
         let Some(number) = started.inherited else {
             return match owed {
-                Some((owed, at, by)) if is_calm(at) && !is_held_dead(picture, host, by) => {
+                Some((owed, at, by)) if is_calm(at) && !is_held_dead(now, started, picture, by) => {
                     self.broken(child, format_args!("{host} starts it without state {owed}"))
                 }
                 _ => Ok(()),
@@ -102,7 +102,7 @@ impl HandedOver {
         let is_second = !picture.of(&started.child).is_empty();
         let is_known = |at: Timestamp| !(is_restart || is_second) || at + self.in_flight < now;
         let newer = newer.filter(|(_, at, by)| {
-            is_calm(*at) && is_known(*at) && !is_held_dead(picture, host, *by)
+            is_calm(*at) && is_known(*at) && !is_held_dead(now, started, picture, *by)
         });
         if let Some((newer, ..)) = newer {
             return self
@@ -147,13 +147,17 @@ fn is_race(now: Timestamp, started: &Started, picture: &Picture, in_flight: Dura
         && picture.hosts.get(&started.host).is_some_and(|host| is_recent(host.gained))
 }
 
-/// Whether a member does not see a process that runs on, too slow or far to be seen. (Nor does it see one
-/// that has left in order and has not ended yet; of those that are not slow that is no excuse.)
-fn is_held_dead(picture: &Picture, holds: &MemberName, boot: BootId) -> bool {
+/// Whether a starter does not see a process that runs on, too slow or far to be seen, or did not as it decided.
+/// (Nor does it see one that has left in order and has not ended yet; of those that are not slow that is no excuse.)
+fn is_held_dead(now: Timestamp, started: &Started, picture: &Picture, boot: BootId) -> bool {
+    let is_back = |host: &Host| host.gained >= now.earlier_by(started.decided);
     let is_far = |host: &Host| picture.delay > PROBE && !host.leaving;
     let runs_slowly = |host: &Host| host.boot == boot && (!host.slow.is_zero() || is_far(host));
     picture.hosts.values().any(runs_slowly)
-        && picture.hosts.get(holds).is_some_and(|host| !host.sees.contains_key(&boot))
+        && picture
+            .hosts
+            .get(&started.host)
+            .is_some_and(|host| !host.sees.contains_key(&boot) || is_back(host))
 }
 
 impl Law for HandedOver {

@@ -61,7 +61,7 @@ impl Absorbed {
         picture: &Picture,
     ) {
         let is_heir = (ended.host.clone(), ended.run);
-        self.owed.retain(|id, owed| id != child || owed.to != is_heir);
+        self.owed.retain(|id, owed| id != child || (owed.to != is_heir && state.is_none()));
         let gives_way = match ended.stopping {
             Some("superseded") => true,
             Some("moving") => ended.plan.start_first,

@@ -31,6 +31,8 @@ impl World {
         let inspect = up.node.inspect();
         let owned = inspect.owner(&start.child).is_some_and(|owner| owner.boot == boot);
         let record = inspect.record(&start.child);
+        let now = up.clock.local_time(self.now);
+        let decided = inspect.taken(&start.child).map(|at| now.since(at)).unwrap_or_default();
         let plan = ChildPlan::of_spec(&start.spec);
         let exclusivity = start.spec.exclusivity.unwrap_or(self.options.mode);
         let kind = start.spec.kind.clone();
@@ -50,6 +52,7 @@ impl World {
             token: start.token,
             record,
             owned,
+            decided,
         }));
         self.stats.starts += 1;
         let strict = exclusivity == Exclusivity::Strict;

@@ -233,7 +233,7 @@ impl World {
             for ((result, (child, _)), verdict) in told {
                 let is_told = matches!(result, Ok(Started::AlreadyPresent(_)));
                 if is_told && self.is_to_be_replaced(host, child) {
-                    *verdict = Verdict::Refused;
+                    *verdict = Verdict::Unknown;
                 }
             }
         }

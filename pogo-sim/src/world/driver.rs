@@ -106,9 +106,11 @@ impl World {
                     up.session = Some(session);
                     up.delivers_at = None;
                 }
-                self.see_islands(host);
+                self.see_islands(host, false);
                 self.see(Fact::Joined { host: host.clone() });
                 self.handle(host, "joined", Input::Joined { me, capabilities });
+                // A slow process hears of its session long after the hub had its snapshot.
+                self.watch_feeds_of(host..=host);
             }
             Tidings::Refused(error) => self.refused(process, &error),
             Tidings::Answer(id, answer) => self.answer(process, id, answer),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use pogo_core::{
     id::{ChildId, MemberName},
     record::Stamp,
+    time::Timestamp,
 };
 
 use super::World;
@@ -40,7 +41,13 @@ impl World {
         });
         // What a slow process has not got round to does not show either.
         let all_show = all_show && !self.is_anybody_late();
-        let nobody_ended = self.now > self.last_end + JUST_ENDED + self.picture.delay;
+        // Its word may have waited for the end of a pause, or of a division.
+        let heard = if self.last_end == Timestamp::ZERO {
+            self.last_end
+        } else {
+            self.last_end.max(self.picture.disturbed)
+        };
+        let nobody_ended = self.now > heard + JUST_ENDED + self.picture.delay;
         if is_own && !is_alone && all_show && nobody_ended {
             let what = format!("accepts a change of {child} that no other member has");
             self.see(Fact::BackendBroke { host: host.clone(), what });
@@ -87,9 +94,8 @@ impl World {
         let hosts = &self.picture.hosts;
         let (Some(here), Some(there)) = (hosts.get(host), hosts.get(other)) else { return false };
         let is_stalled = |name| self.picture.is_stalled(name, self.now, lag);
-        // It may have stood still for all the time between two divisions.
-        let has_slept = self.picture.divided && here.resumed.is_some();
-        !has_slept
+        // It may have met the other only just before a division, or stood still since the last one.
+        !self.picture.divided
             && here.sees.contains_key(&there.boot)
             && here.view.get(&there.boot).is_none_or(|since| *since + lag <= self.now)
             && !is_stalled(host)

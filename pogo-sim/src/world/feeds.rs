@@ -43,7 +43,7 @@ impl World {
     }
 
     /// Schedules the delivery of what the backend has for these members; answers whether one reads.
-    fn watch_feeds_of(&mut self, names: impl RangeBounds<MemberName>) -> bool {
+    pub(super) fn watch_feeds_of(&mut self, names: impl RangeBounds<MemberName>) -> bool {
         let Backend::Hub(hub) = &self.backend else { return false };
         let mut has_reader = false;
         for (name, host) in self.hosts.range_mut(names) {
@@ -60,22 +60,11 @@ impl World {
         has_reader
     }
 
-    /// The hub does what has fallen due whenever a member reads its feed.
+    /// The hub does what has fallen due, whether or not anybody reads.
     pub(super) fn hub_timeout(&mut self) {
+        let now = self.now;
         if let Some(hub) = self.hub() {
-            hub.woke();
-        }
-        let reads = |paused: bool| {
-            let mut readers = self.hosts.iter();
-            let reader = readers.find(|(_, host)| {
-                let up = host.up.as_ref().filter(|up| up.session.is_some());
-                up.is_some_and(|up| up.stall.is_paused() == paused)
-            });
-            reader.map(|(name, host)| host.process(name))
-        };
-        // One that stands still reads when it goes on.
-        if let Some(process) = reads(false).or_else(|| reads(true)) {
-            self.deliver(&process);
+            hub.wake(now);
         }
     }
 

@@ -146,6 +146,8 @@ pub(crate) struct World {
     looks: u32,
     /// Until when what looks like rest is none.
     rests_from: Timestamp,
+    /// The most that any way was clogged by.
+    longest_clog: Duration,
     /// What was missing when it was last looked.
     missing: Option<Missing>,
     /// Whether the harness has begun to heal.
@@ -193,6 +195,7 @@ impl World {
             needed: healing::needed(plan),
             looks: 0,
             rests_from: Timestamp::ZERO,
+            longest_clog: Duration::ZERO,
             missing: None,
             is_healing: false,
             workshop: None,

@@ -162,6 +162,9 @@ impl World {
         self.backend.set_cut(self.now, (&from, &to), cut);
         let how = "cut";
         self.see(if cut { Fact::Unlinked { from, to, how } } else { Fact::Linked { from, to } });
+        if !cut {
+            self.see_islands_of_a_division();
+        }
         self.note_division();
     }
 
@@ -185,10 +188,18 @@ impl World {
     }
 
     /// A newcomer whose seeds know nothing of some members meets those when they dial theirs next (R12).
-    pub(super) fn see_islands(&mut self, host: &MemberName) {
-        let others = self.backend.unknown_to(host);
+    pub(super) fn see_islands(&mut self, host: &MemberName, were_apart: bool) {
+        let others = self.backend.unknown_to(host, were_apart);
         if !others.is_empty() {
             self.see_apart([host.clone()].into(), others, SEEDS_DIALLED);
+        }
+    }
+
+    /// So do those that formed clusters of their own in a division that has just ended.
+    fn see_islands_of_a_division(&mut self) {
+        let joined = self.picture.hosts.iter().filter(|(_, host)| host.joined);
+        for host in joined.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.see_islands(&host, true);
         }
     }
 
@@ -210,6 +221,7 @@ impl World {
             return;
         }
         self.backend.clog((&from, &to), by);
+        self.longest_clog = self.longest_clog.max(by);
         self.see(Fact::Clogged { from, to, by });
         self.note_division();
     }
@@ -238,6 +250,7 @@ impl World {
         self.see(if is_divided { Fact::Cut(Vec::new()) } else { Fact::Healed });
         // Streams that carry nothing do so on.
         if self.backend.has_links() {
+            self.see_islands_of_a_division();
             self.note_division();
         }
     }

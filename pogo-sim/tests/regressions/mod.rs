@@ -558,6 +558,18 @@ fn innocents_that_start_beside_a_child_that_kills_come_out_of_quarantine() {
     let crashes = outcome.trace.iter().filter(|(_, fact)| matches!(fact, Fact::Crashed { .. }));
     assert!(crashes.count() > 10);
     assert_eq!(outcome.running.len(), 8, "{:?}", outcome.running);
+    // Three deaths quarantine all, and the fourth tells the one to blame from all but those tried just then.
+    let (mut deaths, mut tried) = (0, std::collections::BTreeSet::new());
+    for (_, fact) in &outcome.trace {
+        match fact {
+            Fact::Crashed { .. } => deaths += 1,
+            Fact::Started(started) if (3..5).contains(&deaths) => {
+                drop(tried.insert(&started.child))
+            }
+            _ => {}
+        }
+    }
+    assert_eq!(tried.len(), 9, "{tried:?}");
 }
 
 /// Only what had changed since was told of it, and its child was listed as pending for ever (R13).
@@ -659,4 +671,95 @@ fn claim_is_given_back_though_a_denial_came_after_its_grant() {
 fn laws_allow_for_ways_that_become_slow() {
     holds("gossip-acknowledged-by-one-that-died.plan");
     holds("feed-slows-as-a-cut-begins.plan");
+}
+
+/// No release named it, and the feed brought it late (R9).
+#[test]
+fn newcomer_has_the_state_of_a_member_that_stops_as_it_joins() {
+    holds("state-of-one-that-stops-unseen.plan");
+}
+
+/// It was told "already present" (R3).
+#[test]
+fn start_is_kept_though_a_termination_that_was_given_up_stands_in_its_member() {
+    holds("gossip-start-after-a-write-given-up.plan");
+}
+
+/// The answer to the mark of the version before ended it without a run (R5).
+#[test]
+fn temporary_child_that_replaces_another_is_not_completed_unrun() {
+    holds("gossip-late-answer-to-a-mark.plan");
+}
+
+/// The others were told that it had left, and did not wait (R13, R17).
+#[test]
+fn quorum_children_of_a_member_that_loses_its_name_are_waited_for() {
+    holds("gossip-name-lost-is-no-leave.plan");
+}
+
+/// It was left for a member that had gone, and nobody said so (R9).
+#[test]
+fn loss_of_a_state_whose_heir_is_gone_is_told() {
+    holds("heir-is-gone.plan");
+}
+
+/// A slow one was given no snapshot, and one that stood still read on (L2, L3; the simulator).
+#[test]
+fn feeds_of_the_hub_heed_slowness_and_pauses() {
+    holds("slow-member-joins-again.plan");
+    holds("only-member-stands-still.plan");
+}
+
+/// What went wrong held them up (S7, S8, S16; the laws).
+#[test]
+fn starts_are_judged_by_when_they_were_decided() {
+    holds("store-start-waits-through-a-cut.plan");
+    holds("gossip-start-decided-long-before.plan");
+    holds("gossip-slow-holder-is-back.plan");
+    holds("gossip-release-behind-a-release.plan");
+}
+
+/// Something was still to come of what had gone wrong (L5, S10; the laws).
+#[test]
+fn cluster_is_not_taken_to_be_at_rest_too_early() {
+    holds("gossip-clog-outlasts-its-end.plan");
+    holds("store-nobody-has-joined-again.plan");
+    holds("store-cordoned-waits-for-a-claim.plan");
+    holds("store-first-failures-at-rest.plan");
+}
+
+/// Nobody could have told them (S4, S5, S7, S9, L2; the laws).
+#[test]
+fn members_are_not_held_to_what_they_cannot_know() {
+    holds("gossip-islands-of-a-cut.plan");
+    holds("gossip-met-just-before-a-cut.plan");
+    holds("store-mark-lost-with-everybody.plan");
+    holds("quarantine-that-nobody-took-up.plan");
+    holds("gossip-third-is-stopping.plan");
+    holds("gossip-ways-too-slow-to-dial.plan");
+}
+
+/// R17 rests on clocks that count alike, and on 2 size - 1 processes at most (S15; the law).
+#[test]
+fn quorum_is_not_judged_beyond_what_it_rests_on() {
+    holds("store-clock-jumps-in-a-wait.plan");
+    holds("gossip-quorum-of-namesakes.plan");
+}
+
+/// A quorum was waited for, or the child was handed back (S9; the law).
+#[test]
+fn restarts_are_counted_by_their_failures() {
+    holds("gossip-restart-waits-for-a-quorum.plan");
+    holds("store-failing-child-is-handed-back.plan");
+}
+
+/// It was tried again like any other (R5, R10).
+#[test]
+fn temporary_child_that_is_not_ready_in_time_has_had_its_one_run() {
+    let plan =
+        "seed 1\n0 boot m0\n1000 start m0 c0 start=hang stop=5ms restart=temporary\n60000 heal";
+    let outcome = run_plan(&plan.parse().unwrap());
+    assert_eq!(outcome.violation, None);
+    let is_start = |fact: &Fact| matches!(fact, Fact::Started(it) if it.child.as_str() == "c0");
+    assert_eq!(outcome.trace.iter().filter(|(_, fact)| is_start(fact)).count(), 1);
 }

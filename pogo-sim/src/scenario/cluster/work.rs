@@ -148,5 +148,9 @@ fn child_plan(script: &mut Script) -> ChildPlan {
         _ if script.chance(200) => plan.start = Start::Kills(some),
         _ => plan.restart = Restart::Temporary,
     }
+    // Whichever way its run ends, a temporary child has no other.
+    if script.chance(50) {
+        plan.restart = Restart::Temporary;
+    }
     plan
 }

@@ -148,7 +148,8 @@ impl HubBackend {
     }
 
     /// Its deadline has come: feeds are looked at anew.
-    pub(in crate::world) fn woke(&mut self) {
+    pub(in crate::world) fn wake(&mut self, now: Timestamp) {
+        self.hub.advance(now);
         self.due = None;
         self.changed = true;
     }

@@ -134,10 +134,10 @@ impl Backend {
         }
     }
 
-    /// The members that this one does not know of, where one of the two is at none of the other's seeds.
-    pub(super) fn unknown_to(&self, host: &MemberName) -> BTreeSet<MemberName> {
+    /// The members that this one does not know of, and need not.
+    pub(super) fn unknown_to(&self, host: &MemberName, were_apart: bool) -> BTreeSet<MemberName> {
         match self {
-            Self::Gossip(net) => net.unknown_to(host),
+            Self::Gossip(net) => net.unknown_to(host, were_apart),
             Self::Hub(_) | Self::Store(_) => BTreeSet::new(),
         }
     }

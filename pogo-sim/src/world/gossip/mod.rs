@@ -114,14 +114,16 @@ impl Net<Engine> {
         running.any(|running| running.engine.peers().any(is_refuted))
     }
 
-    /// The members that this one does not know of, where one of the two is at none of the other's seeds.
-    pub(super) fn unknown_to(&self, host: &MemberName) -> BTreeSet<MemberName> {
+    /// The members that this one does not know of. Two that are at each other's seeds count only where they
+    /// `were_apart`.
+    pub(super) fn unknown_to(&self, host: &MemberName, were_apart: bool) -> BTreeSet<MemberName> {
         let running =
             self.place(host).and_then(|me| Some((me, self.machines.get(me)?.running.as_ref()?)));
         let Some((me, running)) = running else { return BTreeSet::new() };
         let unknown = self.machines.iter().enumerate().filter(|(place, other)| {
-            let is_far =
-                |it: &Running<Engine>| !(it.seeds.contains(&me) && running.seeds.contains(place));
+            let is_far = |it: &Running<Engine>| {
+                were_apart || !(it.seeds.contains(&me) && running.seeds.contains(place))
+            };
             *place != me
                 && other.running.as_ref().is_some_and(is_far)
                 && running.engine.peers().all(|peer| peer.addr != other.addr)
