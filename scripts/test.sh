@@ -379,7 +379,8 @@ stage_sim() {
     local summary seeds violations cpu rate coverage unreached
     coverage=$(grep '"event":"coverage"' "$log")
     unreached=$(sed -nE 's/.*"never_reached":\[([^]]*)\].*/\1/p' <<<"$coverage")
-    summary=$(grep '"event":"summary"' "$log") || true
+    # Each kind has figures of its own under the same names.
+    summary=$(grep '"event":"summary"' "$log" | sed -E 's/"kinds":\[[^]]*\],//') || true
     seeds=$(number_in "$summary" seeds)
     violations=$(number_in "$summary" violations)
     cpu=$(number_in "$summary" cpu_seconds)

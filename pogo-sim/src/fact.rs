@@ -14,6 +14,7 @@ use crate::plan::ChildPlan;
 
 /// One thing seen.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[expect(clippy::large_enum_variant, reason = "laws and scenarios match on the fields of a start")]
 pub enum Fact {
     /// The harness begins a phase of the run.
     Phase(&'static str),

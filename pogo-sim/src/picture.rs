@@ -245,7 +245,10 @@ impl Picture {
                 self.unlinked.retain(|(a, b)| !(from.contains(a) && to.contains(b)));
             }
             Fact::Forgotten { from, to, until } => {
-                self.forgotten.extend(links(from, to).map(|link| (link, *until)));
+                for link in links(from, to) {
+                    let known = self.forgotten.entry(link).or_default();
+                    *known = (*known).max(*until);
+                }
             }
             Fact::Noticed => self.forgotten.retain(|_, until| *until > now),
             Fact::Clogged { from, to, by } if by.is_zero() => {

@@ -17,10 +17,12 @@ use super::{Build, failing::Report};
 
 /// How often the line of progress is written anew.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
+/// How often a line is added where standard error is no terminal.
+const LOGGED_AFTER: Duration = Duration::from_secs(60);
 /// Marks of a bar that is full.
 const BAR: u64 = 24;
 
-/// Prints what comes out, and on a terminal how far it is.
+/// Prints what comes out, and how far it is.
 #[derive(Debug)]
 pub(super) struct Teller {
     json: bool,
@@ -36,10 +38,14 @@ impl Teller {
         Self { json, shows_progress, began: Instant::now(), told_at: None }
     }
 
-    /// Writes the line of progress, at most twice a second.
+    /// Writes the line of progress, at most twice a second; into a log, one each minute.
     pub(super) fn progress(&mut self, sum: &Batch, seeds: &Range<u64>) -> io::Result<()> {
-        let is_due = self.told_at.is_none_or(|at| at.elapsed() >= AGAIN_AFTER);
-        if !self.shows_progress || !is_due {
+        let is_due = if self.shows_progress {
+            self.told_at.is_none_or(|at| at.elapsed() >= AGAIN_AFTER)
+        } else {
+            !self.json && self.told_at.unwrap_or(self.began).elapsed() >= LOGGED_AFTER
+        };
+        if !is_due {
             return Ok(());
         }
         self.told_at = Some(Instant::now());
@@ -52,9 +58,9 @@ impl Teller {
         };
         let (seconds, took) = (sum.virtual_time.as_secs(), self.began.elapsed().as_secs());
         let violations = sum.violations;
-        self.line(&format!(
-            "{how_far}, {seconds} cluster-seconds in {took} s, {violations} violations"
-        ))
+        let text =
+            format!("{how_far}, {seconds} cluster-seconds in {took} s, {violations} violations");
+        if self.shows_progress { self.line(&text) } else { writeln!(io::stderr(), "{text}") }
     }
 
     /// Says that something takes a while.

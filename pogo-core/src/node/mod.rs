@@ -34,7 +34,7 @@ mod session;
 mod timers;
 mod wire;
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 #[cfg(feature = "runtime")]
 pub(crate) use self::picture::http_text;
@@ -209,7 +209,9 @@ impl Node {
 
     fn on_sync(&mut self) {
         let each = if crate::mutant::planted("looks again and again") { 500 } else { 1 };
-        self.timers.arm(Timer::Sync, self.now.mono + self.config.sync_interval / each);
+        // One that is due at once would fire for ever.
+        let pause = (self.config.sync_interval / each).max(Duration::from_millis(1));
+        self.timers.arm(Timer::Sync, self.now.mono + pause);
         self.sweep();
         self.children.unblock();
     }

@@ -160,10 +160,7 @@ impl<A: Address> Engine<A> {
         if let Some(session) = self.sessions.remove(id) {
             self.agenda.disarm(Timer::Naming(id));
             let (scope, boot) = (session.scope, session.boot);
-            // Another session of the same start may have published itself under the key.
-            if self.sessions.of(&scope, boot).is_none() {
-                self.publish_gone(&scope, boot, None, Waiter::Nobody);
-            }
+            self.withdraw_join(&scope, boot);
             self.emit(Output::JoinFailed { session: id, error });
         }
         true

@@ -295,14 +295,18 @@ impl<A: Address> Engine<A> {
         }
     }
 
+    /// Takes back what a session published that never joined. What another one of the same start says under
+    /// the key stays, also that it has failed: who hears of that late must not take it for a leave (R13).
+    pub(super) fn withdraw_join(&mut self, scope: &Scope, boot: BootId) {
+        let key = OwnedKey { scope: scope.clone(), boot, key: None };
+        let stay = self.owned.get(self.config.me, &key).and_then(|bytes| Stay::decode(bytes));
+        if self.sessions.of(scope, boot).is_none() && !matches!(stay, Some(Stay::Failed)) {
+            self.publish_gone(scope, boot, None, Waiter::Nobody);
+        }
+    }
+
     /// Takes back all that a member of this peer has published.
-    pub(super) fn publish_gone(
-        &mut self,
-        scope: &Scope,
-        boot: BootId,
-        stay: Option<&Stay>,
-        waiter: Waiter,
-    ) {
+    fn publish_gone(&mut self, scope: &Scope, boot: BootId, stay: Option<&Stay>, waiter: Waiter) {
         let me = self.config.me;
         let own = self.owned.state(me).map(|(key, _)| key.clone());
         let own = own.filter(|key| key.scope == *scope && key.boot == boot);
@@ -352,10 +356,8 @@ impl<A: Address> Engine<A> {
                     let failed = Some(&Stay::Failed);
                     return self.publish_gone(&scope, boot, failed, Waiter::Nobody);
                 }
-                State::Joining(_) if self.sessions.of(&scope, boot).is_none() => {
-                    self.publish_gone(&scope, boot, None, Waiter::Nobody);
-                }
-                State::Joining(_) | State::Ended => {}
+                State::Joining(_) => self.withdraw_join(&scope, boot),
+                State::Ended => {}
             }
         }
         // Who never joined leaves as well: the others need not look for it.

@@ -118,6 +118,12 @@ impl Draft {
     pub(super) fn with_half_option(&self, at: usize) -> Option<Self> {
         let option = self.options.get(at)?;
         let (key, value) = option.split_once('=')?;
+        // Less of these is no simpler a cluster, and at last one that nobody could set up.
+        if key.ends_with("-timeout")
+            || ["detection", "lease-ttl", "sync-interval", "mode"].contains(&key)
+        {
+            return None;
+        }
         let halved = halve(value)?;
         let mut draft = self.clone();
         *draft.options.get_mut(at)? = format!("{key}={halved}");

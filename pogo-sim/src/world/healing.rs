@@ -24,8 +24,6 @@ impl World {
         self.heal();
         self.heal_store();
         self.backend.calm();
-        // What set out on a clogged way is still on it, and a stream waits behind that.
-        self.rests_from = self.rests_from.max(self.now + self.longest_clog * 2);
         self.delay(self.options.delay);
         self.abandon_others();
         self.unstall_all();

@@ -222,8 +222,19 @@ impl World {
         }
         self.backend.clog((&from, &to), by);
         self.longest_clog = self.longest_clog.max(by);
+        if by.is_zero() {
+            self.see_clogs_linger();
+        }
         self.see(Fact::Clogged { from, to, by });
         self.note_division();
+    }
+
+    /// What has set out on a clogged way is still on it when the clog ends, and a stream waits behind that.
+    fn see_clogs_linger(&mut self) {
+        if !self.picture.clogged.is_empty() {
+            let (from, to) = self.picture.clogged.iter().cloned().unzip();
+            self.see_apart(from, to, self.longest_clog);
+        }
     }
 
     fn note_division(&mut self) {
@@ -243,6 +254,7 @@ impl World {
         if !self.picture.divided {
             return;
         }
+        self.see_clogs_linger();
         self.backend.heal(self.true_clock());
         self.oracle.healed(self.now);
         let is_divided = self.backend.store().is_some_and(|store| store.is_divided());

@@ -561,12 +561,11 @@ fn innocents_that_start_beside_a_child_that_kills_come_out_of_quarantine() {
     // Three deaths quarantine all, and the fourth tells the one to blame from all but those tried just then.
     let (mut deaths, mut tried) = (0, std::collections::BTreeSet::new());
     for (_, fact) in &outcome.trace {
-        match fact {
-            Fact::Crashed { .. } => deaths += 1,
-            Fact::Started(started) if (3..5).contains(&deaths) => {
-                drop(tried.insert(&started.child))
-            }
-            _ => {}
+        deaths += u32::from(matches!(fact, Fact::Crashed { .. }));
+        if let Fact::Started(started) = fact
+            && (3..5).contains(&deaths)
+        {
+            tried.insert(&started.child);
         }
     }
     assert_eq!(tried.len(), 9, "{tried:?}");
@@ -762,4 +761,16 @@ fn temporary_child_that_is_not_ready_in_time_has_had_its_one_run() {
     assert_eq!(outcome.violation, None);
     let is_start = |fact: &Fact| matches!(fact, Fact::Started(it) if it.child.as_str() == "c0");
     assert_eq!(outcome.trace.iter().filter(|(_, fact)| is_start(fact)).count(), 1);
+}
+
+/// Its last report said only that it moves (R11).
+#[test]
+fn quarantine_goes_on_where_a_release_runs_out_unpublished() {
+    holds("release-runs-out-unpublished.plan");
+}
+
+/// It was still on a way that had been clogged (L2; the law).
+#[test]
+fn word_of_a_dead_member_may_come_after_the_end_of_a_clog() {
+    holds("gossip-last-word-on-a-clogged-way.plan");
 }

@@ -224,8 +224,10 @@ impl Child {
 
     /// A member says no more of it, and has not crashed.
     pub(super) fn note_put_down(&mut self, by: BootId) {
-        self.was_put_down |=
-            self.wanted().is_some() && self.report_by(by).is_some_and(Seen::is_holder);
+        // Another version may have been terminated, and its state with it.
+        let wanted = self.wanted().map(|(_, version)| version);
+        let held_it = |seen: &Seen| seen.is_holder() && Some(seen.report.version) == wanted;
+        self.was_put_down |= self.local.is_none() && self.report_by(by).is_some_and(held_it);
     }
 
     /// Sets or removes another member's report.

@@ -83,11 +83,13 @@ impl Node {
         let Some(Seen { report, .. }) = child.report_by(by) else { return };
         let waits = match &report.phase {
             ReportPhase::Released { to, .. } => *to == self.boot,
-            ReportPhase::Backoff { .. } | ReportPhase::Quarantined { .. } => true,
+            // A release may have run out before it was published.
+            ReportPhase::Moving { .. }
+            | ReportPhase::Backoff { .. }
+            | ReportPhase::Quarantined { .. } => true,
             ReportPhase::Starting
             | ReportPhase::Running
             | ReportPhase::Stopping
-            | ReportPhase::Moving { .. }
             | ReportPhase::Stuck
             | ReportPhase::Done => false,
         };

@@ -1,6 +1,6 @@
 //! Claims: asked for, held, denied, in doubt, and given back (R18, R25).
 
-use super::local::{Phase, StopCause};
+use super::local::{Local, Phase, StopCause};
 use crate::{
     id::{ChildId, FencingToken, MemberId},
     membership::ClaimOutcome,
@@ -27,9 +27,11 @@ impl Node {
             // It is given back right after, and asked for anew then where it is needed.
             return;
         }
+        let held = self.children.get(id).and_then(|child| child.claim);
         match outcome {
-            // It came into doubt while this answer was on its way.
-            ClaimOutcome::Held { .. } if self.outbox.will_acquire(id) => {}
+            // It came into doubt while this answer was on its way. Another token tells that it was lost.
+            ClaimOutcome::Held { token }
+                if self.outbox.will_acquire(id) && held.is_none_or(|held| held == token) => {}
             ClaimOutcome::Held { token } => self.on_claim_held(id, token),
             ClaimOutcome::HeldBy { owner, .. } => self.on_claim_denied(id, &owner),
         }
@@ -105,7 +107,13 @@ impl Node {
         if planted("claims are not doubted after a gap") {
             return;
         }
-        let held = |child: &Child| child.claim.is_some() && !child.claim_releasing;
+        // A grant that is on its way may be as old.
+        let is_asked =
+            |local: &Local| matches!(local.phase, Phase::Preparing(needs) if needs.claim);
+        let held = |child: &Child| {
+            (child.claim.is_some() || child.local.as_ref().is_some_and(is_asked))
+                && !child.claim_releasing
+        };
         let ids: Vec<ChildId> =
             self.children.local().filter(|it| held(it.1)).map(|(id, _)| id.clone()).collect();
         for id in ids {

@@ -326,6 +326,19 @@ impl Node {
                 self.merge_shared(&key, record.clone());
                 self.on_written(purpose, &record);
             }
+            // An earlier try has come through, and the child has begun or is complete by now (R3).
+            PutOutcome::Stale { current: Some(record) }
+                if matches!(purpose, Purpose::Change(_))
+                    && record.stamp.version == put.record.stamp.version =>
+            {
+                let put = Put { record, ..put };
+                if self.session.has_compare_and_set() {
+                    self.on_put_outcome(put, purpose, PutOutcome::Applied);
+                } else {
+                    // It may stand in this member alone.
+                    self.outbox.put(put, purpose);
+                }
+            }
             PutOutcome::Stale { current } => {
                 let found = current.as_ref().map(|current| current.stamp);
                 if let Some(current) = current {
@@ -352,13 +365,7 @@ impl Node {
     /// Something else stands there: it has been merged, and decides.
     fn on_stale(&mut self, purpose: Purpose, put: Put, found: Option<Stamp>) {
         match purpose {
-            Purpose::Change(id) => {
-                match found.filter(|it| it.version == put.record.stamp.version) {
-                    // An earlier try has come through, and the child has begun or is complete by now (R3).
-                    Some(stamp) => self.on_change_written(&id, stamp),
-                    None => self.on_change_read(&id, found),
-                }
-            }
+            Purpose::Change(id) => self.on_change_read(&id, found),
             // The record that was to be marked is gone or newer: there is nothing left to mark.
             Purpose::Done(id) => self.on_done_told(&id),
             Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),

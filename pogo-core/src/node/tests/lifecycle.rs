@@ -145,3 +145,10 @@ fn who_takes_over_from_a_shutdown_is_told_what_to_read() {
     assert_eq!(solo.published("x"), Some(ReportPhase::Released { to: boot("b"), lineage }));
     assert_eq!(solo.leaves, 1, "it waits for nobody");
 }
+
+/// It never returned from its first input.
+#[test]
+fn node_without_a_pause_between_its_passes_lets_time_go_on() {
+    let solo = Solo::with(&Config { sync_interval: Duration::ZERO, ..Config::default() });
+    assert!(solo.node.poll_timeout() > Some(solo.now.mono));
+}

@@ -398,7 +398,7 @@ fn start_whose_answer_was_lost_is_not_written_again_over_its_own_completion() {
     };
     let mut done = puts.remove(0).record;
     done.stamp.stage = crate::record::Stage::Done;
-    let stale = membership::PutOutcome::Stale { current: Some(done) };
+    let stale = PutOutcome::Stale { current: Some(done) };
     solo.input(Input::Answer(request, Answer::Put(vec![stale])));
     assert!(
         matches!(&solo.replies[..], [(_, Reply::Started(all))] if matches!(all[..], [Ok(Started::Accepted)]))
