@@ -134,7 +134,9 @@ mod tests {
         world.see(&temporary("a")).unwrap();
         assert!(world.see(&temporary("b")).is_err());
         world.see(&Fact::Cut(Vec::new())).unwrap();
-        world.see(&temporary("b")).unwrap();
+        world.boots("c");
+        world.see(&temporary("c")).unwrap();
+        assert!(world.see(&temporary("c")).is_err(), "no division keeps a process from itself");
     }
 
     #[test]

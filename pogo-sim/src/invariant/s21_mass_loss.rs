@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use pogo_core::{id::BootId, time::Timestamp};
+use pogo_core::{
+    id::{BootId, ChildId},
+    time::Timestamp,
+};
 
 use super::{Law, Violation};
 use crate::{
@@ -27,6 +30,8 @@ pub(super) struct MassLoss {
     window: Duration,
     in_flight: Duration,
     returns: BTreeMap<BootId, Return>,
+    /// Who last said that a state is lost, whose, and when: a start with that word was handed over.
+    bereft: Option<(BootId, ChildId, Timestamp)>,
 }
 
 impl MassLoss {
@@ -34,7 +39,7 @@ impl MassLoss {
     /// `in_flight` after that at the latest.
     pub(super) fn new(window: Duration, in_flight: Duration) -> Self {
         // Clocks that count durations differ a little.
-        Self { window: window.mul_f64(0.98), in_flight, returns: BTreeMap::new() }
+        Self { window: window.mul_f64(0.98), in_flight, returns: BTreeMap::new(), bereft: None }
     }
 }
 
@@ -68,6 +73,8 @@ impl Law for MassLoss {
             }
             // By its own clock the window may be over.
             Fact::Jumped { .. } => drop(self.returns.remove(&host.boot)),
+            Fact::HandoverLost { child, .. } => self.bereft = Some((host.boot, child.clone(), now)),
+            Fact::Started(it) if self.bereft == Some((it.boot, it.child.clone(), now)) => {}
             Fact::Synced { .. } => {
                 if let Some(back) = self.returns.get_mut(&host.boot) {
                     back.since.get_or_insert(now);

@@ -774,3 +774,9 @@ fn quarantine_goes_on_where_a_release_runs_out_unpublished() {
 fn word_of_a_dead_member_may_come_after_the_end_of_a_clog() {
     holds("gossip-last-word-on-a-clogged-way.plan");
 }
+
+/// It was released before the eviction, and its state is gone (S21; the law).
+#[test]
+fn child_that_was_handed_over_is_taken_from_nobody() {
+    holds("released-before-a-long-pause.plan");
+}
