@@ -34,6 +34,10 @@ pub struct Picture {
     pub strike_within: Duration,
     /// How often each child failed or was restarted, as it was not ready in time.
     pub failures: BTreeMap<ChildId, u32>,
+    /// When each child was first given up as it was not ready in time, and when last.
+    pub late: BTreeMap<ChildId, (Timestamp, Timestamp)>,
+    /// For how long a child may fail before it is quarantined, where that is limited (R11).
+    pub patience: Option<Duration>,
     /// The processes that ended, or may seem to have, while a child started or shortly after (R11).
     pub strikes: BTreeMap<ChildId, BTreeSet<BootId>>,
     /// Young instances of processes that others hold to be dead, until they are back.
@@ -180,6 +184,13 @@ impl Picture {
                 || !host.slow.is_zero()
                 || host.resumed.max(host.sped_up).is_some_and(|at| now <= at + lately)
         })
+    }
+
+    /// Whether a child was late for so long that it may be quarantined, however seldom it was tried: an
+    /// outage may lie between two attempts. A member's clock may be 1 % fast.
+    pub fn has_outlasted_patience(&self, child: &ChildId) -> bool {
+        let both = self.late.get(child).zip(self.patience);
+        both.is_some_and(|((first, last), patience)| last.since(*first).mul_f64(1.01) >= patience)
     }
 
     /// The children that have more than one instance.
@@ -356,11 +367,7 @@ impl Picture {
             }
             Fact::StopAsked { host, child, run, reason } => {
                 if *reason == "restarted" {
-                    let mut all =
-                        self.of(child).iter().filter(|one| one.host == *host && one.run == *run);
-                    // One that is given up before it is ready has failed for all that time.
-                    let failures = if all.any(|one| one.ready.is_none()) { 2 } else { 1 };
-                    *self.failures.entry(child.clone()).or_default() += failures;
+                    self.count_restart(now, host, child, *run);
                 }
                 self.with_instance(host, child, *run, |one| {
                     (one.stopping, one.told) = (Some(*reason), Some(now));
@@ -378,6 +385,16 @@ impl Picture {
                 });
             }
             _ => {}
+        }
+    }
+
+    fn count_restart(&mut self, now: Timestamp, host: &MemberName, child: &ChildId, run: RunId) {
+        let mut all = self.of(child).iter().filter(|one| one.host == *host && one.run == run);
+        let is_late = all.any(|one| one.ready.is_none());
+        // One that is given up before it is ready has failed for all that time.
+        *self.failures.entry(child.clone()).or_default() += if is_late { 2 } else { 1 };
+        if is_late {
+            self.late.entry(child.clone()).or_insert((now, now)).1 = now;
         }
     }
 

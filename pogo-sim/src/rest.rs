@@ -119,7 +119,8 @@ impl Rest<'_> {
 /// quarantine (R11).
 pub fn is_healthy(child: &ChildId, picture: &Picture, oracle: &Oracle) -> bool {
     let struck = picture.strikes.get(child).is_some_and(|boots| boots.len() >= STRIKES);
-    let failed = picture.failures.get(child).is_some_and(|count| *count >= FAILURES);
+    let failed = picture.failures.get(child).is_some_and(|count| *count >= FAILURES)
+        || picture.has_outlasted_patience(child);
     let by_spec = match oracle.expected(child) {
         Expected::Present(plan) => plan.is_healthy(),
         Expected::Absent => true,

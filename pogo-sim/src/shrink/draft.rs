@@ -120,7 +120,7 @@ impl Draft {
         let (key, value) = option.split_once('=')?;
         // Less of these is no simpler a cluster, and at last one that nobody could set up.
         if key.ends_with("-timeout")
-            || ["detection", "lease-ttl", "sync-interval", "mode"].contains(&key)
+            || ["detection", "lease-ttl", "sync-interval", "mode", "patience"].contains(&key)
         {
             return None;
         }

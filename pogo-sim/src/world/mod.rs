@@ -177,6 +177,7 @@ impl World {
             picture: Picture {
                 delay: options.feed_delay(options.delay),
                 strike_within: options.detection + Duration::from_secs(1),
+                patience: options.restarts().patience,
                 ..Picture::default()
             },
             oracle: Oracle::new(spread, horizon).lagging(options.lag()),

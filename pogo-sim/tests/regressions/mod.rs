@@ -780,3 +780,9 @@ fn word_of_a_dead_member_may_come_after_the_end_of_a_clog() {
 fn child_that_was_handed_over_is_taken_from_nobody() {
     holds("released-before-a-long-pause.plan");
 }
+
+/// It was late before an outage and after it, and never ran in between (L1; the law).
+#[test]
+fn child_that_is_late_twice_a_patience_apart_may_be_quarantined() {
+    holds("store-late-before-and-after-an-outage.plan");
+}
