@@ -132,12 +132,16 @@ impl Law for DesiredIsRunning {
 #[cfg(test)]
 mod tests {
     use pogo_core::{
+        id::RunId,
         node::PendingReason,
         record::{Stage, Stamp},
     };
 
     use super::{super::handmade::*, *};
-    use crate::plan::{ChildPlan, Then};
+    use crate::{
+        fact::Fact,
+        plan::{ChildPlan, Then},
+    };
 
     fn world() -> World<DesiredIsRunning> {
         let mut world = World::of(DesiredIsRunning, &["a", "b"]);
@@ -227,6 +231,24 @@ mod tests {
         world.starts("a", 1).unwrap();
         world.starts("b", 1).unwrap();
         assert!(world.rests().is_err());
+    }
+
+    #[test]
+    fn child_that_was_late_twice_has_to_run_unless_the_patience_lay_between() {
+        for (patience, apart, is_excused) in
+            [(Some(60), 59, false), (Some(60), 60, true), (None, 60, false)]
+        {
+            let mut world = world();
+            world.picture.patience = patience.map(std::time::Duration::from_secs);
+            for (number, second) in [(1, 1), (2, 1 + apart)] {
+                world.at(second);
+                world.starts("a", number).unwrap();
+                let (host, child, run) = (name("a"), child(), RunId::new(number));
+                world.see(&Fact::StopAsked { host, child, run, reason: "restarted" }).unwrap();
+                world.exits("a", number).unwrap();
+            }
+            assert_eq!(world.rests().is_ok(), is_excused, "{apart} s apart, of {patience:?}");
+        }
     }
 
     #[test]
