@@ -139,7 +139,9 @@ impl DuplicatesEnd {
         if is_apart || instances.len() - blocked < 2 {
             return None;
         }
-        let first_ready = instances.iter().filter_map(|instance| instance.ready).min()?;
+        // Nobody gives way to such a one (R8).
+        let free = instances.iter().filter(|one| !one.is_blocked());
+        let first_ready = free.filter_map(|instance| instance.ready).min()?;
         let youngest = instances.iter().map(|instance| instance.since).max()?;
         let grace = instances.iter().map(|instance| instance.plan.grace).max()?;
         let from = picture.disturbed.max(first_ready).max(youngest);

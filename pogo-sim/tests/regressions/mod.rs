@@ -786,3 +786,28 @@ fn child_that_was_handed_over_is_taken_from_nobody() {
 fn child_that_is_late_twice_a_patience_apart_may_be_quarantined() {
     holds("store-late-before-and-after-an-outage.plan");
 }
+
+/// A third member had taken it over meanwhile, and was cut off in its turn (S15).
+#[test]
+fn release_by_a_member_that_was_lost_waits_for_other_losses() {
+    holds("gossip-release-after-a-pause.plan");
+}
+
+/// It began a minute after it was decided, beside another (S7).
+#[test]
+fn prepared_start_is_dropped_when_the_name_is_taken() {
+    holds("gossip-prepared-while-the-name-is-taken.plan");
+}
+
+/// Its member gave up waiting for the write (S16).
+#[test]
+fn state_that_is_unwritten_at_the_leave_is_told_as_lost() {
+    holds("gossip-leave-before-the-state.plan");
+}
+
+/// Neither runs yet, and the one that was ready blocks (L2; the law).
+#[test]
+fn two_that_start_beside_a_blocked_one_need_not_give_way() {
+    holds("two-hang-beside-a-blocked-one.plan");
+    holds("two-slow-beside-a-blocked-one.plan");
+}

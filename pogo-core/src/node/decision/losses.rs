@@ -24,6 +24,8 @@ const KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Losses {
     lost: BTreeMap<BootId, Loss>,
+    /// Those that were lost and are there again.
+    found: BTreeSet<BootId>,
     /// Since when the views of so many members name nobody whom this one does not see.
     known: Vec<Timestamp>,
     /// Whether one was lost before this member could learn who it is.
@@ -58,6 +60,11 @@ impl Losses {
     /// Somebody may be there besides all who can be: this member may have taken its place.
     pub(in crate::node) const fn miss_a_stranger(&mut self) {
         self.misses_a_stranger = true;
+    }
+
+    /// Whether others may have taken over what this member holds.
+    pub(super) fn was_lost(&self, boot: BootId) -> bool {
+        self.lost.contains_key(&boot) || self.found.contains(&boot)
     }
 
     /// How long a child with this shutdown waits for those who may still run it.
@@ -114,6 +121,7 @@ fn count(since: &mut Vec<Timestamp>, agree: usize, now: Timestamp) {
 impl Node {
     /// A member is gone.
     pub(in crate::node) fn note_lost(&mut self, member: &MemberId, reason: DownReason) {
+        self.losses.found.remove(&member.boot);
         if reason == DownReason::Left {
             self.losses.lost.remove(&member.boot);
         } else {
@@ -126,7 +134,9 @@ impl Node {
 
     /// A member is there, and what it runs is known.
     pub(in crate::node) fn note_found(&mut self, boot: BootId) {
-        self.losses.lost.remove(&boot);
+        if self.losses.lost.remove(&boot).is_some() {
+            self.losses.found.insert(boot);
+        }
     }
 
     /// What views say of those who are lost has changed.

@@ -202,13 +202,14 @@ fn plan_leave(local: &Local) -> Step {
     }
 }
 
-/// Another start is this member now: nothing runs here. What has no run is judged with the next
-/// session, by what the others report then.
+/// Another start is this member now: nothing runs here. What was only prepared is that one's to
+/// start; what else has no run is judged with the next session, by what the others report then.
 fn plan_name_taken(local: &Local, scene: &Scene<'_>) -> Step {
     match local.run {
         Some(_) => Step::Stop(StopCause::NameTaken),
-        None if scene.leaving == Leaving::No => Step::Nothing,
-        None => Step::Drop(DropWhy::Leaving),
+        None if scene.leaving != Leaving::No => Step::Drop(DropWhy::Leaving),
+        None if local.is_unbegun() => Step::Drop(DropWhy::Superseded),
+        None => Step::Nothing,
     }
 }
 

@@ -70,9 +70,13 @@ impl Scene<'_> {
     /// Whether what was released to this member may run elsewhere by now: others do not wait for a
     /// member that is out of its quorum to take a child up (R17).
     pub(super) fn is_release_void(&self, spec: &ChildSpec, released: &Seen) -> bool {
-        // Nor for one that some do not see as this one sees itself, as after an eviction (R6).
+        // Who was lost may give up what another has taken over, which is lost in its turn.
+        let is_stale = || self.losses.was_lost(released.by) && self.losses_gate(spec).is_some();
+        // Others do not wait for one either that some do not see as this one sees itself, as after an eviction (R6).
         matches!(self.bond(spec), Some(Bond::Quorum { .. }))
-            && (released.since < self.tenure.returned() || self.settling_gate(spec).is_some())
+            && (released.since < self.tenure.returned()
+                || self.settling_gate(spec).is_some()
+                || is_stale())
     }
 
     /// How long a child that was released waits to be taken up. One of a quorum must not begin elsewhere

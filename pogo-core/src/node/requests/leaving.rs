@@ -198,6 +198,7 @@ impl Node {
     /// Who leaves says that nothing runs here any more. A stuck instance still does, until this
     /// process ends: its member ends as a crashed one, and the others find that out then (R7).
     fn leave(&mut self) {
+        self.tell_open_exports();
         let is_stuck = |child: &Child| {
             child.local.as_ref().is_some_and(|it| matches!(it.phase, Phase::Stuck { .. }))
         };

@@ -321,9 +321,13 @@ impl Local {
 
     /// Whether nothing of it has begun, been taken or been handed over.
     pub(super) fn is_only_decided(&self) -> bool {
+        self.is_unbegun() && self.missing.is_none()
+    }
+
+    /// Whether its first attempt is being prepared, and another member could make that as well.
+    pub(in crate::node) fn is_unbegun(&self) -> bool {
         matches!(self.phase, Phase::Preparing(_))
             && self.attempt == 0
-            && self.missing.is_none()
             && self.spec.restart != Restart::Temporary
     }
 

@@ -93,6 +93,16 @@ impl Node {
         self.after_export(id, then, has_used.then_some(lineage));
     }
 
+    /// This member waits no longer for the states that it is writing (R9).
+    pub(in crate::node) fn tell_open_exports(&mut self) {
+        for id in self.children.local_ids() {
+            if self.exporting(&id).is_some() {
+                let reason = "its member stopped before the backend had acknowledged it".to_owned();
+                self.tell(Event::HandoverLost { id, reason });
+            }
+        }
+    }
+
     /// Another handover's state was there: writes above it, with a newer lineage.
     pub(in crate::node) fn export_again(&mut self, id: &ChildId, put: Put) {
         let Some((then, _)) = self.exporting(id) else { return };
