@@ -3,11 +3,11 @@
 //! Every id is a newtype so that a child id can never be passed for a member name. Text ids are
 //! checked once, where they enter, and are cheap to clone afterwards.
 
-use std::{borrow::Borrow, cmp::Ordering, fmt, str::FromStr, sync::Arc};
+use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{spec::limits, time::WallTime};
+use crate::{spec::limits, text::Text, time::WallTime};
 
 /// A text id that is empty, too long ([`limits`]), or has a control character. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -53,38 +53,16 @@ pub(crate) fn check_text(what: &'static str, text: &str, max: usize) -> Result<(
     }
 }
 
-/// The order of `str`. Ids are the keys of nearly every table, and so short that a call of `memcmp`
-/// takes longer than comparing them, eight bytes at a time.
-#[inline]
-fn compare(mut one: &[u8], mut other: &[u8]) -> Ordering {
-    while let (Some(a), Some(b)) = (one.split_first_chunk(), other.split_first_chunk()) {
-        if a.0 != b.0 {
-            return u64::from_be_bytes(*a.0).cmp(&u64::from_be_bytes(*b.0));
-        }
-        (one, other) = (a.1, b.1);
-    }
-    let differs = one.iter().zip(other).find(|(a, b)| a != b);
-    differs.map_or_else(|| one.len().cmp(&other.len()), |(a, b)| a.cmp(b))
-}
-
 macro_rules! text_id {
     ($(#[$doc:meta])* $name:ident, $what:literal, $max:expr) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
-        pub struct $name(Arc<str>);
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+        #[serde(transparent)]
+        pub struct $name(Text);
 
-        impl Ord for $name {
-            #[inline]
-            fn cmp(&self, other: &Self) -> Ordering {
-                compare(self.0.as_bytes(), other.0.as_bytes())
-            }
-        }
-
-        impl PartialOrd for $name {
-            #[inline]
-            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-                Some(self.cmp(other))
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                Self::checked(Text::deserialize(deserializer)?).map_err(serde::de::Error::custom)
             }
         }
 
@@ -97,12 +75,16 @@ macro_rules! text_id {
             /// # Errors
             /// [`IdError`] where the text is empty, too long or has a control character.
             pub fn new(text: impl Into<Arc<str>>) -> Result<Self, IdError> {
-                let text = text.into();
+                Self::checked(Text::from(text.into()))
+            }
+
+            fn checked(text: Text) -> Result<Self, IdError> {
                 check_text($what, &text, Self::MAX_BYTES)?;
                 Ok(Self(text))
             }
 
             /// The text of the id.
+            #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -135,14 +117,14 @@ macro_rules! text_id {
         impl FromStr for $name {
             type Err = IdError;
             fn from_str(text: &str) -> Result<Self, IdError> {
-                Self::new(text)
+                Self::checked(text.into())
             }
         }
 
         impl TryFrom<&str> for $name {
             type Error = IdError;
             fn try_from(text: &str) -> Result<Self, IdError> {
-                Self::new(text)
+                text.parse()
             }
         }
 
@@ -155,7 +137,7 @@ macro_rules! text_id {
 
         impl From<$name> for String {
             fn from(id: $name) -> Self {
-                id.0.as_ref().to_owned()
+                id.as_str().to_owned()
             }
         }
     };
@@ -184,29 +166,34 @@ text_id!(
 
 /// One process start: random 128 bits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct BootId(u128);
+pub struct BootId {
+    // In halves: a `u128` would pad all that holds it to 16 bytes.
+    high: u64,
+    low: u64,
+}
 
 impl BootId {
     /// Makes a boot id from random bits given by the caller.
+    #[expect(clippy::cast_possible_truncation, reason = "the halves are meant")]
     pub const fn from_random(bits: u128) -> Self {
-        Self(bits)
+        Self { high: (bits >> 64) as u64, low: bits as u64 }
     }
 
     /// The bits.
     pub const fn bits(self) -> u128 {
-        self.0
+        (self.high as u128) << 64 | self.low as u128
     }
 }
 
 impl fmt::Display for BootId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", self.0)
+        write!(f, "{:032x}", self.bits())
     }
 }
 
 impl fmt::Debug for BootId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "boot:{:08x}", self.0 >> 96)
+        write!(f, "boot:{:08x}", self.high >> 32)
     }
 }
 
@@ -216,7 +203,7 @@ impl Serialize for BootId {
         if serializer.is_human_readable() {
             serializer.collect_str(self)
         } else {
-            serializer.serialize_u128(self.0)
+            serializer.serialize_u128(self.bits())
         }
     }
 }
@@ -225,9 +212,9 @@ impl<'de> Deserialize<'de> for BootId {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         if deserializer.is_human_readable() {
             let text = String::deserialize(deserializer)?;
-            u128::from_str_radix(&text, 16).map(Self).map_err(serde::de::Error::custom)
+            u128::from_str_radix(&text, 16).map(Self::from_random).map_err(serde::de::Error::custom)
         } else {
-            u128::deserialize(deserializer).map(Self)
+            u128::deserialize(deserializer).map(Self::from_random)
         }
     }
 }

@@ -15,6 +15,7 @@ pub mod record;
 pub mod runtime;
 pub mod spec;
 pub mod store;
+mod text;
 pub mod time;
 
 /// Under which its lines of the log stand, whatever module writes them.

@@ -9,20 +9,25 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{id::BootId, time::WallTime};
+use crate::{id::BootId, text::Text, time::WallTime};
 
 /// The key of a record within its scope.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Key(Arc<str>);
+pub struct Key(Text);
 
 impl Key {
     /// Makes a key.
     pub fn new(text: impl Into<Arc<str>>) -> Self {
-        Self(text.into())
+        Self(Text::from(text.into()))
+    }
+
+    pub(crate) fn joined(family: &str, name: &str) -> Self {
+        Self(Text::joined(family, name))
     }
 
     /// The text of the key.
+    #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -162,7 +162,7 @@ impl Node {
 
     /// The next effect; to be drained fully after each `handle`, in order.
     pub fn poll_output(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
+        picture::pop(&mut self.outputs)
     }
 
     /// The earliest deadline; firing early or late is legal.

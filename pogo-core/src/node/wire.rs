@@ -18,6 +18,8 @@ use crate::{
 
 /// The first byte of every packed record.
 const PACKED_VERSION: u8 = 1;
+/// Room in which most records are written without growing. What is kept is a copy without the rest of it.
+const USUAL_BYTES: usize = 512;
 
 /// A record that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,29 +53,29 @@ impl SharedKey {
     pub(super) fn parse(key: &Key) -> Result<Self, Garbage> {
         let (family, rest) = key.as_str().split_once('/').ok_or(Garbage::Key)?;
         Ok(match family {
-            "spec" => Self::Spec(ChildId::new(rest)?),
-            "state" => Self::State(ChildId::new(rest)?),
-            "strikes" => Self::Strikes(ChildId::new(rest)?),
-            "member" => Self::Member(MemberName::new(rest)?),
+            "spec" => Self::Spec(rest.parse()?),
+            "state" => Self::State(rest.parse()?),
+            "strikes" => Self::Strikes(rest.parse()?),
+            "member" => Self::Member(rest.parse()?),
             _ => return Err(Garbage::Key),
         })
     }
 }
 
 pub(super) fn spec_key(id: &ChildId) -> Key {
-    Key::new(format!("spec/{id}"))
+    Key::joined("spec/", id.as_str())
 }
 
 pub(super) fn state_key(id: &ChildId) -> Key {
-    Key::new(format!("state/{id}"))
+    Key::joined("state/", id.as_str())
 }
 
 pub(super) fn strikes_key(id: &ChildId) -> Key {
-    Key::new(format!("strikes/{id}"))
+    Key::joined("strikes/", id.as_str())
 }
 
 pub(super) fn member_key(name: &MemberName) -> Key {
-    Key::new(format!("member/{name}"))
+    Key::joined("member/", name.as_str())
 }
 
 pub(super) fn claim_key(id: &ChildId) -> Key {
@@ -98,17 +100,17 @@ impl OwnedKey {
             return Ok(Self::View);
         }
         match key.as_str().split_once('/') {
-            Some(("r", id)) => Ok(Self::Report(ChildId::new(id)?)),
-            Some(("w", id)) => Ok(Self::Want(ChildId::new(id)?)),
+            Some(("r", id)) => Ok(Self::Report(id.parse()?)),
+            Some(("w", id)) => Ok(Self::Want(id.parse()?)),
             _ => Err(Garbage::Key),
         }
     }
 
     pub(super) fn to_key(&self) -> Key {
         match self {
-            Self::Report(id) => Key::new(format!("r/{id}")),
+            Self::Report(id) => Key::joined("r/", id.as_str()),
             Self::View => Key::new("v"),
-            Self::Want(id) => Key::new(format!("w/{id}")),
+            Self::Want(id) => Key::joined("w/", id.as_str()),
         }
     }
 }
@@ -289,7 +291,9 @@ impl ViewRecord {
 }
 
 pub(super) fn to_json<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
-    serde_json::to_vec(value).map(Bytes::from).map_err(|e| Garbage::Json(e.to_string()))
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    serde_json::to_writer(&mut bytes, value).map_err(|e| Garbage::Json(e.to_string()))?;
+    Ok(Bytes::copy_from_slice(&bytes))
 }
 
 pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage> {
@@ -297,8 +301,10 @@ pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage>
 }
 
 pub(super) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
-    postcard::to_extend(value, vec![PACKED_VERSION])
-        .map(Bytes::from)
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bytes.push(PACKED_VERSION);
+    postcard::to_extend(value, bytes)
+        .map(|bytes| Bytes::copy_from_slice(&bytes))
         .map_err(|e| Garbage::Bytes(e.to_string()))
 }
 

@@ -19,6 +19,7 @@
 //! # Ok::<(), pogo_core::id::IdError>(())
 //! ```
 
+mod bulk;
 mod score;
 mod weight;
 
@@ -27,6 +28,7 @@ use std::cmp::Ordering;
 use crate::id::MemberName;
 
 pub use self::{
+    bulk::Lanes,
     score::{ChildKey, MemberKey, score},
     weight::cost,
 };

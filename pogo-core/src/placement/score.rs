@@ -46,6 +46,7 @@ impl MemberKey {
 /// The score of `child` on `member`: the higher, the rather the child belongs there. Any `u32` can come out,
 /// 0 too.
 #[expect(clippy::cast_possible_truncation, reason = "the two halves of the 64 bits are meant")]
+#[inline]
 pub const fn score(child: ChildKey, member: MemberKey) -> u32 {
     let difference = child.0 ^ member.0;
     let (low, high) = (difference as u32, (difference >> 32) as u32);

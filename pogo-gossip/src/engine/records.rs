@@ -168,7 +168,7 @@ impl<A: Address> Engine<A> {
 
     fn tell_gone(&mut self, gone: Vec<ScopedKey>) {
         for ScopedKey { scope, key } in gone {
-            self.tell(&scope, None, &Event::SharedGone(vec![key]));
+            self.tell(&scope, None, Event::SharedGone(vec![key]));
         }
     }
 

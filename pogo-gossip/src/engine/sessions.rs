@@ -119,11 +119,11 @@ impl Sessions {
 
 impl<A: Address> Engine<A> {
     /// Tells all sessions of a scope, but not `author`'s.
-    pub(super) fn tell(&mut self, scope: &Scope, author: Option<BootId>, event: &Event) {
-        for (session, boot) in self.sessions.live_in(scope) {
-            if author != Some(boot) {
-                self.emit(Output::Event { session, event: event.clone() });
-            }
+    pub(super) fn tell(&mut self, scope: &Scope, author: Option<BootId>, event: Event) {
+        let mut told = self.sessions.live_in(scope);
+        told.retain(|(_, boot)| author != Some(*boot));
+        for (event, (session, _)) in std::iter::repeat_n(event, told.len()).zip(told) {
+            self.emit(Output::Event { session, event });
         }
     }
 

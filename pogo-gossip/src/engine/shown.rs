@@ -223,7 +223,7 @@ impl<A: Address> Engine<A> {
         let member = self.shown.member(scope, boot).filter(|it| it.peer == peer);
         if let Some(member) = member.filter(|_| !batch.is_empty()) {
             let event = Event::Owned(member.info.id.clone(), batch);
-            self.tell(scope, Some(boot), &event);
+            self.tell(scope, Some(boot), event);
         }
     }
 
@@ -295,7 +295,7 @@ impl<A: Address> Engine<A> {
             }
         }
         self.shown.insert(scope, announced);
-        self.tell(scope, None, &Event::MemberUp(info.clone()));
+        self.tell(scope, None, Event::MemberUp(info.clone()));
         self.forget_predecessors(scope, &info.id.name);
     }
 
@@ -304,7 +304,7 @@ impl<A: Address> Engine<A> {
             if reason != DownReason::Left {
                 self.keep_for_newcomers(scope, &gone);
             }
-            self.tell(scope, Some(boot), &Event::MemberDown(gone.info.id.clone(), reason));
+            self.tell(scope, Some(boot), Event::MemberDown(gone.info.id.clone(), reason));
             if reason != DownReason::Replaced {
                 self.announce_namesake(scope, &gone.info.id.name);
             }

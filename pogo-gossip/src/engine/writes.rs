@@ -201,7 +201,7 @@ impl<A: Address> Engine<A> {
             by_scope.entry(&key.scope).or_default().push((key.key.clone(), record.clone()));
         }
         for (scope, records) in by_scope {
-            self.tell(scope, author, &Event::Shared(records));
+            self.tell(scope, author, Event::Shared(records));
         }
     }
 

@@ -1,8 +1,10 @@
 //! The records of one peer at one number, with the numbers that lead other replicas there.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use indexmap::{IndexMap, map::Entry};
+use rustc_hash::FxBuildHasher;
 
 use super::{
     OwnedKey,
@@ -28,12 +30,36 @@ pub(super) struct Replica {
     at: u64,
     /// Replicas below this cannot be led by changes: removals since then are forgotten.
     floor: u64,
-    slots: BTreeMap<OwnedKey, Slot>,
-    /// Records by their number, and removals by theirs.
-    present: BTreeSet<(u64, OwnedKey)>,
-    removed: BTreeSet<(u64, OwnedKey)>,
+    slots: IndexMap<OwnedKey, Slot, FxBuildHasher>,
+    log: Log,
     /// That its owner was at that number.
     proof: Option<Proof>,
+}
+
+/// The places of slots by their numbers.
+#[derive(Debug, Default)]
+struct Log {
+    present: BTreeSet<(u64, usize)>,
+    removed: BTreeSet<(u64, usize)>,
+}
+
+impl Log {
+    const fn of(&mut self, slot: &Slot) -> &mut BTreeSet<(u64, usize)> {
+        if slot.value.is_some() { &mut self.present } else { &mut self.removed }
+    }
+
+    fn add(&mut self, slot: &Slot, place: usize) {
+        self.of(slot).insert((slot.number, place));
+    }
+
+    fn remove(&mut self, slot: &Slot, place: usize) {
+        self.of(slot).remove(&(slot.number, place));
+    }
+
+    fn after(&self, number: u64) -> impl Iterator<Item = usize> {
+        let later = [&self.present, &self.removed].map(|log| log.range((number, usize::MAX)..));
+        later.into_iter().flatten().map(|(_, place)| *place)
+    }
 }
 
 impl Replica {
@@ -51,7 +77,7 @@ impl Replica {
 
     /// The records, in the order of their keys.
     pub(super) fn records(&self) -> impl Iterator<Item = (&OwnedKey, &Bytes)> {
-        self.slots.iter().filter_map(|(key, slot)| Some((key, slot.value.as_ref()?)))
+        self.since(0).into_iter().filter_map(|(key, slot)| Some((key, slot.value.as_ref()?)))
     }
 
     /// The number from which a replica at `theirs` can be led: 0 is by replacing all.
@@ -61,15 +87,13 @@ impl Replica {
 
     /// What changed after `from`, in the order of keys; from 0 all records and no removals.
     pub(super) fn since(&self, from: u64) -> Vec<(&OwnedKey, &Slot)> {
-        if from == 0 {
-            return self.slots.iter().filter(|(_, slot)| slot.value.is_some()).collect();
-        }
-        let mut keys: Vec<&OwnedKey> = later(&self.present, from)
-            .chain(later(&self.removed, from))
-            .map(|(_, key)| key)
-            .collect();
-        keys.sort_unstable();
-        keys.into_iter().filter_map(|key| self.slots.get_key_value(key)).collect()
+        let mut changed: Vec<_> = if from == 0 {
+            self.slots.iter().filter(|(_, slot)| slot.value.is_some()).collect()
+        } else {
+            self.log.after(from).filter_map(|place| self.slots.get_index(place)).collect()
+        };
+        changed.sort_by_key(|(key, _)| *key);
+        changed
     }
 
     /// The owner's own change: everything that is new gets the next number.
@@ -119,10 +143,11 @@ impl Replica {
     ) -> Vec<(OwnedKey, Option<Bytes>)> {
         let mut updates = if from == 0 { self.replace(&slots, to) } else { Vec::new() };
         for (key, slot) in slots {
-            if self.slots.get(&key).is_some_and(|it| it.number >= slot.number) {
+            let known = self.slots.get(&key);
+            if known.is_some_and(|it| it.number >= slot.number) {
                 continue;
             }
-            if self.get(&key) != slot.value.as_ref() {
+            if known.and_then(|it| it.value.as_ref()) != slot.value.as_ref() {
                 updates.push((key.clone(), slot.value.clone()));
             }
             self.put(key, slot);
@@ -143,38 +168,43 @@ impl Replica {
             .cloned()
             .collect();
         for key in &gone {
-            if let Some(slot) = self.slots.remove(key) {
-                self.present.remove(&(slot.number, key.clone()));
+            if let Some(place) = self.slots.get_index_of(key) {
+                self.forget(place);
             }
         }
-        while let Some((_, key)) = self.removed.pop_first() {
-            self.slots.remove(&key);
+        while let Some((_, place)) = self.log.removed.pop_first() {
+            self.forget(place);
         }
         self.floor = to;
         gone.into_iter().map(|key| (key, None)).collect()
     }
 
     fn put(&mut self, key: OwnedKey, slot: Slot) {
-        if let Some(old) = self.slots.get(&key) {
-            let log = if old.value.is_some() { &mut self.present } else { &mut self.removed };
-            log.remove(&(old.number, key.clone()));
+        let entry = self.slots.entry(key);
+        if let Entry::Occupied(old) = &entry {
+            self.log.remove(old.get(), old.index());
         }
-        let log = if slot.value.is_some() { &mut self.present } else { &mut self.removed };
-        log.insert((slot.number, key.clone()));
-        self.slots.insert(key, slot);
+        self.log.add(&slot, entry.index());
+        entry.insert_entry(slot);
+    }
+
+    /// Drops a slot; the last one takes its place.
+    fn forget(&mut self, place: usize) {
+        let Some((_, slot)) = self.slots.swap_remove_index(place) else { return };
+        self.log.remove(&slot, place);
+        if let Some((_, moved)) = self.slots.get_index(place) {
+            self.log.remove(moved, self.slots.len());
+            self.log.add(moved, place);
+        }
     }
 
     /// Forgets the oldest removals where there are too many, at the price of full deltas for who is
     /// still before them.
     fn forget_removals(&mut self) {
-        while self.removed.len() > REMOVALS + self.present.len() {
-            let Some((number, key)) = self.removed.pop_first() else { return };
-            self.slots.remove(&key);
+        while self.log.removed.len() > REMOVALS + self.log.present.len() {
+            let Some((number, place)) = self.log.removed.pop_first() else { return };
+            self.forget(place);
             self.floor = self.floor.max(number);
         }
     }
-}
-
-fn later(log: &BTreeSet<(u64, OwnedKey)>, from: u64) -> impl Iterator<Item = &(u64, OwnedKey)> {
-    log.iter().rev().take_while(move |(number, _)| *number > from)
 }

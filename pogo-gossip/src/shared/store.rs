@@ -6,10 +6,12 @@ use std::{
     ops::Bound,
 };
 
+use indexmap::IndexMap;
 use pogo_core::{
     id::Scope,
     record::{Key, Record, Stamp},
 };
+use rustc_hash::FxBuildHasher;
 
 use super::{
     Change, ScopedKey,
@@ -45,7 +47,7 @@ pub struct SharedStore {
     len: usize,
     tree: Tree,
     /// The keys in each leaf of the tree, ascending.
-    pub(super) leaves: BTreeMap<u16, Vec<ScopedKey>>,
+    pub(super) leaves: IndexMap<u16, Vec<ScopedKey>, FxBuildHasher>,
     /// The arrival number given last.
     pub(super) arrivals: u64,
     /// Tombstones by their age.
@@ -103,6 +105,8 @@ impl SharedStore {
         self.tree.add(place.leaf(), place.hash(&record.stamp));
         let listed = self.leaves.entry(place.leaf()).or_default();
         if let Err(at) = listed.binary_search(&key) {
+            // Most leaves have one or two.
+            listed.reserve_exact(1);
             listed.insert(at, key.clone());
         }
         if record.value.is_none() {
@@ -192,7 +196,7 @@ impl SharedStore {
         if let Some(keys) = self.leaves.get_mut(&place.leaf()) {
             keys.retain(|it| it != key);
             if keys.is_empty() {
-                self.leaves.remove(&place.leaf());
+                self.leaves.swap_remove(&place.leaf());
             }
         }
     }

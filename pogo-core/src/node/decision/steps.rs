@@ -87,11 +87,9 @@ impl Node {
     /// The safety net: looks at a slice of all children, whether or not anything bears on them.
     pub(in crate::node) fn sweep(&mut self) {
         let scene = self.scene();
-        let (slice, next) = self.children.slice(SWEEP);
-        let off: Vec<ChildId> = slice
-            .filter(|(id, child)| !self.is_carried_out(child, &plan(id, child, &scene)))
-            .map(|(id, _)| id.clone())
-            .collect();
+        let (off, next) = self
+            .children
+            .slice(SWEEP, |id, child| !self.is_carried_out(child, &plan(id, child, &scene)));
         self.children.sweep_next(next);
         for id in off {
             self.children.revisit(&id);
@@ -197,7 +195,7 @@ impl Node {
             child.note(wall, note);
             if let Some(local) = child.local.take() {
                 let is_lost = local.tells_loss();
-                child.former = Former::of(local);
+                child.former = Former::of(*local);
                 if is_lost {
                     self.tell_state_missing(id);
                 }

@@ -20,7 +20,7 @@ use crate::{
 /// Transitions kept for `explain`.
 const HISTORY: usize = 10;
 
-/// Everything that a node knows of one child.
+/// Everything that a node knows of one child. Every member has one for every child, so what few have is boxed.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(in crate::node) struct Child {
@@ -32,7 +32,7 @@ pub(in crate::node) struct Child {
     /// Who else reports it; few, so a list.
     pub(in crate::node) reports: Vec<Seen>,
     /// This member's instance, or what is left of it.
-    pub(in crate::node) local: Option<Local>,
+    pub(in crate::node) local: Option<Box<Local>>,
     /// Failures of a dropped instance of this member, which its next one is charged with.
     pub(in crate::node) former: Option<Box<Former>>,
     /// Where the members that may own it are listed; none while it is not wanted.
@@ -41,7 +41,7 @@ pub(in crate::node) struct Child {
     pub(in crate::node) owner: Option<BootId>,
     /// A handed-over state that no instance has used yet, by the feed.
     pub(in crate::node) state: Option<Lineage>,
-    pub(super) state_stamp: Option<Stamp>,
+    pub(super) state_stamp: Option<Box<Stamp>>,
     /// Whether its last holder stopped it and released it to nobody, so that no report names its state (R9).
     pub(in crate::node) was_put_down: bool,
     /// The highest lineage seen, so that the next is newer.
@@ -199,6 +199,12 @@ impl Child {
         desired.spec().map(|spec| (spec, desired.stamp.version))
     }
 
+    /// Whether it is wanted, and nobody holds it.
+    pub(super) fn is_pending(&self) -> bool {
+        let is_here = self.local.as_deref().is_some_and(Local::is_instance);
+        !is_here && !self.reports.iter().any(Seen::is_holder) && self.wanted().is_some()
+    }
+
     /// Whether a run may begin on its claim (R25).
     pub(in crate::node) const fn is_sure_of_its_claim(&self) -> bool {
         self.claim.is_some() && !self.claim_in_doubt
@@ -215,7 +221,7 @@ impl Child {
 
     /// Whether the handed-over state that stands is what this process wrote.
     pub(in crate::node) fn has_state_by(&self, author: BootId) -> bool {
-        self.state_stamp.is_some_and(|stamp| stamp.version.author == author)
+        self.state_stamp.as_ref().is_some_and(|stamp| stamp.version.author == author)
     }
 
     pub(in crate::node) fn report_by(&self, boot: BootId) -> Option<&Seen> {

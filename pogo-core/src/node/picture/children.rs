@@ -1,29 +1,34 @@
 //! All children that a node knows, and the indexes that keep work proportional to what changed.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     ops::Bound,
 };
 
+use indexmap::IndexMap;
+use rustc_hash::FxBuildHasher;
+
 use super::{
-    child::{Child, Desired, Seen},
+    child::{Child, Desired},
+    columns::Columns,
     members::Members,
     pools::Pools,
 };
 use crate::{
     id::{BootId, ChildId, Kind},
-    node::{runs::Local, wire::Report},
+    node::wire::Report,
+    placement::MemberKey,
     time::Timestamp,
 };
 
 /// Children by id, with what must be looked at again.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Children {
-    /// Boxed: the tree keeps room to grow in every leaf, and moves what it holds.
-    by_id: BTreeMap<ChildId, Box<Child>>,
+    /// In an order that follows from what happened, never from hashes. What is acted on is sorted by id first.
+    by_id: IndexMap<ChildId, Child, FxBuildHasher>,
+    columns: Columns,
     pub(in crate::node) pools: Pools,
-    /// Wanted children by the member that placement names.
-    owned: BTreeMap<BootId, BTreeSet<ChildId>>,
+
     /// Children with something of them here.
     local: BTreeSet<ChildId>,
     /// To be reconciled; each is marked, so that it stands here once.
@@ -33,17 +38,18 @@ pub(in crate::node) struct Children {
     /// To be told to observers; marked likewise.
     changed: VecDeque<ChildId>,
     /// Where the slow full pass stands.
-    sweep_from: Option<ChildId>,
+    sweep_from: usize,
 }
 
 impl Children {
     pub(in crate::node) fn get(&self, id: &ChildId) -> Option<&Child> {
-        self.by_id.get(id).map(Box::as_ref)
+        self.by_id.get(id)
     }
 
     /// For changes that bear on nothing but the child; it is reconciled and told to observers.
     pub(in crate::node) fn edit(&mut self, id: &ChildId) -> Option<&mut Child> {
-        let child = self.by_id.get_mut(id)?;
+        let (place, _, child) = self.by_id.get_full_mut(id)?;
+        self.columns.set_troubled(place, true);
         mark(&mut child.queued.dirty, &mut self.dirty, id);
         mark(&mut child.queued.changed, &mut self.changed, id);
         Some(child)
@@ -51,19 +57,47 @@ impl Children {
 
     /// As [`Children::edit`], but without any consequence.
     pub(in crate::node) fn get_mut(&mut self, id: &ChildId) -> Option<&mut Child> {
-        self.by_id.get_mut(id).map(Box::as_mut)
+        self.by_id.get_mut(id)
     }
 
     /// As [`Children::edit`], the child being made where it is not known.
     pub(super) fn entry(&mut self, id: &ChildId) -> &mut Child {
-        let child = self.by_id.entry(id.clone()).or_insert_with(|| Box::new(Child::new(id)));
+        let entry = self.by_id.entry(id.clone());
+        let place = entry.index();
+        let child = entry.or_insert_with(|| {
+            let child = Child::new(id);
+            self.columns.push(child.key);
+            child
+        });
+        self.columns.set_troubled(place, true);
         mark(&mut child.queued.dirty, &mut self.dirty, id);
         mark(&mut child.queued.changed, &mut self.changed, id);
         child
     }
 
+    /// All, in no order that means anything.
     pub(in crate::node) fn iter(&self) -> impl Iterator<Item = (&ChildId, &Child)> {
-        self.by_id.iter().map(|(id, child)| (id, child.as_ref()))
+        self.by_id.iter()
+    }
+
+    /// All, by id.
+    pub(in crate::node) fn sorted(&self) -> impl Iterator<Item = (ChildId, &Child)> {
+        let mut all: Vec<_> = self.iter().map(|(id, child)| (id.clone(), child)).collect();
+        all.sort_by(|(one, _), (other, _)| one.cmp(other));
+        all.into_iter()
+    }
+
+    /// Those at these places of which `is_meant` holds, by id.
+    fn among(
+        &self,
+        places: impl IntoIterator<Item = usize>,
+        is_meant: impl Fn(&Child) -> bool,
+    ) -> Vec<ChildId> {
+        let children = places.into_iter().filter_map(|place| self.by_id.get_index(place));
+        let mut ids: Vec<_> =
+            children.filter(|(_, child)| is_meant(child)).map(|(id, _)| id.clone()).collect();
+        ids.sort();
+        ids
     }
 
     pub(in crate::node) fn len(&self) -> usize {
@@ -71,7 +105,7 @@ impl Children {
     }
 
     pub(in crate::node) fn ids(&self) -> Vec<ChildId> {
-        self.by_id.keys().cloned().collect()
+        self.among(0..self.len(), |_| true)
     }
 
     /// Children with something of them here.
@@ -92,8 +126,13 @@ impl Children {
         self.local.iter().cloned().collect()
     }
 
-    pub(in crate::node) fn owned_by(&self, owner: BootId) -> impl Iterator<Item = &ChildId> {
-        self.owned.get(&owner).into_iter().flatten()
+    pub(in crate::node) fn owned_by(&self, owner: BootId) -> Vec<ChildId> {
+        self.among(self.columns.owned_by(owner), |child| child.owner == Some(owner))
+    }
+
+    /// Those that the death of this process counts against.
+    pub(super) fn struck_by(&self, boot: BootId) -> Vec<ChildId> {
+        self.among(self.columns.troubled(), |child| child.strikes.names(boot))
     }
 
     /// Sets the spec record and places the child anew.
@@ -109,15 +148,10 @@ impl Children {
         child.claim_held_by = None;
         let spec = child.wanted().map(|(spec, _)| std::sync::Arc::clone(spec));
         let pool = spec.map(|spec| self.pools.intern(&spec, members));
-        let key = match self.by_id.get_mut(id) {
-            Some(child) => {
-                child.pool = pool;
-                child.key
-            }
-            None => return,
-        };
-        let owner = pool.and_then(|pool| self.pools.owner(pool, key));
-        self.set_owner(id, owner);
+        if let Some(child) = self.by_id.get_mut(id) {
+            child.pool = pool;
+        }
+        self.place(id);
     }
 
     /// Takes the local instance's coming and going.
@@ -151,13 +185,12 @@ impl Children {
         }
         let shift = self.pools.update(boot, members);
         if shift.lost {
-            let ids: Vec<_> = self.owned_by(boot).cloned().collect();
-            for id in ids {
+            for id in self.owned_by(boot) {
                 self.place(&id);
             }
         }
-        if shift.gained {
-            self.offer(boot);
+        if let Some((key, times)) = shift.gained {
+            self.offer(boot, key, times);
         }
     }
 
@@ -175,24 +208,20 @@ impl Children {
                 moved.push(id.clone());
             }
         }
+        moved.sort();
         for id in moved {
             self.place(&id);
         }
     }
 
     /// One pass over all children with the newcomer alone.
-    fn offer(&mut self, boot: BootId) {
-        let taken: Vec<_> = self
-            .by_id
-            .iter()
-            .filter(|(_, child)| {
-                child.owner != Some(boot)
-                    && child
-                        .pool
-                        .is_some_and(|pool| self.pools.takes(pool, child.key, boot, child.owner))
-            })
-            .map(|(id, _)| id.clone())
-            .collect();
+    fn offer(&mut self, boot: BootId, key: MemberKey, times: u16) {
+        let taken = self.among(self.columns.contested(key, times), |child| {
+            child.owner != Some(boot)
+                && child
+                    .pool
+                    .is_some_and(|pool| self.pools.takes(pool, child.key, boot, child.owner))
+        });
         for id in taken {
             self.set_owner(&id, Some(boot));
         }
@@ -205,18 +234,11 @@ impl Children {
     }
 
     fn set_owner(&mut self, id: &ChildId, owner: Option<BootId>) {
-        let Some(child) = self.edit(id).filter(|child| child.owner != owner) else { return };
-        let former = std::mem::replace(&mut child.owner, owner);
-        if let Some(former) = former
-            && let Some(set) = self.owned.get_mut(&former)
-        {
-            set.remove(id);
-            if set.is_empty() {
-                self.owned.remove(&former);
-            }
-        }
-        if let Some(owner) = owner {
-            self.owned.entry(owner).or_default().insert(id.clone());
+        let Some((place, _, child)) = self.by_id.get_full(id) else { return };
+        let score = child.pool.map_or(u32::MAX, |pool| self.pools.score(pool, child.key, owner));
+        self.columns.set_owner(place, owner, score);
+        if let Some(child) = self.edit(id) {
+            child.owner = owner;
         }
     }
 
@@ -239,7 +261,7 @@ impl Children {
     }
 
     pub(in crate::node) fn pop_dirty(&mut self) -> Option<ChildId> {
-        let id = self.dirty.pop_front()?;
+        let id = pop(&mut self.dirty)?;
         if let Some(child) = self.by_id.get_mut(&id) {
             child.queued.dirty = false;
         }
@@ -248,42 +270,47 @@ impl Children {
 
     /// What children that nobody holds wait for has changed: they are told to observers.
     pub(in crate::node) fn tell_pending(&mut self) {
-        for (id, child) in &mut self.by_id {
-            let here = child.local.as_ref().is_some_and(Local::is_instance);
-            let held = here || child.reports.iter().any(Seen::is_holder);
-            if !held && child.wanted().is_some() {
-                mark(&mut child.queued.changed, &mut self.changed, id);
+        let is_untold = |child: &Child| !child.queued.changed && child.is_pending();
+        for id in self.among(self.columns.troubled(), is_untold) {
+            if let Some(child) = self.by_id.get_mut(&id) {
+                mark(&mut child.queued.changed, &mut self.changed, &id);
             }
         }
     }
 
     pub(in crate::node) fn pop_changed(&mut self) -> Option<ChildId> {
-        let id = self.changed.pop_front()?;
-        if let Some(child) = self.by_id.get_mut(&id) {
+        let id = pop(&mut self.changed)?;
+        if let Some((place, _, child)) = self.by_id.get_full_mut(&id) {
             child.queued.changed = false;
+            self.columns.set_troubled(place, child.is_pending() || !child.strikes.is_empty());
         }
         Some(id)
     }
 
-    /// The next `count` children of the slow full pass, and where the slice after them begins.
+    /// Those among the next `count` children of the slow full pass that are off, and where the slice after them begins.
     pub(in crate::node) fn slice(
         &self,
         count: usize,
-    ) -> (impl Iterator<Item = (&ChildId, &Child)>, Option<ChildId>) {
-        let from = self.sweep_from.clone().map_or(Bound::Unbounded, Bound::Included);
-        let rest = || self.by_id.range((from.clone(), Bound::Unbounded));
-        let slice = rest().take(count).map(|(id, child)| (id, child.as_ref()));
-        (slice, rest().nth(count).map(|(id, _)| id.clone()))
+        is_off: impl Fn(&ChildId, &Child) -> bool,
+    ) -> (Vec<ChildId>, usize) {
+        let slice = self.iter().skip(self.sweep_from).take(count);
+        let mut off: Vec<_> =
+            slice.filter(|(id, child)| is_off(id, child)).map(|(id, _)| id.clone()).collect();
+        off.sort();
+        let next = self.sweep_from + count;
+        (off, if next < self.len() { next } else { 0 })
     }
 
-    pub(in crate::node) fn sweep_next(&mut self, from: Option<ChildId>) {
+    pub(in crate::node) const fn sweep_next(&mut self, from: usize) {
         self.sweep_from = from;
     }
 
     /// Drops a child of which nothing is known any more.
     pub(in crate::node) fn forget_blank(&mut self, id: &ChildId) {
-        if self.get(id).is_some_and(Child::is_blank) {
-            self.by_id.remove(id);
+        if self.get(id).is_some_and(Child::is_blank)
+            && let Some((place, ..)) = self.by_id.swap_remove_full(id)
+        {
+            self.columns.swap_remove(place);
             self.local.remove(id);
             self.blocked.remove(id);
         }
@@ -295,4 +322,13 @@ fn mark(is_marked: &mut bool, queue: &mut VecDeque<ChildId>, id: &ChildId) {
     if !std::mem::replace(is_marked, true) {
         queue.push_back(id.clone());
     }
+}
+
+/// The first of a queue; an empty one gives back the room that a burst took.
+pub(in crate::node) fn pop<T>(queue: &mut VecDeque<T>) -> Option<T> {
+    const USUAL: usize = 1024;
+    if queue.is_empty() && queue.capacity() > USUAL {
+        queue.shrink_to(USUAL);
+    }
+    queue.pop_front()
 }

@@ -2,6 +2,7 @@
 
 mod child;
 mod children;
+mod columns;
 mod members;
 mod news;
 mod only;
@@ -15,6 +16,6 @@ pub use self::only::Only;
 pub(crate) use self::only::http_text;
 pub(in crate::node) use self::{
     child::{Child, Desired, Seen},
-    children::Children,
+    children::{Children, pop},
     members::{Member, Members},
 };

@@ -167,14 +167,8 @@ impl Node {
 
     /// A member that was held to be dead is there: it died of nothing (R11).
     pub(super) fn absolve(&mut self, boot: BootId) {
-        let accused: Vec<_> = self
-            .children
-            .iter()
-            .filter(|(_, child)| child.strikes.names(boot))
-            .map(|(id, _)| id.clone())
-            .collect();
         let now = self.now.mono;
-        for id in accused {
+        for id in self.children.struck_by(boot) {
             let Some(child) = self.children.edit(&id) else { continue };
             let was_recorded = child.strikes.absolve(boot);
             if let Some(local) = &mut child.local

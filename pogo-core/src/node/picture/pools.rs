@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{members::Members, only::Allowed};
 use crate::{
     id::{BootId, Kind, MemberName},
-    placement::{Candidate, ChildKey, MemberKey, precedes},
+    placement::{Candidate, ChildKey, Lanes, MemberKey, precedes, score},
     spec::{ChildSpec, Labels},
 };
 
@@ -24,6 +24,7 @@ pub(in crate::node) struct Pools {
     index: BTreeMap<Demand, PoolId>,
     /// All that members ever allowed: children of one kind differ in no other value (R28).
     allowed: Allowed,
+    lanes: Lanes,
 }
 
 /// What members are chosen by: kind, labels, and the values that some members allow.
@@ -34,6 +35,39 @@ struct Pool {
     /// A spec with this demand, to ask members about.
     example: ChildSpec,
     eligible: BTreeMap<BootId, Eligible>,
+    /// The same by their weight: among equals the score alone decides.
+    ranks: BTreeMap<u16, Rank>,
+}
+
+/// Members of one weight, by name and then boot id: the order among those of equal scores.
+#[derive(Debug, Clone, Default)]
+struct Rank {
+    members: Vec<(MemberName, BootId)>,
+    keys: Vec<MemberKey>,
+}
+
+impl Pool {
+    fn add(&mut self, boot: BootId, member: Eligible) {
+        let rank = self.ranks.entry(member.weight).or_default();
+        let named = (member.name.clone(), boot);
+        let place = rank.members.partition_point(|other| *other < named);
+        rank.members.insert(place, named);
+        rank.keys.insert(place, member.key);
+        self.eligible.insert(boot, member);
+    }
+
+    /// Answers whether it was there.
+    fn remove(&mut self, boot: BootId) -> bool {
+        let Some(Eligible { name, weight, .. }) = self.eligible.remove(&boot) else { return false };
+        if let Some(rank) = self.ranks.get_mut(&weight)
+            && let Ok(place) = rank.members.binary_search(&(name, boot))
+        {
+            rank.members.remove(place);
+            rank.keys.remove(place);
+        }
+        self.ranks.retain(|_, rank| !rank.keys.is_empty());
+        true
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,13 +92,14 @@ impl Pools {
             return *id;
         }
         let id = PoolId(self.all.len());
-        let eligible = members
-            .iter()
-            .filter_map(|member| {
-                Some((member.info.id.boot, eligible(spec, members, member.info.id.boot)?))
-            })
-            .collect();
-        self.all.push(Pool { example: spec.clone(), eligible });
+        let mut pool =
+            Pool { example: spec.clone(), eligible: BTreeMap::new(), ranks: BTreeMap::new() };
+        for boot in members.boots() {
+            if let Some(member) = eligible(spec, members, boot) {
+                pool.add(boot, member);
+            }
+        }
+        self.all.push(pool);
         self.index.insert(demand, id);
         id
     }
@@ -83,10 +118,11 @@ impl Pools {
             if pool.eligible.get(&boot) == now.as_ref() {
                 continue;
             }
-            shift.lost |= pool.eligible.remove(&boot).is_some();
+            shift.lost |= pool.remove(boot);
             if let Some(now) = now {
-                pool.eligible.insert(boot, now);
-                shift.gained = true;
+                let lightest = pool.ranks.keys().next().copied().unwrap_or(now.weight);
+                shift.gained = shift.gained.max(Some((now.key, now.weight.div_ceil(lightest))));
+                pool.add(boot, now);
             }
         }
         shift
@@ -95,12 +131,21 @@ impl Pools {
     /// The owner of a child of this pool.
     pub(in crate::node) fn owner(&self, pool: PoolId, child: ChildKey) -> Option<BootId> {
         let mut first: Option<(BootId, Candidate<'_>)> = None;
-        for (boot, candidate) in self.candidates(pool) {
+        for (weight, rank) in &self.all.get(pool.0)?.ranks {
+            let place = self.lanes.highest(child, &rank.keys)?;
+            let (name, boot) = rank.members.get(place)?;
+            let candidate = Candidate::with_key(name, *rank.keys.get(place)?, *weight);
             if first.is_none_or(|(_, first)| precedes(child, &candidate, &first)) {
-                first = Some((boot, candidate));
+                first = Some((*boot, candidate));
             }
         }
         first.map(|(boot, _)| boot)
+    }
+
+    /// The score of a child on its owner; the lowest where it has none.
+    pub(super) fn score(&self, pool: PoolId, child: ChildKey, owner: Option<BootId>) -> u32 {
+        let owner = owner.and_then(|owner| self.candidate(pool, owner));
+        owner.map_or(0, |owner| score(child, owner.key()))
     }
 
     /// Whether `boot` takes the child from `owner`.
@@ -145,7 +190,8 @@ impl Pools {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Shift {
     pub(super) lost: bool,
-    pub(super) gained: bool,
+    /// Its key, and how many times as much as another it weighs at most.
+    pub(super) gained: Option<(MemberKey, u16)>,
 }
 
 fn eligible(spec: &ChildSpec, members: &Members, boot: BootId) -> Option<Eligible> {

@@ -119,7 +119,9 @@ impl Node {
     fn merge_state(&mut self, id: &ChildId, record: &Record) -> Result<(), Garbage> {
         let value = record.value.as_ref().map(|bytes| StateRecord::unpack(bytes)).transpose()?;
         let child = self.children.entry(id);
-        if let Some(known) = child.state_stamp.filter(|known| *known >= record.stamp) {
+        if let Some(known) =
+            child.state_stamp.as_deref().copied().filter(|known| *known >= record.stamp)
+        {
             let tombstone = Version::of(known.version.hlc, known.version.author, None);
             if known > record.stamp && known.version == tombstone {
                 // A store that was put back to an older copy shows state that has been used (R9).
@@ -132,7 +134,7 @@ impl Node {
         let goes_on = child.local.as_ref().is_some_and(|local| local.keeps && local.run.is_some());
         let unused = child.state.filter(|_| child.has_state_by(self.boot) && !goes_on);
         let is_lost = value.as_ref().is_some_and(|value| Some(value.lineage) <= unused);
-        child.state_stamp = Some(record.stamp);
+        child.state_stamp = Some(Box::new(record.stamp));
         child.state = None;
         let Some(value) = value else { return Ok(()) };
         child.last_lineage = child.last_lineage.max(value.lineage);

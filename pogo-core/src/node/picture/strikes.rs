@@ -15,7 +15,10 @@ const LONGER: u32 = 6;
 
 /// Processes that died while a child started (R11).
 #[derive(Debug, Clone, Default)]
-pub(in crate::node) struct Strikes {
+pub(in crate::node) struct Strikes(Option<Box<Deaths>>);
+
+#[derive(Debug, Clone, Default)]
+struct Deaths {
     /// The write that they died of: a new one starts afresh.
     version: Option<Version>,
     /// Those that this member saw die.
@@ -28,61 +31,61 @@ pub(in crate::node) struct Strikes {
 impl Strikes {
     /// Counts a death that this member saw.
     pub(super) fn add(&mut self, version: Version, boot: BootId) {
-        self.begin(version);
-        self.seen.insert(boot);
+        self.of(version).seen.insert(boot);
     }
 
     /// Takes the shared record, unless a newer one was taken.
     pub(super) fn merge(&mut self, stamp: Stamp, record: Option<StrikesRecord>) {
-        if self.stamp >= Some(stamp) {
+        let deaths = self.0.get_or_insert_default();
+        if deaths.stamp >= Some(stamp) {
             return;
         }
-        self.stamp = Some(stamp);
+        deaths.stamp = Some(stamp);
         match record {
-            Some(record) => {
-                self.begin(record.version);
-                self.recorded = record.boots;
-            }
+            Some(record) => self.of(record.version).recorded = record.boots,
             None => self.clear(),
         }
     }
 
-    fn begin(&mut self, version: Version) {
-        if self.version != Some(version) {
-            self.version = Some(version);
-            self.clear();
+    fn of(&mut self, version: Version) -> &mut Deaths {
+        let deaths = self.0.get_or_insert_default();
+        if deaths.version.replace(version) != Some(version) {
+            deaths.seen.clear();
+            deaths.recorded.clear();
         }
+        deaths
     }
 
     /// What the shared record should say.
     pub(in crate::node) fn to_record(&self) -> Option<StrikesRecord> {
-        let boots: BTreeSet<_> = self.seen.union(&self.recorded).copied().collect();
-        let version = self.version.filter(|_| !boots.is_empty())?;
+        let deaths = self.0.as_ref()?;
+        let boots: BTreeSet<_> = deaths.seen.union(&deaths.recorded).copied().collect();
+        let version = deaths.version.filter(|_| !boots.is_empty())?;
         Some(StrikesRecord { version, boots })
     }
 
     /// A process that is seen again did not die; answers whether the record says that it did.
     pub(super) fn absolve(&mut self, boot: BootId) -> bool {
-        self.seen.remove(&boot);
-        self.recorded.remove(&boot)
+        self.absolve_all(|other| other == boot)
     }
 
     /// As [`Strikes::absolve`], for every process of which `is_there` holds.
     pub(super) fn absolve_all(&mut self, is_there: impl Fn(BootId) -> bool) -> bool {
-        let before = self.recorded.len();
-        self.seen.retain(|boot| !is_there(*boot));
-        self.recorded.retain(|boot| !is_there(*boot));
-        self.recorded.len() < before
+        let Some(deaths) = &mut self.0 else { return false };
+        let before = deaths.recorded.len();
+        deaths.seen.retain(|boot| !is_there(*boot));
+        deaths.recorded.retain(|boot| !is_there(*boot));
+        deaths.recorded.len() < before
     }
 
     pub(in crate::node) fn clear(&mut self) {
-        self.seen.clear();
-        self.recorded.clear();
+        self.absolve_all(|_| true);
     }
 
     /// How many bear on this write.
     pub(in crate::node) fn against(&self, version: Version) -> usize {
-        if self.version == Some(version) { self.seen.union(&self.recorded).count() } else { 0 }
+        let deaths = self.0.as_ref().filter(|it| it.version == Some(version));
+        deaths.map_or(0, |it| it.seen.union(&it.recorded).count())
     }
 
     /// Whether they quarantine this write.
@@ -97,14 +100,14 @@ impl Strikes {
     }
 
     pub(in crate::node) fn is_recorded(&self) -> bool {
-        self.seen.is_subset(&self.recorded)
+        self.0.as_ref().is_none_or(|it| it.seen.is_subset(&it.recorded))
     }
 
     pub(super) fn names(&self, boot: BootId) -> bool {
-        self.seen.contains(&boot) || self.recorded.contains(&boot)
+        self.0.as_ref().is_some_and(|it| it.seen.contains(&boot) || it.recorded.contains(&boot))
     }
 
     pub(in crate::node) fn is_empty(&self) -> bool {
-        self.seen.is_empty() && self.recorded.is_empty()
+        self.0.as_ref().is_none_or(|it| it.seen.is_empty() && it.recorded.is_empty())
     }
 }

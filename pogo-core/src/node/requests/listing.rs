@@ -58,14 +58,17 @@ impl<'a> Inspect<'a> {
     /// The children, by id.
     pub fn children(&self, listing: Listing) -> Vec<ChildInfo> {
         match listing {
-            Listing::Global => {
-                self.0.children.iter().filter_map(|(id, child)| self.0.info_of(id, child)).collect()
-            }
+            Listing::Global => self
+                .0
+                .children
+                .sorted()
+                .filter_map(|(id, child)| self.0.info_of(&id, child))
+                .collect(),
             Listing::Local => self
                 .0
                 .children
                 .local()
-                .filter(|(_, child)| child.local.as_ref().is_some_and(Local::is_instance))
+                .filter(|(_, child)| child.local.as_deref().is_some_and(Local::is_instance))
                 .filter_map(|(id, child)| self.0.info_of(id, child))
                 .collect(),
         }
@@ -150,7 +153,7 @@ impl<'a> Inspect<'a> {
 
     /// The specs of all children that are wanted, by id.
     pub fn specs(&self) -> Vec<Arc<ChildSpec>> {
-        let wanted = self.0.children.iter().filter_map(|(_, child)| child.wanted());
+        let wanted = self.0.children.sorted().filter_map(|(_, child)| child.wanted());
         wanted.map(|(spec, _)| Arc::clone(spec)).collect()
     }
 
@@ -163,7 +166,7 @@ impl<'a> Inspect<'a> {
     /// A digest over all spec records, equal on members that agree (L3).
     pub fn specs_digest(&self) -> u64 {
         let mut hasher = Xxh3::new();
-        for (id, child) in self.0.children.iter() {
+        for (id, child) in self.0.children.sorted() {
             let Some(desired) = &child.desired else { continue };
             hasher.update(id.as_str().as_bytes());
             let version = desired.stamp.version;

@@ -111,7 +111,7 @@ impl Node {
         let is_asked =
             |local: &Local| matches!(local.phase, Phase::Preparing(needs) if needs.claim);
         let held = |child: &Child| {
-            (child.claim.is_some() || child.local.as_ref().is_some_and(is_asked))
+            (child.claim.is_some() || child.local.as_deref().is_some_and(is_asked))
                 && !child.claim_releasing
         };
         let ids: Vec<ChildId> =

@@ -67,7 +67,7 @@ impl Node {
             child.not_before = None;
             child.was_put_down = false;
             child.claim_held_by = None;
-            child.local = Some(local);
+            child.local = Some(Box::new(local));
         }
         self.children.index_local(id);
         self.publisher.report_changed(id);
@@ -83,7 +83,7 @@ impl Node {
     /// the next one, which decides anew (R22).
     pub(in crate::node) fn undo_decided_starts(&mut self) {
         let decided = self.children.local().filter(|(_, child)| {
-            child.state.is_none() && child.local.as_ref().is_some_and(Local::is_only_decided)
+            child.state.is_none() && child.local.as_deref().is_some_and(Local::is_only_decided)
         });
         let decided: Vec<ChildId> = decided.map(|(id, _)| id.clone()).collect();
         for id in decided {
@@ -155,7 +155,7 @@ impl Node {
         let Some((_, version)) = child.wanted() else { return };
         let is_it =
             |local: &&mut Local| local.version == former.version && !local.takes_its_start();
-        let Some(local) = child.local.as_mut().filter(is_it) else { return };
+        let Some(local) = child.local.as_deref_mut().filter(is_it) else { return };
         local.version = version;
         self.publisher.report_changed(id);
         if former.stage > Stage::Live

@@ -1,0 +1,93 @@
+//! The text of ids and keys.
+//!
+//! They are cloned, compared and looked up more than anything else, so a short one lies in the value itself:
+//! no allocation, no counter that threads fight over, no pointer to follow. A long one is shared.
+
+use std::{cmp::Ordering, fmt, ops::Deref, sync::Arc};
+
+use serde::{Deserialize, Serialize};
+use smol_str::{SmolStr, SmolStrBuilder};
+
+/// A text that is cheap to clone. It is ordered, hashed and written as `str` is.
+#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct Text(SmolStr);
+
+impl Text {
+    pub(crate) fn joined(first: &str, second: &str) -> Self {
+        let mut text = SmolStrBuilder::new();
+        text.push_str(first);
+        text.push_str(second);
+        Self(text.finish())
+    }
+}
+
+impl From<&str> for Text {
+    fn from(text: &str) -> Self {
+        Self(text.into())
+    }
+}
+
+impl From<Arc<str>> for Text {
+    fn from(text: Arc<str>) -> Self {
+        Self(text.into())
+    }
+}
+
+impl Deref for Text {
+    type Target = str;
+
+    #[inline]
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Ord for Text {
+    /// Most are so short that a call of `memcmp` takes longer than comparing them, eight bytes at a time.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let (mut one, mut other) = (self.as_bytes(), other.as_bytes());
+        while let (Some(a), Some(b)) = (one.split_first_chunk(), other.split_first_chunk()) {
+            if a.0 != b.0 {
+                return u64::from_be_bytes(*a.0).cmp(&u64::from_be_bytes(*b.0));
+            }
+            (one, other) = (a.1, b.1);
+        }
+        let differs = one.iter().zip(other).find(|(a, b)| a != b);
+        differs.map_or_else(|| one.len().cmp(&other.len()), |(a, b)| a.cmp(b))
+    }
+}
+
+impl PartialOrd for Text {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn short_and_long_texts_are_ordered_and_written_as_strings(
+            head in "[aä/]{0,30}",
+            one in "[abä]{0,10}",
+            other in "[abä]{0,10}",
+        ) {
+            let texts = (Text::joined(&head, &one), Text::joined(&head, &other));
+            assert_eq!(texts.0.cmp(&texts.1), one.cmp(&other));
+            let bytes = postcard::to_allocvec(&(head + &one)).unwrap();
+            assert_eq!(postcard::to_allocvec(&texts.0).unwrap(), bytes);
+            assert_eq!(postcard::from_bytes::<Text>(&bytes).unwrap(), texts.0);
+        }
+    }
+}
