@@ -306,6 +306,20 @@ mod tests {
     }
 
     #[test]
+    fn two_beside_a_stuck_one_must_become_one_once_either_runs() {
+        let mut world = World::of(DuplicatesEnd::new(Duration::from_secs(5)), &["a", "b", "c"]);
+        for host in ["a", "b", "c"] {
+            world.starts(host, 1).unwrap();
+        }
+        world.readies("a", 1).unwrap();
+        world.see(&Fact::Stuck { host: name("a"), child: child(), run: RunId::new(1) }).unwrap();
+        world.at(100);
+        world.readies("b", 1).unwrap();
+        world.at(200);
+        assert!(world.readies("c", 1).is_err());
+    }
+
+    #[test]
     fn member_that_is_refused_its_name_gives_way_to_nobody_in_particular() {
         let mut world = World::of(DuplicatesEnd::new(Duration::from_secs(5)), &["a", "b"]);
         world.at(10);

@@ -811,3 +811,9 @@ fn two_that_start_beside_a_blocked_one_need_not_give_way() {
     holds("two-hang-beside-a-blocked-one.plan");
     holds("two-slow-beside-a-blocked-one.plan");
 }
+
+/// Its taker had waited, and began it just as its giver took it back (S15).
+#[test]
+fn release_is_not_taken_up_as_it_runs_out() {
+    holds("release-taken-as-it-runs-out.plan");
+}

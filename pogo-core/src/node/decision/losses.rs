@@ -67,6 +67,19 @@ impl Losses {
         self.lost.contains_key(&boot) || self.found.contains(&boot)
     }
 
+    /// Whether a member that is known to be lost may still run a child with this shutdown.
+    pub(super) fn may_still_run(
+        &self,
+        size: NonZeroU32,
+        shutdown: Shutdown,
+        window: Duration,
+        now: Timestamp,
+    ) -> bool {
+        let mut lacked = self.lost.values().map(|loss| loss.lacked.get(size.get() as usize - 1));
+        lacked
+            .any(|since| since.is_none_or(|since| *since + stopped_within(shutdown, window) > now))
+    }
+
     /// How long a child with this shutdown waits for those who may still run it.
     pub(super) fn wait(
         &self,
@@ -78,9 +91,7 @@ impl Losses {
         if planted("lost members are not waited for") {
             return Wait::None;
         }
-        // One without an end, or nearly so, is waited for as long as there is time.
-        let stopped_within = window.saturating_add(grace(shutdown));
-        let stopped_within = stopped_within.saturating_add(stopped_within / 100);
+        let stopped_within = stopped_within(shutdown, window);
         let enough = size.get() as usize - 1;
         let mut until = Timestamp::ZERO;
         for loss in self.lost.values() {
@@ -111,6 +122,13 @@ impl Losses {
         let all = u32::try_from(members.len() + missing.len()).unwrap_or(u32::MAX);
         (u64::from(all) > 2 * u64::from(size.get()) - 1).then_some(all)
     }
+}
+
+/// How long a lost member may go on running a child. One without an end, or nearly so, is waited for as long as there
+/// is time.
+fn stopped_within(shutdown: Shutdown, window: Duration) -> Duration {
+    let within = window.saturating_add(grace(shutdown));
+    within.saturating_add(within / 100)
 }
 
 /// The time since when each number of members has agreed: grows and shrinks with how many do.

@@ -67,16 +67,18 @@ impl Scene<'_> {
         needs_quorum && local.returns != self.tenure.returns()
     }
 
-    /// Whether what was released to this member may run elsewhere by now: others do not wait for a
-    /// member that is out of its quorum to take a child up (R17).
+    /// Whether a quorum child that was released to this member may run elsewhere by now, or before the others hear
+    /// that it is taken (R17).
     pub(super) fn is_release_void(&self, spec: &ChildSpec, released: &Seen) -> bool {
+        let Some(Bond::Quorum { size }) = self.bond(spec) else { return false };
+        // Others wait for no member that is out of its quorum, or that they do not see as it sees itself (R6).
+        let is_not_awaited =
+            released.since < self.tenure.returned() || self.settling_gate(spec).is_some();
+        let runs_out = released.since + self.handover_timeout(spec) / 2 <= self.now;
         // Who was lost may give up what another has taken over, which is lost in its turn.
-        let is_stale = || self.losses.was_lost(released.by) && self.losses_gate(spec).is_some();
-        // Others do not wait for one either that some do not see as this one sees itself, as after an eviction (R6).
-        matches!(self.bond(spec), Some(Bond::Quorum { .. }))
-            && (released.since < self.tenure.returned()
-                || self.settling_gate(spec).is_some()
-                || is_stale())
+        let is_stale = self.losses.was_lost(released.by)
+            && self.losses.may_still_run(size, spec.shutdown, self.tenure.window(), self.now);
+        is_not_awaited || runs_out || is_stale
     }
 
     /// How long a child that was released waits to be taken up. One of a quorum must not begin elsewhere
