@@ -90,6 +90,21 @@ fn only_the_newcomer_gains_by_a_join() {
 }
 
 #[test]
+fn children_of_an_agent_that_comes_back_run_once_again() {
+    for trial in trials(&["--scenario", "heal", "--children", "300", "--trials", "1"]) {
+        assert!(figure(&trial, "doubled") > 50.0, "{trial}");
+        assert!(figure(&trial, "healed_ms") > 0.0, "{trial}");
+    }
+}
+
+#[test]
+fn other_build_that_is_not_there_is_named() {
+    let output = bench(&["--scenario", "start", "--program", "./no-such-pogo"]);
+    assert!(!output.status.success());
+    assert!(String::from_utf8(output.stderr).unwrap().contains("no-such-pogo"));
+}
+
+#[test]
 fn table_for_people_ends_with_medians() {
     let _alone = one_cluster();
     let output =
@@ -105,7 +120,7 @@ fn table_for_people_ends_with_medians() {
 #[test]
 fn bench_that_cannot_be_is_refused() {
     for (args, words) in [
-        (&["--scenario", "heal"][..], "heal is not there yet"),
+        (&["--scenario", "heal", "--nodes", "1"][..], "needs --nodes 2 at least"),
         (&["--scenario", "rest"], "invalid value 'rest' for '--scenario"),
         (&["--scenario", "join", "--nodes", "1"], "needs --nodes 2 at least"),
         (&["--scenario", "idle", "--for", "10ms"], "--for must be 1s at least"),

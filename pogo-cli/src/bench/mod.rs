@@ -36,11 +36,15 @@ pub enum BenchError {
     /// The backend's URL leaves nothing to fill in. Nothing was started.
     #[error("--backend")]
     Template(#[from] TemplateError),
-    /// The scenario is not there.
-    #[error(
-        "--scenario heal is not there yet, for it needs faults of the network; the simulator heals divisions in virtual time"
-    )]
+    /// This system cannot freeze a process. Nothing was started.
+    #[error("--scenario heal freezes a process, which needs Unix")]
     Heal,
+    /// The children of a frozen agent were not started elsewhere.
+    #[error("the others have not taken over from {name} after 60 s")]
+    NotTakenOver {
+        /// The agent.
+        name: String,
+    },
     /// Too few agents for the scenario.
     #[error("--scenario {scenario} needs --nodes {least} at least")]
     Nodes {
@@ -162,7 +166,8 @@ pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
 
 fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
     let scenario = args.scenario;
-    if scenario == Scenario::Heal {
+
+    if scenario == Scenario::Heal && !cfg!(unix) {
         return Err(BenchError::Heal);
     }
     let least = scenario.least_nodes();
@@ -183,5 +188,6 @@ fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
     }
     let mark = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let (nodes, children, looks) = (args.nodes, args.children, args.looks);
-    Ok(Plan { scenario, template, nodes, children, looks, meter, mark })
+    let program = args.program.clone().map_or_else(std::env::current_exe, Ok)?;
+    Ok(Plan { program, scenario, template, nodes, children, looks, meter, mark })
 }

@@ -1,6 +1,6 @@
 //! The flags of `pogo bench`.
 
-use std::{fmt, time::Duration};
+use std::{fmt, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum, value_parser};
 
@@ -20,7 +20,8 @@ use crate::text::{backend, duration};
 /// idle: processor, memory and bytes of a calm cluster. Over gossip the agents count bytes. Over etcd
 ///   and Redis the servers do, for all who use them: let nobody else.
 /// acknowledged: the agent that took the starts is killed with -9 as soon as it has answered.
-/// heal is not there yet: it needs faults of the network.
+/// heal: one agent is frozen until the others run its children, then goes on; healed is when each
+///   child runs once again. Duplicates are those that are left then, and all that it did not cause.
 ///
 /// Over a store each trial has a cluster of its own: the name in the URL, and a number. What it wrote
 /// stays there: use a store that can be thrown away. The same holds of the folder that gossip keeps records
@@ -48,6 +49,9 @@ pub struct BenchArgs {
     /// How long `idle` looks, 1s at least
     #[arg(long = "for", value_name = "D", default_value = "20s", value_parser = duration)]
     pub looks: Duration,
+    /// Another build of pogo to run the agents, to compare it with this one
+    #[arg(long, value_name = "FILE")]
+    pub program: Option<PathBuf>,
     /// Print one JSON object a trial
     #[arg(long)]
     pub json: bool,
@@ -66,7 +70,7 @@ pub enum Scenario {
     Idle,
     /// The agent that has just accepted all children is killed
     Acknowledged,
-    /// A division ends
+    /// An agent that was held to be dead comes back with its children
     Heal,
 }
 

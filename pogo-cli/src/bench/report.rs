@@ -34,6 +34,12 @@ pub(super) struct Figures {
     /// From the first child of a killed agent that ran again to the last.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) restarting_ms: Option<f64>,
+    /// Children that ran on a frozen agent and on another.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) doubled: Option<usize>,
+    /// From when that agent went on until the last run began or ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) healed_ms: Option<f64>,
     /// Children that began a run because of the join, wherever.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) moved: Option<usize>,
@@ -83,6 +89,8 @@ impl Figures {
             ("all_visible_ms", self.all_visible_ms),
             ("detected_ms", self.detected_ms),
             ("restarting_ms", self.restarting_ms),
+            ("doubled", self.doubled.map(count)),
+            ("healed_ms", self.healed_ms),
             ("moved", self.moved.map(count)),
             ("moved_minimum", self.moved_minimum.map(count)),
             ("lost", self.lost.map(count)),

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
@@ -20,12 +21,14 @@ use super::{
 };
 use crate::{
     fleet::{Fleet, Member, Template, Usage},
-    ledger::Ledger,
+    ledger::{Ledger, Totals},
 };
 
 /// What every trial of a bench is given.
 #[derive(Debug)]
 pub(super) struct Plan {
+    /// What runs the agents.
+    pub(super) program: PathBuf,
     pub(super) scenario: Scenario,
     pub(super) template: Template,
     pub(super) nodes: u16,
@@ -51,7 +54,7 @@ struct Trial {
 const LOST_AFTER: Duration = Duration::from_secs(60);
 /// A cluster in which no run begins for this long has settled.
 const QUIET: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const LOOK_EVERY: Duration = Duration::from_millis(1);
 /// How often an agent is asked for the time that a list takes.
 const LISTS: usize = 5;
 
@@ -60,7 +63,7 @@ impl Plan {
     pub(super) async fn run(&self, number: u32) -> Result<Figures, BenchError> {
         let ledger = Ledger::default();
         let template = self.template.apart(&format!("{}-{number}", self.mark));
-        let fleet = Fleet::new(template, ledger.clone())?;
+        let fleet = Fleet::of(self.program.clone(), template, ledger.clone())?;
         let specs = specs(self.children)?;
         let children = specs.iter().map(|spec| spec.id.to_string()).collect();
         let names = (1..=self.nodes).map(|n| format!("pogo-{n}")).collect();
@@ -74,12 +77,12 @@ impl Plan {
                 None => Err(BenchError::NoMeter { scheme: self.template.scheme().to_owned() }),
             },
             Scenario::Acknowledged => trial.acknowledged(number).await,
-            Scenario::Heal => Err(BenchError::Heal),
+            Scenario::Heal => trial.heal(number).await,
         }?;
         trial.fleet.read_spans()?;
         let figures = Figures {
             lost: Some(trial.children.len() - trial.ledger.standing(&trial.children).running),
-            duplicates: Some(trial.ledger.overlaps()),
+            duplicates: figures.duplicates.or_else(|| Some(trial.ledger.overlaps())),
             ..figures
         };
         trial.fleet.kill_all().await?;
@@ -90,8 +93,9 @@ impl Plan {
 impl Trial {
     async fn start(&mut self) -> Result<Figures, BenchError> {
         let begun = self.ask_for_all(self.names.len()).await?;
-        let all_running = self.ledger.standing(&self.children).last_began_at.checked_sub(begun);
         let visible_at = self.all_visible().await?;
+        self.fleet.read_spans()?;
+        let all_running = self.ledger.standing(&self.children).last_began_at.checked_sub(begun);
         let list_ms = match self.fleet.members().first() {
             Some(member) => Some(list_ms(member).await?),
             None => None,
@@ -148,13 +152,9 @@ impl Trial {
         let newcomer = self.names.last().cloned().unwrap_or_default();
         let expected = placed_on(&newcomer, &self.names, &self.children)?;
         let begun = self.ledger.now();
+        let before = self.ledger.totals().begun;
         self.fleet.start(&newcomer).await?;
-        let deadline = Instant::now() + LOST_AFTER;
-        while self.ledger.by_member().get(&newcomer).map_or(0, BTreeSet::len) < expected
-            && Instant::now() < deadline
-        {
-            sleep(LOOK_EVERY).await;
-        }
+        self.until(|runs| runs.begun >= before + expected).await?;
         drop(timeout(LOST_AFTER, self.ledger.all_running(&self.children)).await);
         self.settle().await;
         let changes = self.ledger.changes_since(begun);
@@ -163,6 +163,33 @@ impl Trial {
             moved: Some(changes.began.len()),
             moved_minimum: Some(expected),
             max_gap_ms: Some(ms(changes.longest_gap)),
+            ..Figures::default()
+        })
+    }
+
+    async fn heal(&mut self, number: u32) -> Result<Figures, BenchError> {
+        self.ask_for_all(self.names.len()).await?;
+        self.all_visible().await?;
+        self.settle().await;
+        let (name, children) = (self.turn(number), self.children.len());
+        let doubled = self.ledger.by_member().get(&name).map_or(0, BTreeSet::len);
+        self.fleet.freeze(&name, true)?;
+        if !self.until(|runs| runs.open >= children + doubled).await? {
+            return Err(BenchError::NotTakenOver { name });
+        }
+        self.settle().await;
+        let begun = self.ledger.now();
+        self.fleet.freeze(&name, false)?;
+        let is_healed = self.until(|runs| runs.open <= children).await?;
+        self.settle().await;
+        let runs = self.ledger.totals();
+        let left = runs.open.saturating_sub(self.ledger.standing(&self.children).running);
+        Ok(Figures {
+            doubled: Some(doubled),
+            healed_ms: (is_healed && doubled > 0)
+                .then(|| ms(runs.changed_at.saturating_sub(begun))),
+            duplicates: Some(left as u64 + self.ledger.overlaps().saturating_sub(doubled as u64)),
+            max_gap_ms: Some(ms(self.ledger.changes_since(begun).longest_gap)),
             ..Figures::default()
         })
     }
@@ -198,9 +225,7 @@ impl Trial {
         let first = members.first().ok_or(BenchError::NoMember)?;
         let begun = self.ledger.now();
         first.client.start_children(&self.specs).await?;
-        if timeout(LOST_AFTER, self.ledger.all_running(&self.children)).await.is_err() {
-            // A file that cannot be read says more than the children that seem to be missing.
-            self.fleet.read_spans()?;
+        if !self.until(|runs| runs.open >= self.children.len()).await? {
             let running = self.ledger.standing(&self.children).running;
             return Err(BenchError::NotRunning { running, children: self.children.len() });
         }
@@ -232,10 +257,25 @@ impl Trial {
         }
     }
 
-    /// Waits until no run has begun for a while.
-    async fn settle(&self) {
-        while !self.ledger.changes_since(self.ledger.now().saturating_sub(QUIET)).began.is_empty() {
+    /// Waits until something holds of the runs; whether it did in time.
+    async fn until(&self, holds: impl Fn(Totals) -> bool) -> Result<bool, BenchError> {
+        let deadline = Instant::now() + LOST_AFTER;
+        while Instant::now() < deadline {
+            self.fleet.read_spans()?;
+            if holds(self.ledger.totals()) {
+                return Ok(true);
+            }
             sleep(LOOK_EVERY).await;
+        }
+        Ok(false)
+    }
+
+    /// Waits until no run has begun or ended for a while.
+    async fn settle(&self) {
+        while let Some(rest) =
+            (self.ledger.totals().changed_at + QUIET).checked_sub(self.ledger.now())
+        {
+            sleep(rest).await;
         }
     }
 

@@ -232,6 +232,15 @@ impl Fleet {
         Ok(Some(killed))
     }
 
+    /// Stops an agent where it is, as `kill -STOP` does, or lets it go on.
+    ///
+    /// # Errors
+    /// What the system says, or that there is no such agent. Nothing was changed.
+    pub fn freeze(&self, name: &str, is_frozen: bool) -> io::Result<()> {
+        let (_, process) = self.processes.get(name).ok_or(io::ErrorKind::NotFound)?;
+        process.freeze(is_frozen)
+    }
+
     /// Kills every agent.
     ///
     /// # Errors

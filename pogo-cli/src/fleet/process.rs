@@ -113,6 +113,22 @@ impl Process {
         reaped.await.map_err(io::Error::other)?
     }
 
+    /// Stops the process where it is, or lets it go on.
+    #[cfg(unix)]
+    pub(super) fn freeze(&self, is_frozen: bool) -> io::Result<()> {
+        use rustix::process::{Pid, Signal, kill_process};
+        let child = self.child.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        Ok(kill_process(
+            Pid::from_child(child),
+            if is_frozen { Signal::STOP } else { Signal::CONT },
+        )?)
+    }
+
+    #[cfg(not(unix))]
+    pub(super) fn freeze(&self, _: bool) -> io::Result<()> {
+        Err(io::Error::other("this system has no signal that stops a process"))
+    }
+
     /// Asks the process to end, and kills it where it does not.
     pub(super) async fn stop(mut self) {
         let child = self.child.take();

@@ -24,6 +24,28 @@ pub(super) struct Book {
     children: BTreeMap<String, Track>,
     /// Overlaps among the runs that were folded away.
     folded: u64,
+    pub(super) totals: Totals,
+}
+
+/// What is known without a look at each child, which would take the processor from what is measured.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Runs that have begun.
+    pub begun: usize,
+    /// Runs that are under way.
+    pub open: usize,
+    /// When a run last began or ended.
+    pub changed_at: Duration,
+}
+
+impl Totals {
+    fn end(&mut self, run: &mut Run, at: Duration) {
+        if run.ended_at.is_none() {
+            run.ended_at = Some(at);
+            self.open -= 1;
+            self.changed_at = self.changed_at.max(at);
+        }
+    }
 }
 
 /// The runs of one child, by when they began.
@@ -83,12 +105,15 @@ impl Book {
         let place = track.runs.partition_point(|other| other.began_at <= at);
         track.runs.insert(place, run);
         self.folded += track.fold(at);
+        self.totals.begun += 1;
+        self.totals.open += 1;
+        self.totals.changed_at = self.totals.changed_at.max(at);
     }
 
     pub(super) fn end(&mut self, child: &str, key: RunKey, at: Duration) {
         let runs = self.children.get_mut(child).map(|track| track.runs.iter_mut());
         if let Some(run) = runs.and_then(|mut runs| runs.find(|run| run.key == key)) {
-            run.ended_at.get_or_insert(at);
+            self.totals.end(run, at);
         }
     }
 
@@ -98,7 +123,7 @@ impl Book {
         for run in runs.filter(|run| run.key.process == process) {
             // A run that began as the process ended cannot have ended before.
             let at = at.max(run.began_at);
-            run.ended_at.get_or_insert(at);
+            self.totals.end(run, at);
         }
     }
 

@@ -20,7 +20,7 @@ use std::{
 use tokio::sync::Notify;
 
 use self::book::Book;
-pub use self::book::{Changes, RunKey, Standing};
+pub use self::book::{Changes, RunKey, Standing, Totals};
 use crate::clock::monotonic;
 
 /// The spans of all runs; a cheap handle.
@@ -140,6 +140,11 @@ impl Ledger {
         self.book().overlaps()
     }
 
+    /// Sums over all runs.
+    pub fn totals(&self) -> Totals {
+        self.book().totals
+    }
+
     /// The children that run on each member.
     pub fn by_member(&self) -> BTreeMap<String, BTreeSet<String>> {
         self.book().by_member()
@@ -164,9 +169,11 @@ impl Ledger {
             // Made before looking, or a span that opens in between would be missed.
             let mut changed = std::pin::pin!(self.inner.changed.notified());
             changed.as_mut().enable();
-            let standing = self.standing(children);
-            if standing.running == children.len() {
-                return standing;
+            if self.totals().open >= children.len() {
+                let standing = self.standing(children);
+                if standing.running == children.len() {
+                    return standing;
+                }
             }
             changed.await;
         }
