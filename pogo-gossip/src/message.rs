@@ -62,6 +62,13 @@ pub enum Message<A = SocketAddr> {
     Counted(u64),
 }
 
+impl<A> Message<A> {
+    /// Whether it goes on with a delta that an earlier message began.
+    pub const fn is_part(&self) -> bool {
+        matches!(self, Self::Owned(delta) if delta.part > 0)
+    }
+}
+
 /// Who is at this end of a link, and what it knows of the others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello<A = SocketAddr> {

@@ -24,8 +24,12 @@ use crate::{LOG, codec::Refusal, engine::LinkId};
 /// The length of a frame's header, which says how long the rest is.
 pub const FRAME_HEADER: usize = 4;
 
-/// What may wait to be written to one link. More, and the link closes: it does not keep up.
+/// What may wait to be written to one link, beside [parts](Encoder::is_part). More, and the link closes: it does not
+/// keep up.
 pub const OUTBOUND_BYTES: usize = 16 * 1024 * 1024;
+
+/// What may wait beside that of messages that are only of use together.
+const WHOLE_BYTES: usize = crate::owned::DELTA_BYTES;
 
 /// What may wait of what goes ahead of the rest.
 const URGENT_BYTES: usize = 64 * 1024;
@@ -54,6 +58,12 @@ pub trait Encoder {
     /// # Errors
     /// [`Refusal`]; nothing was appended, and the stream may go on.
     fn encode(&mut self, message: &Self::Message, out: &mut Vec<u8>) -> Result<(), Refusal>;
+
+    /// Whether a message is a part of a whole that is sent at once, as all reports of a member are to a newcomer. That
+    /// much waits then says nothing of the other side, and over the next link it would be as much.
+    fn is_part(_message: &Self::Message) -> bool {
+        false
+    }
 }
 
 /// Makes messages of frames.
@@ -159,6 +169,8 @@ struct Queue {
     bytes: usize,
     /// What is being written of it.
     writing: usize,
+    /// So much of it at most is parts of wholes.
+    parts: usize,
     closing: bool,
 }
 
@@ -192,7 +204,7 @@ impl<E: Encoder> Link<E> {
     /// # Errors
     /// [`SendError`]; the message is not sent, and the link is to be closed.
     pub fn send(&mut self, message: &E::Message) -> Result<(), SendError> {
-        self.queue(|encoder, out| encoder.encode(message, out))
+        self.append(E::is_part(message), |encoder, out| encoder.encode(message, out))
     }
 
     /// Queues what `encode` appends, whole frames or nothing.
@@ -203,6 +215,14 @@ impl<E: Encoder> Link<E> {
         &mut self,
         encode: impl FnOnce(&mut E, &mut Vec<u8>) -> Result<(), Refusal>,
     ) -> Result<(), SendError> {
+        self.append(false, encode)
+    }
+
+    fn append(
+        &mut self,
+        is_part: bool,
+        encode: impl FnOnce(&mut E, &mut Vec<u8>) -> Result<(), Refusal>,
+    ) -> Result<(), SendError> {
         let mut queue = self.outbox.lock();
         if queue.blocks.back().is_none_or(|block| block.len() >= BLOCK_BYTES) {
             queue.blocks.push_back(Vec::new());
@@ -211,9 +231,10 @@ impl<E: Encoder> Link<E> {
         let before = block.len();
         let encoded = encode(&mut self.encoder, block).map_err(SendError::Message);
         let added = block.len() - before;
+        queue.parts = queue.parts.min(queue.bytes) + if is_part { added } else { 0 };
         queue.bytes += added;
         encoded?;
-        if queue.bytes > OUTBOUND_BYTES {
+        if queue.bytes > OUTBOUND_BYTES + queue.parts.min(WHOLE_BYTES) {
             return Err(SendError::Overflow);
         }
         drop(queue);

@@ -118,7 +118,7 @@ impl<A: Address> Engine<A> {
     /// not everybody has a link to everybody. Who made a mark that comes second is told what stands
     /// here, ahead of the acknowledgement.
     fn merge_and_forward(&mut self, came_over: LinkId, records: Vec<(ScopedKey, Record)>) {
-        let (mut applied, mut outranking) = (Vec::new(), Vec::new());
+        let (mut applied, mut outranking) = (Vec::with_capacity(records.len()), Vec::new());
         for (key, record) in records.into_iter().filter(|(key, record)| is_legal(key, record)) {
             match self.shared.merge(key.clone(), record.clone()) {
                 Merged::Applied => applied.push((key, record)),

@@ -157,7 +157,7 @@ impl<A: Address> Engine<A> {
         if let Some(error) = size.or_else(|| self.skew.check_jump(self.now).err()) {
             return self.refuse(call, error);
         }
-        let mut written = Vec::new();
+        let mut written = Vec::with_capacity(puts.len());
         let mut outcomes = Vec::with_capacity(puts.len());
         for Put { key, record, .. } in puts {
             let scoped = ScopedKey { scope: scope.clone(), key };

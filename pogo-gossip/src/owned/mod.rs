@@ -19,6 +19,8 @@ use pogo_core::{
 };
 use serde::{Deserialize, Serialize};
 
+#[cfg(feature = "runtime")]
+pub(crate) use parts::DELTA_BYTES;
 pub use proof::{Proof, Signer, Written};
 pub use store::{Applied, OwnedStore};
 

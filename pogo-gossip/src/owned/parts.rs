@@ -14,7 +14,7 @@ use crate::{LOG, engine::LinkId, peer::PeerId};
 const PART_BYTES: usize = 64 << 10;
 
 /// The most that may wait on one link for its last part, in bytes.
-const WAITING_BYTES: usize = 256 << 20;
+pub(crate) const DELTA_BYTES: usize = 256 << 20;
 
 /// What a change takes beside its key and value, about.
 const CHANGE_BYTES: usize = 16;
@@ -124,7 +124,7 @@ impl Parts {
             return Joined::Whole(joined.delta);
         }
         let waiting = self.waiting.entry(link).or_default();
-        if *waiting + joined.bytes > WAITING_BYTES {
+        if *waiting + joined.bytes > DELTA_BYTES {
             tracing::warn!(
                 target: LOG,
                 ?link,

@@ -28,6 +28,10 @@ impl link::Encoder for Encoder {
     fn encode(&mut self, message: &Message, out: &mut Vec<u8>) -> Result<(), Refusal> {
         self.0.seal(message, out)
     }
+
+    fn is_part(message: &Message) -> bool {
+        message.is_part()
+    }
 }
 
 impl link::Decoder for Decoder {

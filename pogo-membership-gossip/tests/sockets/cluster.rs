@@ -185,3 +185,15 @@ async fn join_as_the_last_session_ends_is_seen_by_the_others() {
         three.session.presence.leave().await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn newcomer_comes_into_step_with_more_reports_than_a_link_lets_wait() {
+    static REPORT: [u8; 4096] = [7; 4096];
+    let config = || loopback().timing(Timing::WAN);
+    let one = Member::join(config(), "one").await;
+    let reports: Vec<_> = (0..6_000).map(|n| owned(&format!("r/{n}"), &REPORT)).collect();
+    one.session.presence.publish(reports).await.unwrap();
+    let mut two = Member::join(seeded(config(), one.addr()), "member-two").await;
+    two.hears("all reports", |it| matches!(it, Event::Owned(_, all) if all.len() == 6_000)).await;
+    assert_eq!(one.traffic().overflows, 0);
+}

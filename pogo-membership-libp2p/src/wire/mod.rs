@@ -109,6 +109,10 @@ impl Encoder for Writer {
         }
         frame(&FrameRef::Message(message), out)
     }
+
+    fn is_part(message: &Message<Identity>) -> bool {
+        message.is_part()
+    }
 }
 
 impl<'a> Proofs<&'a [u8]> {
