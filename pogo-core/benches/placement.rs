@@ -6,7 +6,7 @@ use criterion::{BenchmarkId, Criterion, Throughput};
 
 use pogo_core::{
     id::{IdError, MemberName},
-    placement::{Candidate, ChildKey, owner, precedes, score},
+    placement::{Candidate, ChildKey, Lanes, MemberKey, owner, precedes, score},
 };
 
 const JOIN_CHILDREN: u64 = 1_000_000;
@@ -64,19 +64,29 @@ fn join_of_one_member(criterion: &mut Criterion) -> Result<(), IdError> {
         });
     }
 
-    // With the owner's score kept beside each key, as placement allows where all weights are equal.
-    let all = candidates(&names, 1);
-    let Some((newcomer, others)) = all.split_last() else { return Ok(()) };
-    let kept: Vec<_> = keys
-        .iter()
-        .filter_map(|key| owner(*key, others).map(|owner| (*key, score(*key, owner.key()))))
-        .collect();
-    group.bench_function("equal, scores kept", |bencher| {
-        bencher.iter(|| {
-            let newcomer = black_box(newcomer.key());
-            kept.iter().filter(|(key, best)| score(*key, newcomer) > *best).count()
+    group.finish();
+    Ok(())
+}
+
+/// The same among 1,000 members as a node does it, with each set of instructions that this processor has.
+fn in_bulk(criterion: &mut Criterion) -> Result<(), IdError> {
+    let mut group = criterion.benchmark_group("bulk");
+    let members: Vec<_> = candidates(&names(1_000)?, 1).iter().map(Candidate::key).collect();
+    let keys = children(JOIN_CHILDREN);
+    let best = |key: &ChildKey| {
+        Some(score(*key, *members.get(Lanes::default().highest(*key, &members)?)?))
+    };
+    let scores: Vec<_> = keys.iter().filter_map(best).collect();
+    for lanes in Lanes::all() {
+        let mut each = keys.iter().copied().cycle();
+        group.bench_function(BenchmarkId::new("owner", lanes.name()), |bencher| {
+            bencher.iter(|| lanes.highest(each.next()?, black_box(&members)));
         });
-    });
+        group.bench_function(BenchmarkId::new("join", lanes.name()), |bencher| {
+            bencher
+                .iter(|| lanes.contested(MemberKey::new("newcomer"), black_box(1), &keys, &scores));
+        });
+    }
     group.finish();
     Ok(())
 }
@@ -88,6 +98,7 @@ fn main() -> Result<(), IdError> {
         .configure_from_args();
     owner_of_one_child(&mut criterion)?;
     join_of_one_member(&mut criterion)?;
+    in_bulk(&mut criterion)?;
     criterion.final_summary();
     Ok(())
 }

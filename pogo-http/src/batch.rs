@@ -41,8 +41,20 @@ pub(super) fn read(spec: &RawValue) -> Result<ChildSpec, ApiError> {
             "the spec has {len} bytes, of which its args may have 65536 as JSON"
         )));
     }
+    if let Some(spec) = as_written(spec) {
+        return Ok(spec);
+    }
     let spec = serde_json::from_str(spec.get()).map_err(|error| bad(error.to_string()))?;
     text::spec(spec).map_err(bad)
+}
+
+/// A spec of which nothing has to be completed or spelt otherwise, as programs write them: it needs no tree of values.
+fn as_written(spec: &RawValue) -> Option<ChildSpec> {
+    let spec: ChildSpec = serde_json::from_str(spec.get()).ok()?;
+    let labels = spec.labels.iter().chain(&spec.placement.require);
+    let is_spelt = |name: &str| text::name(name).is_ok_and(|spelt| spelt == name);
+    let are_spelt = labels.flat_map(<[_; 2]>::from).all(|name| is_spelt(name));
+    (are_spelt && is_spelt(spec.id.as_str()) && is_spelt(spec.kind.as_str())).then_some(spec)
 }
 
 /// The id of one of them, as it was written.

@@ -4,8 +4,8 @@
 //! Only changes are kept, the last ones of the whole cluster: a calm child costs nothing.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant, SystemTime},
 };
 
@@ -29,6 +29,8 @@ use super::{
 const KEPT: usize = 50_000;
 /// Changes of one child that are told.
 const TOLD: usize = 100;
+/// States that are looked through for an equal one.
+const RECENT: usize = 32;
 
 #[derive(Debug)]
 pub(super) struct History(Mutex<Known>);
@@ -38,7 +40,9 @@ struct Known {
     since: SystemTime,
     changes: VecDeque<Change>,
     /// How each child that is listed was last seen, to tell a change from a repetition.
-    last: BTreeMap<ChildId, (&'static str, Option<MemberName>)>,
+    last: HashMap<ChildId, Arc<Seen>>,
+    /// What was seen lately: many children change alike, and share it.
+    recent: VecDeque<Arc<Seen>>,
     /// Instances here that give way to another, and since when.
     beside: BTreeMap<ChildId, Instant>,
     overlaps: BTreeMap<ChildId, Spans>,
@@ -49,11 +53,16 @@ struct Change {
     child: ChildId,
     at: SystemTime,
     instant: Instant,
+    to: Arc<Seen>,
+    /// Whether it ran until then.
+    ran: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Seen {
     state: &'static str,
     member: Option<MemberName>,
     why: String,
-    /// Whether it ran until then.
-    ran: bool,
 }
 
 /// One change, as it is told.
@@ -98,7 +107,8 @@ impl Default for History {
         Self(Mutex::new(Known {
             since: SystemTime::now(),
             changes: VecDeque::new(),
-            last: BTreeMap::new(),
+            last: HashMap::new(),
+            recent: VecDeque::new(),
             beside: BTreeMap::new(),
             overlaps: BTreeMap::new(),
         }))
@@ -121,9 +131,9 @@ impl History {
         let skipped = of_child.len().saturating_sub(TOLD);
         let transitions = of_child.iter().skip(skipped).map(|change| Transition {
             at: rfc3339(change.at),
-            state: change.state,
-            member: change.member.clone(),
-            why: change.why.clone(),
+            state: change.to.state,
+            member: change.to.member.clone(),
+            why: change.to.why.clone(),
         });
         Told {
             since: rfc3339(known.since),
@@ -139,8 +149,13 @@ impl History {
     }
 }
 
-fn seen(child: &ChildInfo) -> (&'static str, Option<MemberName>) {
-    (child.status.name(), child.member.clone())
+fn seen(child: &ChildInfo) -> Seen {
+    let why = match &child.finding {
+        // That is what it does, and not why.
+        Some(_) if child.status == pogo_core::node::Status::Running => String::new(),
+        _ => words::note(child),
+    };
+    Seen { state: child.status.name(), member: child.member.clone(), why }
 }
 
 impl Known {
@@ -148,7 +163,8 @@ impl Known {
     fn compare(&mut self, children: &[ChildInfo]) {
         if self.last.is_empty() {
             // What was so before anybody watched is no change.
-            self.last = children.iter().map(|child| (child.id.clone(), seen(child))).collect();
+            self.last =
+                children.iter().map(|child| (child.id.clone(), self.share(seen(child)))).collect();
             return;
         }
         // Their ends may be among what was missed.
@@ -166,7 +182,8 @@ impl Known {
 
     fn part_from(&mut self, id: &ChildId) {
         if self.last.remove(id).is_some() {
-            self.add(id, "gone", None, String::new());
+            let gone = self.share(Seen { state: "gone", member: None, why: String::new() });
+            self.add(id, gone, false);
         }
     }
 
@@ -188,32 +205,33 @@ impl Known {
     }
 
     fn see(&mut self, child: &ChildInfo) {
-        let now = seen(child);
-        if self.last.get(&child.id) == Some(&now) {
+        let last = self.last.get(&child.id);
+        if last.is_some_and(|last| last.state == child.status.name() && last.member == child.member)
+        {
             return;
         }
-        let why = match &child.finding {
-            // That is what it does, and not why.
-            Some(_) if child.status == pogo_core::node::Status::Running => String::new(),
-            _ => words::note(child),
-        };
-        self.add(&child.id, now.0, now.1.clone(), why);
-        self.last.insert(child.id.clone(), now);
+        let ran = last.is_some_and(|last| last.state == "running");
+        let now = self.share(seen(child));
+        self.last.insert(child.id.clone(), Arc::clone(&now));
+        self.add(&child.id, now, ran);
     }
 
-    fn add(
-        &mut self,
-        child: &ChildId,
-        state: &'static str,
-        member: Option<MemberName>,
-        why: String,
-    ) {
+    fn share(&mut self, seen: Seen) -> Arc<Seen> {
+        if let Some(equal) = self.recent.iter().find(|it| ***it == seen) {
+            return Arc::clone(equal);
+        }
+        let seen = Arc::new(seen);
+        self.recent.truncate(RECENT - 1);
+        self.recent.push_front(Arc::clone(&seen));
+        seen
+    }
+
+    fn add(&mut self, child: &ChildId, to: Arc<Seen>, ran: bool) {
         if self.changes.len() == KEPT {
             self.changes.pop_front();
         }
-        let ran = self.last.get(child).is_some_and(|(state, _)| *state == "running");
         let (at, instant, child) = (SystemTime::now(), Instant::now(), child.clone());
-        self.changes.push_back(Change { child, at, instant, state, member, why, ran });
+        self.changes.push_back(Change { child, at, instant, to, ran });
     }
 }
 
@@ -221,11 +239,11 @@ impl Known {
 fn gaps(changes: &[&Change]) -> Spans {
     let (mut gaps, mut away) = (Spans::default(), None);
     for change in changes {
-        if change.state == "running" {
+        if change.to.state == "running" {
             if let Some(since) = away.take() {
                 gaps.take(change.instant.saturating_duration_since(since));
             }
-        } else if change.state == "gone" {
+        } else if change.to.state == "gone" {
             // Whoever starts it under the same id begins anew.
             away = None;
         } else if change.ran && away.is_none() {

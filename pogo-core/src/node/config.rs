@@ -30,7 +30,7 @@ pub struct Config {
     pub handover_timeout: Duration,
     /// Overrides the backend's bound on settling after an addition (R6).
     pub view_settle: Option<Duration>,
-    /// How long a user's request is tried.
+    /// How long a user's request is tried; of one that waits for room, since its last progress (R3).
     pub request_timeout: Duration,
 }
 

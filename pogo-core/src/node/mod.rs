@@ -154,6 +154,7 @@ impl Node {
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),
         }
+        self.fill_window();
         self.reconcile();
         self.continue_departure();
         self.flush();
@@ -200,7 +201,7 @@ impl Node {
                     self.publisher.resume();
                 }
                 Timer::Child(id) => self.on_child_due(&id),
-                Timer::Request(request) => self.on_request_overdue(request),
+                Timer::Request(request) => self.on_request_due(request),
                 Timer::Tenure => self.on_tenure_due(),
                 Timer::Leaving => self.on_departure_due(),
             }

@@ -172,7 +172,7 @@ pub enum RequestError {
     /// The backend did not take it in time; nothing is known to have changed. Retry.
     #[error("not accepted within {waited:?}: {source}")]
     Unavailable {
-        /// How long it was tried.
+        /// How long it was tried without progress.
         waited: Duration,
         /// The last failure.
         source: MembershipError,
@@ -180,7 +180,7 @@ pub enum RequestError {
     /// The backend gave no answer in time; it may or may not have been done. Retrying is safe.
     #[error("no answer within {waited:?}: {source}")]
     Unknown {
-        /// How long it was tried.
+        /// How long it was tried without progress.
         waited: Duration,
         /// The last failure.
         source: MembershipError,

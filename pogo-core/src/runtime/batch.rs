@@ -1,8 +1,7 @@
 //! Starting many children in one request.
 
-use std::collections::BTreeSet;
-
 use futures_util::future::join_all;
+use rustc_hash::FxHashSet;
 
 use super::supervisor::{Batch, Inner};
 use crate::{
@@ -17,7 +16,7 @@ type Outcome = Result<Started, StartChildError>;
 
 /// Refuses here what needs no cluster, and asks the node for the rest; one outcome per spec.
 pub(super) async fn start(inner: &Inner, specs: Vec<ChildSpec>, batch: Batch) -> Vec<Outcome> {
-    let mut seen = BTreeSet::new();
+    let mut seen = FxHashSet::default();
     let mut checks = Vec::with_capacity(specs.len());
     for spec in &specs {
         checks.push(if seen.insert(&spec.id) {
@@ -44,8 +43,7 @@ pub(super) async fn start(inner: &Inner, specs: Vec<ChildSpec>, batch: Batch) ->
     checks.into_iter().map(outcome).collect()
 }
 
-/// Asks for each part by itself, all at once: a part has its own time to be answered, and the driver
-/// does other work between two.
+/// Asks for each part by itself, all at once: the driver does other work between two.
 async fn ask_in_parts(inner: &Inner, specs: Vec<ChildSpec>) -> Vec<Outcome> {
     let mut specs = specs.into_iter().peekable();
     let mut parts = Vec::new();

@@ -137,6 +137,7 @@ impl ChildRunner {
             Fence::over(lease, Arc::clone(clock), *ttl)
         });
         self.runs.start(member, start, fence);
+        self.runs.launch();
     }
 
     /// Carries out [`Output::StopChild`](crate::node::Output::StopChild).

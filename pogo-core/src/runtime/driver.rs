@@ -117,11 +117,13 @@ impl Driver {
                     Wake::Timer => false,
                 };
         }
+        self.observers.flush(self.node.inspect());
         self.ready.send_replace(false);
         self.ready
     }
 
     async fn wait(&mut self) -> Wake {
+        self.observers.flush(self.node.inspect());
         let now = self.clock.now().mono;
         let due = self.node.poll_timeout().into_iter().chain(self.runs.next_alarm()).min();
         let timer = async {
@@ -179,6 +181,7 @@ impl Driver {
     /// Takes a notice and those that wait behind it, so that what they change is published
     /// together: one by one, each would wake every member.
     fn on_notices(&mut self, first: Notice) -> bool {
+        self.node.hold_reports(true);
         let mut stopped = self.on_notice(first);
         let mut taken = 1;
         while taken < NOTICES
@@ -188,7 +191,8 @@ impl Driver {
             stopped = self.ring() || self.on_notice(notice);
             taken += 1;
         }
-        stopped
+        self.node.hold_reports(false);
+        stopped || self.handle(Input::Timeout)
     }
 
     fn on_notice(&mut self, notice: Notice) -> bool {
@@ -264,6 +268,7 @@ impl Driver {
         while let Some(output) = self.node.poll_output() {
             stopped |= self.execute(now, output);
         }
+        self.runs.launch();
         let ready = self.node.inspect().is_ready();
         self.ready.send_if_modified(|known| std::mem::replace(known, ready) != ready);
         stopped
@@ -296,7 +301,7 @@ impl Driver {
             }
             Output::Event(event) => {
                 self.tally.note(now.mono, &event, self.node.inspect());
-                self.observers.publish(event);
+                self.observers.publish(event, self.node.inspect());
             }
             Output::Stopped => return true,
         }

@@ -3,22 +3,22 @@
 //! The stream begins with a snapshot taken between two inputs of the node, and a reader that lags
 //! is told so and gets a new one: folding it always gives what `inspect` shows (law L8).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use futures_core::Stream;
 use futures_util::stream;
 use serde::Serialize;
-use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
-use super::driver::Command;
+use super::{
+    backlog::{Missed, Reader, Writer},
+    driver::Command,
+};
 use crate::{
     id::ChildId,
     membership::Health,
     node::{ChildInfo, Event, Inspect, Listing, MemberView},
 };
-
-/// Events kept for a reader that is behind.
-const KEPT: usize = 4096;
 
 /// One item of the stream of events.
 #[derive(Debug, Clone)]
@@ -28,7 +28,8 @@ pub enum EventItem {
     Snapshot(Snapshot),
     /// What happened since.
     Event(Event),
-    /// The reader was too slow and missed events; a snapshot follows.
+    /// The reader missed events, being behind by more than 4,096 and by more than there are children; a snapshot
+    /// follows.
     Lagged {
         /// How many it missed.
         missed: u64,
@@ -51,7 +52,7 @@ pub struct Snapshot {
 #[derive(Debug)]
 pub(super) struct Subscription {
     snapshot: Snapshot,
-    events: broadcast::Receiver<Arc<Event>>,
+    events: Reader,
 }
 
 /// The stream of events of a supervisor; it does not keep the supervisor alive.
@@ -65,7 +66,7 @@ pub struct Events {
 enum State {
     Idle,
     Asked(oneshot::Receiver<Subscription>),
-    Live(broadcast::Receiver<Arc<Event>>),
+    Live(Reader),
 }
 
 impl Events {
@@ -90,10 +91,9 @@ impl Events {
                     self.state = State::Live(events);
                     return Some(EventItem::Snapshot(snapshot));
                 }
-                State::Live(events) => match events.recv().await {
-                    Ok(event) => return Some(EventItem::Event(Arc::unwrap_or_clone(event))),
-                    Err(broadcast::error::RecvError::Closed) => return None,
-                    Err(broadcast::error::RecvError::Lagged(missed)) => {
+                State::Live(events) => match events.next().await {
+                    Ok(event) => return event.map(EventItem::Event),
+                    Err(Missed(missed)) => {
                         self.state = State::Idle;
                         return Some(EventItem::Lagged { missed });
                     }
@@ -151,7 +151,7 @@ impl ChildWatch {
 /// The driver's side: whom to tell.
 #[derive(Debug)]
 pub(super) struct Observers {
-    events: broadcast::Sender<Arc<Event>>,
+    events: Writer,
     watches: BTreeMap<ChildId, watch::Sender<Option<ChildInfo>>>,
     /// Number of watches at which those that nobody reads are dropped.
     sweep_at: usize,
@@ -159,27 +159,33 @@ pub(super) struct Observers {
 
 impl Observers {
     pub(super) fn new() -> Self {
-        Self { events: broadcast::Sender::new(KEPT), watches: BTreeMap::new(), sweep_at: 64 }
+        Self { events: Writer::default(), watches: BTreeMap::new(), sweep_at: 64 }
     }
 
-    pub(super) fn publish(&self, event: Event) {
+    pub(super) fn publish(&mut self, event: Event, node: Inspect<'_>) {
         if let Event::Child(child) = &event {
             self.set(&child.id, Some(child));
         } else if let Event::ChildGone { id } = &event {
             self.set(id, None);
         }
-        if self.events.receiver_count() > 0 {
-            drop(self.events.send(Arc::new(event)));
+        if self.events.push(event) {
+            self.flush(node);
         }
     }
 
-    pub(super) fn subscribe(&self, node: Inspect<'_>) -> Subscription {
+    /// Lets readers have what was published.
+    pub(super) fn flush(&mut self, node: Inspect<'_>) {
+        self.events.send(node.known());
+    }
+
+    pub(super) fn subscribe(&mut self, node: Inspect<'_>) -> Subscription {
+        self.flush(node);
         let snapshot = Snapshot {
             members: node.members(),
             children: node.children(Listing::Global),
             health: node.health().clone(),
         };
-        Subscription { snapshot, events: self.events.subscribe() }
+        Subscription { snapshot, events: self.events.reader() }
     }
 
     pub(super) fn watch(

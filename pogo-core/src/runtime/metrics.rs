@@ -2,11 +2,13 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use rustc_hash::FxHashMap;
+
 use super::histogram::Histogram;
 use crate::{
     id::{ChildId, MemberName},
     membership::{DownReason, Health, MemberStatus},
-    node::{Event, ExitReason, Inspect, Listing, Status, StopReason},
+    node::{Event, ExitReason, Inspect, Status, StopReason},
     time::Timestamp,
 };
 
@@ -60,7 +62,7 @@ pub(super) struct Tally {
     /// When members failed that were not seen since.
     missing: BTreeMap<MemberName, Timestamp>,
     /// Children that ran and do not, and since when.
-    away: BTreeMap<ChildId, Timestamp>,
+    away: FxHashMap<ChildId, Timestamp>,
     /// Instances here that give way, and since when another runs beside them.
     beside: BTreeMap<ChildId, Timestamp>,
 }
@@ -137,14 +139,16 @@ impl Tally {
         }
         // One without children shows 0.
         let mut children: BTreeMap<_, _> = Status::NAMES.map(|status| (status, 0)).into();
-        for child in node.children(Listing::Global) {
+        let mut local_children = 0;
+        for (child, is_here) in node.each() {
+            local_children += u64::from(is_here);
             *children.entry(child.status.name()).or_default() += 1;
         }
         Metrics {
             members_missing: self.missing.iter().filter(is_missing).count() as u64,
             members,
             children,
-            local_children: node.children(Listing::Local).len() as u64,
+            local_children,
             backend_healthy: *node.health() == Health::Healthy,
             ..self.counted.clone()
         }

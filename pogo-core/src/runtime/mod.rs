@@ -12,6 +12,7 @@
 //!
 //! Everything that decides is in [`crate::node`]; here it is only executed.
 
+mod backlog;
 mod batch;
 mod builder;
 mod calls;

@@ -160,16 +160,9 @@ impl Run {
         !self.is_over() && !self.fence.as_ref().is_some_and(Fence::is_past)
     }
 
-    /// Starts the run on the caller's runtime.
-    pub(super) fn launch(self: &Arc<Self>, kind: Option<Arc<dyn Runnable>>) {
-        // Made here: a runtime that is gone drops the task unpolled, and the notice goes out.
-        let exit = ExitNotice { run: Arc::clone(self), reason: ExitReason::Aborted };
-        self.runtime.spawn(async move {
-            let mut exit = exit;
-            let run = Arc::clone(&exit.run);
-            exit.reason = run.run_to_end(kind).await;
-            run.end_tasks().await;
-        });
+    /// Makes it ready to be spawned.
+    pub(super) fn prepare(self: &Arc<Self>, kind: Option<Arc<dyn Runnable>>) -> Prepared {
+        Prepared { exit: ExitNotice { run: Arc::clone(self), reason: ExitReason::Aborted }, kind }
     }
 
     /// Changes what the run is told, and wakes it.
@@ -273,6 +266,32 @@ impl Run {
     fn notify(&self, notice: Notice) {
         // Without a driver nobody listens, and the run was told to abort.
         drop(self.notices.send(notice));
+    }
+}
+
+/// A run without its task. Where it is dropped, as by a runtime that is gone, its last notice goes out.
+pub(super) struct Prepared {
+    exit: ExitNotice,
+    kind: Option<Arc<dyn Runnable>>,
+}
+
+impl Prepared {
+    /// Starts the run on the caller's runtime.
+    pub(super) fn spawn(self) {
+        let Self { mut exit, kind } = self;
+        let runtime = exit.run.runtime.clone();
+        runtime.spawn(async move {
+            let run = Arc::clone(&exit.run);
+            exit.reason = run.run_to_end(kind).await;
+            run.end_tasks().await;
+            drop(exit);
+        });
+    }
+}
+
+impl std::fmt::Debug for Prepared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Prepared").field(&self.exit.run.start.run).finish()
     }
 }
 

@@ -22,7 +22,7 @@ use super::{
     fence::Fence,
     gate::Gate,
     kind::Kinds,
-    run::{Notice, Run},
+    run::{Notice, Prepared, Run},
 };
 use crate::{
     id::{MemberName, RunId},
@@ -33,6 +33,9 @@ use crate::{
 
 /// How long an aborted run may take before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
+
+/// Runs that are spawned together at most.
+const TOGETHER: usize = 128;
 
 /// The runs that have not exited.
 #[derive(Debug)]
@@ -49,6 +52,7 @@ pub(super) struct Runs {
     /// Whether the process ends where a strict run is still there past its deadline.
     abort_past_deadline: bool,
     live: BTreeMap<RunId, Live>,
+    prepared: Vec<Prepared>,
     alarms: BTreeSet<(Timestamp, RunId)>,
 }
 
@@ -79,6 +83,7 @@ impl Runs {
             commands: None,
             abort_past_deadline: false,
             live: BTreeMap::new(),
+            prepared: Vec::new(),
             alarms: BTreeSet::new(),
         }
     }
@@ -108,6 +113,7 @@ impl Runs {
         &self.runtime
     }
 
+    /// Adds a run; it begins with the next [`launch`](Self::launch) at the latest.
     pub(super) fn start(&mut self, member: MemberName, start: StartChild, fence: Option<Fence>) {
         let id = start.run;
         let code = self.kinds.code(&start.spec.kind);
@@ -115,8 +121,21 @@ impl Runs {
         let guards = (fence, Arc::clone(&self.gate));
         let run = Run::new(start, member, guards, self.runtime.clone(), line);
         self.here.begin(Arc::clone(&run));
-        run.launch(code);
+        self.prepared.push(run.prepare(code));
         self.live.insert(id, Live { run, alarm: None, stops_until: Timestamp::MAX });
+        if self.prepared.len() >= TOGETHER {
+            self.launch();
+        }
+    }
+
+    /// Spawns the runs that were added. Many are spawned from within their runtime: from here each would wake a thread.
+    pub(super) fn launch(&mut self) {
+        let prepared = std::mem::take(&mut self.prepared).into_iter();
+        if prepared.len() > 1 {
+            self.runtime.spawn(async move { prepared.for_each(Prepared::spawn) });
+        } else {
+            prepared.for_each(Prepared::spawn);
+        }
     }
 
     /// Tells a run to stop; told again, the tighter bound holds. A strict run is bound by its lease, too

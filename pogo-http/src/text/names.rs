@@ -28,6 +28,9 @@ pub struct NameError {
 /// # Errors
 /// [`NameError`], which names the character.
 pub fn name(text: &str) -> Result<String, NameError> {
+    if text.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Ok(text.to_owned());
+    }
     let name = written_once(text);
     // Control characters are refused by the type, which says where they are.
     let hidden = marked(&name).find_map(|(c, mark)| Some((c, mark.filter(|_| !c.is_control())?)));

@@ -487,7 +487,7 @@ fn plan_orphan(child: &Child, spec: &ChildSpec, scene: &Scene<'_>) -> Step {
 
 /// Nothing is in the way but perhaps its claim.
 fn plan_claim(child: &Child) -> Step {
-    match &child.claim_held_by {
+    match child.claim_held_by.as_deref() {
         Some(by) => Step::Blocked(PendingReason::ClaimHeld { by: by.clone() }),
         None => Step::Prepare,
     }

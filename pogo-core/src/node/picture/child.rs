@@ -54,7 +54,7 @@ pub(in crate::node) struct Child {
     /// Who was released it last by a report that is gone, and since when (R7).
     pub(in crate::node) passed_on: Option<Box<(BootId, Timestamp)>>,
     /// The member that holds its claim, when asked last.
-    pub(in crate::node) claim_held_by: Option<MemberName>,
+    pub(in crate::node) claim_held_by: Option<Box<MemberName>>,
     /// The token of the claim, while this member holds it.
     pub(in crate::node) claim: Option<FencingToken>,
     /// Whether it may have passed on, and is asked for again.
@@ -89,11 +89,11 @@ pub(in crate::node) struct Desired {
 }
 
 /// A spec record without its spec.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) struct SpecRecordHead {
     pub(in crate::node) generation: crate::id::Generation,
     pub(in crate::node) restarts_asked: u64,
-    pub(super) over: Option<Version>,
+    pub(super) over: Option<Box<Version>>,
 }
 
 impl Desired {
@@ -102,7 +102,7 @@ impl Desired {
             let head = SpecRecordHead {
                 generation: record.generation,
                 restarts_asked: record.restarts_asked,
-                over: record.over,
+                over: record.over.map(Box::new),
             };
             (Arc::new(record.spec), head)
         });

@@ -326,7 +326,7 @@ fn mark(is_marked: &mut bool, queue: &mut VecDeque<ChildId>, id: &ChildId) {
 
 /// The first of a queue; an empty one gives back the room that a burst took.
 pub(in crate::node) fn pop<T>(queue: &mut VecDeque<T>) -> Option<T> {
-    const USUAL: usize = 1024;
+    const USUAL: usize = 4096;
     if queue.is_empty() && queue.capacity() > USUAL {
         queue.shrink_to(USUAL);
     }

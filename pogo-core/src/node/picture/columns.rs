@@ -68,7 +68,10 @@ fn set<T>(column: &mut [T], place: usize, value: T) {
 }
 
 fn places_of<T: Copy + Eq>(column: &[T], value: T) -> impl Iterator<Item = usize> {
-    // Without a branch, so that a block takes a few instructions.
+    #[expect(
+        clippy::needless_bitwise_bool,
+        reason = "without a branch a block takes a few instructions"
+    )]
     let has_it = move |block: &[T]| block.iter().fold(false, |has, it| has | (*it == value));
     let blocks = column.chunks(BLOCK).enumerate().filter(move |(_, block)| has_it(block));
     let entries = blocks.flat_map(|(number, block)| (number * BLOCK..).zip(block));
@@ -77,5 +80,5 @@ fn places_of<T: Copy + Eq>(column: &[T], value: T) -> impl Iterator<Item = usize
 
 #[expect(clippy::cast_possible_truncation, reason = "any of its random bits will do")]
 const fn hash(boot: BootId) -> u32 {
-    (boot.bits() ^ boot.bits() >> 64) as u32
+    boot.bits().wrapping_add(boot.bits() >> 64) as u32
 }

@@ -130,10 +130,10 @@ impl Node {
         let crashed = reason != DownReason::Left;
         let delay = self.config.failover_delay;
         if let Some(child) = self.children.edit(id) {
-            let report = child.report_by(boot).cloned();
+            let report = child.reports.iter().find(|seen| seen.by == boot);
             match report {
                 Some(Seen { report, since, saw_ready, .. }) if crashed => {
-                    let fresh = saw_ready && now.since(since) <= JUST_STARTED;
+                    let fresh = *saw_ready && now.since(*since) <= JUST_STARTED;
                     let starting = report.phase == ReportPhase::Starting
                         || (fresh && report.phase == ReportPhase::Running);
                     if starting && !planted("death strikes nobody") {

@@ -109,7 +109,7 @@ impl Node {
         let loser = self.children.get(id).and_then(|child| child.desired.as_ref());
         let Some(loser) = loser.map(|it| it.stamp.version) else { return };
         let Some((_, head)) = &winner.value else { return };
-        let unseen = head.over.is_none_or(|over| over < loser);
+        let unseen = head.over.as_deref().is_none_or(|over| *over < loser);
         let by = winner.stamp.version.author;
         if loser.author == self.boot && by != self.boot && unseen {
             self.tell(Event::Overwritten { id: id.clone(), by: by.to_string() });

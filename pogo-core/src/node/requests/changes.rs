@@ -29,7 +29,8 @@ enum Next {
 }
 
 impl Node {
-    pub(super) fn enqueue(&mut self, id: ChangeId, change: Change) {
+    pub(super) fn begin_change(&mut self, id: ChangeId, change: Change) {
+        self.requests.window.take(&change);
         let child = id.child.clone();
         let open = OpenChange {
             id,
@@ -40,13 +41,15 @@ impl Node {
             is_repeat: false,
             shared: None,
         };
-        self.requests.changes.entry(child.clone()).or_default().push_back(open);
+        let queue = self.requests.changes.entry(child.clone());
+        queue.or_insert_with(|| VecDeque::with_capacity(1)).push_back(open);
         self.advance(&child);
     }
 
     /// A session is live again: what waited goes on.
     pub(in crate::node) fn resume_changes(&mut self) {
-        let ids: Vec<_> = self.requests.changes.keys().cloned().collect();
+        let mut ids: Vec<_> = self.requests.changes.keys().cloned().collect();
+        ids.sort();
         for id in ids {
             self.advance(&id);
         }
@@ -220,7 +223,7 @@ impl Node {
         let child = &id.child;
         let desired = self.children.get(child).and_then(|child| child.desired.as_ref());
         let known = desired.map(|it| it.stamp);
-        let head = desired.and_then(|it| it.value.as_ref()).map(|(_, head)| *head);
+        let head = desired.and_then(|it| it.value.as_ref()).map(|(_, head)| head);
         let value = spec.map(|spec| SpecRecord {
             generation: head.map(|it| it.generation).unwrap_or_default().next(),
             restarts_asked: head.map_or(0, |it| it.restarts_asked) + u64::from(restart),
@@ -257,11 +260,14 @@ impl Node {
     /// Answers the first change of a child, which is no longer under way.
     fn finish_first(&mut self, id: &ChangeId, reply: Reply) {
         if let Some(queue) = self.requests.changes.get_mut(&id.child) {
-            queue.pop_front();
+            if let Some(open) = queue.pop_front() {
+                self.requests.window.free(&open.change);
+            }
             if queue.is_empty() {
-                self.requests.changes.remove(&id.child);
+                self.requests.changes.swap_remove(&id.child);
             }
         }
+        self.note_progress(id.request);
         self.finish(id.request, id.slot, reply);
     }
 

@@ -1,6 +1,8 @@
 //! A request comes in: what cannot be done is refused at once, the rest becomes changes of children.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
+
+use rustc_hash::FxHashSet;
 
 use super::open::{Change, ChangeId, Form};
 use crate::{
@@ -63,12 +65,12 @@ impl Node {
         all_or_nothing: bool,
     ) {
         let ids: Vec<_> = specs.iter().map(|spec| spec.id.clone()).collect();
-        let mut seen = BTreeSet::new();
+        let mut seen = FxHashSet::default();
         let checked: Vec<_> = specs
             .into_iter()
             .map(|spec| {
                 let first = seen.insert(spec.id.clone());
-                self.check_spec(spec, first)
+                self.check_spec(spec, first).map(Arc::new)
             })
             .collect();
         self.open_request(request, ids, Form::Start { all_or_nothing });
@@ -90,7 +92,7 @@ impl Node {
                 Err(refusal) => self.finish(request, slot, Reply::Started(vec![Err(refusal)])),
                 Ok(spec) => {
                     let id = ChangeId { child: spec.id.clone(), request, slot };
-                    self.enqueue(id, Change::Start { spec: Arc::new(spec), mode });
+                    self.enqueue(id, Change::Start { spec, mode });
                 }
             }
         }

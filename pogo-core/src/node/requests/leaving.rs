@@ -129,6 +129,7 @@ impl Node {
     }
 
     fn begin_leaving(&mut self) {
+        self.refuse_line();
         self.set_my_status(MemberStatus::Draining);
         for id in self.children.local_ids() {
             self.children.revisit(&id);

@@ -58,12 +58,13 @@ impl<'a> Inspect<'a> {
     /// The children, by id.
     pub fn children(&self, listing: Listing) -> Vec<ChildInfo> {
         match listing {
-            Listing::Global => self
-                .0
-                .children
-                .sorted()
-                .filter_map(|(id, child)| self.0.info_of(&id, child))
-                .collect(),
+            Listing::Global => {
+                let mut all = Vec::with_capacity(self.0.children.len());
+                all.extend(
+                    self.0.children.sorted().filter_map(|(id, child)| self.0.info_of(&id, child)),
+                );
+                all
+            }
             Listing::Local => self
                 .0
                 .children
@@ -82,6 +83,23 @@ impl<'a> Inspect<'a> {
     /// The number of listed children.
     pub fn count(&self) -> usize {
         self.0.children.iter().filter(|(_, child)| self.0.is_listed(child)).count()
+    }
+
+    /// The children, without a list of them and in any order; with each, whether this member has it.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn each(self) -> impl Iterator<Item = (ChildInfo, bool)> {
+        self.0.children.iter().filter_map(move |(id, child)| {
+            Some((
+                self.0.info_of(id, child)?,
+                child.local.as_deref().is_some_and(Local::is_instance),
+            ))
+        })
+    }
+
+    /// The number of children that anything is known of.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn known(self) -> usize {
+        self.0.children.len()
     }
 
     /// Children that this member may ask for only when others of its moves have ended (R7).
@@ -251,7 +269,7 @@ impl Node {
             if let Some(gate) = scene.tenure_gate(spec).or_else(|| scene.quorum_gate(spec)) {
                 return gate;
             }
-            if let Some(by) = &child.claim_held_by {
+            if let Some(by) = child.claim_held_by.as_deref() {
                 return PendingReason::ClaimHeld { by: by.clone() };
             }
             if let Some(gate) = scene.settling_gate(spec) {

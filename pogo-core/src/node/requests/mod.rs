@@ -8,6 +8,7 @@ mod listing;
 mod member_changes;
 mod open;
 mod replies;
+mod window;
 
 pub use self::listing::Inspect;
 pub(in crate::node) use self::{

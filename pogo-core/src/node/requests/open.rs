@@ -5,10 +5,14 @@ use std::{
     sync::Arc,
 };
 
+use indexmap::IndexMap;
+use rustc_hash::FxBuildHasher;
+
+use super::window::Window;
 use crate::{
     id::{ChildId, MemberName, RequestId},
     membership::MembershipError,
-    node::{Reply, RequestError, StartMode, wire::DrainOrder},
+    node::{Reply, RequestError, StartMode, Started, wire::DrainOrder},
     record::Stamp,
     spec::ChildSpec,
     time::Timestamp,
@@ -20,7 +24,8 @@ pub(in crate::node) struct Requests {
     /// Those that ask for changes of children.
     pub(super) open: BTreeMap<RequestId, OpenRequest>,
     /// Changes of each child, in the order in which they were asked for.
-    pub(super) changes: BTreeMap<ChildId, VecDeque<OpenChange>>,
+    pub(super) changes: IndexMap<ChildId, VecDeque<OpenChange>, FxBuildHasher>,
+    pub(super) window: Window,
     /// Those about members; each asks for one change.
     pub(super) members: BTreeMap<RequestId, MemberChange>,
     /// Numbers requests that nobody waits for, from the top down.
@@ -30,12 +35,42 @@ pub(in crate::node) struct Requests {
 /// A request with the replies to its changes so far.
 #[derive(Debug, Clone)]
 pub(super) struct OpenRequest {
-    pub(super) replies: Vec<Option<Reply>>,
+    pub(super) replies: Vec<Option<Kept>>,
     pub(super) missing: usize,
     pub(super) children: Vec<ChildId>,
     pub(super) form: Form,
+    /// From when its time counts.
     pub(super) since: Timestamp,
     pub(super) failure: Option<Failure>,
+    /// Its changes that have not begun, by their slots.
+    pub(super) waiting: VecDeque<(usize, Change)>,
+    /// Whether there ever were any.
+    pub(super) was_in_line: bool,
+}
+
+/// The reply to one change; the usual one takes no room of its own.
+#[derive(Debug, Clone)]
+pub(super) enum Kept {
+    Accepted,
+    Other(Box<Reply>),
+}
+
+impl Kept {
+    pub(super) fn new(reply: Reply) -> Self {
+        if matches!(&reply, Reply::Started(results) if matches!(results[..], [Ok(Started::Accepted)]))
+        {
+            Self::Accepted
+        } else {
+            Self::Other(Box::new(reply))
+        }
+    }
+
+    pub(super) fn into_reply(self) -> Reply {
+        match self {
+            Self::Accepted => Reply::Started(vec![Ok(Started::Accepted)]),
+            Self::Other(reply) => *reply,
+        }
+    }
 }
 
 /// How the reply to a request is built.

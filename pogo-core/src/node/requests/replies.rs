@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::open::{Change, ChangeId, Failure, Form, OpenChange, OpenRequest};
+use super::open::{Change, ChangeId, Failure, Form, Kept, OpenChange, OpenRequest};
 use crate::{
     id::{ChildId, RequestId},
     membership::MembershipError,
@@ -18,7 +18,16 @@ impl Node {
         let missing = children.len();
         let replies = vec![None; missing];
         let since = self.now.mono;
-        let open = OpenRequest { replies, missing, children, form, since, failure: None };
+        let open = OpenRequest {
+            replies,
+            missing,
+            children,
+            form,
+            since,
+            failure: None,
+            waiting: VecDeque::new(),
+            was_in_line: false,
+        };
         self.requests.open.insert(request, open);
         let until = since + self.config.request_timeout;
         self.timers.arm(Timer::Request(request), until);
@@ -68,8 +77,17 @@ impl Node {
         }
     }
 
+    /// The time of a request is over, unless it has made progress meanwhile.
+    pub(in crate::node) fn on_request_due(&mut self, request: RequestId) {
+        let until = self.stalled_since(request).map(|since| since + self.config.request_timeout);
+        match until.filter(|until| *until > self.now.mono) {
+            Some(until) => self.timers.arm(Timer::Request(request), until),
+            None => self.on_request_overdue(request),
+        }
+    }
+
     /// What is not decided by now never will be for its user.
-    pub(in crate::node) fn on_request_overdue(&mut self, request: RequestId) {
+    pub(super) fn on_request_overdue(&mut self, request: RequestId) {
         if self.requests.members.contains_key(&request) {
             return self.on_member_change_overdue(request);
         }
@@ -85,15 +103,18 @@ impl Node {
         }
         self.outbox.forget_request(request);
         let ids = open.children.clone();
+        let unsent = failure.clone().map(|failure| Failure { ambiguous: false, ..failure });
+        self.refuse_waiting(request, &overdue_error(false, unsent, waited));
         for id in ids {
             let Some(queue) = self.requests.changes.get_mut(&id) else { continue };
             let (overdue, rest): (VecDeque<OpenChange>, _) =
                 queue.drain(..).partition(|open| open.id.request == request);
             *queue = rest;
             if queue.is_empty() {
-                self.requests.changes.remove(&id);
+                self.requests.changes.swap_remove(&id);
             }
             for open in overdue {
+                self.requests.window.free(&open.change);
                 let error = overdue_error(open.in_flight, failure.clone(), waited);
                 self.finish(request, open.id.slot, open.change.failed(error));
             }
@@ -120,7 +141,7 @@ impl Node {
     pub(super) fn finish(&mut self, request: RequestId, slot: usize, reply: Reply) {
         let Some(open) = self.requests.open.get_mut(&request) else { return };
         if let Some(missing @ None) = open.replies.get_mut(slot) {
-            *missing = Some(reply);
+            *missing = Some(Kept::new(reply));
             open.missing -= 1;
         }
         self.reply_when_done(request);
@@ -132,7 +153,7 @@ impl Node {
         }
         let Some(open) = self.requests.open.remove(&request) else { return };
         self.timers.disarm(Timer::Request(request));
-        let mut replies = open.replies.into_iter().flatten();
+        let mut replies = open.replies.into_iter().flatten().map(Kept::into_reply);
         let reply = match open.form {
             Form::Silent => return,
             Form::Start { all_or_nothing } => {
@@ -163,24 +184,25 @@ impl Node {
     ) -> Vec<Result<Started, StartChildError>> {
         let refusal = results.iter().find_map(|it| it.as_ref().err()).map(ToString::to_string);
         let Some(reason) = refusal else { return results };
-        let mut undone = Vec::with_capacity(results.len());
-        for (id, result) in ids.iter().zip(results) {
-            if matches!(result, Ok(Started::Accepted)) {
-                self.requests.undone += 1;
-                let request = RequestId::new(u64::MAX - self.requests.undone);
-                self.open_request(request, vec![id.clone()], Form::Silent);
-                let id = ChangeId { child: id.clone(), request, slot: 0 };
-                self.enqueue(id, Change::Terminate);
-            }
-            let refused = StartChildError::RefusedTogether { reason: reason.clone() };
-            undone.push(result.and(Err(refused)));
+        let accepted =
+            ids.iter().zip(&results).filter(|(_, it)| matches!(it, Ok(Started::Accepted)));
+        let accepted: Vec<_> = accepted.map(|(id, _)| id.clone()).collect();
+        self.requests.undone += 1;
+        let request = RequestId::new(u64::MAX - self.requests.undone);
+        self.open_request(request, accepted.clone(), Form::Silent);
+        // Past the window: the user is told that they are undone, and what waits in line may be given up.
+        for (slot, child) in accepted.into_iter().enumerate() {
+            self.begin_change(ChangeId { child, request, slot }, Change::Terminate);
         }
-        undone
+        self.reply_when_done(request);
+        let refused = |_| Err(StartChildError::RefusedTogether { reason: reason.clone() });
+        results.into_iter().map(|result| result.and_then(refused)).collect()
     }
 
     /// The member is gone: nobody else will answer.
     pub(super) fn refuse_open_requests(&mut self) {
-        let changes = std::mem::take(&mut self.requests.changes);
+        let mut changes = std::mem::take(&mut self.requests.changes);
+        changes.sort_keys();
         for open in changes.into_values().flatten() {
             let reply = open.change.failed(RequestError::Stopping);
             self.finish(open.id.request, open.id.slot, reply);
@@ -211,8 +233,7 @@ fn overdue_error(
         Some(Failure { source, ambiguous: false }) => RequestError::Unavailable { waited, source },
         None if in_flight => RequestError::Unknown { waited, source: no_answer("none came") },
         None => {
-            let reason =
-                "there is no live session, or an earlier change of the child waits".to_owned();
+            let reason = "there is no live session, or earlier changes wait".to_owned();
             let source = MembershipError::Unavailable { backend: "the backend", reason };
             RequestError::Unavailable { waited, source }
         }

@@ -75,7 +75,7 @@ impl Node {
 
     fn on_claim_denied(&mut self, id: &ChildId, holder: &MemberId) {
         let Some(child) = self.children.edit(id) else { return };
-        child.claim_held_by = Some(holder.name.clone());
+        child.claim_held_by = Some(Box::new(holder.name.clone()));
         let had_it = child.claim.is_some();
         let prepares =
             child.local.as_ref().is_some_and(|it| matches!(it.phase, Phase::Preparing(_)));

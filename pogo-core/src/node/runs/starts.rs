@@ -247,7 +247,15 @@ impl Node {
         let since = self.now.mono;
         let wall = self.now.wall;
         let is_strict = self.children.get(id).is_some_and(|child| self.rests_on_its_claim(child));
-        let Some(child) = self.children.edit(id) else { return };
+        // Observers know that it starts; only what a former attempt had told is taken back.
+        let is_first = self
+            .children
+            .get(id)
+            .and_then(|it| it.local.as_ref())
+            .is_some_and(|it| it.attempt == 0);
+        self.children.revisit(id);
+        let child = if is_first { self.children.get_mut(id) } else { self.children.edit(id) };
+        let Some(child) = child else { return };
         child.note(wall, "started");
         // A claim that came late, when the child was not strict any more, is on its way back.
         let token = child.claim.filter(|_| is_strict && !planted("start bears no token"));

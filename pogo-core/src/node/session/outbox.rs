@@ -18,8 +18,8 @@ use crate::{
     record::{Key, Record, Stamp},
 };
 
-/// The most records in one request.
-const BATCH: usize = 1_000;
+/// The most records in one request: so many stay in a processor's cache, and others work on them while the next are sent.
+const BATCH: usize = 256;
 
 /// What a put is for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -233,9 +233,9 @@ fn take_unasked(claims: &mut BTreeSet<ChildId>, open: &BTreeMap<RequestId, Open>
     free
 }
 
-fn take_batch<T>(items: &mut Vec<T>) -> Vec<T> {
-    let rest = items.split_off(items.len().min(BATCH));
-    std::mem::replace(items, rest)
+fn take_batches<T>(items: &mut Vec<T>) -> impl Iterator<Item = Vec<T>> + use<T> {
+    let mut items = std::mem::take(items).into_iter();
+    std::iter::from_fn(move || (items.len() > 0).then(|| items.by_ref().take(BATCH).collect()))
 }
 
 impl Node {
@@ -251,13 +251,11 @@ impl Node {
         if !self.session.is_live() {
             return;
         }
-        while !self.outbox.ready.puts.is_empty() {
-            let batch = take_batch(&mut self.outbox.ready.puts);
+        for batch in take_batches(&mut self.outbox.ready.puts) {
             let puts = batch.iter().map(|(put, _)| put.clone()).collect();
             self.ask(Open::Put(batch), MembershipRequest::Put(puts));
         }
-        while !self.outbox.ready.gets.is_empty() {
-            let batch = take_batch(&mut self.outbox.ready.gets);
+        for batch in take_batches(&mut self.outbox.ready.gets) {
             let keys = batch.iter().map(|(key, _)| key.clone()).collect();
             self.ask(Open::Get(batch), MembershipRequest::Get(keys));
         }

@@ -32,6 +32,8 @@ pub(in crate::node) struct Publisher {
     open: bool,
     /// Nothing is sent until the back-off is over.
     waiting: bool,
+    /// Nor while more inputs are at hand.
+    is_held: bool,
 }
 
 impl Publisher {
@@ -84,9 +86,16 @@ impl Publisher {
 }
 
 impl Node {
+    /// While this holds, reports gather as they do behind a batch that is not answered. The first input after it sends them.
+    #[cfg(feature = "runtime")]
+    pub(crate) const fn hold_reports(&mut self, is_held: bool) {
+        self.publisher.is_held = is_held;
+    }
+
     /// Sends the next batch, or the status once there is none.
     pub(super) fn publish(&mut self) {
-        if !self.session.is_live() || self.publisher.open || self.publisher.waiting {
+        let Publisher { open, waiting, is_held, .. } = self.publisher;
+        if !self.session.is_live() || open || waiting || is_held {
             return;
         }
         let mut keys = Vec::new();

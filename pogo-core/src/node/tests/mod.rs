@@ -13,6 +13,7 @@ mod requests;
 mod starting;
 mod stranded;
 mod tenure;
+mod window;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

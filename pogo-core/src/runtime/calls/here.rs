@@ -1,15 +1,14 @@
 //! The runs of this member that can be asked.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, PoisonError, RwLock},
-};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use rustc_hash::FxHashMap;
 
 use crate::{id::ChildId, runtime::run::Run};
 
 /// Runs by their child. Where two of one child overlap, the later one is asked.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct Here(RwLock<BTreeMap<ChildId, Arc<Run>>>);
+pub(in crate::runtime) struct Here(RwLock<FxHashMap<ChildId, Arc<Run>>>);
 
 impl Here {
     /// A run begins.

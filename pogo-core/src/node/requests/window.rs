@@ -1,0 +1,118 @@
+//! How much is asked of the backend at once (R3).
+//!
+//! Changes begin in the order in which they were asked for, as far as the window has room. So a request of any size
+//! fills no queue below, its first children run while its last ones wait, and its time counts from the last progress.
+
+use std::collections::VecDeque;
+
+use super::open::{Change, ChangeId};
+use crate::{
+    id::RequestId,
+    node::{Node, RequestError},
+    time::Timestamp,
+};
+
+/// What may be under way, in bytes: 2,048 common changes, or 32 of the largest.
+const BYTES: usize = 2 * 1024 * 1024;
+/// What a change counts for at least.
+const LEAST_BYTES: usize = 1024;
+
+/// What is under way, and who waits for room.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Window {
+    bytes: usize,
+    /// Requests with changes that have not begun; some may be answered by now.
+    line: VecDeque<RequestId>,
+    /// When a change last came to its end, other than by a time-out.
+    progress: Timestamp,
+}
+
+impl Window {
+    /// A change is under way.
+    pub(super) fn take(&mut self, change: &Change) {
+        self.bytes += bytes_of(change);
+    }
+
+    /// A change is under way no more.
+    pub(super) fn free(&mut self, change: &Change) {
+        self.bytes = self.bytes.saturating_sub(bytes_of(change));
+    }
+}
+
+fn bytes_of(change: &Change) -> usize {
+    match change {
+        Change::Start { spec, .. } => spec.args.as_json().len().max(LEAST_BYTES),
+        Change::Terminate | Change::Restart => LEAST_BYTES,
+    }
+}
+
+impl Node {
+    /// Begins a change, or puts it in line.
+    pub(super) fn enqueue(&mut self, id: ChangeId, change: Change) {
+        let window = &mut self.requests.window;
+        if window.line.is_empty() && window.bytes < BYTES {
+            return self.begin_change(id, change);
+        }
+        let Some(open) = self.requests.open.get_mut(&id.request) else { return };
+        if open.waiting.is_empty() {
+            window.line.push_back(id.request);
+        }
+        open.was_in_line = true;
+        open.waiting.push_back((id.slot, change));
+    }
+
+    /// Begins what there is room for.
+    pub(in crate::node) fn fill_window(&mut self) {
+        while let Some(&request) = self.requests.window.line.front()
+            && self.requests.window.bytes < BYTES
+        {
+            // Room that a time-out has made is of no use to one that has waited nearly as long: unsent, its answer is certain.
+            let half = self.config.request_timeout / 2;
+            if self.stalled_since(request).is_some_and(|since| since + half < self.now.mono) {
+                self.on_request_overdue(request);
+            }
+            let window = &mut self.requests.window;
+            if let Some(open) = self.requests.open.get_mut(&request)
+                && let Some((slot, change)) = open.waiting.pop_front()
+                && let Some(child) = open.children.get(slot).cloned()
+            {
+                open.since = open.since.max(window.progress);
+                self.begin_change(ChangeId { child, request, slot }, change);
+            } else {
+                window.line.pop_front();
+            }
+        }
+    }
+
+    /// A change of this request has its answer.
+    pub(super) fn note_progress(&mut self, request: RequestId) {
+        self.requests.window.progress = self.now.mono;
+        if let Some(open) = self.requests.open.get_mut(&request).filter(|open| open.was_in_line) {
+            open.since = self.now.mono;
+            // That the backend was away says nothing of what is sent from now on.
+            open.failure.take_if(|failure| !failure.ambiguous);
+        }
+    }
+
+    /// Since when nothing has brought a request nearer to its answer.
+    pub(super) fn stalled_since(&self, request: RequestId) -> Option<Timestamp> {
+        let open = self.requests.open.get(&request)?;
+        let ahead = (!open.waiting.is_empty()).then_some(self.requests.window.progress);
+        Some(open.since).max(ahead)
+    }
+
+    /// The changes of a request that have not begun never will.
+    pub(super) fn refuse_waiting(&mut self, request: RequestId, error: &RequestError) {
+        let Some(open) = self.requests.open.get_mut(&request) else { return };
+        for (slot, change) in std::mem::take(&mut open.waiting) {
+            self.finish(request, slot, change.failed(error.clone()));
+        }
+    }
+
+    /// This member stops: nothing begins that it could not see to its end.
+    pub(super) fn refuse_line(&mut self) {
+        for request in std::mem::take(&mut self.requests.window.line) {
+            self.refuse_waiting(request, &RequestError::Stopping);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Requests that are larger than what is asked of the backend at once (R3).
+
+use super::*;
+
+const MANY: usize = 10_000;
+
+/// A node that waits for other members, so that it only writes; the test answers each write.
+struct Slow {
+    solo: Solo,
+    open: VecDeque<(RequestId, Vec<membership::Put>)>,
+}
+
+impl Slow {
+    fn asked_for(specs: Vec<ChildSpec>, all_or_nothing: bool) -> Self {
+        let config = Config { min_members: 2.try_into().unwrap(), ..Config::default() };
+        let mut slow = Self { solo: Solo::with(&config), open: VecDeque::new() };
+        let start = Request::Start { specs, mode: StartMode::Start, all_or_nothing };
+        slow.after(0, Input::Client(RequestId::new(1), start));
+        slow
+    }
+
+    fn after(&mut self, seconds: u64, input: Input) {
+        self.solo.now.mono = self.solo.now.mono + Duration::from_secs(seconds);
+        self.solo.node.handle(self.solo.now, input);
+        while let Some(output) = self.solo.node.poll_output() {
+            if let Output::Membership(request, MembershipRequest::Put(puts)) = output {
+                self.open.push_back((request, puts));
+            } else if let Output::Reply(request, reply) = output {
+                self.solo.replies.push((request, reply));
+            }
+        }
+    }
+
+    /// Answers the oldest write after that time; whether there was one.
+    fn writes(&mut self, seconds: u64) -> bool {
+        let Some((request, puts)) = self.open.pop_front() else { return false };
+        let answer = Answer::Put(vec![PutOutcome::Applied; puts.len()]);
+        self.after(seconds, Input::Answer(request, answer));
+        true
+    }
+
+    fn under_way(&self) -> usize {
+        self.open.iter().map(|(_, puts)| puts.len()).sum()
+    }
+
+    fn results(&self) -> &[Result<Started, StartChildError>] {
+        let Some((_, Reply::Started(results))) = self.solo.replies.first() else {
+            panic!("no reply")
+        };
+        results
+    }
+}
+
+fn many() -> Vec<ChildSpec> {
+    (0..MANY).map(|n| spec(&format!("c{n}"))).collect()
+}
+
+#[test]
+fn request_that_makes_progress_outlasts_its_time_and_fills_no_queue() {
+    let mut slow = Slow::asked_for(many(), true);
+    while slow.writes(4) {
+        assert!(slow.under_way() <= 2_048);
+    }
+    assert!(slow.solo.now.mono >= Timestamp::ZERO + Duration::from_secs(40));
+    assert_eq!(slow.results().iter().filter(|it| it.is_ok()).count(), MANY);
+}
+
+#[test]
+fn large_specs_go_few_at_a_time() {
+    let args = Args::new(&"x".repeat(65_534)).unwrap();
+    let large = many().into_iter().map(|spec| ChildSpec { args: args.clone(), ..spec });
+    assert_eq!(Slow::asked_for(large.collect(), false).under_way(), 32);
+}
+
+#[test]
+fn later_request_waits_its_turn_for_as_long_as_the_line_moves() {
+    let mut slow = Slow::asked_for(many(), false);
+    slow.after(0, Input::Client(RequestId::new(2), Request::Terminate(id("c9999"))));
+    while slow.writes(1) {}
+    assert!(matches!(slow.solo.replies[1].1, Reply::Terminated(Ok(Terminated::Accepted))));
+    assert_eq!(slow.solo.node.inspect().count(), MANY - 1);
+}
+
+#[test]
+fn request_that_stalls_tells_what_is_done_what_may_be_and_what_is_not() {
+    let mut slow = Slow::asked_for(many(), false);
+    slow.writes(3);
+    let unknown = slow.under_way();
+    slow.after(4, Input::Timeout);
+    assert!(slow.solo.replies.is_empty());
+    slow.after(1, Input::Timeout);
+    let done = slow.results().iter().take_while(|it| it.is_ok()).count();
+    let (sent, unsent) = slow.results()[done..].split_at(unknown);
+    assert!(done > 0 && !unsent.is_empty());
+    assert!(
+        sent.iter()
+            .all(|it| matches!(it, Err(StartChildError::Request(RequestError::Unknown { .. }))))
+    );
+    assert!(
+        unsent.iter().all(|it| matches!(
+            it,
+            Err(StartChildError::Request(RequestError::Unavailable { .. }))
+        ))
+    );
+    assert_eq!(slow.under_way(), unknown, "what was refused is never sent");
+    assert!(slow.solo.start(spec("next")).is_ok(), "the window is free again");
+}
+
+#[test]
+fn member_that_stops_answers_what_waits_in_line() {
+    let mut slow = Slow::asked_for(many(), false);
+    slow.after(0, Input::Membership(membership::Event::Evicted));
+    slow.after(0, Input::Shutdown);
+    assert_eq!(slow.results().iter().filter(|it| it.is_err()).count(), MANY);
+}
+
+#[test]
+fn large_request_for_all_or_nothing_leaves_nothing_where_its_last_is_refused() {
+    let mut solo = Solo::new();
+    solo.start(spec("c9999").label("an", "other")).unwrap();
+    solo.request(Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: true });
+    assert_eq!(solo.node.inspect().specs().len(), 1);
+}
+
+#[test]
+fn time_out_does_not_push_the_line_into_a_backend_that_hangs() {
+    let mut slow = Slow::asked_for(many(), false);
+    let sent = slow.under_way();
+    let start =
+        Request::Start { specs: vec![spec("late")], mode: StartMode::Start, all_or_nothing: false };
+    slow.after(1, Input::Client(RequestId::new(2), start));
+    slow.after(4, Input::Timeout);
+    assert_eq!((slow.solo.replies.len(), slow.under_way()), (2, sent));
+}
+
+#[test]
+fn all_that_is_undone_is_sent_though_the_backend_hangs() {
+    let mut slow = Slow::asked_for(many(), true);
+    while slow.solo.node.inspect().count() < 6_000 {
+        assert!(slow.writes(0));
+    }
+    slow.open.clear();
+    slow.after(5, Input::Timeout);
+    assert_eq!(slow.under_way(), slow.solo.node.inspect().count());
+}
