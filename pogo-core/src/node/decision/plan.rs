@@ -366,7 +366,8 @@ fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<
     if scene.leaving != Leaving::No && !planted("leaver takes children") {
         return Step::Nothing;
     }
-    let gate = scene.tenure_gate(spec).or_else(|| scene.quorum_gate(spec));
+    let gate = scene.takeover_gate.clone();
+    let gate = gate.or_else(|| scene.tenure_gate(spec)).or_else(|| scene.quorum_gate(spec));
     if child.owner != Some(scene.me) {
         if gate.is_some() {
             return Step::Nothing;
@@ -376,7 +377,7 @@ fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<
             && scene.can_run(scene.me, child);
         return if mine { plan_claim(child) } else { Step::Nothing };
     }
-    if let Some(gate) = scene.takeover_gate.clone().or(gate) {
+    if let Some(gate) = gate {
         return Step::Blocked(gate);
     }
     match standing(child, spec, version, scene) {

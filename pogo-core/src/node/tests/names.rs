@@ -154,3 +154,17 @@ fn children_are_forgotten_with_the_last_member_where_only_members_keep_them() {
     solo.start(spec("x")).unwrap();
     assert_eq!(forgotten(&solo), 0, "they are on disk");
 }
+
+#[test]
+fn member_whose_name_is_taken_takes_up_no_release() {
+    let mut solo = Solo::new();
+    let child = Solo::child_of("b");
+    solo.join("b");
+    solo.start(spec(&child)).unwrap();
+    solo.answers_publish = false;
+    solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+    assert_eq!(solo.published(&child), Some(ReportPhase::Starting));
+    solo.event(membership::Event::Evicted);
+    solo.input(Input::NameTaken);
+    assert!(solo.node.children.get(&id(&child)).unwrap().local.is_none());
+}
