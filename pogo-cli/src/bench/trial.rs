@@ -55,6 +55,8 @@ const LOST_AFTER: Duration = Duration::from_secs(60);
 /// A cluster in which no run begins for this long has settled.
 const QUIET: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
+/// Of more agents than this one is asked first whether all is visible.
+const ASKED_AT_ONCE: usize = 5;
 /// How often an agent is asked for the time that a list takes.
 const LISTS: usize = 5;
 
@@ -92,9 +94,7 @@ impl Plan {
 
 impl Trial {
     async fn start(&mut self) -> Result<Figures, BenchError> {
-        let begun = self.ask_for_all(self.names.len()).await?;
-        let visible_at = self.all_visible().await?;
-        self.fleet.read_spans()?;
+        let (begun, visible_at) = self.ask_for_all(self.names.len()).await?;
         let all_running = self.ledger.standing(&self.children).last_began_at.checked_sub(begun);
         let list_ms = match self.fleet.members().first() {
             Some(member) => Some(list_ms(member).await?),
@@ -110,10 +110,9 @@ impl Trial {
 
     async fn fail_over(&mut self, number: u32) -> Result<Figures, BenchError> {
         self.ask_for_all(self.names.len()).await?;
-        self.all_visible().await?;
         self.settle().await;
         let victim = self.turn(number);
-        self.survive(&victim).await
+        self.survive(&victim, self.children_of(&victim)).await
     }
 
     async fn acknowledged(&mut self, number: u32) -> Result<Figures, BenchError> {
@@ -122,13 +121,17 @@ impl Trial {
         let member = self.fleet.member(&victim).ok_or(BenchError::NoMember)?;
         member.client.start_children(&self.specs).await?;
         // Others may still be at their first starts.
-        Ok(Figures { restarting_ms: None, ..self.survive(&victim).await? })
+        Ok(Figures { restarting_ms: None, ..self.survive(&victim, 0).await? })
     }
 
-    /// Kills an agent and waits until all children run without it.
-    async fn survive(&mut self, victim: &str) -> Result<Figures, BenchError> {
+    /// Kills an agent that is known to run so many `orphans`, and waits until all children run without it.
+    async fn survive(&mut self, victim: &str, orphans: usize) -> Result<Figures, BenchError> {
+        let written = self.fleet.spans_written()?;
+        self.fleet.hold_spans(true);
         let killed = self.fleet.kill(victim).await?.ok_or(BenchError::NoMember)?;
         let killed_at = self.ledger.at(killed.at);
+        self.until_written(written + orphans).await?;
+        self.catch_up()?;
         let came_back = timeout(LOST_AFTER, self.ledger.all_running(&self.children)).await.is_ok();
         let restarts = self.ledger.changes_since(killed_at);
         self.settle().await;
@@ -147,14 +150,16 @@ impl Trial {
 
     async fn join(&mut self) -> Result<Figures, BenchError> {
         self.ask_for_all(self.names.len() - 1).await?;
-        self.all_visible().await?;
         self.settle().await;
         let newcomer = self.names.last().cloned().unwrap_or_default();
         let expected = placed_on(&newcomer, &self.names, &self.children)?;
         let begun = self.ledger.now();
-        let before = self.ledger.totals().begun;
+        let written = self.fleet.spans_written()?;
+        self.fleet.hold_spans(true);
         self.fleet.start(&newcomer).await?;
-        self.until(|runs| runs.begun >= before + expected).await?;
+        // Each ends, and begins again.
+        self.until_written(written + 2 * expected).await?;
+        self.catch_up()?;
         drop(timeout(LOST_AFTER, self.ledger.all_running(&self.children)).await);
         self.settle().await;
         let changes = self.ledger.changes_since(begun);
@@ -169,10 +174,9 @@ impl Trial {
 
     async fn heal(&mut self, number: u32) -> Result<Figures, BenchError> {
         self.ask_for_all(self.names.len()).await?;
-        self.all_visible().await?;
         self.settle().await;
         let (name, children) = (self.turn(number), self.children.len());
-        let doubled = self.ledger.by_member().get(&name).map_or(0, BTreeSet::len);
+        let doubled = self.children_of(&name);
         self.fleet.freeze(&name, true)?;
         if !self.until(|runs| runs.open >= children + doubled).await? {
             return Err(BenchError::NotTakenOver { name });
@@ -196,7 +200,6 @@ impl Trial {
 
     async fn idle(&mut self, looks: Duration, meter: &Meter) -> Result<Figures, BenchError> {
         self.ask_for_all(self.names.len()).await?;
-        self.all_visible().await?;
         self.settle().await;
         let members = self.fleet.members();
         let (earlier, used) = (meter.read(&members).await?, self.used()?);
@@ -217,24 +220,44 @@ impl Trial {
         })
     }
 
-    /// Starts `agents` agents and asks for all children; returns when it began to ask, once all run.
-    async fn ask_for_all(&mut self, agents: usize) -> Result<Duration, BenchError> {
+    /// Starts `agents` agents and asks for all children; returns when it began to ask, and when all were visible
+    /// everywhere.
+    async fn ask_for_all(&mut self, agents: usize) -> Result<(Duration, Duration), BenchError> {
         let names: Vec<_> = self.names.iter().take(agents).cloned().collect();
         self.fleet.start_all(&names).await?;
         let members = self.fleet.members();
         let first = members.first().ok_or(BenchError::NoMember)?;
+        self.fleet.hold_spans(true);
         let begun = self.ledger.now();
         first.client.start_children(&self.specs).await?;
-        if !self.until(|runs| runs.open >= self.children.len()).await? {
+        if !self.until_written(self.children.len()).await? {
+            self.fleet.read_spans()?;
             let running = self.ledger.standing(&self.children).running;
             return Err(BenchError::NotRunning { running, children: self.children.len() });
         }
-        Ok(begun)
+        let visible_at = self.all_visible().await?;
+        self.catch_up()?;
+        Ok((begun, visible_at))
+    }
+
+    /// Waits until so many spans are written, without reading them; whether they were in time.
+    async fn until_written(&self, spans: usize) -> Result<bool, BenchError> {
+        in_time(|| Ok(self.fleet.spans_written()? >= spans)).await
+    }
+
+    /// What is measured is over: spans are read again.
+    fn catch_up(&self) -> Result<(), BenchError> {
+        self.fleet.hold_spans(false);
+        Ok(self.fleet.read_spans()?)
     }
 
     /// Waits until every agent lists every child as running; returns when the last one did.
     async fn all_visible(&self) -> Result<Duration, BenchError> {
         let members = self.fleet.members();
+        // While that takes, many who are asked would take the processors from each other.
+        if let Some(first) = members.first().filter(|_| members.len() > ASKED_AT_ONCE) {
+            self.visible_at(first).await?;
+        }
         let seen = members.iter().map(|member| self.visible_at(member));
         let seen = try_join_all(seen).await?;
         Ok(seen.into_iter().max().unwrap_or_default())
@@ -259,15 +282,11 @@ impl Trial {
 
     /// Waits until something holds of the runs; whether it did in time.
     async fn until(&self, holds: impl Fn(Totals) -> bool) -> Result<bool, BenchError> {
-        let deadline = Instant::now() + LOST_AFTER;
-        while Instant::now() < deadline {
+        in_time(|| {
             self.fleet.read_spans()?;
-            if holds(self.ledger.totals()) {
-                return Ok(true);
-            }
-            sleep(LOOK_EVERY).await;
-        }
-        Ok(false)
+            Ok(holds(self.ledger.totals()))
+        })
+        .await
     }
 
     /// Waits until no run has begun or ended for a while.
@@ -277,6 +296,10 @@ impl Trial {
         {
             sleep(rest).await;
         }
+    }
+
+    fn children_of(&self, agent: &str) -> usize {
+        self.ledger.by_member().get(agent).map_or(0, BTreeSet::len)
     }
 
     /// Each agent in turn.
@@ -294,6 +317,18 @@ impl Trial {
         }
         Ok(all)
     }
+}
+
+/// Waits until something holds; whether it did before children count as lost.
+async fn in_time(holds: impl Fn() -> Result<bool, BenchError>) -> Result<bool, BenchError> {
+    let deadline = Instant::now() + LOST_AFTER;
+    while !holds()? {
+        if Instant::now() > deadline {
+            return Ok(false);
+        }
+        sleep(LOOK_EVERY).await;
+    }
+    Ok(true)
 }
 
 async fn list_ms(member: &Member) -> Result<f64, BenchError> {

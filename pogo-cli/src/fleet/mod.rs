@@ -293,6 +293,19 @@ impl Fleet {
         Ok(self.reader().pass()?)
     }
 
+    /// Spans are read only on demand, or as they come again: that takes a processor from the agents.
+    pub fn hold_spans(&self, is_held: bool) {
+        self.reader().is_held = is_held;
+    }
+
+    /// How many begins and ends of runs the agents have written, read or not.
+    ///
+    /// # Errors
+    /// [`FleetError::Spans`].
+    pub fn spans_written(&self) -> Result<usize, FleetError> {
+        Ok(self.reader().fetch()?)
+    }
+
     fn reader(&self) -> MutexGuard<'_, SpanReader> {
         self.reader.lock().unwrap_or_else(PoisonError::into_inner)
     }

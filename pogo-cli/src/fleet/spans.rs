@@ -55,6 +55,10 @@ pub(super) struct SpanReader {
     held: Vec<Entry>,
     /// A process is being killed since then: nothing younger is entered until its end is.
     dying: Option<Duration>,
+    /// Whether [`follow`](Self::follow) does nothing.
+    pub(super) is_held: bool,
+    /// Lines that were fetched.
+    fetched: usize,
 }
 
 #[derive(Debug)]
@@ -65,7 +69,7 @@ struct SpanFile {
     file: File,
     /// When its process was found to have ended by itself.
     ended: Arc<OnceLock<Duration>>,
-    /// The begin of a line whose end is not written yet.
+    /// What is fetched and not read; the end of its last line may not be written yet.
     rest: Vec<u8>,
 }
 
@@ -86,7 +90,14 @@ enum LineEvent {
 
 impl SpanReader {
     pub(super) const fn new(ledger: Ledger) -> Self {
-        Self { ledger, files: Vec::new(), held: Vec::new(), dying: None }
+        Self {
+            ledger,
+            files: Vec::new(),
+            held: Vec::new(),
+            dying: None,
+            is_held: false,
+            fetched: 0,
+        }
     }
 
     /// Reads a file from now on; the agent appends to it.
@@ -105,6 +116,9 @@ impl SpanReader {
 
     /// Enters what is new but for the last moment, in which a process may have ended unseen.
     pub(super) fn follow(&mut self) -> Result<(), SpansError> {
+        if self.is_held {
+            return Ok(());
+        }
         let is_over = |file: &SpanFile| Some((file.process, *file.ended.get()?));
         while self.dying.is_none()
             && let Some((process, found)) = self.files.iter().find_map(is_over)
@@ -115,12 +129,21 @@ impl SpanReader {
         self.enter_until(monotonic().saturating_sub(UNSEEN))
     }
 
+    /// Fetches what is new, which costs far less than to enter it; answers how many lines there were in all.
+    pub(super) fn fetch(&mut self) -> Result<usize, SpansError> {
+        for file in &mut self.files {
+            self.fetched += file.fetch()?;
+        }
+        Ok(self.fetched)
+    }
+
     /// Enters what is new.
     pub(super) fn pass(&mut self) -> Result<(), SpansError> {
         self.enter_until(monotonic())
     }
 
     fn enter_until(&mut self, began: Duration) -> Result<(), SpansError> {
+        self.fetch()?;
         for file in &mut self.files {
             file.read(&mut self.held)?;
         }
@@ -139,6 +162,7 @@ impl SpanReader {
 
     /// A process ended at `at`: what it still wrote is entered, and its runs end.
     pub(super) fn end_process(&mut self, process: u64, at: Duration) -> Result<(), SpansError> {
+        self.fetch()?;
         let place = self.files.iter().position(|file| file.process == process);
         if let Some(mut file) = place.map(|place| self.files.swap_remove(place)) {
             file.read(&mut self.held)?;
@@ -153,9 +177,14 @@ impl SpanReader {
 }
 
 impl SpanFile {
-    fn read(&mut self, entries: &mut Vec<Entry>) -> Result<(), SpansError> {
+    /// Answers how many lines have ended since the last time.
+    fn fetch(&mut self) -> Result<usize, SpansError> {
         let read = self.file.read_to_end(&mut self.rest);
-        read.map_err(|source| read_error(&self.path, source))?;
+        let read = read.map_err(|source| read_error(&self.path, source))?;
+        Ok(self.rest.iter().rev().take(read).filter(|byte| **byte == b'\n').count())
+    }
+
+    fn read(&mut self, entries: &mut Vec<Entry>) -> Result<(), SpansError> {
         let Some(end) = self.rest.iter().rposition(|byte| *byte == b'\n') else { return Ok(()) };
         let (whole, rest) = self.rest.split_at(end + 1);
         let lines = whole.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());

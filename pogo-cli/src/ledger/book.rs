@@ -30,8 +30,6 @@ pub(super) struct Book {
 /// What is known without a look at each child, which would take the processor from what is measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Runs that have begun.
-    pub begun: usize,
     /// Runs that are under way.
     pub open: usize,
     /// When a run last began or ended.
@@ -105,7 +103,6 @@ impl Book {
         let place = track.runs.partition_point(|other| other.began_at <= at);
         track.runs.insert(place, run);
         self.folded += track.fold(at);
-        self.totals.begun += 1;
         self.totals.open += 1;
         self.totals.changed_at = self.totals.changed_at.max(at);
     }
