@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use crate::id::{ChildId, IdError, Kind, check_text};
+use crate::text::Text;
 
 /// The limits of what is given to a member. What is above one is refused where it enters, with
 /// both numbers, and nothing is changed.
@@ -191,7 +192,7 @@ pub struct PlacementRules {
 
 /// A child's arguments, as canonical JSON: sorted keys, no white space.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Args(Arc<str>);
+pub struct Args(Text);
 
 impl Args {
     /// Writes `args` as canonical JSON.
@@ -206,7 +207,7 @@ impl Args {
 
     /// Takes `value` as the arguments.
     pub fn from_value(value: &Value) -> Self {
-        Self(canonical_json(value).into())
+        Self(canonical_json(value).as_str().into())
     }
 
     /// The canonical JSON text.
@@ -477,38 +478,24 @@ pub fn check_labels(what: &'static str, labels: &Labels) -> Result<(), SpecError
 
 /// `value` with sorted keys and no white space, whatever map type `serde_json` was built with.
 fn canonical_json(value: &Value) -> String {
-    let mut out = String::new();
-    write_canonical(value, &mut out);
-    out
+    // Values have a JSON form.
+    serde_json::to_string(&Sorted(value)).unwrap_or_default()
 }
 
-fn write_canonical(value: &Value, out: &mut String) {
-    match value {
-        Value::Object(map) => {
-            let sorted: BTreeMap<&String, &Value> = map.iter().collect();
-            out.push('{');
-            for (at, (key, value)) in sorted.into_iter().enumerate() {
-                if at > 0 {
-                    out.push(',');
-                }
-                out.push_str(&Value::from(key.as_str()).to_string());
-                out.push(':');
-                write_canonical(value, out);
+struct Sorted<'a>(&'a Value);
+
+impl Serialize for Sorted<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Value::Object(map) => {
+                let mut fields: Vec<_> = map.iter().map(|(key, it)| (key, Self(it))).collect();
+                fields.sort_unstable_by_key(|(key, _)| *key);
+                serializer.collect_map(fields)
             }
-            out.push('}');
-        }
-        Value::Array(items) => {
-            out.push('[');
-            for (at, item) in items.iter().enumerate() {
-                if at > 0 {
-                    out.push(',');
-                }
-                write_canonical(item, out);
+            Value::Array(items) => serializer.collect_seq(items.iter().map(Self)),
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
+                self.0.serialize(serializer)
             }
-            out.push(']');
-        }
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {
-            out.push_str(&value.to_string());
         }
     }
 }

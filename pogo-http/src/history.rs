@@ -4,7 +4,7 @@
 //! Only changes are kept, the last ones of the whole cluster: a calm child costs nothing.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant, SystemTime},
 };
@@ -13,8 +13,8 @@ use axum::{Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
     node::{ChildInfo, Event},
-    runtime::EventItem,
 };
+use rustc_hash::FxHashMap;
 use serde::Serialize;
 
 use super::{
@@ -40,7 +40,7 @@ struct Known {
     since: SystemTime,
     changes: VecDeque<Change>,
     /// How each child that is listed was last seen, to tell a change from a repetition.
-    last: HashMap<ChildId, Arc<Seen>>,
+    last: FxHashMap<ChildId, Arc<Seen>>,
     /// What was seen lately: many children change alike, and share it.
     recent: VecDeque<Arc<Seen>>,
     /// Instances here that give way to another, and since when.
@@ -107,7 +107,7 @@ impl Default for History {
         Self(Mutex::new(Known {
             since: SystemTime::now(),
             changes: VecDeque::new(),
-            last: HashMap::new(),
+            last: FxHashMap::default(),
             recent: VecDeque::new(),
             beside: BTreeMap::new(),
             overlaps: BTreeMap::new(),
@@ -116,13 +116,13 @@ impl Default for History {
 }
 
 impl History {
-    pub(super) fn note(&self, item: &EventItem) {
-        let mut known = self.lock();
-        if let EventItem::Snapshot(snapshot) = item {
-            known.compare(&snapshot.children);
-        } else if let EventItem::Event(event) = item {
-            known.on_event(event);
-        }
+    pub(super) fn note(&self, event: &Event) {
+        self.lock().on_event(event);
+    }
+
+    /// Takes all as it is: the first time, or where events were missed.
+    pub(super) fn compare(&self, children: &[ChildInfo]) {
+        self.lock().compare(children);
     }
 
     fn tell(&self, id: &ChildId) -> Told {
@@ -159,7 +159,6 @@ fn seen(child: &ChildInfo) -> Seen {
 }
 
 impl Known {
-    /// Takes all as it is: the first time, or where events were missed.
     fn compare(&mut self, children: &[ChildInfo]) {
         if self.last.is_empty() {
             // What was so before anybody watched is no change.
@@ -275,7 +274,7 @@ mod tests {
             "id": "a", "kind": "idle", "member": member, "endpoint": null, "status": status,
             "token": null, "restarts": 0, "generation": 1, "labels": {}
         }));
-        history.note(&EventItem::Event(Event::Child(child.unwrap())));
+        history.note(&Event::Child(child.unwrap()));
     }
 
     #[test]
@@ -308,12 +307,12 @@ mod tests {
     fn overlap_lasts_until_the_instance_that_gives_way_has_ended() {
         let (history, id) = (History::default(), ChildId::new("a").unwrap());
         let by = MemberName::new("n").unwrap();
-        history.note(&EventItem::Event(Event::Superseded { id: id.clone(), by }));
+        history.note(&Event::Superseded { id: id.clone(), by });
         assert_eq!(history.tell(&id).overlaps.count, 0);
         let reason = pogo_core::node::ExitReason::Normal;
         let run = pogo_core::id::RunId::new(1);
         let exited = Event::RunExited { id: id.clone(), run, reason, completed: false };
-        history.note(&EventItem::Event(exited));
+        history.note(&exited);
         assert_eq!(history.tell(&id).overlaps.count, 1);
     }
 }

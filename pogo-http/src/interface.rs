@@ -14,6 +14,7 @@ use axum::{
     routing::{get, post, put},
 };
 use futures_util::{FutureExt, future::BoxFuture};
+use pogo_core::node::Event;
 use pogo_core::{
     membership::MemberStatus,
     runtime::{EventItem, Stopped, Supervisor},
@@ -173,19 +174,23 @@ impl Interface {
     async fn follow(self, mut events: pogo_core::runtime::Events) {
         let mut closing = self.inner.closing.subscribe();
         loop {
+            let about_members = events.find(|event| {
+                self.inner.history.note(event);
+                matches!(event, Event::Member(_) | Event::MemberGone { .. })
+            });
             let item = tokio::select! {
-                item = events.next() => item,
+                item = about_members => item,
                 // It holds the member as long as it follows it.
                 () = closed(&mut closing) => None,
             };
             let Some(item) = item else { return };
             self.inner.missed.note(&item);
             self.inner.gone.note(&item);
-            self.inner.history.note(&item);
-            let is_new = matches!(
-                item,
-                EventItem::Snapshot(_) | EventItem::Event(pogo_core::node::Event::Member(_))
-            );
+            if let EventItem::Snapshot(snapshot) = &item {
+                self.inner.history.compare(&snapshot.children);
+            }
+            let is_new =
+                matches!(item, EventItem::Snapshot(_) | EventItem::Event(Event::Member(_)));
             if is_new && let Some(supervisor) = self.inner.supervisor.get() {
                 // Where members are reached events do not tell. One that has stopped has nobody left.
                 self.inner.gone.learn(supervisor.members().await.unwrap_or_default());

@@ -24,6 +24,7 @@ impl Draws {
     }
 
     /// 64 random bits for the `counter`-th use of `purpose` by `entity`.
+    #[inline]
     pub fn bits(&self, purpose: &str, entity: &str, counter: u64) -> u64 {
         let parts = [purpose.as_bytes(), &[0], entity.as_bytes(), &[0], &counter.to_le_bytes()];
         let mut space = [0; KEY];
@@ -40,6 +41,7 @@ impl Draws {
     }
 
     /// A number below `bound`; 0 where the bound is 0.
+    #[inline]
     pub fn below(&self, purpose: &str, entity: &str, counter: u64, bound: u64) -> u64 {
         if bound == 0 {
             return 0;
@@ -49,11 +51,13 @@ impl Draws {
     }
 
     /// True in `per_mille` of 1,000 cases.
+    #[inline]
     pub fn chance(&self, purpose: &str, entity: &str, counter: u64, per_mille: u32) -> bool {
         per_mille > 0 && self.below(purpose, entity, counter, 1000) < u64::from(per_mille)
     }
 
     /// An exponentially distributed time, at most ten times its mean.
+    #[inline]
     pub fn exponential(
         &self,
         purpose: &str,

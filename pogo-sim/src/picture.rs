@@ -203,6 +203,9 @@ impl Picture {
 
     /// Takes a fact in.
     pub fn apply(&mut self, now: Timestamp, fact: &Fact) {
+        if matches!(fact, Fact::Handled { .. }) {
+            return;
+        }
         self.apply_to_cluster(now, fact);
         self.apply_to_network(now, fact);
         self.apply_to_process(now, fact);

@@ -33,7 +33,7 @@ pub(super) async fn follow(mut events: Events) {
     loop {
         let due = chronicle.failures.due().into_iter().chain(chronicle.quarantines.due()).min();
         let item = tokio::select! {
-            item = events.next() => item,
+            item = events.find(|event| !chronicle.is_calm(event)) => item,
             () = until(due) => {
                 chronicle.sum_up(false);
                 continue;
@@ -88,6 +88,13 @@ impl Default for Chronicle {
 }
 
 impl Chronicle {
+    /// Whether it is about a child that does not fail, as most are.
+    fn is_calm(&self, event: &Event) -> bool {
+        let Event::Child(child) = event else { return false };
+        !matches!(child.status, Status::Backoff { .. } | Status::Quarantined { .. })
+            && !self.quarantined.contains_key(&child.id)
+    }
+
     fn note(&mut self, item: &EventItem) {
         if let EventItem::Event(event) = item {
             self.on_event(event);

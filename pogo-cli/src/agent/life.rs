@@ -98,15 +98,10 @@ impl Life {
 async fn drain_begins(supervisor: &Supervisor) {
     let mut events = supervisor.events();
     let drains = |member: &MemberView| member.is_me && member.status == MemberStatus::Draining;
-    while let Some(item) = events.next().await {
-        if let EventItem::Snapshot(snapshot) = &item
-            && snapshot.members.iter().any(drains)
-        {
-            return;
-        }
-        if let EventItem::Event(Event::Member(member)) = &item
-            && drains(member)
-        {
+    let tells_it = |event: &Event| matches!(event, Event::Member(member) if drains(member));
+    while let Some(item) = events.find(tells_it).await {
+        let is_shown = matches!(&item, EventItem::Snapshot(it) if it.members.iter().any(drains));
+        if is_shown || matches!(item, EventItem::Event(_)) {
             return;
         }
     }

@@ -203,6 +203,7 @@ impl Node {
                 Timer::Child(id) => self.on_child_due(&id),
                 Timer::Request(request) => self.on_request_due(request),
                 Timer::Tenure => self.on_tenure_due(),
+                Timer::Moves => self.on_moves_due(),
                 Timer::Leaving => self.on_departure_due(),
             }
         }

@@ -23,6 +23,8 @@ pub(super) enum Timer {
     /// A run would have to stop, or something waits to begin: lease and contacts are to be read (R16,
     /// R17).
     Tenure,
+    /// The moves that were begun last take long (R7).
+    Moves,
     /// The drain's deadline, or the end of waiting for a last export.
     Leaving,
 }

@@ -194,7 +194,7 @@ pub(super) struct Report {
     pub(super) endpoint: Option<String>,
     /// What members of 617b2b3 do not look at: it travels behind the rest, where there is any.
     #[serde(skip)]
-    pub(super) more: More,
+    pub(super) more: Option<Box<More>>,
 }
 
 /// What a report has said since 617b2b3. A later field gets a struct of its own behind this one.
@@ -209,10 +209,8 @@ pub(super) struct More {
 impl Report {
     pub(super) fn pack(&self) -> Result<Bytes, Garbage> {
         let report = to_packed(self)?;
-        if self.more == More::default() {
-            return Ok(report);
-        }
-        postcard::to_extend(&self.more, Vec::from(report))
+        let Some(more) = &self.more else { return Ok(report) };
+        postcard::to_extend(more, Vec::from(report))
             .map(Bytes::from)
             .map_err(|e| Garbage::Bytes(e.to_string()))
     }
@@ -220,9 +218,15 @@ impl Report {
     pub(super) fn unpack(bytes: &[u8]) -> Result<Self, Garbage> {
         let (mut report, rest) = take_packed::<Self>(bytes)?;
         if !rest.is_empty() {
-            report.more = postcard::from_bytes(rest).map_err(|e| Garbage::Bytes(e.to_string()))?;
+            let more = postcard::from_bytes(rest).map_err(|e| Garbage::Bytes(e.to_string()))?;
+            report.more = Some(more);
         }
         Ok(report)
+    }
+
+    /// See [`More::failure`].
+    pub(super) fn failure(&self) -> Option<&String> {
+        self.more.as_ref()?.failure.as_ref()
     }
 
     /// Whom the child is released to.
@@ -297,7 +301,9 @@ pub(super) fn to_json<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
 }
 
 pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage> {
-    serde_json::from_slice(bytes).map_err(|e| Garbage::Json(e.to_string()))
+    // At once: the reader of bytes would check each text in them by itself.
+    let text = str::from_utf8(bytes).map_err(|e| Garbage::Json(e.to_string()))?;
+    serde_json::from_str(text).map_err(|e| Garbage::Json(e.to_string()))
 }
 
 pub(super) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
@@ -340,7 +346,7 @@ mod tests {
             failures: 1,
             token: Some(FencingToken::new(9)),
             endpoint: Some("http://a".to_owned()),
-            more: More::default(),
+            more: None,
         };
         let bytes = report.pack().unwrap();
         assert_eq!(Report::unpack(&bytes), Ok(report));
@@ -371,14 +377,14 @@ mod tests {
             failures: 1,
             token: None,
             endpoint: None,
-            more,
+            more: Some(Box::new(more)),
         };
         let bytes = report.pack().unwrap();
         assert_eq!(Report::unpack(&bytes), Ok(report.clone()));
         let former: Former = postcard::from_bytes(&bytes[1..]).unwrap();
         assert_eq!((former.version, &former.phase), (version, &ReportPhase::Running));
         let bytes = to_packed(&former).unwrap();
-        let plain = Report { more: More::default(), ..report };
+        let plain = Report { more: None, ..report };
         assert_eq!(plain.pack().unwrap(), bytes);
         assert_eq!(Report::unpack(&bytes), Ok(plain));
     }

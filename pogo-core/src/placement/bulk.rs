@@ -55,6 +55,7 @@ impl Lanes {
     /// The place of the member with the highest score for `child`; of equal ones the first.
     pub fn highest(self, child: ChildKey, members: &[MemberKey]) -> Option<usize> {
         self.run(
+            members.len(),
             #[inline(always)]
             || {
                 let mut best: Option<(u32, usize, &[MemberKey])> = None;
@@ -85,6 +86,7 @@ impl Lanes {
         let is_contested =
             move |(child, owners): (&ChildKey, &u32)| !score(*child, newcomer) >> shift <= !owners;
         self.run(
+            children.len(),
             #[inline(always)]
             || {
                 let mut places = Vec::new();
@@ -104,10 +106,11 @@ impl Lanes {
         )
     }
 
-    /// Runs `work`, compiled for these instructions as far as it is inlined.
+    /// Runs `work`, compiled for these instructions as far as it is inlined. For few `scores` they are not worth it:
+    /// many processors lower their clock for a while after the first wide one.
     #[cfg_attr(target_arch = "x86_64", expect(unsafe_code, reason = "chosen at run time"))]
-    fn run<T>(self, work: impl FnOnce() -> T) -> T {
-        match self.0 {
+    fn run<T>(self, scores: usize, work: impl FnOnce() -> T) -> T {
+        match if scores < BLOCK { Set::Plain } else { self.0 } {
             Set::Plain => work(),
             // SAFETY: `with_avx2` asks for nothing but AVX2, and `all` alone makes this value, having detected that.
             #[cfg(target_arch = "x86_64")]

@@ -18,7 +18,7 @@ const BATCH: usize = 256;
 /// What one reader has not taken.
 #[derive(Debug, Default)]
 struct Backlog {
-    batches: VecDeque<Arc<[Event]>>,
+    batches: VecDeque<Arc<Vec<Event>>>,
     events: usize,
     /// They were too many, and are only counted.
     is_dropped: bool,
@@ -35,7 +35,7 @@ pub(super) struct Writer {
 /// A reader's end.
 #[derive(Debug)]
 pub(super) struct Reader {
-    batch: Arc<[Event]>,
+    batch: Arc<Vec<Event>>,
     taken: usize,
     backlog: Arc<Mutex<Backlog>>,
     sent: watch::Receiver<()>,
@@ -68,7 +68,8 @@ impl Writer {
         if self.unsent.is_empty() {
             return;
         }
-        let batch: Arc<[Event]> = self.unsent.drain(..).collect();
+        let room = Vec::with_capacity(self.unsent.len());
+        let batch = Arc::new(std::mem::replace(&mut self.unsent, room));
         for reader in self.readers.iter().filter_map(Weak::upgrade) {
             let mut backlog = lock(&reader);
             backlog.events = backlog.events.saturating_add(batch.len());
@@ -84,13 +85,18 @@ impl Writer {
 }
 
 impl Reader {
-    /// The next event; `None` after the last of a writer that is gone. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Option<Event>, Missed> {
-        consume_budget().await;
+    /// The next event of which `is_meant` holds; `None` after the last of a writer that is gone. Cancel safe.
+    pub(super) async fn find(
+        &mut self,
+        mut is_meant: impl FnMut(&Event) -> bool,
+    ) -> Result<Option<Event>, Missed> {
         loop {
-            if let Some(event) = self.batch.get(self.taken) {
+            consume_budget().await;
+            while let Some(event) = self.batch.get(self.taken) {
                 self.taken += 1;
-                return Ok(Some(event.clone()));
+                if is_meant(event) {
+                    return Ok(Some(event.clone()));
+                }
             }
             (self.batch, self.taken) = (self.take()?, 0);
             if self.batch.is_empty() && self.sent.changed().await.is_err() {
@@ -99,7 +105,7 @@ impl Reader {
         }
     }
 
-    fn take(&self) -> Result<Arc<[Event]>, Missed> {
+    fn take(&self) -> Result<Arc<Vec<Event>>, Missed> {
         let mut backlog = lock(&self.backlog);
         if backlog.is_dropped {
             return Err(Missed(backlog.events as u64));
@@ -140,16 +146,29 @@ mod tests {
         for (events, children) in [(KEPT, 0), (10_000, 10_000)] {
             let mut reader = reader_behind(events, children);
             for number in 0..events {
-                assert_eq!(reader.next().await, Ok(Some(event(number))));
+                assert_eq!(reader.find(|_| true).await, Ok(Some(event(number))));
             }
-            assert_eq!(reader.next().await, Ok(None));
+            assert_eq!(reader.find(|_| true).await, Ok(None));
         }
+    }
+
+    #[tokio::test]
+    async fn reader_is_shown_each_event_once_and_given_those_that_it_means() {
+        let (mut reader, mut shown) = (reader_behind(1_000, 0), 0);
+        for meant in [Some(event(300)), Some(event(301)), None] {
+            let found = reader.find(|it| {
+                shown += 1;
+                Some(it) == meant.as_ref()
+            });
+            assert_eq!(found.await, Ok(meant));
+        }
+        assert_eq!(shown, 1_000);
     }
 
     #[tokio::test]
     async fn reader_beyond_the_bound_holds_nothing_and_is_told_the_count() {
         let mut reader = reader_behind(5_000, 10);
         assert!(lock(&reader.backlog).batches.is_empty());
-        assert_eq!(reader.next().await, Err(Missed(5_000)));
+        assert_eq!(reader.find(|_| true).await, Err(Missed(5_000)));
     }
 }

@@ -1,11 +1,12 @@
 //! The loop around the node: it turns what happens into inputs and executes every output (R24).
 //!
-//! It runs on a thread of its own. All sources are asked in random order, a bounded number of inputs
-//! at a time, and timers are looked at between any two, so ten thousand starting children starve
+//! It runs on a thread of its own. All sources are asked in random order, each for a bounded
+//! time, and timers are looked at between any two, so ten thousand starting children starve
 //! neither the feed nor a deadline.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use futures_util::future;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -33,8 +34,8 @@ use crate::{
     time::{Clock, Now, Timestamp},
 };
 
-/// The most notices of runs that are taken before the session and the handles have their turn.
-const NOTICES: usize = 256;
+/// For so long inputs of one source are taken in a row before the others have their turn.
+const BURST: Duration = Duration::from_millis(5);
 
 /// Members are shown without addresses where a backend takes longer to tell them.
 const ADDRESSES_WITHIN: Duration = Duration::from_secs(1);
@@ -108,10 +109,10 @@ impl Driver {
     pub(super) async fn run(mut self) -> watch::Sender<bool> {
         let mut stopped = self.joined();
         while !stopped {
-            stopped = self.ring()
+            stopped = self.ring(self.clock.now().mono)
                 || match self.wait().await {
-                    Wake::Session(came) => self.on_session(came),
-                    Wake::Notice(notice) => self.on_notices(notice),
+                    Wake::Session(came) => self.in_a_burst(came, Self::came, Self::on_session),
+                    Wake::Notice(notice) => self.in_a_burst(notice, Self::notice, Self::on_notice),
                     Wake::Command(command) => self.on_command(command),
                     Wake::Abandoned => self.handle(Input::Shutdown),
                     Wake::Timer => false,
@@ -145,13 +146,12 @@ impl Driver {
 
     /// Acts on deadlines that have come. Looked at between any two inputs, because a timer made
     /// anew for each wait would never come first in a busy time.
-    fn ring(&mut self) -> bool {
-        let now = self.clock.now().mono;
+    fn ring(&mut self, now: Timestamp) -> bool {
         let mut stopped = false;
         for input in self.runs.ring(now) {
             stopped |= self.handle(input);
         }
-        if self.node.poll_timeout().is_some_and(|at: Timestamp| at <= now) {
+        if self.node.poll_timeout().is_some_and(|at| at <= now) {
             stopped |= self.handle(Input::Timeout);
         }
         stopped
@@ -178,21 +178,34 @@ impl Driver {
         self.handle(Input::Joined { me: self.me.clone(), capabilities })
     }
 
-    /// Takes a notice and those that wait behind it, so that what they change is published
+    /// Takes an input and those that wait behind it, so that what they change is published
     /// together: one by one, each would wake every member.
-    fn on_notices(&mut self, first: Notice) -> bool {
+    fn in_a_burst<T>(
+        &mut self,
+        first: T,
+        at_hand: fn(&mut Self) -> Option<T>,
+        take: fn(&mut Self, T) -> bool,
+    ) -> bool {
+        let until = self.clock.now().mono + BURST;
         self.node.hold_reports(true);
-        let mut stopped = self.on_notice(first);
-        let mut taken = 1;
-        while taken < NOTICES
-            && !stopped
-            && let Ok(notice) = self.notices.try_recv()
-        {
-            stopped = self.ring() || self.on_notice(notice);
-            taken += 1;
+        let mut stopped = take(self, first);
+        while !stopped {
+            let now = self.clock.now().mono;
+            stopped = self.ring(now);
+            let next = if stopped || now >= until { None } else { at_hand(self) };
+            let Some(next) = next else { break };
+            stopped = take(self, next);
         }
         self.node.hold_reports(false);
         stopped || self.handle(Input::Timeout)
+    }
+
+    fn came(&mut self) -> Option<FromSession> {
+        self.line.next().now_or_never()
+    }
+
+    fn notice(&mut self) -> Option<Notice> {
+        self.notices.try_recv().ok()
     }
 
     fn on_notice(&mut self, notice: Notice) -> bool {

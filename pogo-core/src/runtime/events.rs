@@ -79,6 +79,15 @@ impl Events {
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<EventItem> {
+        self.find(|_| true).await
+    }
+
+    /// As [`next`](Self::next), but passes over events of which `is_meant` does not hold, without the cost of copying
+    /// them. It is shown each event once, in order; snapshots and `Lagged` always come.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses nothing that was meant.
+    pub async fn find(&mut self, mut is_meant: impl FnMut(&Event) -> bool) -> Option<EventItem> {
         loop {
             match &mut self.state {
                 State::Idle => {
@@ -91,7 +100,7 @@ impl Events {
                     self.state = State::Live(events);
                     return Some(EventItem::Snapshot(snapshot));
                 }
-                State::Live(events) => match events.next().await {
+                State::Live(events) => match events.find(&mut is_meant).await {
                     Ok(event) => return event.map(EventItem::Event),
                     Err(Missed(missed)) => {
                         self.state = State::Idle;

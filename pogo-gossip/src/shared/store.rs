@@ -6,12 +6,12 @@ use std::{
     ops::Bound,
 };
 
-use indexmap::IndexMap;
 use pogo_core::{
     id::Scope,
     record::{Key, Record, Stamp},
 };
-use rustc_hash::FxBuildHasher;
+use rustc_hash::FxHashMap;
+use slab::Slab;
 
 use super::{
     Change, ScopedKey,
@@ -35,19 +35,23 @@ pub enum Merged {
 /// A record and when it came.
 #[derive(Debug)]
 pub(super) struct Entry {
+    pub(super) key: ScopedKey,
     pub(super) record: Record,
     /// Its arrival number here (R19).
     pub(super) arrival: u64,
+    /// The place of another in its leaf.
+    next: Option<usize>,
 }
 
 /// A replica of all shared records of the cluster.
 #[derive(Debug, Default)]
 pub struct SharedStore {
-    scopes: BTreeMap<Scope, BTreeMap<Key, Entry>>,
-    len: usize,
+    entries: Slab<Entry>,
+    /// Their places in the order of keys.
+    scopes: BTreeMap<Scope, BTreeMap<Key, usize>>,
     tree: Tree,
-    /// The keys in each leaf of the tree, ascending.
-    pub(super) leaves: IndexMap<u16, Vec<ScopedKey>, FxBuildHasher>,
+    /// The place of one entry in each leaf of the tree, which leads to the others.
+    leaves: FxHashMap<u16, usize>,
     /// The arrival number given last.
     pub(super) arrivals: u64,
     /// Tombstones by their age.
@@ -62,9 +66,9 @@ pub struct SharedStore {
 impl SharedStore {
     /// Takes `record` in where it is newer than what is there (R2).
     pub fn merge(&mut self, key: ScopedKey, record: Record) -> Merged {
-        let records = self.scopes.get_mut(&key.scope);
-        let Some(entry) = records.and_then(|it| it.get_mut(&key.key)) else {
-            return self.insert(key, record);
+        let place = Place::of(&key);
+        let Some(entry) = self.find(place, &key).and_then(|at| self.entries.get_mut(at)) else {
+            return self.insert(place, key, record);
         };
         match record.stamp.cmp(&entry.record.stamp) {
             Ordering::Less => return Merged::Stale,
@@ -72,10 +76,10 @@ impl SharedStore {
             Ordering::Greater => {}
         }
         self.arrivals += 1;
-        let (new, arrival) = (record.stamp, self.arrivals);
-        let old = std::mem::replace(entry, Entry { record, arrival }).record;
+        entry.arrival = self.arrivals;
+        let new = record.stamp;
+        let old = std::mem::replace(&mut entry.record, record);
         let buried = entry.record.value.is_none();
-        let place = Place::of(&key);
         let difference = place.hash(&new).wrapping_sub(place.hash(&old.stamp));
         self.tree.add(place.leaf(), difference);
         if old.value.is_none() {
@@ -91,11 +95,10 @@ impl SharedStore {
     }
 
     /// Takes in a record of a key that is new here, or the tombstone that a newer one left behind.
-    fn insert(&mut self, key: ScopedKey, record: Record) -> Merged {
+    fn insert(&mut self, place: Place, key: ScopedKey, record: Record) -> Merged {
         // A million records share the text of their scope.
         let known = self.scopes.get_key_value(&key.scope).map(|(scope, _)| scope.clone());
         let key = ScopedKey { scope: known.unwrap_or(key.scope), key: key.key };
-        let place = Place::of(&key);
         let tombstone = self.graves.open(place).filter(|it| it.supersedes(&record));
         let merged = if tombstone.is_some() { Merged::Stale } else { Merged::Applied };
         let record = tombstone.unwrap_or(record);
@@ -103,19 +106,14 @@ impl SharedStore {
             changes.push(Change::Merged(key.clone(), record.clone()));
         }
         self.tree.add(place.leaf(), place.hash(&record.stamp));
-        let listed = self.leaves.entry(place.leaf()).or_default();
-        if let Err(at) = listed.binary_search(&key) {
-            // Most leaves have one or two.
-            listed.reserve_exact(1);
-            listed.insert(at, key.clone());
-        }
         if record.value.is_none() {
             self.tombstones.insert((record.stamp.version.hlc, key.clone()));
         }
         self.arrivals += 1;
-        self.len += 1;
-        let entry = Entry { record, arrival: self.arrivals };
-        self.scopes.entry(key.scope).or_default().insert(key.key, entry);
+        let at = self.entries.vacant_key();
+        self.scopes.entry(key.scope.clone()).or_default().insert(key.key.clone(), at);
+        let next = self.leaves.insert(place.leaf(), at);
+        self.entries.insert(Entry { key, record, arrival: self.arrivals, next });
         merged
     }
 
@@ -126,17 +124,18 @@ impl SharedStore {
 
     /// All records of `scope`, tombstones included, in the order of their keys.
     pub fn in_scope(&self, scope: &Scope) -> impl Iterator<Item = (&Key, &Record)> + use<'_> {
-        self.scopes.get(scope).into_iter().flatten().map(|(key, entry)| (key, &entry.record))
+        let places = self.scopes.get(scope).into_iter().flatten();
+        places.filter_map(|(key, at)| Some((key, &self.entries.get(*at)?.record)))
     }
 
     /// How many records there are, tombstones included.
     pub fn len(&self) -> usize {
-        self.len
+        self.entries.len()
     }
 
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.entries.is_empty()
     }
 
     /// The hash of everything: replicas with the same one are equal.
@@ -149,12 +148,25 @@ impl SharedStore {
     }
 
     pub(super) fn entry(&self, key: &ScopedKey) -> Option<&Entry> {
-        self.scopes.get(&key.scope)?.get(&key.key)
+        self.entries.get(self.find(Place::of(key), key)?)
     }
 
-    /// The keys in one leaf of the tree, ascending.
-    pub(super) fn in_leaf(&self, leaf: u16) -> &[ScopedKey] {
-        self.leaves.get(&leaf).map_or(&[], Vec::as_slice)
+    fn find(&self, place: Place, key: &ScopedKey) -> Option<usize> {
+        self.chain(place.leaf()).find(|(_, entry)| entry.key == *key).map(|(at, _)| at)
+    }
+
+    fn chain(&self, leaf: u16) -> impl Iterator<Item = (usize, &Entry)> {
+        let entry = |at: usize| Some((at, self.entries.get(at)?));
+        let first = self.leaves.get(&leaf).copied().and_then(entry);
+        std::iter::successors(first, move |(_, last)| entry(last.next?))
+    }
+
+    /// What is in one leaf of the tree, by ascending keys.
+    pub(super) fn in_leaf(&self, leaf: u16) -> Vec<(ScopedKey, Stamp)> {
+        let mut all: Vec<_> =
+            self.chain(leaf).map(|(_, it)| (it.key.clone(), it.record.stamp)).collect();
+        all.sort_unstable();
+        all
     }
 
     /// All records in the order of keys, from after `key`.
@@ -169,8 +181,8 @@ impl SharedStore {
                     Some(key) if key.scope == *scope => Bound::Excluded(&key.key),
                     Some(_) | None => Bound::Unbounded,
                 };
-                records.range((from, Bound::Unbounded)).map(|(key, entry)| {
-                    (ScopedKey { scope: scope.clone(), key: key.clone() }, &entry.record)
+                records.range((from, Bound::Unbounded)).filter_map(|(_, at)| {
+                    self.entries.get(*at).map(|entry| (entry.key.clone(), &entry.record))
                 })
             },
         )
@@ -179,13 +191,13 @@ impl SharedStore {
     /// Removes a record; only R19 may ask for that. Of a tombstone the grave stays.
     pub(super) fn erase(&mut self, key: &ScopedKey) {
         let Some(records) = self.scopes.get_mut(&key.scope) else { return };
-        let Some(entry) = records.remove(&key.key) else { return };
+        let Some(at) = records.remove(&key.key) else { return };
         if records.is_empty() {
             self.scopes.remove(&key.scope);
         }
-        self.len -= 1;
-        let stamp: Stamp = entry.record.stamp;
         let place = Place::of(key);
+        let Some(entry) = self.unchain(place.leaf(), at) else { return };
+        let stamp = entry.record.stamp;
         let grave = entry.record.value.is_none().then(|| self.graves.dig(place, stamp.version));
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Dropped(key.clone()));
@@ -193,11 +205,16 @@ impl SharedStore {
         }
         self.tree.add(place.leaf(), place.hash(&stamp).wrapping_neg());
         self.tombstones.remove(&(stamp.version.hlc, key.clone()));
-        if let Some(keys) = self.leaves.get_mut(&place.leaf()) {
-            keys.retain(|it| it != key);
-            if keys.is_empty() {
-                self.leaves.swap_remove(&place.leaf());
-            }
+    }
+
+    fn unchain(&mut self, leaf: u16, at: usize) -> Option<Entry> {
+        let before = self.chain(leaf).find(|(_, it)| it.next == Some(at)).map(|(before, _)| before);
+        let entry = self.entries.try_remove(at)?;
+        match (before.and_then(|before| self.entries.get_mut(before)), entry.next) {
+            (Some(before), next) => before.next = next,
+            (None, Some(next)) => drop(self.leaves.insert(leaf, next)),
+            (None, None) => drop(self.leaves.remove(&leaf)),
         }
+        Some(entry)
     }
 }

@@ -102,8 +102,8 @@ impl SharedStore {
         let mut size = 0;
         let mut leaves: Listing = Vec::new();
         for leaf in differing {
-            let keys = self.in_leaf(leaf);
-            size += keys.iter().map(listed_bytes).sum::<usize>();
+            let listed = self.in_leaf(leaf);
+            size += listed.iter().map(|(key, _)| listed_bytes(key)).sum::<usize>();
             if size > LISTING_BYTES && !leaves.is_empty() {
                 return SyncMessage::Leaves {
                     seen: self.common_with(to).theirs,
@@ -111,8 +111,7 @@ impl SharedStore {
                     more: true,
                 };
             }
-            let listed = keys.iter().filter_map(|key| Some((key.clone(), self.get(key)?.stamp)));
-            leaves.push((leaf, listed.collect()));
+            leaves.push((leaf, listed));
         }
         SyncMessage::Leaves { seen: self.common_with(to).theirs, leaves, more: false }
     }
@@ -126,7 +125,7 @@ impl SharedStore {
         let mut parcel = Parcel::default();
         let mut keys = Vec::new();
         for (leaf, listed) in leaves {
-            for key in self.in_leaf(leaf).to_vec() {
+            for (key, _) in self.in_leaf(leaf) {
                 let theirs = listed.binary_search_by(|(it, _)| it.cmp(&key)).ok();
                 let theirs = theirs.and_then(|at| listed.get(at)).map(|(_, stamp)| *stamp);
                 self.offer(key, theirs, seen, &mut parcel, &mut step.gone);

@@ -63,14 +63,11 @@ impl Place {
             Stage::Spent(boot) => (1, boot.bits()),
             Stage::Done => (2, 0),
         };
-        let hlc = stamp.version.hlc.to_le_bytes();
-        let author = stamp.version.author.bits().to_le_bytes();
-        let value = stamp.version.hash.to_le_bytes();
-        let all = hlc.into_iter().chain(author).chain(value).chain([stage]);
-        let mut bytes = [0_u8; 49];
-        for (to, from) in bytes.iter_mut().zip(all.chain(u128::to_le_bytes(spent_by))) {
-            *to = from;
-        }
+        let mut bytes = [stage; 49];
+        bytes[..8].copy_from_slice(&stamp.version.hlc.to_le_bytes());
+        bytes[8..24].copy_from_slice(&stamp.version.author.bits().to_le_bytes());
+        bytes[24..32].copy_from_slice(&stamp.version.hash.to_le_bytes());
+        bytes[33..].copy_from_slice(&u128::to_le_bytes(spent_by));
         xxh3_64_with_seed(&bytes, self.0)
     }
 }

@@ -8,6 +8,7 @@ use pogo_core::{
     node::{ChildInfo, Event, MemberView},
     time::Timestamp,
 };
+use rustc_hash::FxHashMap;
 
 use super::{Law, Violation};
 use crate::rest::Rest;
@@ -15,7 +16,7 @@ use crate::rest::Rest;
 /// Somebody who reads a node's stream of events from its beginning.
 #[derive(Debug, Default)]
 pub struct Observer {
-    children: BTreeMap<ChildId, ChildInfo>,
+    children: FxHashMap<ChildId, ChildInfo>,
     members: BTreeMap<BootId, MemberView>,
 }
 

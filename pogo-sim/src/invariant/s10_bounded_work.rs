@@ -1,9 +1,10 @@
 //! S10: what a node does in a second is bounded by what it was told and by the children there are;
 //! at rest it is bounded by a number that does not depend on them.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use pogo_core::{id::MemberName, time::Timestamp};
+use rustc_hash::FxHashMap;
 
 use super::{Law, Violation};
 use crate::{fact::Fact, picture::Picture, rest::STRIKES};
@@ -28,7 +29,7 @@ pub(super) struct BoundedWork {
     looks: u64,
     rests: bool,
     children: u64,
-    seconds: BTreeMap<MemberName, Second>,
+    seconds: FxHashMap<MemberName, Second>,
 }
 
 impl BoundedWork {
@@ -37,7 +38,7 @@ impl BoundedWork {
         let each_second =
             |every: Duration| 1_000 / u64::try_from(every.as_millis().max(1)).unwrap_or(1);
         let looks = 2 * each_second(sync) + 2 * each_second(window / 8);
-        Self { looks, rests: false, children: 0, seconds: BTreeMap::new() }
+        Self { looks, rests: false, children: 0, seconds: FxHashMap::default() }
     }
 }
 
@@ -62,10 +63,7 @@ impl Law for BoundedWork {
         let at = now.as_nanos() / 1_000_000_000;
         self.children =
             self.children.max(picture.last.len() as u64 + picture.instances.len() as u64);
-        if !self.seconds.contains_key(host) {
-            self.seconds.insert(host.clone(), Second::default());
-        }
-        let Some(second) = self.seconds.get_mut(host) else { return Ok(()) };
+        let second = self.seconds.entry(host.clone()).or_default();
         if second.at != at {
             *second = Second { at, ..Second::default() };
         }

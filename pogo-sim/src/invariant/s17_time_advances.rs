@@ -1,9 +1,8 @@
 //! S17: time advances: no node is woken for ever at one moment, and no input has effects without
 //! bound.
 
-use std::collections::BTreeMap;
-
 use pogo_core::{id::MemberName, time::Timestamp};
+use rustc_hash::FxHashMap;
 
 use super::{Law, Violation};
 use crate::{fact::Fact, picture::Picture};
@@ -27,7 +26,7 @@ struct Moment {
 
 #[derive(Debug, Default)]
 pub(super) struct TimeAdvances {
-    moments: BTreeMap<MemberName, Moment>,
+    moments: FxHashMap<MemberName, Moment>,
     children: usize,
 }
 
@@ -46,10 +45,7 @@ impl Law for TimeAdvances {
         if *outputs > OUTPUTS + OUTPUTS_PER_CHILD * self.children {
             return self.broken(None, format_args!("{host}: {input} had {outputs} effects"));
         }
-        if !self.moments.contains_key(host) {
-            self.moments.insert(host.clone(), Moment::default());
-        }
-        let Some(moment) = self.moments.get_mut(host) else { return Ok(()) };
+        let moment = self.moments.entry(host.clone()).or_default();
         if moment.at != now {
             *moment = Moment { at: now, ..Moment::default() };
         }

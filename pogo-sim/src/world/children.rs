@@ -273,10 +273,10 @@ impl World {
 
 /// A state: its number, and much else where it is too large to be handed over.
 fn state_of(plan: ChildPlan, number: u64) -> Bytes {
-    let mut state = number.to_le_bytes().to_vec();
-    if plan.huge {
-        state.resize(HUGE, 0);
-    }
+    let number = number.to_le_bytes();
+    // Zeros that nobody touches cost nothing.
+    let mut state = vec![0; if plan.huge { HUGE } else { number.len() }];
+    state.splice(..number.len(), number);
     state.into()
 }
 

@@ -2,6 +2,7 @@
 
 mod gates;
 mod losses;
+mod moves;
 mod outages;
 mod plan;
 mod scene;
@@ -11,5 +12,5 @@ mod tenure;
 
 pub use self::tenure::{is_long_enough_a_lease, lease_margin};
 pub(in crate::node) use self::{
-    gates::Gates, losses::Losses, scene::Leaving, steps::Moves, tenure::Tenure,
+    gates::Gates, losses::Losses, moves::Moves, scene::Leaving, tenure::Tenure,
 };

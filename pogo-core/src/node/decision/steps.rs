@@ -1,11 +1,8 @@
 //! Carrying out the step that a plan names.
 
-use std::collections::BTreeSet;
-
 use super::plan::{DropWhy, Step, plan};
 use crate::{
     id::ChildId,
-    mutant::planted,
     node::{
         Event, Node, Output, PendingReason,
         picture::Child,
@@ -19,33 +16,12 @@ use crate::{
 /// Children looked at in one slice of the slow full pass.
 const SWEEP: usize = 10_000;
 
-/// Planned moves towards this member: those asked for, and those that wait for room (R7).
-#[derive(Debug, Clone, Default)]
-pub(in crate::node) struct Moves {
-    wanted: BTreeSet<ChildId>,
-    waiting: BTreeSet<ChildId>,
-}
-
-impl Moves {
-    pub(in crate::node) fn wants(&self, id: &ChildId) -> bool {
-        self.wanted.contains(id)
-    }
-
-    pub(in crate::node) fn wanted(&self) -> impl Iterator<Item = &ChildId> {
-        self.wanted.iter()
-    }
-
-    pub(in crate::node) fn held_back(&self) -> usize {
-        self.waiting.len()
-    }
-}
-
 impl Node {
     /// Looks at every child that something bore on, until nothing is left to do.
     pub(in crate::node) fn reconcile(&mut self) {
         // Each child settles in a handful of steps; more is a fault that must not hang the member.
         let mut budget = 1_000 + 16 * self.children.len();
-        while let Some(id) = self.children.pop_dirty() {
+        while let Some(id) = self.next_to_reconcile() {
             let Some(child) = self.children.get(&id) else { continue };
             let step = plan(&id, child, &self.scene());
             if !self.is_carried_out(child, &step) {
@@ -55,6 +31,15 @@ impl Node {
             if budget == 0 {
                 self.bug("reconcile does not come to an end");
                 return;
+            }
+        }
+    }
+
+    fn next_to_reconcile(&mut self) -> Option<ChildId> {
+        loop {
+            let next = self.children.pop_dirty();
+            if next.is_some() || !self.let_a_move_begin() {
+                return next;
             }
         }
     }
@@ -79,7 +64,7 @@ impl Node {
         };
         child.due == due
             && !child.wanted_here
-            && self.moves.waiting.is_empty()
+            && self.moves.held_back() == 0
             && (child.claim.is_none() || self.rests_on_its_claim(child))
             && !child.is_blank()
     }
@@ -131,34 +116,6 @@ impl Node {
         if matches!(gate, PendingReason::LeaseLapsed | PendingReason::NoQuorum { .. }) {
             self.await_tenure();
         }
-    }
-
-    /// Asks for the child, or asks no more.
-    fn apply_want(&mut self, id: &ChildId, want: bool) {
-        if want == self.moves.wanted.contains(id) {
-            self.moves.waiting.remove(id);
-            return;
-        }
-        if want && self.moves.wanted.len() >= self.config.max_moves.get() as usize {
-            self.moves.waiting.insert(id.clone());
-            return;
-        }
-        self.moves.waiting.remove(id);
-        if want {
-            self.moves.wanted.insert(id.clone());
-        } else {
-            if planted("want is never taken back") {
-                return;
-            }
-            self.moves.wanted.remove(id);
-            if let Some(next) = self.moves.waiting.pop_first() {
-                self.children.revisit(&next);
-            }
-        }
-        if let Some(child) = self.children.get_mut(id) {
-            child.wanted_here = want;
-        }
-        self.publisher.want_changed(id);
     }
 
     fn apply_drop(&mut self, id: &ChildId, why: DropWhy) {

@@ -21,43 +21,61 @@ use crate::{
     time::Timestamp,
 };
 
+/// Children, each with the place that it had then.
+type Queue = VecDeque<(usize, ChildId)>;
+
 /// Children by id, with what must be looked at again.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Children {
     /// In an order that follows from what happened, never from hashes. What is acted on is sorted by id first.
     by_id: IndexMap<ChildId, Child, FxBuildHasher>,
+    /// Where the child is that was worked on last: one step looks it up many times.
+    at_hand: usize,
     columns: Columns,
     pub(in crate::node) pools: Pools,
 
     /// Children with something of them here.
     local: BTreeSet<ChildId>,
     /// To be reconciled; each is marked, so that it stands here once.
-    dirty: VecDeque<ChildId>,
+    dirty: Queue,
     /// Held up by a closed gate.
     blocked: BTreeSet<ChildId>,
     /// To be told to observers; marked likewise.
-    changed: VecDeque<ChildId>,
+    changed: Queue,
     /// Where the slow full pass stands.
     sweep_from: usize,
 }
 
 impl Children {
+    fn place_of(&self, id: &ChildId) -> Option<usize> {
+        let is_at_hand = self.by_id.get_index(self.at_hand).is_some_and(|(it, _)| it == id);
+        if is_at_hand { Some(self.at_hand) } else { self.by_id.get_index_of(id) }
+    }
+
+    /// The place of a child that is worked on from now on.
+    fn take_up(&mut self, id: &ChildId) -> Option<usize> {
+        self.at_hand = self.place_of(id)?;
+        Some(self.at_hand)
+    }
+
     pub(in crate::node) fn get(&self, id: &ChildId) -> Option<&Child> {
-        self.by_id.get(id)
+        self.by_id.get_index(self.place_of(id)?).map(|(_, child)| child)
     }
 
     /// For changes that bear on nothing but the child; it is reconciled and told to observers.
     pub(in crate::node) fn edit(&mut self, id: &ChildId) -> Option<&mut Child> {
-        let (place, _, child) = self.by_id.get_full_mut(id)?;
+        let place = self.take_up(id)?;
+        let (_, child) = self.by_id.get_index_mut(place)?;
         self.columns.set_troubled(place, true);
-        mark(&mut child.queued.dirty, &mut self.dirty, id);
-        mark(&mut child.queued.changed, &mut self.changed, id);
+        mark(&mut child.queued.dirty, &mut self.dirty, place, id);
+        mark(&mut child.queued.changed, &mut self.changed, place, id);
         Some(child)
     }
 
     /// As [`Children::edit`], but without any consequence.
     pub(in crate::node) fn get_mut(&mut self, id: &ChildId) -> Option<&mut Child> {
-        self.by_id.get_mut(id)
+        let place = self.take_up(id)?;
+        self.by_id.get_index_mut(place).map(|(_, child)| child)
     }
 
     /// As [`Children::edit`], the child being made where it is not known.
@@ -69,9 +87,10 @@ impl Children {
             self.columns.push(child.key);
             child
         });
+        self.at_hand = place;
         self.columns.set_troubled(place, true);
-        mark(&mut child.queued.dirty, &mut self.dirty, id);
-        mark(&mut child.queued.changed, &mut self.changed, id);
+        mark(&mut child.queued.dirty, &mut self.dirty, place, id);
+        mark(&mut child.queued.changed, &mut self.changed, place, id);
         child
     }
 
@@ -148,7 +167,7 @@ impl Children {
         child.claim_held_by = None;
         let spec = child.wanted().map(|(spec, _)| std::sync::Arc::clone(spec));
         let pool = spec.map(|spec| self.pools.intern(&spec, members));
-        if let Some(child) = self.by_id.get_mut(id) {
+        if let Some(child) = self.get_mut(id) {
             child.pool = pool;
         }
         self.place(id);
@@ -156,25 +175,26 @@ impl Children {
 
     /// Takes the local instance's coming and going.
     pub(in crate::node) fn index_local(&mut self, id: &ChildId) {
-        if self.by_id.get(id).is_some_and(|child| child.local.is_some()) {
+        if self.get(id).is_some_and(|child| child.local.is_some()) {
             self.local.insert(id.clone());
         } else {
             self.local.remove(id);
         }
     }
 
-    /// Sets or removes a member's report; answers whether the child is known at all.
+    /// Sets or removes a member's report; answers whether it had one before.
     pub(super) fn set_report(
         &mut self,
         id: &ChildId,
         by: BootId,
         report: Option<Report>,
         now: Timestamp,
-    ) {
-        if report.is_none() && !self.by_id.contains_key(id) {
-            return;
-        }
-        self.entry(id).set_report(by, report, now);
+    ) -> bool {
+        let child = if report.is_some() { Some(self.entry(id)) } else { self.edit(id) };
+        let Some(child) = child else { return false };
+        let had_one = child.report_by(by).is_some();
+        child.set_report(by, report, now);
+        had_one
     }
 
     /// Places anew what a changed member lost or gained.
@@ -228,13 +248,15 @@ impl Children {
     }
 
     fn place(&mut self, id: &ChildId) {
-        let Some(child) = self.by_id.get(id) else { return };
+        self.take_up(id);
+        let Some(child) = self.get(id) else { return };
         let owner = child.pool.and_then(|pool| self.pools.owner(pool, child.key));
         self.set_owner(id, owner);
     }
 
     fn set_owner(&mut self, id: &ChildId, owner: Option<BootId>) {
-        let Some((place, _, child)) = self.by_id.get_full(id) else { return };
+        let Some(place) = self.take_up(id) else { return };
+        let Some((_, child)) = self.by_id.get_index(place) else { return };
         let score = child.pool.map_or(u32::MAX, |pool| self.pools.score(pool, child.key, owner));
         self.columns.set_owner(place, owner, score);
         if let Some(child) = self.edit(id) {
@@ -244,8 +266,10 @@ impl Children {
 
     /// To be reconciled.
     pub(in crate::node) fn revisit(&mut self, id: &ChildId) {
-        if let Some(child) = self.by_id.get_mut(id) {
-            mark(&mut child.queued.dirty, &mut self.dirty, id);
+        if let Some(place) = self.take_up(id)
+            && let Some((_, child)) = self.by_id.get_index_mut(place)
+        {
+            mark(&mut child.queued.dirty, &mut self.dirty, place, id);
         }
     }
 
@@ -261,8 +285,9 @@ impl Children {
     }
 
     pub(in crate::node) fn pop_dirty(&mut self) -> Option<ChildId> {
-        let id = pop(&mut self.dirty)?;
-        if let Some(child) = self.by_id.get_mut(&id) {
+        let (place, id) = pop(&mut self.dirty)?;
+        self.at_hand = place;
+        if let Some(child) = self.get_mut(&id) {
             child.queued.dirty = false;
         }
         Some(id)
@@ -272,15 +297,18 @@ impl Children {
     pub(in crate::node) fn tell_pending(&mut self) {
         let is_untold = |child: &Child| !child.queued.changed && child.is_pending();
         for id in self.among(self.columns.troubled(), is_untold) {
-            if let Some(child) = self.by_id.get_mut(&id) {
-                mark(&mut child.queued.changed, &mut self.changed, &id);
+            if let Some((place, _, child)) = self.by_id.get_full_mut(&id) {
+                mark(&mut child.queued.changed, &mut self.changed, place, &id);
             }
         }
     }
 
     pub(in crate::node) fn pop_changed(&mut self) -> Option<ChildId> {
-        let id = pop(&mut self.changed)?;
-        if let Some((place, _, child)) = self.by_id.get_full_mut(&id) {
+        let (place, id) = pop(&mut self.changed)?;
+        self.at_hand = place;
+        if let Some(place) = self.take_up(&id)
+            && let Some((_, child)) = self.by_id.get_index_mut(place)
+        {
             child.queued.changed = false;
             self.columns.set_troubled(place, child.is_pending() || !child.strikes.is_empty());
         }
@@ -318,9 +346,9 @@ impl Children {
 }
 
 /// Puts a child into a queue unless it stands there.
-fn mark(is_marked: &mut bool, queue: &mut VecDeque<ChildId>, id: &ChildId) {
+fn mark(is_marked: &mut bool, queue: &mut Queue, place: usize, id: &ChildId) {
     if !std::mem::replace(is_marked, true) {
-        queue.push_back(id.clone());
+        queue.push_back((place, id.clone()));
     }
 }
 

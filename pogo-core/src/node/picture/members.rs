@@ -5,7 +5,8 @@ use std::{
     time::Duration,
 };
 
-use xxhash_rust::xxh3::Xxh3;
+use rustc_hash::FxHashSet;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::only::{Allowed, http_url, names};
 use crate::{
@@ -29,7 +30,7 @@ pub(in crate::node) struct Member {
     /// What it last told of its own view.
     pub(in crate::node) view: Option<ViewRecord>,
     /// The children that it reports.
-    pub(super) reports: BTreeSet<ChildId>,
+    pub(super) reports: FxHashSet<ChildId>,
     /// The children that it wants (R7).
     pub(super) wants: BTreeSet<ChildId>,
 }
@@ -37,8 +38,15 @@ pub(in crate::node) struct Member {
 impl Member {
     fn new(info: MemberInfo) -> Self {
         let allowed = Allowed::of(&info.metadata.kinds);
-        let (reports, wants) = (BTreeSet::new(), BTreeSet::new());
+        let (reports, wants) = (FxHashSet::default(), BTreeSet::new());
         Self { info, allowed, view: None, reports, wants }
+    }
+
+    /// The children that it reports, by id.
+    pub(super) fn reported(&self) -> Vec<ChildId> {
+        let mut ids: Vec<_> = self.reports.iter().cloned().collect();
+        ids.sort_unstable();
+        ids
     }
 
     /// Whether it keeps what it has although others own that: until it is uncordoned or leaves (R23).
@@ -292,27 +300,27 @@ impl Members {
 
     /// This member's view, to be published.
     pub(in crate::node) fn view(&self, cordons: u32) -> ViewRecord {
-        let mut hasher = Xxh3::new();
-        let mut members = Vec::new();
+        let mut read = Vec::with_capacity(64 * self.len());
+        let mut members = Vec::with_capacity(self.len());
         for member in self.active() {
             let boot = member.info.id.boot;
             members.push(boot);
-            hasher.update(&boot.bits().to_le_bytes());
-            hasher.update(&member.cordons().to_le_bytes());
+            read.extend_from_slice(&boot.bits().to_le_bytes());
+            read.extend_from_slice(&member.cordons().to_le_bytes());
             let metadata = &member.info.metadata;
-            hasher.update(&metadata.weight.to_le_bytes());
+            read.extend_from_slice(&metadata.weight.to_le_bytes());
             for (label, value) in &metadata.labels {
-                hash_text(&mut hasher, label);
-                hash_text(&mut hasher, value);
+                add_text(&mut read, label);
+                add_text(&mut read, value);
             }
-            hasher.update(b"|");
+            read.push(b'|');
             for kind in &metadata.kinds {
-                hash_text(&mut hasher, kind.as_str());
+                add_text(&mut read, kind.as_str());
             }
         }
         let inactive = self.iter().filter(|it| it.info.status != MemberStatus::Active);
         let inactive = inactive.map(|member| member.info.id.boot).collect();
-        ViewRecord { members, digest: hasher.digest(), cordons, inactive }
+        ViewRecord { members, digest: xxh3_64(&read), cordons, inactive }
     }
 
     /// Starts of unreported children wait from now on (R6).
@@ -382,7 +390,7 @@ impl Members {
 }
 
 /// Lengths keep neighbouring texts apart.
-fn hash_text(hasher: &mut Xxh3, text: &str) {
-    hasher.update(&(text.len() as u64).to_le_bytes());
-    hasher.update(text.as_bytes());
+fn add_text(read: &mut Vec<u8>, text: &str) {
+    read.extend_from_slice(&(text.len() as u64).to_le_bytes());
+    read.extend_from_slice(text.as_bytes());
 }

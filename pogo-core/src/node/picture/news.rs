@@ -90,7 +90,7 @@ impl Node {
         let Some(member) = self.members.get(boot).filter(|member| member.keeps() != kept) else {
             return;
         };
-        for id in &member.reports {
+        for id in &member.reported() {
             self.children.revisit(id);
         }
     }
@@ -103,7 +103,7 @@ impl Node {
         }
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
-        for child in &member.reports {
+        for child in &member.reported() {
             self.on_reporter_down(child, &member.info.id, reason);
         }
         for child in &member.wants {

@@ -60,13 +60,13 @@ impl Node {
             self.on_report_withdrawn(id, by);
         }
         let Some(member) = self.members.get_mut(by) else { return };
-        let known = self.children.get(id).is_some_and(|child| child.report_by(by).is_some());
-        if report.is_none() {
+        let is_withdrawn = report.is_none();
+        let had_one = self.children.set_report(id, by, report, self.now.mono);
+        if is_withdrawn {
             member.reports.remove(id);
-        } else if !known {
+        } else if !had_one {
             member.reports.insert(id.clone());
         }
-        self.children.set_report(id, by, report, self.now.mono);
     }
 
     fn on_report_withdrawn(&mut self, id: &ChildId, by: BootId) {
@@ -186,7 +186,7 @@ impl Node {
     /// Drops what a snapshot no longer names of a live member.
     pub(in crate::node) fn sweep_owned(&mut self, boot: BootId, gone: &Gone) {
         let Some(member) = self.members.get(boot) else { return };
-        let reports: Vec<_> = member.reports.iter().cloned().collect();
+        let reports = member.reported();
         let wants: Vec<_> = member.wants.iter().cloned().collect();
         let has_view = member.view.is_some();
         for id in reports {

@@ -1,8 +1,9 @@
 //! Reading a node: children and members as users see them.
 
-use std::sync::Arc;
+use std::{hash::BuildHasher, sync::Arc};
 
-use xxhash_rust::xxh3::Xxh3;
+use rustc_hash::FxBuildHasher;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     id::{ChildId, MemberId, MemberName},
@@ -149,7 +150,7 @@ impl<'a> Inspect<'a> {
         let theirs = theirs
             .filter(|seen| seen.report.released_to().is_none())
             .filter(|seen| seen.report.phase != ReportPhase::Starting);
-        let mut failures = theirs.filter_map(|seen| seen.report.more.failure.clone());
+        let mut failures = theirs.filter_map(|seen| seen.report.failure().cloned());
         let failure = mine.and_then(|it| it.failure.clone()).or_else(|| failures.next());
         Some(failure.map_or(Ending::Completed, |reason| Ending::Failed { reason }))
     }
@@ -183,17 +184,15 @@ impl<'a> Inspect<'a> {
 
     /// A digest over all spec records, equal on members that agree (L3).
     pub fn specs_digest(&self) -> u64 {
-        let mut hasher = Xxh3::new();
-        for (id, child) in self.0.children.sorted() {
-            let Some(desired) = &child.desired else { continue };
-            hasher.update(id.as_str().as_bytes());
-            let version = desired.stamp.version;
-            hasher.update(&version.hlc.to_le_bytes());
-            hasher.update(&version.author.bits().to_le_bytes());
-            hasher.update(&version.hash.to_le_bytes());
-            hasher.update(&[u8::from(desired.spec().is_some())]);
-        }
-        hasher.digest()
+        let specs = self.0.children.iter().filter_map(|(_, child)| {
+            let desired = child.desired.as_ref()?;
+            Some(FxBuildHasher.hash_one((
+                child.key,
+                desired.stamp.version,
+                desired.spec().is_some(),
+            )))
+        });
+        specs.fold(0, |sum, spec| sum.wrapping_add(xxh3_64(&spec.to_le_bytes())))
     }
 }
 
@@ -224,7 +223,7 @@ impl Node {
         let mine = child.local.as_ref().filter(|it| it.is_instance());
         let mine = mine.map(|local| {
             let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
-            (self.session.me.as_ref().map(|me| me.name.clone()), local.to_report(child.claim, to))
+            local.to_report(child.claim, to)
         });
         let theirs = || {
             let best = child
@@ -232,29 +231,29 @@ impl Node {
                 .iter()
                 .filter(|seen| seen.is_holder())
                 .max_by_key(|seen| (seen.is_running(), seen.report.version, seen.by));
-            best.map(|seen| (self.members.name(seen.by).cloned(), seen.report.clone()))
+            best.map(|seen| (self.members.name(seen.by), &seen.report))
         };
-        let reported = mine.or_else(theirs);
+        let me = self.session.me.as_ref().map(|me| &me.name);
+        let reported = mine.as_ref().map(|report| (me, report)).or_else(theirs);
         let status = match &reported {
             Some((_, report)) => status_of(report),
             None => Status::Pending { why: self.pending_reason(child, spec) },
         };
         let (member, report) = reported.unzip();
-        let report = report.as_ref();
         Some(ChildInfo {
             id: id.clone(),
             kind: spec.kind.clone(),
-            member: member.flatten(),
+            member: member.flatten().cloned(),
             endpoint: report.and_then(|it| it.endpoint.clone()),
             status,
             token: report.and_then(|it| it.token),
             restarts: report.map_or(0, |it| it.restarts),
             generation: value.map(|(_, head)| head.generation).unwrap_or_default(),
             labels: spec.labels.clone(),
-            finding: report.and_then(|it| it.more.finding.clone()),
+            finding: report.and_then(|it| it.more.as_ref()?.finding.clone()),
             waits_for: report
                 .filter(|it| it.phase == ReportPhase::Starting)
-                .and_then(|it| it.more.failure.clone()),
+                .and_then(|it| it.failure().cloned()),
         })
     }
 

@@ -49,9 +49,8 @@ impl Failures {
         self.fails_long = report.failures == FOR_LONG && policy.patience.is_some();
         self.is_refused = false;
         self.last = report
-            .more
-            .failure
-            .clone()
+            .failure()
+            .cloned()
             .unwrap_or_else(|| "it failed on the member that ran it before".to_owned());
     }
 

@@ -309,7 +309,8 @@ impl Local {
             failures: self.failures.told(),
             token,
             endpoint: self.endpoint.clone(),
-            more: More { finding: self.finding.clone(), failure },
+            more: (self.finding.is_some() || failure.is_some())
+                .then(|| Box::new(More { finding: self.finding.clone(), failure })),
         }
     }
 

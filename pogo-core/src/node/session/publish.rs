@@ -98,12 +98,9 @@ impl Node {
         if !self.session.is_live() || open || waiting || is_held {
             return;
         }
-        let mut keys = Vec::new();
-        while keys.len() < BATCH
-            && let Some(key) = self.publisher.dirty.pop_first()
-        {
-            keys.push(key);
-        }
+        let dirty = &mut self.publisher.dirty;
+        let rest = dirty.iter().nth(BATCH).cloned().map(|first| dirty.split_off(&first));
+        let keys = Vec::from_iter(std::mem::replace(dirty, rest.unwrap_or_default()));
         if keys.is_empty() {
             if let Some(status) = self.publisher.status.take() {
                 self.publisher.open = true;

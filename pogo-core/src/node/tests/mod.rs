@@ -9,6 +9,7 @@ mod keeping;
 mod lifecycle;
 mod moving;
 mod names;
+mod pace;
 mod requests;
 mod starting;
 mod stranded;
@@ -26,7 +27,7 @@ use crate::{
         self, Capabilities, ClaimOutcome, DownReason, Guarantee, MemberInfo, MemberMetadata,
         MemberStatus, OwnedUpdate, PutOutcome,
     },
-    node::wire::{More, OwnedKey, Report, ReportPhase, ViewRecord, to_packed},
+    node::wire::{OwnedKey, Report, ReportPhase, ViewRecord, to_packed},
     record::{Key, Record, Version},
     spec::{Args, ChildSpec, Shutdown},
     time::{Timestamp, WallTime},
@@ -100,6 +101,19 @@ fn id(text: &str) -> ChildId {
 
 fn spec(child: &str) -> ChildSpec {
     ChildSpec::of_kind(id(child), Kind::new("k").unwrap(), Args::from_value(&json!(child)))
+}
+
+fn report(version: Version, phase: ReportPhase) -> bytes::Bytes {
+    let report = Report {
+        version,
+        phase,
+        restarts: 0,
+        failures: 0,
+        token: None,
+        endpoint: None,
+        more: None,
+    };
+    report.pack().unwrap()
 }
 
 fn capabilities() -> Capabilities {
@@ -367,17 +381,7 @@ impl Solo {
 
     /// What `name` says of an instance of this version.
     fn report_of(&mut self, name: &str, child: &str, version: Version, phase: ReportPhase) {
-        let report = Report {
-            version,
-            phase,
-            restarts: 0,
-            failures: 0,
-            token: None,
-            endpoint: None,
-            more: More::default(),
-        };
-        let value = report.pack().unwrap();
-        self.owned(name, &OwnedKey::Report(id(child)), Some(value));
+        self.owned(name, &OwnedKey::Report(id(child)), Some(report(version, phase)));
     }
 
     fn want(&mut self, name: &str, child: &str) {

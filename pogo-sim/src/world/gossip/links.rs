@@ -56,7 +56,7 @@ pub(super) struct Dial {
 enum Item {
     /// The dial was answered.
     Answer,
-    Message(Box<Message>),
+    Message(Message),
     /// There is no more.
     End,
 }
@@ -148,7 +148,7 @@ impl<E: Endpoint> Net<E> {
         let from = end.place;
         let message = self.message(from, message);
         let way = self.ways.one_way_for_certain(from) + self.extra(link);
-        self.push(other(link), way, Item::Message(Box::new(message)));
+        self.push(other(link), way, Item::Message(message));
     }
 
     /// An engine closes its end.
@@ -171,9 +171,7 @@ impl<E: Endpoint> Net<E> {
     /// A process ends, and its streams with it.
     pub(super) fn close_all(&mut self, place: Place, ending: Ending) {
         self.dials.retain(|_, dial| dial.from != place);
-        let open = self.ends.iter().filter(|(_, end)| end.place == place && end.is_open);
-        let open: Vec<LinkId> = open.map(|(link, _)| *link).collect();
-        for link in open {
+        for (link, _) in self.ends_where(|_, end| end.place == place && end.is_open) {
             let orderly = match ending {
                 Ending::Orderly => true,
                 Ending::Killed => self.ways.ends_orderly(place),
@@ -220,7 +218,7 @@ impl<E: Endpoint> Net<E> {
                     self.handle(to, Input::LinkUp { link, dialled });
                 }
                 Some(Item::Message(message)) => {
-                    self.handle(to, Input::Received { link, message: *message });
+                    self.handle(to, Input::Received { link, message });
                 }
                 None => return,
             }
@@ -240,9 +238,7 @@ impl<E: Endpoint> Net<E> {
 
     /// What waits is sent again wherever it can arrive now.
     pub(super) fn resend_all(&mut self) {
-        let waiting = self.ends.iter().filter(|(_, end)| end.waits && !end.is_forgotten);
-        let waiting: Vec<(LinkId, Place)> = waiting.map(|(link, end)| (*link, end.place)).collect();
-        for (link, to) in waiting {
+        for (link, to) in self.ends_where(|_, end| end.waits && !end.is_forgotten) {
             let sender = self.ends.get(&other(link)).map(|end| end.place);
             if let Some(from) = sender.filter(|from| self.reaches(*from, to)) {
                 let pause = self.ways.pause(from);
@@ -304,11 +300,18 @@ impl<E: Endpoint> Net<E> {
 
     /// Both ends of each stream between two machines, and where they are.
     fn ends_between(&self, one: Place, another: Place) -> Vec<(LinkId, Place)> {
-        let is_between = |(link, end): &(&LinkId, &End)| {
-            let there = self.ends.get(&other(**link)).map(|end| end.place);
+        self.ends_where(|link, end| {
+            let there = self.ends.get(&other(link)).map(|end| end.place);
             [(one, Some(another)), (another, Some(one))].contains(&(end.place, there))
-        };
-        self.ends.iter().filter(is_between).map(|(link, end)| (*link, end.place)).collect()
+        })
+    }
+
+    /// The ends of which something holds, in order, and where they are.
+    fn ends_where(&self, holds: impl Fn(LinkId, &End) -> bool) -> Vec<(LinkId, Place)> {
+        let ends = self.ends.iter().filter(|(link, end)| holds(**link, end));
+        let mut ends: Vec<_> = ends.map(|(link, end)| (*link, end.place)).collect();
+        ends.sort_unstable();
+        ends
     }
 
     /// Nothing comes to this end or goes from it any more.

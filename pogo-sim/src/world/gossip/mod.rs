@@ -36,6 +36,7 @@ use pogo_gossip::{
     swim::{FULL_MESH, Packet},
     timing::Timing,
 };
+use rustc_hash::FxHashMap;
 
 pub(super) use self::machine::Endpoint;
 use self::{
@@ -98,7 +99,7 @@ pub(super) struct Net<E> {
     steps: Queue<Step>,
     machines: Vec<Machine<E>>,
     /// Both ends of each stream; the other end of one is found by its number.
-    ends: BTreeMap<LinkId, End>,
+    ends: FxHashMap<LinkId, End>,
     dials: BTreeMap<LinkId, Dial>,
     dialled: u64,
     news: VecDeque<News>,
@@ -165,7 +166,7 @@ impl<E: Endpoint> Net<E> {
             now: Timestamp::ZERO,
             steps: Queue::default(),
             machines,
-            ends: BTreeMap::new(),
+            ends: FxHashMap::default(),
             dials: BTreeMap::new(),
             dialled: 0,
             news: VecDeque::new(),

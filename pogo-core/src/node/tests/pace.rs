@@ -1,0 +1,56 @@
+//! How many children are asked for at once (R7).
+
+use super::*;
+
+/// `b` leaves, and has so many children that nobody else may run.
+fn heir_to(children: usize) -> Solo {
+    let config = Config { min_members: 2.try_into().unwrap(), ..Config::default() };
+    let mut solo = Solo::with(&config);
+    let specs = (0..children).map(|n| spec(&format!("c{n}"))).collect();
+    solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
+    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Draining)));
+    let running = |n| {
+        let child = id(&format!("c{n}"));
+        let version = solo.node.inspect().record(&child).unwrap().0.version;
+        let value = Some(report(version, ReportPhase::Running));
+        OwnedUpdate { key: OwnedKey::Report(child).to_key(), value }
+    };
+    let reports = (0..children).map(running).collect();
+    solo.event(membership::Event::Owned(member_id("b"), reports));
+    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
+    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Draining)));
+    solo.agree("b");
+    solo
+}
+
+fn wanted(solo: &Solo) -> Vec<String> {
+    solo.node.moves.wanted().map(ToString::to_string).collect()
+}
+
+#[test]
+fn quick_moves_go_few_at_a_time_until_all_are_done() {
+    let mut solo = heir_to(200);
+    for done in 0..200 {
+        let open = wanted(&solo);
+        assert_eq!(open.len(), 32.min(200 - done));
+        solo.report("b", &open[0], ReportPhase::Released { to: boot("a"), lineage: None });
+    }
+    assert_eq!(solo.started.len(), 200);
+}
+
+#[test]
+fn slow_moves_hold_others_back_only_at_the_limit() {
+    let mut solo = heir_to(400);
+    solo.advance(Duration::from_millis(20));
+    assert_eq!(wanted(&solo).len(), 64);
+    solo.advance(Duration::from_secs(1));
+    assert_eq!(wanted(&solo).len(), 256);
+}
+
+#[test]
+fn many_that_wait_are_asked_for_in_larger_numbers() {
+    // Around a number at which one more may begin.
+    for children in 1_695..1_705 {
+        assert!((99..=101).contains(&wanted(&heir_to(children)).len()));
+    }
+}
