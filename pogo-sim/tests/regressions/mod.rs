@@ -817,3 +817,15 @@ fn two_that_start_beside_a_blocked_one_need_not_give_way() {
 fn release_is_not_taken_up_as_it_runs_out() {
     holds("release-taken-as-it-runs-out.plan");
 }
+
+/// It dropped the start, as its name was another's, and prepared it again for a release, without end (S12).
+#[test]
+fn member_whose_name_is_taken_leaves_a_release_alone() {
+    holds("gossip-release-while-the-name-is-taken.plan");
+}
+
+/// A state that lay ready kept the start from being decided anew, and it began beside its successor (S21).
+#[test]
+fn start_with_a_state_is_decided_anew_after_an_eviction() {
+    holds("evicted-with-a-state-at-hand.plan");
+}

@@ -82,9 +82,10 @@ impl Node {
     /// A store has ended this member's stay: what it was about to start, others may run by the time of
     /// the next one, which decides anew (R22).
     pub(in crate::node) fn undo_decided_starts(&mut self) {
-        let decided = self.children.local().filter(|(_, child)| {
-            child.state.is_none() && child.local.as_deref().is_some_and(Local::is_only_decided)
-        });
+        let decided = self
+            .children
+            .local()
+            .filter(|(_, child)| child.local.as_deref().is_some_and(Local::is_only_decided));
         let decided: Vec<ChildId> = decided.map(|(id, _)| id.clone()).collect();
         for id in decided {
             self.drop_local(&id, "decided before its member's stay ended");

@@ -107,6 +107,15 @@ fn members_that_went_before_the_eviction_count_as_gone_in_it() {
 /// 20002432).
 #[test]
 fn start_that_was_decided_before_an_eviction_is_decided_anew_after_it() {
+    start_waits_after_an_eviction(None);
+}
+
+#[test]
+fn state_that_lies_ready_does_not_let_a_start_outlast_an_eviction() {
+    start_waits_after_an_eviction(Some(moving::state_of(1, "7")));
+}
+
+fn start_waits_after_an_eviction(state: Option<Record>) {
     let (mut solo, _) = three_over_a_store();
     solo.answers_publish = false;
     let is_mine = |solo: &Solo, child: &str| {
@@ -117,6 +126,9 @@ fn start_that_was_decided_before_an_eviction_is_decided_anew_after_it() {
         is_mine(&solo, child)
     });
     let child = child.unwrap();
+    let states = state.map(|state| (wire::state_key(&id(&child)), state));
+    solo.store.extend(states.clone());
+    solo.event(membership::Event::Shared(states.into_iter().collect()));
     solo.answers_publish = true;
     solo.event(membership::Event::Evicted);
     solo.rejoin(&[]);

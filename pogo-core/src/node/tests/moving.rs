@@ -313,7 +313,7 @@ fn state_ends_with_its_child() {
 }
 
 /// The state `text` of this lineage, as it was handed over.
-fn state_of(lineage: u64, text: &'static str) -> Record {
+pub(super) fn state_of(lineage: u64, text: &'static str) -> Record {
     use crate::record::{Stage, Stamp};
     let value = StateRecord {
         kind: Kind::new("k").unwrap(),
