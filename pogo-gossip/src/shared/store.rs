@@ -51,7 +51,7 @@ pub struct SharedStore {
     scopes: BTreeMap<Scope, BTreeMap<Key, usize>>,
     tree: Tree,
     /// The place of one entry in each leaf of the tree, which leads to the others.
-    leaves: FxHashMap<u16, usize>,
+    pub(super) leaves: FxHashMap<u16, usize>,
     /// The arrival number given last.
     pub(super) arrivals: u64,
     /// Tombstones by their age.

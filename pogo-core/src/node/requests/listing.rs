@@ -1,9 +1,8 @@
 //! Reading a node: children and members as users see them.
 
-use std::{hash::BuildHasher, sync::Arc};
+use std::sync::Arc;
 
-use rustc_hash::FxBuildHasher;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     id::{ChildId, MemberId, MemberName},
@@ -15,7 +14,7 @@ use crate::{
         runs::Local,
         wire::{Report, ReportPhase},
     },
-    record::Stamp,
+    record::{Stamp, Version},
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -184,15 +183,15 @@ impl<'a> Inspect<'a> {
 
     /// A digest over all spec records, equal on members that agree (L3).
     pub fn specs_digest(&self) -> u64 {
-        let specs = self.0.children.iter().filter_map(|(_, child)| {
+        let specs = self.0.children.iter().filter_map(|(id, child)| {
             let desired = child.desired.as_ref()?;
-            Some(FxBuildHasher.hash_one((
-                child.key,
-                desired.stamp.version,
-                desired.spec().is_some(),
-            )))
+            let Version { hlc, author, hash } = desired.stamp.version;
+            let seed = xxh3_64_with_seed(id.as_str().as_bytes(), hash);
+            let stands = u128::from(desired.spec().is_some()) << 64 | u128::from(hlc);
+            let write = [author.bits().to_le_bytes(), stands.to_le_bytes()];
+            Some(xxh3_64_with_seed(write.as_flattened(), seed))
         });
-        specs.fold(0, |sum, spec| sum.wrapping_add(xxh3_64(&spec.to_le_bytes())))
+        specs.fold(0, u64::wrapping_add)
     }
 }
 

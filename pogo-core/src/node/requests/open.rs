@@ -44,8 +44,10 @@ pub(super) struct OpenRequest {
     pub(super) failure: Option<Failure>,
     /// Its changes that have not begun, by their slots.
     pub(super) waiting: VecDeque<(usize, Change)>,
-    /// Whether there ever were any.
-    pub(super) was_in_line: bool,
+    /// Whether its time begins anew with each of its changes that ends, as where some have had to wait.
+    pub(super) is_timed_by_progress: bool,
+    /// Why a change was refused, where it asks for all or nothing: those that wait need not begin.
+    pub(super) refusal: Option<String>,
 }
 
 /// The reply to one change; the usual one takes no room of its own.

@@ -1,6 +1,6 @@
 //! Requests under way: each is answered exactly once, whatever the backend does (L6).
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use super::open::{Change, ChangeId, Failure, Form, Kept, OpenChange, OpenRequest};
 use crate::{
@@ -22,11 +22,12 @@ impl Node {
             replies,
             missing,
             children,
+            is_timed_by_progress: form == Form::Silent,
             form,
             since,
             failure: None,
             waiting: VecDeque::new(),
-            was_in_line: false,
+            refusal: None,
         };
         self.requests.open.insert(request, open);
         let until = since + self.config.request_timeout;
@@ -103,8 +104,7 @@ impl Node {
         }
         self.outbox.forget_request(request);
         let ids = open.children.clone();
-        let unsent = failure.clone().map(|failure| Failure { ambiguous: false, ..failure });
-        self.refuse_waiting(request, &overdue_error(false, unsent, waited));
+        self.refuse_waiting(request, &unsent_error(failure.clone(), waited));
         for id in ids {
             let Some(queue) = self.requests.changes.get_mut(&id) else { continue };
             let (overdue, rest): (VecDeque<OpenChange>, _) =
@@ -140,6 +140,12 @@ impl Node {
     /// Takes the reply to one change of a request.
     pub(super) fn finish(&mut self, request: RequestId, slot: usize, reply: Reply) {
         let Some(open) = self.requests.open.get_mut(&request) else { return };
+        if open.form == (Form::Start { all_or_nothing: true })
+            && let Reply::Started(results) = &reply
+            && let [Err(refusal)] = results.as_slice()
+        {
+            open.refusal.get_or_insert_with(|| refusal.to_string());
+        }
         if let Some(missing @ None) = open.replies.get_mut(slot) {
             *missing = Some(Kept::new(reply));
             open.missing -= 1;
@@ -223,11 +229,12 @@ fn no_answer(reason: &str) -> MembershipError {
     MembershipError::Ambiguous { backend: "the backend", reason: reason.to_owned() }
 }
 
-fn overdue_error(
-    in_flight: bool,
-    failure: Option<Failure>,
-    waited: std::time::Duration,
-) -> RequestError {
+/// Of a change that was never sent.
+pub(super) fn unsent_error(failure: Option<Failure>, waited: Duration) -> RequestError {
+    overdue_error(false, failure.map(|failure| Failure { ambiguous: false, ..failure }), waited)
+}
+
+fn overdue_error(in_flight: bool, failure: Option<Failure>, waited: Duration) -> RequestError {
     match failure {
         Some(Failure { source, ambiguous: true }) => RequestError::Unknown { waited, source },
         Some(Failure { source, ambiguous: false }) => RequestError::Unavailable { waited, source },

@@ -5,10 +5,13 @@
 
 use std::collections::VecDeque;
 
-use super::open::{Change, ChangeId};
+use super::{
+    open::{Change, ChangeId},
+    replies::unsent_error,
+};
 use crate::{
     id::RequestId,
-    node::{Node, RequestError},
+    node::{Node, Reply, RequestError, StartChildError},
     time::Timestamp,
 };
 
@@ -57,7 +60,7 @@ impl Node {
         if open.waiting.is_empty() {
             window.line.push_back(id.request);
         }
-        open.was_in_line = true;
+        open.is_timed_by_progress = true;
         open.waiting.push_back((id.slot, change));
     }
 
@@ -66,28 +69,40 @@ impl Node {
         while let Some(&request) = self.requests.window.line.front()
             && self.requests.window.bytes < BYTES
         {
-            // Room that a time-out has made is of no use to one that has waited nearly as long: unsent, its answer is certain.
-            let half = self.config.request_timeout / 2;
-            if self.stalled_since(request).is_some_and(|since| since + half < self.now.mono) {
-                self.on_request_overdue(request);
-            }
-            let window = &mut self.requests.window;
-            if let Some(open) = self.requests.open.get_mut(&request)
-                && let Some((slot, change)) = open.waiting.pop_front()
-                && let Some(child) = open.children.get(slot).cloned()
-            {
-                open.since = open.since.max(window.progress);
-                self.begin_change(ChangeId { child, request, slot }, change);
+            if let Some((id, change)) = self.next_in_line(request) {
+                self.begin_change(id, change);
             } else {
-                window.line.pop_front();
+                self.requests.window.line.pop_front();
             }
         }
+    }
+
+    /// The next change of a request, where one waits and is still worth beginning.
+    fn next_in_line(&mut self, request: RequestId) -> Option<(ChangeId, Change)> {
+        let stalled = self.now.mono.since(self.stalled_since(request)?);
+        let open = self.requests.open.get_mut(&request)?;
+        if let Some(reason) = open.refusal.take() {
+            let refused = StartChildError::RefusedTogether { reason };
+            self.answer_waiting(request, |_| Reply::Started(vec![Err(refused.clone())]));
+            return None;
+        }
+        // Room that a time-out has made is of no use to one that has waited nearly as long: unsent, its answer is certain.
+        if stalled > self.config.request_timeout / 2 {
+            let error = unsent_error(open.failure.clone(), stalled);
+            self.refuse_waiting(request, &error);
+            return None;
+        }
+        let (slot, change) = open.waiting.pop_front()?;
+        open.since = open.since.max(self.requests.window.progress);
+        Some((ChangeId { child: open.children.get(slot)?.clone(), request, slot }, change))
     }
 
     /// A change of this request has its answer.
     pub(super) fn note_progress(&mut self, request: RequestId) {
         self.requests.window.progress = self.now.mono;
-        if let Some(open) = self.requests.open.get_mut(&request).filter(|open| open.was_in_line) {
+        if let Some(open) =
+            self.requests.open.get_mut(&request).filter(|open| open.is_timed_by_progress)
+        {
             open.since = self.now.mono;
             // That the backend was away says nothing of what is sent from now on.
             open.failure.take_if(|failure| !failure.ambiguous);
@@ -103,9 +118,13 @@ impl Node {
 
     /// The changes of a request that have not begun never will.
     pub(super) fn refuse_waiting(&mut self, request: RequestId, error: &RequestError) {
+        self.answer_waiting(request, |change| change.failed(error.clone()));
+    }
+
+    fn answer_waiting(&mut self, request: RequestId, reply: impl Fn(&Change) -> Reply) {
         let Some(open) = self.requests.open.get_mut(&request) else { return };
         for (slot, change) in std::mem::take(&mut open.waiting) {
-            self.finish(request, slot, change.failed(error.clone()));
+            self.finish(request, slot, reply(&change));
         }
     }
 

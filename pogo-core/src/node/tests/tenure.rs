@@ -504,7 +504,7 @@ fn claim_of_a_start_that_an_eviction_undid_is_relied_on_no_more() {
 
 #[test]
 fn release_is_taken_up_only_in_the_first_half_of_its_time() {
-    for (waited, starts) in [(4, 1), (6, 0)] {
+    for (waited, report) in [(4, Some(ReportPhase::Starting)), (6, None)] {
         let child = Solo::child_of_then_a("e");
         let mut solo = Solo::five(&child);
         let others = ["b", "c", "d", "e"];
@@ -514,6 +514,6 @@ fn release_is_taken_up_only_in_the_first_half_of_its_time() {
         solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
         solo.hear_for(Duration::from_secs(waited), &others);
         solo.owned("c", &OwnedKey::Report(id(&child)), None);
-        assert_eq!(solo.started.len(), starts, "after {waited} s");
+        assert_eq!(solo.published(&child), report, "after {waited} s");
     }
 }

@@ -76,7 +76,12 @@ fn large_specs_go_few_at_a_time() {
 fn later_request_waits_its_turn_for_as_long_as_the_line_moves() {
     let mut slow = Slow::asked_for(many(), false);
     slow.after(0, Input::Client(RequestId::new(2), Request::Terminate(id("c9999"))));
-    while slow.writes(1) {}
+    for seconds in [0, 1].into_iter().cycle() {
+        if !slow.writes(seconds) {
+            break;
+        }
+    }
+    assert!(slow.solo.now.mono > Timestamp::ZERO + Duration::from_secs(15));
     assert!(matches!(slow.solo.replies[1].1, Reply::Terminated(Ok(Terminated::Accepted))));
     assert_eq!(slow.solo.node.inspect().count(), MANY - 1);
 }
@@ -142,4 +147,38 @@ fn all_that_is_undone_is_sent_though_the_backend_hangs() {
     slow.open.clear();
     slow.after(5, Input::Timeout);
     assert_eq!(slow.under_way(), slow.solo.node.inspect().count());
+}
+
+#[test]
+fn request_that_has_filled_the_window_keeps_its_whole_time() {
+    let start = |from: usize| {
+        let specs = many().into_iter().skip(from).take(1_024).collect();
+        let request = Request::Start { specs, mode: StartMode::Start, all_or_nothing: false };
+        Input::Client(RequestId::new(from as u64), request)
+    };
+    let mut slow = Slow::asked_for(many().into_iter().take(1_024).collect(), false);
+    slow.after(2, start(2_000));
+    slow.after(1, start(4_000));
+    slow.open.drain(..4);
+    slow.after(2, Input::Timeout);
+    assert_eq!(slow.solo.replies.len(), 1, "the first has made room for the third");
+    // A time-out makes room again, when more than half of the third's time is over.
+    slow.open.drain(..4);
+    slow.after(2, Input::Timeout);
+    while slow.writes(0) {}
+    let Some((_, Reply::Started(results))) = slow.solo.replies.get(2) else { panic!("no reply") };
+    assert!(results.iter().all(Result::is_ok));
+}
+
+#[test]
+fn all_or_nothing_begins_no_more_once_one_is_refused() {
+    let mut solo = Solo::new();
+    solo.start(spec("c0").label("an", "other")).unwrap();
+    solo.request(Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: true });
+    assert!(solo.puts.len() < MANY, "{} were written", solo.puts.len());
+    assert_eq!(solo.node.inspect().specs().len(), 1);
+    let Some((_, Reply::Started(results))) = solo.replies.pop() else { panic!("no reply") };
+    assert!(matches!(results[0], Err(StartChildError::Conflict { .. })));
+    let is_undone = |it| matches!(it, Err(StartChildError::RefusedTogether { .. }));
+    assert_eq!(results.into_iter().map(is_undone).filter(|it| *it).count(), MANY - 1);
 }

@@ -91,6 +91,7 @@ impl Bench {
             token: None,
         };
         self.runs.start(MemberName::new("m").unwrap(), start, fence);
+        self.runs.launch();
     }
 
     pub(super) fn stop(&mut self, shutdown: Shutdown) {
