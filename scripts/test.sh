@@ -5,7 +5,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Where some systems keep the tools of the network, out of the path of users.
 PATH+=:/usr/sbin:/sbin
 
-STAGES=(fmt rules clippy pure test doctest doc package demo sim network stores containers browser api)
+STAGES=(fmt rules clippy pure test doctest doc package demo sim counts network stores containers browser api)
 
 usage() {
     cat <<'TEXT'
@@ -23,6 +23,7 @@ Runs the named stages, or all of them in this order:
   package     the crates can be packaged, and a program that builds on the packages runs
   demo        the demo kills members for 20 s, loses no child and runs none twice
   sim         2,000 random clusters of 5 members and 20 children keep every law for 60 s each, in virtual time
+  counts      starts, a failover and a join take no more messages, allocations, instructions and memory than they may
   network     agents on machines that are cut off from each other, in network namespaces
   stores      the backends of stores pass the suite against real servers, which are killed, frozen, wiped and divided
   containers  agents in containers of the static image, run by docker-compose
@@ -35,16 +36,16 @@ options:
   --help     show this text
 
 Every stage needs Rust, a C linker, and protoc with its standard definitions (the client of etcd is generated); all but
-the last five need nothing else. 'network' needs Linux and iproute2, iptables, openssl, util-linux; and root only where
+the last six need nothing else. 'network' needs Linux and iproute2, iptables, openssl, util-linux; and root only where
 the kernel keeps users from making namespaces. 'stores' and 'containers' need Linux and a Docker daemon that answers to
 you; with POGO_ETCD=process the servers of 'stores' are processes of this machine: etcd, etcdctl and Redis are needed
-instead. 'browser' needs Chromium, 'api' Python.
+instead. 'browser' needs Chromium, 'api' Python, 'counts' valgrind.
 No stage is ever skipped: to do without one, name the others.
 TEXT
 }
 
 # Those that build the whole workspace.
-BUILD_STAGES="clippy test doctest doc demo sim network stores containers browser"
+BUILD_STAGES="clippy test doctest doc demo sim counts network stores containers browser"
 
 # --- what must be there ------------------------------------------------------------------------
 
@@ -56,6 +57,7 @@ REQUIREMENTS=(
     "protoc and its definitions|protoc_answers|install_package protobuf-compiler libprotobuf-dev|$BUILD_STAGES"
     "rustfmt|cargo fmt --version|rustup component add rustfmt|fmt"
     "clippy|cargo clippy --version|rustup component add clippy|clippy"
+    "valgrind|command -v valgrind|install_package valgrind|counts"
     "iproute2|command -v ip|install_package iproute2|network"
     "iptables|command -v iptables|install_package iptables|network"
     "openssl|command -v openssl|install_package openssl|network"
@@ -388,6 +390,10 @@ stage_sim() {
     echo "figures: ${seeds:-no} seeds, ${violations:-?} violations, ${rate:-?} cluster-seconds per CPU-second," \
         "${cpu:-?} s of CPU, never reached: ${unreached:-none}"
     [[ $seeds == 2000 && $violations == 0 && -z $unreached && $cpu -le $most ]]
+}
+
+stage_counts() {
+    scripts/counts.sh
 }
 
 stage_network() {

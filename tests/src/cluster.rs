@@ -25,6 +25,8 @@ pub struct Work {
     pub inputs: u64,
     /// Outputs taken from nodes.
     pub outputs: u64,
+    /// Those of them that go to the backend.
+    pub requests: u64,
     /// Processor time spent in nodes.
     pub busy: Duration,
 }
@@ -36,6 +38,7 @@ impl Work {
         Self {
             inputs: self.inputs - earlier.inputs,
             outputs: self.outputs - earlier.outputs,
+            requests: self.requests - earlier.requests,
             busy: self.busy.saturating_sub(earlier.busy),
         }
     }
@@ -48,6 +51,7 @@ pub struct Cluster {
     now: Now,
     members: Vec<Member>,
     work: Work,
+    clock: fn() -> Duration,
     boots: u128,
     last: RequestId,
 }
@@ -58,6 +62,7 @@ struct Member {
     name: MemberName,
     node: Node,
     session: SessionId,
+    clock: fn() -> Duration,
     inputs: VecDeque<Input>,
     runs: BTreeMap<ChildId, RunId>,
     replies: Vec<Reply>,
@@ -90,7 +95,16 @@ impl Cluster {
     /// # Errors
     /// What the hub says to a join.
     pub fn new(members: u32) -> Result<Self, MembershipError> {
+        Self::timed_by(members, processor_time)
+    }
+
+    /// The same, with another clock for [`Work::busy`].
+    ///
+    /// # Errors
+    /// What the hub says to a join.
+    pub fn timed_by(members: u32, clock: fn() -> Duration) -> Result<Self, MembershipError> {
         let mut cluster = Self {
+            clock,
             hub: Hub::new(HubConfig::default()),
             now: Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_000) },
             members: Vec::new(),
@@ -125,6 +139,7 @@ impl Cluster {
             node: Node::new(config, boot, 1, self.now),
             session,
             inputs: VecDeque::from([Input::Joined { me, capabilities }]),
+            clock: self.clock,
             runs: BTreeMap::new(),
             replies: Vec::new(),
         });
@@ -253,13 +268,14 @@ impl Cluster {
 
 impl Member {
     fn handle(&mut self, hub: &mut Hub, now: Now, input: Input, work: &mut Work) {
-        let began = processor_time();
+        let began = (self.clock)();
         self.node.handle(now, input);
         let outputs: Vec<_> = std::iter::from_fn(|| self.node.poll_output()).collect();
-        work.busy += processor_time().saturating_sub(began);
+        work.busy += (self.clock)().saturating_sub(began);
         work.inputs += 1;
         for output in outputs {
             work.outputs += 1;
+            work.requests += u64::from(matches!(output, Output::Membership(..)));
             self.execute(hub, now, output);
         }
     }

@@ -2,12 +2,14 @@
 //!
 //! `cargo bench -p pogo-tests --bench scale`, with `-- --json` for one object a line, with `--pure` or `--real` for one
 //! of the two tables, and with other numbers of children where some are given. The first table is of nodes
-//! alone in virtual time, the second of supervisors with real tasks on `memory://`.
+//! alone in virtual time, the second of supervisors with real tasks on `memory://`. `--wide` shows another in their
+//! place: one node among 1,000 members.
 #![expect(clippy::print_stdout, reason = "a table is what it is for")]
 
 mod figures;
 mod pure;
 mod real;
+mod wide;
 
 use self::figures::Figures;
 
@@ -22,6 +24,15 @@ fn main() -> Result<(), Fault> {
     let json = has("--json");
     let only: Vec<usize> = arguments.iter().filter_map(|it| it.parse().ok()).collect();
     let sizes: Vec<usize> = if only.is_empty() { SIZES.to_vec() } else { only };
+
+    if has("--wide") {
+        let mut wide = Figures::new("wide", json);
+        for &children in &sizes {
+            wide::run(children, &mut wide)?;
+        }
+        wide.show();
+        return Ok(());
+    }
 
     let mut pure = Figures::new("pure", json);
     for &children in sizes.iter().filter(|_| !has("--real")) {

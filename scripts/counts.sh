@@ -1,0 +1,51 @@
+#!/usr/bin/env bash
+# Counts what starts, a failover and a join cost three nodes together, and fails where one is above its bound. Counts are
+# the same however busy the machine is. Needs valgrind.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+CHILDREN=3000
+UNITS=("messages" "allocations a child" "instructions a child" "more bytes a child at the peak")
+# Each step follows those above it. The bounds leave a fifth for other compilers and processors.
+BOUNDS=(
+    "start 30 56 660000 5800"
+    "failover 8 4 75000 100"
+    "join 325 23 485000 100"
+)
+
+cargo build --locked --quiet --workspace --example counted
+program=${CARGO_TARGET_DIR:-target}/debug/examples/counted
+folder=$(mktemp -d)
+trap 'rm -rf "$folder"' EXIT
+
+# Sets `counts` for a run of these steps.
+count() {
+    local tool messages
+    for tool in dhat callgrind; do
+        messages=$(valgrind --tool=$tool "--$tool-out-file=$folder/out" --log-file="$folder/$tool" "$program" $CHILDREN "$@")
+    done
+    counts=("$messages" "$(each dhat 'Total:.* in')" "$(each callgrind 'Collected :')" "$(each dhat 'At t-gmax:')")
+}
+
+# The number behind $2 in what tool $1 said, for each child.
+each() {
+    local number
+    number=$(sed -nE "s/.*$2 +([0-9,]+).*/\1/p" "$folder/$1" | tr -d ,)
+    echo $((${number:?$1 does not say $2} / CHILDREN))
+}
+
+steps=() above=0
+count
+for row in "${BOUNDS[@]}"; do
+    read -ra bounds <<<"$row"
+    steps+=("${bounds[0]}")
+    before=("${counts[@]}")
+    count "${steps[@]}"
+    for at in "${!UNITS[@]}"; do
+        cost=$((${counts[at]:?} - before[at]))
+        printf '%-9s %7d of at most %7d %s\n' "${bounds[0]}" "$cost" "${bounds[at + 1]}" "${UNITS[at]}"
+        if ((cost > bounds[at + 1])); then above=$((above + 1)); fi
+    done
+done
+echo "figures: $above of $((${#BOUNDS[@]} * ${#UNITS[@]})) counts above their bounds"
+((above == 0))

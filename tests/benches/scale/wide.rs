@@ -1,0 +1,118 @@
+//! One node among a thousand members that are only told of, and run what placement gives them.
+
+use std::{sync::Arc, time::Duration};
+
+use pogo_core::{
+    codec::encode,
+    id::{BootId, Incarnation, Kind, MemberId, MemberName, RequestId},
+    membership::{
+        Capabilities, DownReason, Event, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate,
+        PutOutcome,
+    },
+    node::{Answer, Config, Input, MembershipRequest, Node, Output, Request, StartMode, Status},
+    record::Key,
+    time::{Now, Timestamp, WallTime},
+};
+use pogo_tests::cluster::{KIND, child, processor_time, spec};
+
+use crate::{
+    Fault,
+    figures::Figures,
+    pure::{count, per, resident},
+};
+
+const MEMBERS: u32 = 1_000;
+/// Children of one request.
+const BATCH: usize = 1_000;
+/// Members that come and go, of which the middle one is shown.
+const SAMPLES: u32 = 11;
+const NOW: Now = Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_000) };
+
+/// Measures a node that knows `children` children.
+pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
+    // It offers no kind, so all children are others'.
+    let me = member(0)?.id;
+    let mut node = Node::new(Config::default(), me.boot, 1, NOW);
+    let capabilities = Capabilities::least(Duration::from_secs(1), Duration::ZERO);
+    feed(&mut node, Input::Joined { me, capabilities });
+    tell(&mut node, Event::Reset { rolled_back: false });
+    for number in 1..=MEMBERS {
+        tell(&mut node, Event::MemberUp(member(number)?));
+    }
+    tell(&mut node, Event::Synced);
+
+    let before = resident();
+    for from in (0..children).step_by(BATCH) {
+        let numbers = from..children.min(from + BATCH);
+        let specs = numbers.clone().map(spec).collect::<Result<_, _>>()?;
+        let start = Request::Start { specs, mode: StartMode::Start, all_or_nothing: false };
+        feed(&mut node, Input::Client(RequestId::new(from as u64), start));
+        for number in numbers {
+            report(&mut node, number)?;
+        }
+    }
+    let memory = (resident() - before) / count(children);
+    figures.add(children, "memory, its spec included", "B/child", memory);
+
+    let (mut joins, mut deaths) = (Vec::new(), Vec::new());
+    for number in 1..=SAMPLES {
+        joins.push(tell(&mut node, Event::MemberUp(member(MEMBERS + number)?)));
+    }
+    for number in 1..=SAMPLES {
+        let id = member(number)?.id;
+        let lost = node.inspect().plan_leave(&id.name).ok_or("no such member")?.moves;
+        deaths.push(tell(&mut node, Event::MemberDown(id, DownReason::Failed)));
+        for (id, _) in lost {
+            report(&mut node, id.as_str().rsplit('/').next().unwrap_or_default().parse()?)?;
+        }
+    }
+    for (what, mut times) in [("a member joins", joins), ("a member dies", deaths)] {
+        times.sort_unstable();
+        let middle = times.get(times.len() / 2).copied().unwrap_or_default();
+        figures.add(children, what, "us", per(middle, 1) / 1e3);
+    }
+    Ok(())
+}
+
+fn member(number: u32) -> Result<MemberInfo, Fault> {
+    let name = MemberName::new(format!("m{number}"))?;
+    let boot = BootId::from_random(u128::from(number) + 1);
+    let metadata = MemberMetadata { kinds: [Kind::new(KIND)?].into(), ..MemberMetadata::default() };
+    let id = MemberId { name, incarnation: Incarnation::new(1), boot };
+    Ok(MemberInfo { id, status: MemberStatus::Active, metadata: Arc::new(metadata) })
+}
+
+/// The owner of a child says that it runs it.
+fn report(node: &mut Node, number: usize) -> Result<(), Fault> {
+    let id = child(number)?;
+    let owner = node.inspect().owner(&id).ok_or("no owner")?.clone();
+    let (stamp, _) = node.inspect().record(&id).ok_or("no record")?;
+    // Format 1; running; no restart, failure, token or address.
+    let mut value = Vec::new();
+    encode(&(1_u8, stamp.version, [1_u8, 0, 0, 0, 0]), &mut value)?;
+    let update = OwnedUpdate { key: Key::new(format!("r/{id}")), value: Some(value.into()) };
+    tell(node, Event::Owned(owner, vec![update]));
+    let runs = node.inspect().child(&id).is_some_and(|it| it.status == Status::Running);
+    if runs { Ok(()) } else { Err("a report was not taken".into()) }
+}
+
+/// What an event costs, with all that follows from it.
+fn tell(node: &mut Node, event: Event) -> Duration {
+    let began = processor_time();
+    feed(node, Input::Membership(event));
+    processor_time().saturating_sub(began)
+}
+
+/// Its backend takes everything, and keeps nothing.
+fn feed(node: &mut Node, input: Input) {
+    node.handle(NOW, input);
+    while let Some(output) = node.poll_output() {
+        let Output::Membership(id, request) = output else { continue };
+        let answer = if let MembershipRequest::Put(puts) = request {
+            Answer::Put(vec![PutOutcome::Applied; puts.len()])
+        } else {
+            Answer::Done
+        };
+        node.handle(NOW, Input::Answer(id, answer));
+    }
+}
