@@ -7,16 +7,17 @@
 //! wrong for longer than it takes to notice, nothing explains it: planned joins, leaves and drains
 //! stop the old instance first (R7).
 //!
-//! A member without a session is seen by nobody. One that is refused its name as it joins again may
-//! stay so for ever; it has told its instances to stop (R13), and nobody can wait for the end of one that
-//! does not heed that. One that it has not told to stop breaks the law.
+//! A member without a session is seen by nobody, and an evicted one joins again only once its strict
+//! children have ended (R15): that is trouble for as long as it takes. One that is refused its name as it
+//! joins again may stay so for ever; it has told its instances to stop (R13), and nobody can wait for
+//! the end of one that does not heed that. One that it has not told to stop breaks the law.
 //!
 //! A restart in place begins nothing: where there were two before, R8 settles it. Nor does what a
 //! child asks for whose successor is to start before it stops (R7).
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use pogo_core::time::Timestamp;
+use pogo_core::{id::BootId, time::Timestamp};
 
 use super::{Law, Violation};
 use crate::{
@@ -29,13 +30,15 @@ pub(super) struct Overlap {
     view_settle: Duration,
     calm_after: Duration,
     in_flight: Duration,
+    /// Who was evicted, and when it first had an answer to a join after that.
+    evicted: BTreeMap<BootId, Timestamp>,
 }
 
 impl Overlap {
     /// Views settle within `view_settle`; what went wrong is known to all after `calm_after`; a
     /// start that was decided may take `in_flight` to begin.
     pub(super) fn new(view_settle: Duration, calm_after: Duration, in_flight: Duration) -> Self {
-        Self { view_settle, calm_after, in_flight }
+        Self { view_settle, calm_after, in_flight, evicted: BTreeMap::new() }
     }
 
     fn is_explained(
@@ -64,7 +67,8 @@ impl Overlap {
         let trouble = picture.divided
             || picture.has_stalled()
             || slow
-            || now <= picture.disturbed + known_after;
+            || now <= picture.disturbed + known_after
+            || self.evicted.get(&other.boot).is_some_and(|until| now <= *until + on_its_way);
 
         let in_view = older.view.get(&started.boot).copied().unwrap_or_default();
         let met = newer.gained.max(older.gained).max(in_view);
@@ -108,6 +112,14 @@ impl Law for Overlap {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        let boot = || picture.hosts.get(fact.host()?).map(|host| host.boot);
+        if matches!(fact, Fact::Evicted { .. }) {
+            self.evicted.extend(boot().map(|boot| (boot, Timestamp::MAX)));
+        } else if matches!(fact, Fact::Joined { .. } | Fact::Refused { .. })
+            && let Some(until) = boot().and_then(|boot| self.evicted.get_mut(&boot))
+        {
+            *until = now.min(*until);
+        }
         let Fact::Started(started) = fact else { return Ok(()) };
         for other in picture.of(&started.child) {
             let relieves = started.plan.start_first && other.is_running();
@@ -170,6 +182,21 @@ mod tests {
         assert!(world.starts("b", 1).is_err());
         world.loses("b", "a");
         world.starts("b", 1).unwrap();
+    }
+
+    #[test]
+    fn eviction_explains_it_until_the_member_has_tried_to_join_again() {
+        let mut world = world();
+        world.starts("a", 1).unwrap();
+        world.see(&Fact::Evicted { host: name("a") }).unwrap();
+        world.loses("b", "a");
+        world.at(30);
+        world.starts("b", 1).unwrap();
+        world.exits("b", 1).unwrap();
+        world.see(&Fact::Refused { host: name("a"), why: String::new() }).unwrap();
+        world.loses("c", "a");
+        world.at(31);
+        assert!(world.starts("c", 1).is_err());
     }
 
     /// The taker's time for views to settle was none at all (random clusters, seed 1441).

@@ -3,6 +3,9 @@
 //!
 //! Pauses excuse, and slowness: nobody stops anything while it stands still. So does a clock that jumps
 //! ahead while its member waits: R17 rests on clocks that count durations alike.
+//!
+//! The side that keeps a store learns that it is too small as the others' leases end, and those begin anew
+//! when the store has elected a leader. Nobody else can start anything meanwhile.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +22,7 @@ use super::{Law, Violation};
 use crate::{
     fact::Fact,
     picture::{Instance, Picture},
+    store::ELECTION,
 };
 
 #[derive(Debug)]
@@ -27,6 +31,8 @@ pub(super) struct Quorum {
     slack: Duration,
     /// Whether a second process was started under a name.
     has_twins: bool,
+    /// Until when the store may be without a leader.
+    elected: Timestamp,
     /// Instances on a side that is too small, and when they must have ended.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
 }
@@ -34,7 +40,7 @@ pub(super) struct Quorum {
 impl Quorum {
     /// A member counts for `window` after its last answer, and a step takes `slack`.
     pub(super) fn new(window: Duration, slack: Duration) -> Self {
-        Self { window, slack, has_twins: false, due: BTreeMap::new() }
+        Self { window, slack, has_twins: false, elected: Timestamp::ZERO, due: BTreeMap::new() }
     }
 
     fn is_excused(&self, one: &Instance, now: Timestamp, picture: &Picture) -> bool {
@@ -61,7 +67,8 @@ impl Quorum {
             let near = picture.hosts.keys().filter(|host| side(host) == mine).count();
             if near < size.get() as usize {
                 let within = (self.window + one.plan.grace).mul_f64(1.01) + self.slack;
-                self.due.insert((now + within, child.clone()), (one.boot, one.run));
+                self.due
+                    .insert((now.max(self.elected) + within, child.clone()), (one.boot, one.run));
             }
         }
     }
@@ -90,6 +97,10 @@ impl Law for Quorum {
         match fact {
             Fact::Cut(groups) => self.on_cut(now, groups, picture),
             Fact::Twin { .. } => self.has_twins = true,
+            Fact::Disturbed("the store") => {
+                self.elected = now + ELECTION * 2;
+                self.due.clear();
+            }
             // What else goes wrong, or no longer does, may bring its side together again.
             Fact::Healed
             | Fact::Unlinked { .. }
@@ -157,6 +168,18 @@ mod tests {
         world.at(5);
         world.see(&Fact::Evicted { host: name("a") }).unwrap();
         world.at(10);
+        assert!(world.see(&Fact::Evicted { host: name("a") }).is_err());
+    }
+
+    #[test]
+    fn minority_has_the_time_of_an_election_more() {
+        let mut world = world();
+        world.see(&starts("a")).unwrap();
+        world.see(&Fact::Disturbed("the store")).unwrap();
+        world.see(&cut("a")).unwrap();
+        world.at(10);
+        world.see(&Fact::Evicted { host: name("a") }).unwrap();
+        world.at(12);
         assert!(world.see(&Fact::Evicted { host: name("a") }).is_err());
     }
 

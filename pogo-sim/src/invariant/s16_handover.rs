@@ -8,7 +8,8 @@
 //! stays good for the next attempt where it was never ready; what it said is given to nobody.
 //!
 //! A restart in place, or a start beside another instance (which S7 judges), may be under way when that
-//! one hands over or becomes ready.
+//! one hands over or becomes ready. And who restarts a child that it had before a second instance began (S7
+//! again) stays with its own state: that of the second does not follow from it, so neither is the newer.
 //!
 //! Where members cannot reach each other, or one has crashed with what it had, none of this can be
 //! promised: only what was handed over since the last such trouble is held against them. Nor can it
@@ -37,6 +38,8 @@ struct State {
     at: Timestamp,
     /// By whom.
     by: BootId,
+    /// When that instance had begun.
+    began: Timestamp,
     /// An instance that was given it became ready then.
     used: Option<Timestamp>,
     /// Its loss was told.
@@ -94,11 +97,15 @@ impl HandedOver {
         let Some(at) = lineage.states.iter().position(|state| state.number == number) else {
             return self.broken(child, format_args!("{host} invents its state {number}"));
         };
-        let newer = lineage.states.iter().rfind(|state| state.number > number && !state.is_lost);
+        let is_restart = picture.is_restart(&started.child, started.boot);
+        let is_of_a_second = |state: &State| {
+            is_restart && state.by != started.boot && now.earlier_by(started.decided) < state.began
+        };
+        let mut later = lineage.states.iter().filter(|state| state.number > number);
+        let newer = later.rfind(|state| !state.is_lost && !is_of_a_second(state));
         let newer = newer.map(|state| (state.number, state.at, state.by));
         let used = lineage.states.get(at).and_then(|state| state.used);
         lineage.given.push((Instance::new(now, started), number));
-        let is_restart = picture.is_restart(&started.child, started.boot);
         let is_second = !picture.of(&started.child).is_empty();
         let is_known = |at: Timestamp| !(is_restart || is_second) || at + self.in_flight < now;
         let newer = newer.filter(|(_, at, by)| {
@@ -126,7 +133,8 @@ impl HandedOver {
         let is_absorbed = told == "moving" && ended.plan.start_first;
         let kept_back = is_absorbed || matches!(told, "ownership lost" | "terminated");
         let Some(number) = state.filter(|_| !kept_back) else { return };
-        lineage.states.push(State { number, at: now, by: ended.boot, used: None, is_lost: false });
+        let (by, began) = (ended.boot, ended.since);
+        lineage.states.push(State { number, at: now, by, began, used: None, is_lost: false });
         // Who ends it may know of that, or not yet.
         if lineage.terminated.is_some_and(|at| now <= at + self.known_after) {
             return;
@@ -270,6 +278,23 @@ mod tests {
         hands_over(&mut world, "a", 1, 7);
         world.loses("b", "a");
         assert!(begins(&mut world, "b", 1, None).is_err(), "it left in order");
+    }
+
+    #[test]
+    fn restart_in_place_keeps_its_state_only_against_one_that_began_beside_it() {
+        for (decided, holds) in [(25, true), (15, false)] {
+            let mut world = world();
+            hands_over(&mut world, "a", 1, 7);
+            begins(&mut world, "b", 1, Some(7)).unwrap();
+            world.at(20);
+            begins(&mut world, "a", 2, None).unwrap();
+            hands_over(&mut world, "a", 2, 8);
+            world.at(40);
+            world.exits("b", 1).unwrap();
+            let (inherited, decided) = (Some(7), Duration::from_secs(decided));
+            let again = Started { inherited, decided, ..World::<HandedOver>::start_of("b", 2) };
+            assert_eq!(world.see(&Fact::Started(again)).is_ok(), holds);
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use super::{
 };
 
 /// How long a store is without a leader at least; at most it is twice that.
-const ELECTION: Duration = Duration::from_secs(2);
+pub(crate) const ELECTION: Duration = Duration::from_secs(2);
 
 /// The faults that are in force.
 #[derive(Debug, Clone, Default)]

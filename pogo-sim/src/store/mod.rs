@@ -54,6 +54,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
+pub(crate) use self::faults::ELECTION;
 #[cfg(feature = "kit")]
 pub use self::membership::StoreMembership;
 use self::{

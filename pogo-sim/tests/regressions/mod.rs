@@ -829,3 +829,33 @@ fn member_whose_name_is_taken_leaves_a_release_alone() {
 fn start_with_a_state_is_decided_anew_after_an_eviction() {
     holds("evicted-with-a-state-at-hand.plan");
 }
+
+/// It had been stuck on its way there since before the cordon (S8).
+#[test]
+fn child_that_stops_late_goes_to_no_cordoned_member() {
+    holds("stuck-on-its-way-to-a-cordon.plan");
+}
+
+/// A restored store left two instances that never got ready, each with a state of its own (S16).
+#[test]
+fn restart_in_place_keeps_its_state_against_that_of_a_second_instance() {
+    holds("store-two-lines-of-state.plan");
+}
+
+/// The lease of the member that was cut off began anew with the store's next leader (S15).
+#[test]
+fn side_that_keeps_the_store_waits_for_leases_that_an_election_prolongs() {
+    holds("store-cut-during-an-election.plan");
+}
+
+/// It had no session for longer than detection takes, as a strict child blocked (S7).
+#[test]
+fn child_starts_beside_that_of_an_evicted_member_which_cannot_join_yet() {
+    holds("evicted-and-held-up-by-a-strict-child.plan");
+}
+
+/// The feed was slower than the wait for a taker, which had run the child and stopped it by then (S16).
+#[test]
+fn state_is_asked_for_where_the_taker_of_a_release_was_never_heard_of() {
+    holds("release-to-a-taker-never-heard-of.plan");
+}

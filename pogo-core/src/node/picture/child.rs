@@ -42,7 +42,8 @@ pub(in crate::node) struct Child {
     /// A handed-over state that no instance has used yet, by the feed.
     pub(in crate::node) state: Option<Lineage>,
     pub(super) state_stamp: Option<Box<Stamp>>,
-    /// Whether its last holder stopped it and released it to nobody, so that no report names its state (R9).
+    /// Whether its last holder stopped it, and no report names its state: it was released to nobody, or the release
+    /// went before its taker was heard of (R9).
     pub(in crate::node) was_put_down: bool,
     /// The highest lineage seen, so that the next is newer.
     pub(in crate::node) last_lineage: Lineage,
@@ -232,7 +233,11 @@ impl Child {
     pub(super) fn note_put_down(&mut self, by: BootId) {
         // Another version may have been terminated, and its state with it.
         let wanted = self.wanted().map(|(_, version)| version);
-        let held_it = |seen: &Seen| seen.is_holder() && Some(seen.report.version) == wanted;
+        let held_it = |seen: &Seen| {
+            let is_unheard = |to| self.report_by(to).is_none();
+            (seen.is_holder() || seen.report.released_to().is_some_and(is_unheard))
+                && Some(seen.report.version) == wanted
+        };
         self.was_put_down |= self.local.is_none() && self.report_by(by).is_some_and(held_it);
     }
 

@@ -80,7 +80,7 @@ impl Node {
         self.try_settle();
     }
 
-    fn keeps(&self, boot: BootId) -> bool {
+    pub(in crate::node) fn keeps(&self, boot: BootId) -> bool {
         self.members.get(boot).is_some_and(Member::keeps)
     }
 

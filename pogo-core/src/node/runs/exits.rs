@@ -169,6 +169,7 @@ impl Node {
         let Some(local) = &child.local else { return };
         let start_first = local.spec.handover == Handover::StartFirst;
         let same_kind = child.wanted().is_some_and(|(spec, _)| spec.kind == local.spec.kind);
+        let has_owner = child.owner.is_some();
         self.tell_lost_state(id, cause, &end);
         match *cause {
             StopCause::Terminated => self.drop_local(id, "stopped"),
@@ -196,6 +197,8 @@ impl Node {
             StopCause::Moving { to } if start_first => {
                 self.export(id, end.state, AfterExport::Absorb { by: to });
             }
+            // It was cordoned while the child stopped, which may take any time (R23).
+            StopCause::Moving { to } if has_owner && self.keeps(to) => self.pass_on(id, end.state),
             StopCause::Moving { to } => {
                 self.export(id, end.state, AfterExport::Release { to });
             }

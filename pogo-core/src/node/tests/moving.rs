@@ -25,6 +25,20 @@ fn holder_releases_only_to_the_owner_that_wants_the_child() {
     assert_eq!(solo.published(&child), None, "taken up");
 }
 
+#[test]
+fn child_stays_with_its_state_where_its_taker_was_cordoned_while_it_stopped() {
+    let mut solo = Solo::new();
+    let child = Solo::child_of("b");
+    solo.running(&child);
+    solo.join("b");
+    solo.want("b", &child);
+    let view = solo.node.members.view(1);
+    solo.owned("b", &OwnedKey::View, Some(to_packed(&view).unwrap()));
+    solo.leaves(&child, b"7");
+    assert_eq!(solo.published(&child), Some(ReportPhase::Starting));
+    assert_eq!(solo.started.last().unwrap().inherited.as_deref(), Some(&b"7"[..]));
+}
+
 /// It was cordoned meanwhile, and began the child beside its owner (random clusters on a store, seed 396).
 #[test]
 fn release_stands_for_a_newer_version_while_its_taker_lives() {
