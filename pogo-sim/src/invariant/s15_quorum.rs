@@ -179,7 +179,7 @@ mod tests {
         world.see(&cut("a")).unwrap();
         world.at(10);
         world.see(&Fact::Evicted { host: name("a") }).unwrap();
-        world.at(12);
+        world.at(14);
         assert!(world.see(&Fact::Evicted { host: name("a") }).is_err());
     }
 
