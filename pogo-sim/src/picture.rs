@@ -88,6 +88,8 @@ pub struct Host {
     pub slow: Duration,
     /// When it last became faster.
     pub sped_up: Option<Timestamp>,
+    /// How slow it was until then. What it had put off by then is still done that late.
+    pub was_slow: Duration,
     /// When its monotonic clock last jumped ahead.
     pub jumped: Option<Timestamp>,
 }
@@ -170,7 +172,8 @@ impl Picture {
     pub fn is_excused(&self, one: &Instance, now: Timestamp, kill: Duration) -> bool {
         let host = self.hosts.get(&one.host).filter(|host| host.boot == one.boot);
         host.is_some_and(|host| {
-            let late = host.slow * 2;
+            let is_behind = host.sped_up.is_some_and(|at| now <= at + host.was_slow + kill);
+            let late = if is_behind { host.slow.max(host.was_slow) } else { host.slow } * 2;
             host.paused.is_some()
                 || host.resumed.is_some_and(|at| now <= at + kill)
                 || (!late.is_zero() && one.told.is_some_and(|at| now <= at + late + kill))
@@ -311,7 +314,7 @@ impl Picture {
                 self.renew_cordons(now);
                 self.with_host(host, |host| {
                     if *by < host.slow {
-                        host.sped_up = Some(now);
+                        (host.sped_up, host.was_slow) = (Some(now), host.slow);
                     }
                     host.slow = *by;
                 });
@@ -493,6 +496,7 @@ impl Host {
             paused: None,
             resumed: None,
             sped_up: None,
+            was_slow: Duration::ZERO,
             jumped: None,
             slow: Duration::ZERO,
         }

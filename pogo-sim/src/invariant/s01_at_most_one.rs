@@ -161,6 +161,19 @@ mod tests {
         assert!(world.law.on_picture(world.now, &world.picture).is_err(), "it has not ended");
     }
 
+    /// Its end was among what it had put off (random clusters, seed 84000494).
+    #[test]
+    fn process_that_is_fast_again_has_yet_to_catch_up() {
+        let mut world = world();
+        world.see(&strict("a", 1)).unwrap();
+        world.see(&Fact::Slowed { host: name("a"), by: Duration::from_secs(1) }).unwrap();
+        world.stops("a", 1).unwrap();
+        world.see(&Fact::Slowed { host: name("a"), by: Duration::ZERO }).unwrap();
+        world.see(&strict("b", 1)).unwrap();
+        world.at(4);
+        assert!(world.law.on_picture(world.now, &world.picture).is_err(), "it has caught up");
+    }
+
     #[test]
     fn instance_that_is_said_to_be_stuck_does_not_count() {
         let mut world = world();

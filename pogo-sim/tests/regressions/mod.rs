@@ -859,3 +859,15 @@ fn child_starts_beside_that_of_an_evicted_member_which_cannot_join_yet() {
 fn state_is_asked_for_where_the_taker_of_a_release_was_never_heard_of() {
     holds("release-to-a-taker-never-heard-of.plan");
 }
+
+/// The lost one heard that the giver's report was gone, and never of the taker's (S15).
+#[test]
+fn quorum_child_does_not_move_while_a_lost_member_may_be_in_its_quorum() {
+    holds("gossip-move-beside-a-lost-member.plan");
+}
+
+/// The end of its instance was among what it had put off (S1).
+#[test]
+fn strict_child_may_end_late_on_a_member_that_has_just_been_slow() {
+    holds("slow-member-catches-up.plan");
+}

@@ -24,8 +24,6 @@ const KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Losses {
     lost: BTreeMap<BootId, Loss>,
-    /// Those that were lost and are there again.
-    found: BTreeSet<BootId>,
     /// Since when the views of so many members name nobody whom this one does not see.
     known: Vec<Timestamp>,
     /// Whether one was lost before this member could learn who it is.
@@ -51,6 +49,17 @@ pub(super) enum Wait {
     Blocked(PendingReason),
 }
 
+impl Wait {
+    /// Whether nothing is waited for any more.
+    pub(super) fn is_over(&self, now: Timestamp) -> bool {
+        match self {
+            Self::None => true,
+            Self::Until(at) => *at <= now,
+            Self::Blocked(_) => false,
+        }
+    }
+}
+
 impl Losses {
     /// Views count afresh, as nobody knows whom this member has missed.
     pub(in crate::node) fn meet_strangers(&mut self) {
@@ -62,25 +71,25 @@ impl Losses {
         self.misses_a_stranger = true;
     }
 
-    /// Whether others may have taken over what this member holds.
-    pub(super) fn was_lost(&self, boot: BootId) -> bool {
-        self.lost.contains_key(&boot) || self.found.contains(&boot)
-    }
-
-    /// Whether a member that is known to be lost may still run a child with this shutdown.
-    pub(super) fn may_still_run(
+    /// How long a child with this shutdown waits for the members that are known to be lost.
+    pub(super) fn wait_for_lost(
         &self,
         size: NonZeroU32,
         shutdown: Shutdown,
         window: Duration,
-        now: Timestamp,
-    ) -> bool {
-        let mut lacked = self.lost.values().map(|loss| loss.lacked.get(size.get() as usize - 1));
-        lacked
-            .any(|since| since.is_none_or(|since| *since + stopped_within(shutdown, window) > now))
+    ) -> Wait {
+        let mut last = None;
+        for loss in self.lost.values().filter(|_| !planted("lost members are not waited for")) {
+            let Some(since) = loss.lacked.get(size.get() as usize - 1) else {
+                let member = loss.name.clone();
+                return Wait::Blocked(PendingReason::HolderMayRun { member });
+            };
+            last = last.max(Some(*since));
+        }
+        last.map_or(Wait::None, |since| Wait::Until(since + stopped_within(shutdown, window)))
     }
 
-    /// How long a child with this shutdown waits for those who may still run it.
+    /// How long it waits for all who may still run it, strangers too.
     pub(super) fn wait(
         &self,
         size: NonZeroU32,
@@ -88,27 +97,18 @@ impl Losses {
         window: Duration,
         all_are_here: bool,
     ) -> Wait {
-        if planted("lost members are not waited for") {
-            return Wait::None;
-        }
-        let stopped_within = stopped_within(shutdown, window);
-        let enough = size.get() as usize - 1;
-        let mut until = Timestamp::ZERO;
-        for loss in self.lost.values() {
-            let Some(since) = loss.lacked.get(enough) else {
-                let member = loss.name.clone();
-                return Wait::Blocked(PendingReason::HolderMayRun { member });
-            };
-            until = until.max(*since + stopped_within);
-        }
+        let wait = self.wait_for_lost(size, shutdown, window);
         // Where everybody there can be is here, nobody is a stranger.
-        if !all_are_here || self.misses_a_stranger {
-            let Some(since) = self.known.get(enough) else {
-                return Wait::Blocked(PendingReason::NoQuorum { size });
-            };
-            until = until.max(*since + stopped_within);
+        if (all_are_here && !self.misses_a_stranger) || planted("lost members are not waited for") {
+            return wait;
         }
-        if until == Timestamp::ZERO { Wait::None } else { Wait::Until(until) }
+        let known = self.known.get(size.get() as usize - 1);
+        match (wait, known.map(|since| *since + stopped_within(shutdown, window))) {
+            (blocked @ Wait::Blocked(_), _) => blocked,
+            (_, None) => Wait::Blocked(PendingReason::NoQuorum { size }),
+            (Wait::None, Some(until)) => Wait::Until(until),
+            (Wait::Until(lost), Some(until)) => Wait::Until(lost.max(until)),
+        }
     }
 
     /// Whether more members exist than `size` is a majority of.
@@ -139,7 +139,6 @@ fn count(since: &mut Vec<Timestamp>, agree: usize, now: Timestamp) {
 impl Node {
     /// A member is gone.
     pub(in crate::node) fn note_lost(&mut self, member: &MemberId, reason: DownReason) {
-        self.losses.found.remove(&member.boot);
         if reason == DownReason::Left {
             self.losses.lost.remove(&member.boot);
         } else {
@@ -152,9 +151,7 @@ impl Node {
 
     /// A member is there, and what it runs is known.
     pub(in crate::node) fn note_found(&mut self, boot: BootId) {
-        if self.losses.lost.remove(&boot).is_some() {
-            self.losses.found.insert(boot);
-        }
+        self.losses.lost.remove(&boot);
     }
 
     /// What views say of those who are lost has changed.

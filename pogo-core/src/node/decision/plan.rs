@@ -463,6 +463,9 @@ fn plan_held(child: &Child, spec: &ChildSpec, holder: &Seen, scene: &Scene<'_>) 
     if let Some(gate) = &scene.orphan_gate {
         return Step::Blocked(gate.clone());
     }
+    if let Some(step) = waiting(scene.wait_for_lost(spec), scene) {
+        return step;
+    }
     if spec.handover == Handover::StartFirst && holder.is_running() {
         Step::Prepare
     } else {
@@ -474,16 +477,23 @@ fn plan_orphan(child: &Child, spec: &ChildSpec, scene: &Scene<'_>) -> Step {
     if let Some(gate) = scene.settling_gate(spec) {
         return Step::Blocked(gate);
     }
-    match scene.wait_for_losses(spec) {
-        Wait::Until(at) if at > scene.now => return Step::WaitUntil(at),
-        Wait::Blocked(reason) => return Step::Blocked(reason),
-        Wait::None | Wait::Until(_) => {}
+    if let Some(step) = waiting(scene.wait_for_losses(spec), scene) {
+        return step;
     }
     match child.not_before {
         Some(at) if at > scene.now => return Step::WaitUntil(at),
         _ => {}
     }
     plan_claim(child)
+}
+
+/// The step of waiting for those who are lost, unless that is over.
+fn waiting(wait: Wait, scene: &Scene<'_>) -> Option<Step> {
+    match wait {
+        Wait::Until(at) if at > scene.now => Some(Step::WaitUntil(at)),
+        Wait::Blocked(reason) => Some(Step::Blocked(reason)),
+        Wait::None | Wait::Until(_) => None,
+    }
 }
 
 /// Nothing is in the way but perhaps its claim.

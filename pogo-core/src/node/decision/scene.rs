@@ -70,15 +70,19 @@ impl Scene<'_> {
     /// Whether a quorum child that was released to this member may run elsewhere by now, or before the others hear
     /// that it is taken (R17).
     pub(super) fn is_release_void(&self, spec: &ChildSpec, released: &Seen) -> bool {
-        let Some(Bond::Quorum { size }) = self.bond(spec) else { return false };
+        let Some(Bond::Quorum { .. }) = self.bond(spec) else { return false };
         // Others wait for no member that is out of its quorum, or that they do not see as it sees itself (R6).
         let is_not_awaited =
             released.since < self.tenure.returned() || self.settling_gate(spec).is_some();
         let runs_out = released.since + self.handover_timeout(spec) / 2 <= self.now;
-        // Who was lost may give up what another has taken over, which is lost in its turn.
-        let is_stale = self.losses.was_lost(released.by)
-            && self.losses.may_still_run(size, spec.shutdown, self.tenure.window(), self.now);
-        is_not_awaited || runs_out || is_stale
+        is_not_awaited || runs_out || !self.wait_for_lost(spec).is_over(self.now)
+    }
+
+    /// How long a quorum child does not move here: who is lost may still be in its quorum, hear of the end of a move
+    /// without its beginning, and take the child for an orphan (R17).
+    pub(super) fn wait_for_lost(&self, spec: &ChildSpec) -> Wait {
+        let Some(Bond::Quorum { size }) = self.bond(spec) else { return Wait::None };
+        self.losses.wait_for_lost(size, spec.shutdown, self.tenure.window())
     }
 
     /// How long a child that was released waits to be taken up. One of a quorum must not begin elsewhere

@@ -517,3 +517,19 @@ fn release_is_taken_up_only_in_the_first_half_of_its_time() {
         assert_eq!(solo.published(&child), report, "after {waited} s");
     }
 }
+
+#[test]
+fn quorum_child_moves_only_when_a_lost_member_must_be_out_of_its_quorum() {
+    let child = Solo::child_of_then_a("e");
+    let mut solo = Solo::five(&child);
+    let left = ["a", "b", "c", "d"];
+    solo.report("b", &child, ReportPhase::Running);
+    solo.down("e", DownReason::Failed);
+    for name in ["b", "c", "d"] {
+        solo.agree(name);
+    }
+    solo.hear_for(Duration::from_millis(1_400), &left);
+    assert!(!solo.wants(&child));
+    solo.hear_for(WINDOW, &left);
+    assert!(solo.wants(&child));
+}
