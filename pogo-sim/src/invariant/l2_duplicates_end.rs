@@ -5,8 +5,8 @@
 //!
 //! Who gives way goes by a report, and that of an instance which has ended meanwhile may still be
 //! heard: as long as it takes to notice an end, and for longer while a division or a slow feed holds
-//! it back. Both of two may give way to such a third one; R6 then starts the child again as after any
-//! end (R8 b).
+//! it back. Both of two may give way to such a third one, which may have failed where one of them runs
+//! now; R6 then starts the child again as after any end (R8 b).
 //!
 //! A member that is refused its name as it joins again gives way to whoever has that, and not to
 //! another instance: what it ran is placed anew, and may run nowhere for a moment (R13).
@@ -45,6 +45,8 @@ pub(super) struct DuplicatesEnd {
     left: Timestamp,
     /// When instances of each child ended that had been ready, by their processes.
     were_ready: BTreeMap<ChildId, BTreeMap<BootId, Timestamp>>,
+    /// When one of them last ended that nobody had told to.
+    failed: BTreeMap<ChildId, Timestamp>,
     /// The last division: since when, and until when if it has ended.
     division: Option<(Timestamp, Option<Timestamp>)>,
     /// How slow the feed is, or was until lately, and when it last was.
@@ -74,6 +76,7 @@ impl DuplicatesEnd {
             ended: BTreeMap::new(),
             left: Timestamp::ZERO,
             were_ready: BTreeMap::new(),
+            failed: BTreeMap::new(),
             division: None,
             slowest: (Duration::ZERO, Timestamp::ZERO),
             refused: BTreeSet::new(),
@@ -120,10 +123,10 @@ impl DuplicatesEnd {
 
     /// Whether the report of an instance that ran and has ended may only now be heard.
     fn heard_late(&self, now: Timestamp, child: &ChildId, but: [BootId; 2]) -> bool {
-        let mut ended = self.were_ready.get(child).into_iter().flatten();
-        ended.any(|(boot, at)| {
-            !but.contains(boot) && (self.was_held_back(*at, now) || self.was_slow(*at, now))
-        })
+        let ended = self.were_ready.get(child).into_iter().flatten();
+        let elsewhere = ended.filter(|(boot, _)| !but.contains(boot)).map(|(_, at)| at);
+        let mut thirds = elsewhere.chain(self.failed.get(child));
+        thirds.any(|at| self.was_held_back(*at, now) || self.was_slow(*at, now))
     }
 
     fn note_end(&mut self, now: Timestamp, child: &ChildId, one: &Instance) {
@@ -247,6 +250,9 @@ impl Law for DuplicatesEnd {
                 if let Some(told) = told {
                     if told.stopping != Some("superseded") {
                         self.ended.insert(child.clone(), now);
+                    }
+                    if told.is_running() {
+                        self.failed.insert(child.clone(), now);
                     }
                     self.note_end(now, child, told);
                 }
@@ -397,6 +403,28 @@ mod tests {
             world.readies("b", 1).unwrap();
             gives_way(&mut world, "a").unwrap();
             world.exits("a", 1).unwrap();
+            assert_eq!(gives_way(&mut world, "b").is_ok(), is_late);
+        }
+    }
+
+    #[test]
+    fn one_that_failed_during_a_division_is_heard_of_as_that_ends() {
+        for (second, is_late) in [(10, true), (30, false)] {
+            let mut world = World::of(DuplicatesEnd::new(Duration::from_secs(5)), &["a", "b"]);
+            world.see(&Fact::Cut(vec![[name("b")].into()])).unwrap();
+            for host in ["a", "b"] {
+                world.starts(host, 1).unwrap();
+                world.readies(host, 1).unwrap();
+            }
+            world.exits("b", 1).unwrap();
+            world.at(10);
+            world.see(&Fact::Healed).unwrap();
+            world.sees("a", "b");
+            world.at(second);
+            world.starts("b", 1).unwrap();
+            world.readies("b", 1).unwrap();
+            world.at(second + 1);
+            gives_way(&mut world, "a").unwrap();
             assert_eq!(gives_way(&mut world, "b").is_ok(), is_late);
         }
     }

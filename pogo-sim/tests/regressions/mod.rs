@@ -871,3 +871,9 @@ fn quorum_child_does_not_move_while_a_lost_member_may_be_in_its_quorum() {
 fn strict_child_may_end_late_on_a_member_that_has_just_been_slow() {
     holds("slow-member-catches-up.plan");
 }
+
+/// Its member could not say so until the division was over (L2).
+#[test]
+fn instance_may_give_way_to_one_that_failed_during_a_division() {
+    holds("gossip-survivor-failed-unheard.plan");
+}
