@@ -58,6 +58,19 @@ struct Lineage {
     given: Vec<(Instance, u64)>,
 }
 
+impl Lineage {
+    /// A loss names no state: it is the last one, or the teller's own where several handed over at once.
+    fn lose(&mut self, teller: Option<BootId>) {
+        self.owed = None;
+        if let Some(last) = self.states.last_mut() {
+            last.is_lost = true;
+        }
+        if let Some(own) = self.states.iter_mut().rfind(|state| Some(state.by) == teller) {
+            own.is_lost = true;
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct HandedOver {
     known_after: Duration,
@@ -197,12 +210,9 @@ impl Law for HandedOver {
                     state.used = Some(now);
                 }
             }
-            Fact::HandoverLost { child, .. } => {
+            Fact::HandoverLost { host, child } => {
                 if let Some(lineage) = self.lineages.get_mut(child) {
-                    lineage.owed = None;
-                    if let Some(state) = lineage.states.last_mut() {
-                        state.is_lost = true;
-                    }
+                    lineage.lose(picture.hosts.get(host).map(|host| host.boot));
                 }
             }
             // Terminated and started anew, a child begins with nothing.
@@ -333,6 +343,25 @@ mod tests {
         hands_over(&mut world, "b", 1, 8);
         world.see(&Fact::HandoverLost { host: name("b"), child: child() }).unwrap();
         begins(&mut world, "b", 2, Some(7)).unwrap();
+    }
+
+    #[test]
+    fn of_states_that_are_handed_over_at_once_each_newer_one_needs_its_loss_told() {
+        for (tellers, holds) in [(["b", "c"], true), (["c", "c"], false)] {
+            let law = HandedOver::new(Duration::from_secs(5), Duration::from_secs(1));
+            let mut world = World::of(law, &["a", "b", "c", "d"]);
+            world.at(10);
+            for host in ["a", "b", "c"] {
+                world.starts(host, 1).unwrap();
+            }
+            for (host, state) in [("a", 7), ("b", 8), ("c", 9)] {
+                hands_over(&mut world, host, 1, state);
+            }
+            for teller in tellers {
+                world.see(&Fact::HandoverLost { host: name(teller), child: child() }).unwrap();
+            }
+            assert_eq!(begins(&mut world, "d", 1, Some(7)).is_ok(), holds);
+        }
     }
 
     #[test]

@@ -877,3 +877,9 @@ fn strict_child_may_end_late_on_a_member_that_has_just_been_slow() {
 fn instance_may_give_way_to_one_that_failed_during_a_division() {
     holds("gossip-survivor-failed-unheard.plan");
 }
+
+/// None of the four had got ready; one state stands, and the loss of three is told (S16).
+#[test]
+fn instances_that_hand_over_at_once_tell_the_loss_of_all_states_but_one() {
+    holds("gossip-four-hand-over-at-once.plan");
+}
