@@ -25,6 +25,17 @@ struct Return {
     lost: Option<Timestamp>,
 }
 
+impl Return {
+    /// Whether a start may have been decided in this stay, before the last member went: a lost answer
+    /// holds it up for longer than `in_flight`.
+    fn was_under_way(&self, now: Timestamp, decided: Duration, in_flight: Duration) -> bool {
+        let decided = now.earlier_by(decided);
+        self.lost.is_some_and(|lost| {
+            now <= lost + in_flight || self.since.is_some_and(|it| (it..=lost).contains(&decided))
+        })
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct MassLoss {
     window: Duration,
@@ -35,8 +46,8 @@ pub(super) struct MassLoss {
 }
 
 impl MassLoss {
-    /// Members take `window` to be back. A start that was decided before one more was gone begins
-    /// `in_flight` after that at the latest.
+    /// Members take `window` to be back. A start that was decided before one more was gone may begin
+    /// `in_flight` after that.
     pub(super) fn new(window: Duration, in_flight: Duration) -> Self {
         // Clocks that count durations differ a little.
         Self { window: window.mul_f64(0.98), in_flight, returns: BTreeMap::new(), bereft: None }
@@ -87,7 +98,7 @@ impl Law for MassLoss {
             {
                 let Some(back) = self.returns.get(&started.boot) else { return Ok(()) };
                 let waits = back.since.is_some_and(|since| now < since + self.window)
-                    && back.lost.is_none_or(|lost| lost + self.in_flight < now);
+                    && !back.was_under_way(now, started.decided, self.in_flight);
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| one.boot != started.boot && one.is_running());
                 if let Some(other) = other.filter(|_| waits && host.sees.len() * 2 < back.knew) {
@@ -134,5 +145,18 @@ mod tests {
         let mut world = back_first(&["a"]);
         world.at(16);
         world.starts("a", 1).unwrap();
+    }
+
+    #[test]
+    fn start_that_was_decided_among_enough_members_may_begin_late() {
+        for (decided, holds) in [(1, false), (3, true), (5, false)] {
+            let mut world = back_first(&["a", "c"]);
+            world.at(11);
+            world.loses("a", "c");
+            world.at(14);
+            let decided = Duration::from_secs(decided);
+            let started = Started { decided, ..World::<MassLoss>::start_of("a", 1) };
+            assert_eq!(world.see(&Fact::Started(started)).is_ok(), holds, "{decided:?} ago");
+        }
     }
 }

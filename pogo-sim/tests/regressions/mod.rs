@@ -883,3 +883,9 @@ fn instance_may_give_way_to_one_that_failed_during_a_division() {
 fn instances_that_hand_over_at_once_tell_the_loss_of_all_states_but_one() {
     holds("gossip-four-hand-over-at-once.plan");
 }
+
+/// Half of the members were there as it was decided; one of them left, and an answer was lost (S21).
+#[test]
+fn start_that_was_decided_before_a_mass_loss_may_begin_after_it() {
+    holds("decided-as-the-second-of-four-leaves.plan");
+}
