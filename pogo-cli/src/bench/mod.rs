@@ -166,7 +166,6 @@ pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
 
 fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
     let scenario = args.scenario;
-
     if scenario == Scenario::Heal && !cfg!(unix) {
         return Err(BenchError::Heal);
     }

@@ -33,7 +33,6 @@ pub(in crate::node) struct Children {
     at_hand: usize,
     columns: Columns,
     pub(in crate::node) pools: Pools,
-
     /// Children with something of them here.
     local: BTreeSet<ChildId>,
     /// To be reconciled; each is marked, so that it stands here once.
