@@ -53,8 +53,10 @@ pub struct Picture {
     pub clogged: BTreeSet<(MemberName, MemberName)>,
     /// Who has streams to whom that carry nothing, and when they must have noticed.
     pub forgotten: BTreeMap<(MemberName, MemberName), Timestamp>,
-    /// How long events of the feed take at most.
+    /// How long events of the feed take at most, those that are on their way among them.
     pub delay: Duration,
+    /// When what was sent at that delay has arrived and is answered, and the shorter one that holds then.
+    pub next_delay: Option<(Timestamp, Duration)>,
     /// When the cordon of each member last changed.
     pub cordoned: BTreeMap<MemberName, Timestamp>,
     /// When something last went wrong or ended going wrong.
@@ -209,6 +211,9 @@ impl Picture {
         if matches!(fact, Fact::Handled { .. }) {
             return;
         }
+        if let Some((_, delay)) = self.next_delay.take_if(|(at, _)| *at <= now) {
+            self.delay = delay;
+        }
         self.apply_to_cluster(now, fact);
         self.apply_to_network(now, fact);
         self.apply_to_process(now, fact);
@@ -246,7 +251,8 @@ impl Picture {
             }
             Fact::Twin { .. } | Fact::DataLost { .. } => self.disturbed = now,
             Fact::Delayed(delay) => {
-                self.delay = *delay;
+                self.next_delay = (*delay < self.delay).then_some((now + self.delay * 2, *delay));
+                self.delay = self.delay.max(*delay);
                 self.disturbed = now;
             }
             Fact::Cordon(member) => drop(self.cordoned.insert(member.clone(), now)),

@@ -4,6 +4,9 @@
 //! that bears a member; at once where there is nobody else. Where nobody answers for as long as it
 //! takes to find them dead, and they are not, it may or may not stand. A shared write that was
 //! answered is followed up for as long, so that a member does not leave before it is known.
+//!
+//! The mark that takes the one start of a temporary child waits for all for a detection window: who
+//! lacks it when its writer dies takes that start again (R5).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -54,6 +57,8 @@ struct Write {
     waiter: Waiter,
     what: What,
     began: Timestamp,
+    /// From then on one acknowledgement is enough.
+    for_all: Timestamp,
     /// Live peers that have not acknowledged it.
     missing: BTreeSet<PeerId>,
     /// Live peers that have.
@@ -84,6 +89,11 @@ impl Write {
 }
 
 impl What {
+    fn takes_a_start(&self) -> bool {
+        let is_spent = |(_, it): &(ScopedKey, Record)| matches!(it.stamp.stage, Stage::Spent(_));
+        matches!(self, Self::Shared { records, .. } if records.iter().any(is_spent))
+    }
+
     /// The answer, once.
     fn answer(&mut self, shared: &SharedStore) -> Answer {
         match self {
@@ -220,7 +230,10 @@ impl<A: Address> Engine<A> {
                 missing.retain(|peer| acked.get(peer).copied().unwrap_or_default() < *at);
             }
         }
-        let write = Write { waiter, what, began: self.now.mono, missing, acked: BTreeSet::new() };
+        let began = self.now.mono;
+        let for_all =
+            began + if what.takes_a_start() { self.config.timing.detection } else { FOR_ALL };
+        let write = Write { waiter, what, began, for_all, missing, acked: BTreeSet::new() };
         if write.missing.is_empty() {
             self.finish(write);
             return None;
@@ -228,7 +241,7 @@ impl<A: Address> Engine<A> {
         self.writes.last += 1;
         let id = self.writes.last;
         self.writes.open.insert(id, write);
-        self.agenda.arm(Timer::Write(id), self.now.mono + FOR_ALL);
+        self.agenda.arm(Timer::Write(id), for_all);
         Some(id)
     }
 
@@ -322,7 +335,8 @@ impl<A: Address> Engine<A> {
         let waited = self.now.mono.since(began);
         let patience = self.config.timing.detection * 2;
         let is_everywhere = write.missing.is_empty();
-        let is_accepted = is_everywhere || (waited >= FOR_ALL && write.is_kept(&self.shown));
+        let is_accepted =
+            is_everywhere || (self.now.mono >= write.for_all && write.is_kept(&self.shown));
         if is_accepted {
             self.accept(id);
         }

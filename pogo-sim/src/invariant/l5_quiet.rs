@@ -71,7 +71,7 @@ impl Law for Quiet {
         true
     }
 
-    fn on_fact(&mut self, now: Timestamp, fact: &Fact, _: &Picture) -> Result<(), Violation> {
+    fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         if matches!(fact, Fact::Asked { .. } | Fact::Replied { .. } | Fact::Joined { .. })
             || fact.is_trouble()
         {
@@ -79,6 +79,12 @@ impl Law for Quiet {
         }
         // A child that kills its member is tried again from time to time (R11).
         if matches!(fact, Fact::Crashed { .. }) {
+            self.since = None;
+        }
+        // A quorum rests on answers of a whole window: those that a fault has taken are missed after its end.
+        if matches!(fact, Fact::StopAsked { reason: "ownership lost", .. })
+            && now <= picture.disturbed + self.alarm
+        {
             self.since = None;
         }
         if let Fact::Phase(phase) = fact {
@@ -178,5 +184,17 @@ mod tests {
             })
         };
         assert!(talks(&mut world).is_err());
+    }
+
+    #[test]
+    fn quorum_may_be_lost_only_until_the_last_fault_is_known() {
+        for (second, holds) in [(5, true), (7, false)] {
+            let mut world = quiet(ChildPlan::default());
+            world.see(&Fact::Healed).unwrap();
+            world.at(second);
+            let (host, run) = (name("a"), pogo_core::id::RunId::new(1));
+            let lost = Fact::StopAsked { host, child: child(), run, reason: "ownership lost" };
+            assert_eq!(world.see(&lost).is_ok(), holds, "at {second}");
+        }
     }
 }

@@ -300,4 +300,16 @@ mod tests {
         world.views("a", &["a", "b"]);
         assert!(world.starts("b", 2).is_err());
     }
+
+    #[test]
+    fn feed_is_slow_until_what_was_on_its_way_is_answered() {
+        let mut world = world();
+        world.see(&Fact::Delayed(Duration::from_secs(2))).unwrap();
+        world.see(&Fact::Delayed(Duration::ZERO)).unwrap();
+        for (second, delay) in [(4, 2), (5, 0)] {
+            world.at(second);
+            world.sees("a", "b");
+            assert_eq!(world.picture.delay, Duration::from_secs(delay));
+        }
+    }
 }

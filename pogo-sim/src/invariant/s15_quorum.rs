@@ -2,7 +2,8 @@
 //! they are; and the side that is too small has stopped its own in time (R17).
 //!
 //! Pauses excuse, and slowness: nobody stops anything while it stands still. So does a clock that jumps
-//! ahead while its member waits: R17 rests on clocks that count durations alike.
+//! ahead while its member waits: R17 rests on clocks that count durations alike. That member begins too
+//! early, and the lost one may restart its own instance beside it.
 //!
 //! The side that keeps a store learns that it is too small as the others' leases end, and those begin anew
 //! when the store has elected a leader. Nobody else can start anything meanwhile.
@@ -109,13 +110,14 @@ impl Law for Quorum {
             | Fact::Delayed(_)
             | Fact::Disturbed(_) => self.due.clear(),
             Fact::Started(started) if matches!(started.exclusivity, Exclusivity::Quorum { .. }) => {
-                let jumped = picture.hosts.get(&started.host).and_then(|host| host.jumped);
+                let jumped = |host| picture.hosts.get(host).and_then(|host| host.jumped);
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| {
                     matches!(one.exclusivity, Exclusivity::Quorum { .. })
                         && !self.is_excused(one, now, picture)
                         && !self.are_too_many(one, picture)
-                        && jumped
+                        && jumped(&started.host)
+                            .max(jumped(&one.host))
                             .is_none_or(|at| now > at + self.window + one.plan.grace + self.slack)
                 });
                 if let Some(other) = other {
@@ -194,5 +196,18 @@ mod tests {
         world.see(&Fact::Healed).unwrap();
         world.at(50);
         world.see(&Fact::Evicted { host: name("a") }).unwrap();
+    }
+
+    #[test]
+    fn jump_of_either_clock_excuses_for_a_window_and_the_grace() {
+        for (jumps, second, holds) in
+            [("a", 2, true), ("b", 2, true), ("c", 2, false), ("a", 30, false)]
+        {
+            let mut world = world();
+            world.see(&Fact::Jumped { host: name(jumps), by: Duration::from_secs(4) }).unwrap();
+            world.see(&starts("a")).unwrap();
+            world.at(second);
+            assert_eq!(world.see(&starts("b")).is_ok(), holds, "{jumps} at {second}");
+        }
     }
 }

@@ -42,7 +42,7 @@ struct State {
     began: Timestamp,
     /// An instance that was given it became ready then.
     used: Option<Timestamp>,
-    /// Its loss was told.
+    /// Its loss was told, or its child was being terminated.
     is_lost: bool,
 }
 
@@ -59,9 +59,11 @@ struct Lineage {
 }
 
 impl Lineage {
-    /// A loss names no state: it is the last one, or the teller's own where several handed over at once.
+    /// A loss names no state: it is the last one, or the teller's own where several handed over at once. Those
+    /// that were used had gone into it.
     fn lose(&mut self, teller: Option<BootId>) {
         self.owed = None;
+        self.states.iter_mut().for_each(|state| state.is_lost |= state.used.is_some());
         if let Some(last) = self.states.last_mut() {
             last.is_lost = true;
         }
@@ -99,8 +101,11 @@ impl HandedOver {
         let is_calm = |since: Timestamp| {
             !is_race && !picture.divided && picture.disturbed + self.known_after < since
         };
+        let is_restart = picture.is_restart(&started.child, started.boot);
+        let is_second = !picture.of(&started.child).is_empty();
+        let is_known = |at: Timestamp| !(is_restart || is_second) || at + self.in_flight < now;
         let Some(number) = started.inherited else {
-            return match owed {
+            return match owed.filter(|(_, at, by)| *by == started.boot || is_known(*at)) {
                 Some((owed, at, by)) if is_calm(at) && !is_held_dead(now, started, picture, by) => {
                     self.broken(child, format_args!("{host} starts it without state {owed}"))
                 }
@@ -110,7 +115,6 @@ impl HandedOver {
         let Some(at) = lineage.states.iter().position(|state| state.number == number) else {
             return self.broken(child, format_args!("{host} invents its state {number}"));
         };
-        let is_restart = picture.is_restart(&started.child, started.boot);
         let is_of_a_second = |state: &State| {
             is_restart && state.by != started.boot && now.earlier_by(started.decided) < state.began
         };
@@ -119,8 +123,6 @@ impl HandedOver {
         let newer = newer.map(|state| (state.number, state.at, state.by));
         let used = lineage.states.get(at).and_then(|state| state.used);
         lineage.given.push((Instance::new(now, started), number));
-        let is_second = !picture.of(&started.child).is_empty();
-        let is_known = |at: Timestamp| !(is_restart || is_second) || at + self.in_flight < now;
         let newer = newer.filter(|(_, at, by)| {
             is_calm(*at) && is_known(*at) && !is_held_dead(now, started, picture, *by)
         });
@@ -147,12 +149,12 @@ impl HandedOver {
         let kept_back = is_absorbed || matches!(told, "ownership lost" | "terminated");
         let Some(number) = state.filter(|_| !kept_back) else { return };
         let (by, began) = (ended.boot, ended.since);
-        lineage.states.push(State { number, at: now, by, began, used: None, is_lost: false });
-        // Who ends it may know of that, or not yet.
-        if lineage.terminated.is_some_and(|at| now <= at + self.known_after) {
-            return;
-        }
-        if matches!(told, "moving" | "replaced" | "supervisor stopped" | "draining" | "restarted") {
+        // Who ends it may know that it is terminated, and write nothing; or not yet.
+        let is_lost = lineage.terminated.is_some_and(|at| now <= at + self.known_after);
+        lineage.states.push(State { number, at: now, by, began, used: None, is_lost });
+        let goes_on =
+            matches!(told, "moving" | "replaced" | "supervisor stopped" | "draining" | "restarted");
+        if goes_on && !is_lost {
             lineage.owed = Some((number, now, ended.boot));
         }
     }
@@ -404,5 +406,17 @@ mod tests {
         hands_over(&mut world, "a", 1, 7);
         world.crashes("a");
         begins(&mut world, "b", 1, None).unwrap();
+    }
+
+    #[test]
+    fn start_beside_another_instance_is_owed_its_state_once_that_can_be_known() {
+        for (second, holds) in [(11, true), (12, false)] {
+            let mut world = world();
+            world.starts("b", 1).unwrap();
+            world.exits("b", 1).unwrap();
+            hands_over(&mut world, "a", 1, 7);
+            world.at(second);
+            assert_eq!(begins(&mut world, "b", 2, None).is_ok(), holds, "at {second}");
+        }
     }
 }

@@ -58,7 +58,7 @@ impl MassLoss {
 fn is_released(started: &Started, picture: &Picture) -> bool {
     let last = picture.last.get(&started.child).filter(|last| last.boot != started.boot);
     let told = last
-        .filter(|it| matches!(it.stopping, Some("moving" | "supervisor stopped")))
+        .filter(|it| matches!(it.stopping, Some("moving" | "draining" | "supervisor stopped")))
         .and_then(|last| last.told);
     started.inherited.is_some()
         || picture.of(&started.child).iter().all(|one| Some(one.since) < told)

@@ -235,7 +235,8 @@ impl Options {
     /// promises, also where a plan names less.
     pub(crate) fn noticed_within(&self) -> Duration {
         match self.backend {
-            BackendKind::Hub | BackendKind::Store => self.detection,
+            BackendKind::Hub => self.detection,
+            BackendKind::Store => self.detection.max(self.lease_ttl + Duration::from_secs(1)),
             BackendKind::Gossip => self.timing().detection.max(self.detection),
         }
     }

@@ -73,7 +73,7 @@ impl World {
             Some(store) => usual * store.slow() + store.most_stale(),
             None => usual,
         };
-        if self.picture.delay != delay {
+        if self.picture.next_delay.map_or(self.picture.delay, |(_, next)| next) != delay {
             self.see(Fact::Delayed(delay));
         }
     }

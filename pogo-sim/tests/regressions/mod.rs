@@ -889,3 +889,69 @@ fn instances_that_hand_over_at_once_tell_the_loss_of_all_states_but_one() {
 fn start_that_was_decided_before_a_mass_loss_may_begin_after_it() {
     holds("decided-as-the-second-of-four-leaves.plan");
 }
+
+/// Its owner heard that the release was gone before it heard the taker, and views settled at once (S15).
+#[test]
+fn quorum_child_whose_release_is_gone_is_not_started_beside_its_taker() {
+    holds("release-gone-before-its-taker-is-heard.plan");
+}
+
+/// The taker had begun too early by its jump, and the lost holder restarted its own instance (S15).
+#[test]
+fn holder_may_restart_a_quorum_child_beside_a_taker_whose_clock_jumped() {
+    holds("store-jump-beside-a-restart.plan");
+}
+
+/// No answer had come for a window when the next round of questions was due (L5).
+#[test]
+fn quorum_may_end_just_after_the_fault_that_took_its_answers() {
+    holds("gossip-quorum-ends-after-the-fault.plan");
+}
+
+/// The giver knew of the termination and wrote no state; the taker did not yet (S16).
+#[test]
+fn state_of_a_child_that_is_being_terminated_is_owed_to_nobody() {
+    holds("state-of-a-terminated-move.plan");
+}
+
+/// The only member that it saw drained, and released the child to it (S21).
+#[test]
+fn member_that_is_back_first_may_take_what_a_drain_releases() {
+    holds("drained-to-who-is-back-first.plan");
+}
+
+/// Its first run killed its member, and the next owner had not got the mark (S5).
+#[test]
+fn temporary_child_that_kills_its_member_runs_once_although_packets_are_lost() {
+    holds("gossip-mark-that-one-member-lacks.plan");
+}
+
+/// The report had been sent while the feed was slower than views settle (S7).
+#[test]
+fn report_that_is_on_its_way_is_as_late_as_the_feed_was() {
+    holds("report-under-way-as-the-feed-speeds-up.plan");
+}
+
+/// Two instances hung in their start; one was restarted as the other handed over (S16).
+#[test]
+fn restart_that_is_under_way_need_not_have_the_state_of_another_instance() {
+    holds("restart-as-the-other-hands-over.plan");
+}
+
+/// The state in between had been used, and the loss of what came of it was told (S16).
+#[test]
+fn unused_older_state_may_follow_the_told_loss_of_a_newer_one() {
+    holds("gossip-older-state-after-a-told-loss.plan");
+}
+
+/// Answers to its publishes were lost for longer than its time, and the quarantine with it (S9).
+#[test]
+fn release_does_not_run_out_before_it_is_published() {
+    holds("release-waits-to-be-published.plan");
+}
+
+/// The feed had told of neither the holder nor its state when its claim was free (S16).
+#[test]
+fn member_that_was_denied_a_claim_asks_for_the_state_of_its_holder() {
+    holds("claim-tells-of-a-holder.plan");
+}

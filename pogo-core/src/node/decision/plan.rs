@@ -213,7 +213,7 @@ fn plan_name_taken(local: &Local, scene: &Scene<'_>) -> Step {
     }
 }
 
-fn plan_released(child: &Child, to: BootId, until: Timestamp, scene: &Scene<'_>) -> Step {
+fn plan_released(child: &Child, to: BootId, until: Option<Timestamp>, scene: &Scene<'_>) -> Step {
     let taken_up = child.report_by(to).is_some_and(Seen::is_holder);
     // Its receiver leaves, too, and there is nobody else: a whole cluster stops.
     let in_vain =
@@ -226,12 +226,12 @@ fn plan_released(child: &Child, to: BootId, until: Timestamp, scene: &Scene<'_>)
         // Nobody here waits for that, and the others count the time themselves. Were it taken back
         // before this member has left, its successor might hear of neither release nor state (R9).
         Step::Nothing
-    } else if (until <= scene.now && !planted("release never runs out"))
+    } else if (until.is_some_and(|until| until <= scene.now) && !planted("release never runs out"))
         || !scene.members.is_live(to)
     {
         Step::Drop(DropWhy::NotTakenUp)
     } else {
-        Step::WaitUntil(until)
+        until.map_or(Step::Nothing, Step::WaitUntil)
     }
 }
 
@@ -444,9 +444,9 @@ fn standing<'a>(
             if matches!(standing, Standing::Orphan)
                 && *to != scene.me
                 && scene.members.is_active(*to)
-                && *since + scene.view_settle > scene.now =>
+                && *since + scene.wait_for_taker(spec) > scene.now =>
         {
-            Standing::ReleasedElsewhere(*since + scene.view_settle)
+            Standing::ReleasedElsewhere(*since + scene.wait_for_taker(spec))
         }
         Some(_) | None => standing,
     }

@@ -31,7 +31,7 @@ pub(in crate::node) struct Scene<'a> {
     tenure: &'a Tenure,
     losses: &'a Losses,
     /// How long news takes to be everywhere (R6).
-    pub(super) view_settle: Duration,
+    view_settle: Duration,
     ttl: Option<Duration>,
     pub(super) leaving: Leaving,
     /// Whether another start is this member now (R13).
@@ -88,9 +88,18 @@ impl Scene<'_> {
     /// How long a child that was released waits to be taken up. One of a quorum must not begin elsewhere
     /// while its taker's report may still be on its way: a detection window at least (R7, R17).
     pub(in crate::node) fn handover_timeout(&self, spec: &ChildSpec) -> Duration {
+        self.outlasting_a_report(spec, self.config.handover_timeout)
+    }
+
+    /// How long a release that is gone counts as taken up, with no word of its taker (R7, R17).
+    pub(super) fn wait_for_taker(&self, spec: &ChildSpec) -> Duration {
+        self.outlasting_a_report(spec, self.view_settle)
+    }
+
+    fn outlasting_a_report(&self, spec: &ChildSpec, wait: Duration) -> Duration {
         match self.bond(spec) {
-            Some(Bond::Quorum { .. }) => self.config.handover_timeout.max(self.tenure.window()),
-            Some(Bond::Lease { .. }) | None => self.config.handover_timeout,
+            Some(Bond::Quorum { .. }) => wait.max(self.tenure.window()),
+            Some(Bond::Lease { .. }) | None => wait,
         }
     }
 

@@ -42,8 +42,8 @@ pub(in crate::node) struct Child {
     /// A handed-over state that no instance has used yet, by the feed.
     pub(in crate::node) state: Option<Lineage>,
     pub(super) state_stamp: Option<Box<Stamp>>,
-    /// Whether its last holder stopped it, and no report names its state: it was released to nobody, or the release
-    /// went before its taker was heard of (R9).
+    /// Whether its last holder may have stopped it, and no report names its state: it was released to nobody, the
+    /// release went before its taker was heard of, or only its claim has told of that holder (R9).
     pub(in crate::node) was_put_down: bool,
     /// The highest lineage seen, so that the next is newer.
     pub(in crate::node) last_lineage: Lineage,

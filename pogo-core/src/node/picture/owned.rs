@@ -83,7 +83,7 @@ impl Node {
         let Some(Seen { report, .. }) = child.report_by(by) else { return };
         let waits = match &report.phase {
             ReportPhase::Released { to, .. } => *to == self.boot,
-            // A release may have run out before it was published.
+            // A member may end before it has published its release.
             ReportPhase::Moving { .. }
             | ReportPhase::Backoff { .. }
             | ReportPhase::Quarantined { .. } => true,

@@ -76,6 +76,8 @@ impl Node {
     fn on_claim_denied(&mut self, id: &ChildId, holder: &MemberId) {
         let Some(child) = self.children.edit(id) else { return };
         child.claim_held_by = Some(Box::new(holder.name.clone()));
+        // Its holder may hand it over before the feed has told of either (R9).
+        child.was_put_down = true;
         let had_it = child.claim.is_some();
         let prepares =
             child.local.as_ref().is_some_and(|it| matches!(it.phase, Phase::Preparing(_)));

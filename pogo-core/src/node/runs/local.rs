@@ -80,11 +80,12 @@ pub(in crate::node) enum Phase {
     Quarantined {
         until: Timestamp,
     },
-    /// Given up for `to`, until that reports it or the time is over (R7).
+    /// Given up for `to`, until that reports it or the time is over, which counts from when the backend has the
+    /// release (R7).
     Released {
         to: BootId,
         lineage: Option<Lineage>,
-        until: Timestamp,
+        until: Option<Timestamp>,
     },
     /// Its run ended well; then it is complete, unless this member leaves first (R4).
     Ended {

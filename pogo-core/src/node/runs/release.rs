@@ -184,9 +184,19 @@ impl Node {
 
     /// Says that `to` may take the child.
     pub(super) fn release(&mut self, id: &ChildId, to: BootId, lineage: Option<Lineage>) {
+        self.set_phase(id, Phase::Released { to, lineage, until: None }, "released");
+    }
+
+    /// The backend has the release: its time begins.
+    pub(in crate::node) fn on_release_told(&mut self, id: &ChildId) {
         let local = self.children.get(id).and_then(|child| child.local.as_ref());
         let Some(local) = local else { return };
-        let until = self.now.mono + self.scene().handover_timeout(&local.spec);
-        self.set_phase(id, Phase::Released { to, lineage, until }, "released");
+        let over = self.now.mono + self.scene().handover_timeout(&local.spec);
+        if let Some(local) = self.children.get_mut(id).and_then(|child| child.local.as_mut())
+            && let Phase::Released { until, .. } = &mut local.phase
+        {
+            until.get_or_insert(over);
+            self.children.revisit(id);
+        }
     }
 }

@@ -65,7 +65,6 @@ impl Node {
         if let Some(child) = self.children.edit(id) {
             child.note(wall, if begins { "preparing" } else { "held back: it failed before" });
             child.not_before = None;
-            child.was_put_down = false;
             child.claim_held_by = None;
             child.local = Some(Box::new(local));
         }
@@ -258,6 +257,7 @@ impl Node {
         let child = if is_first { self.children.get_mut(id) } else { self.children.edit(id) };
         let Some(child) = child else { return };
         child.note(wall, "started");
+        child.was_put_down = false;
         // A claim that came late, when the child was not strict any more, is on its way back.
         let token = child.claim.filter(|_| is_strict && !planted("start bears no token"));
         let Some(local) = &mut child.local else { return };

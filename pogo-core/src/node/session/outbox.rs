@@ -251,7 +251,12 @@ impl Node {
         if !self.session.is_live() {
             return;
         }
-        for batch in take_batches(&mut self.outbox.ready.puts) {
+        // Without compare-and-set the mark of a start waits for more members, and nothing is to wait with it (R5).
+        let is_apart = !self.session.has_compare_and_set();
+        let is_mark = |(_, purpose): &mut (Put, Purpose)| matches!(purpose, Purpose::Spent(_));
+        let puts = &mut self.outbox.ready.puts;
+        let mut marks = puts.extract_if(.., |put| is_apart && is_mark(put)).collect();
+        for batch in take_batches(puts).chain(take_batches(&mut marks)) {
             let puts = batch.iter().map(|(put, _)| put.clone()).collect();
             self.ask(Open::Put(batch), MembershipRequest::Put(puts));
         }

@@ -156,6 +156,8 @@ impl Node {
         {
             needs.report = false;
             self.children.revisit(id);
+        } else if matches!(local.phase, Phase::Released { .. }) {
+            self.on_release_told(id);
         }
     }
 

@@ -434,3 +434,23 @@ fn stuck_instance_beside_a_running_one_keeps_a_start_first_move_back() {
     assert!((0..10).any(|n| owner_of(n).as_str() == "a"));
     assert!(solo.started.is_empty());
 }
+
+#[test]
+fn time_of_a_release_counts_from_when_the_backend_has_it() {
+    let mut solo = Solo::new();
+    let child = Solo::child_of("b");
+    solo.running(&child);
+    solo.join("b");
+    solo.want("b", &child);
+    solo.answers_publish = false;
+    solo.exit(&child, ExitReason::Normal);
+    let timeout = solo.node.config.handover_timeout;
+    solo.advance(timeout * 2);
+    solo.answers_publish = true;
+    let publish = solo.unanswered.take().unwrap();
+    solo.input(Input::Answer(publish, Answer::Done));
+    solo.advance(timeout / 2);
+    assert!(matches!(solo.published(&child), Some(ReportPhase::Released { .. })));
+    solo.advance(timeout);
+    assert_eq!(solo.published(&child), None);
+}

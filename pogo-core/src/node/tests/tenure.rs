@@ -533,3 +533,20 @@ fn quorum_child_moves_only_when_a_lost_member_must_be_out_of_its_quorum() {
     solo.hear_for(WINDOW, &left);
     assert!(solo.wants(&child));
 }
+
+#[test]
+fn taker_of_a_quorum_child_is_waited_for_a_window_however_soon_views_settle() {
+    let child = Solo::child_of_then_a("a");
+    let mut solo = Solo::five("other");
+    solo.node.config.view_settle = Some(Duration::ZERO);
+    let all = ["a", "b", "c", "d", "e"];
+    solo.hear_for(WINDOW * 3, &all);
+    let released = ReportPhase::Released { to: boot("c"), lineage: None };
+    solo.report_of("b", &child, Version::of(1, boot("b"), None), released);
+    solo.start(quorum(&child, 3)).unwrap();
+    solo.owned("b", &OwnedKey::Report(id(&child)), None);
+    solo.hear_for(WINDOW / 2, &all);
+    assert_eq!(solo.published(&child), None);
+    solo.hear_for(WINDOW, &all);
+    assert_eq!(solo.published(&child), Some(ReportPhase::Starting));
+}

@@ -49,6 +49,23 @@ fn one_silent_peer_of_several_holds_a_write_up_for_a_tenth_of_a_second() {
     assert_eq!(took, Duration::from_millis(100));
 }
 
+#[test]
+fn mark_of_a_start_waits_for_a_silent_peer_until_that_has_it_or_a_window_is_over() {
+    for (is_back, least, most) in [(true, 300, 400), (false, 400, 1_000)] {
+        let mut net = Net::formed(3);
+        let live = record(1, "v");
+        let stamp = Stamp { stage: Stage::Spent(boot(7)), ..live.stamp };
+        let began = net.now;
+        net.pause(2, true);
+        let call = net.request(0, put("spec/a", Record { stamp, ..live }));
+        net.run(Duration::from_millis(least));
+        assert!(!net.hosts[0].answers.contains_key(&call));
+        net.pause(2, !is_back);
+        net.run(Duration::from_millis(most - least + 1));
+        assert!(net.hosts[0].answers.contains_key(&call), "after {:?}", net.now.since(began));
+    }
+}
+
 /// Nothing goes out for it, so nobody acknowledges it; it waited for that until it had to be
 /// called ambiguous (simulation, crash-each, seed 2).
 #[test]
