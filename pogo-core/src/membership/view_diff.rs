@@ -78,6 +78,13 @@ impl ViewDiff {
         None
     }
 
+    /// The backend has answered that it has this record: a snapshot that is being read may be older than that.
+    pub(crate) fn observe_answered(&mut self, key: &Key) {
+        if let Some(marks) = &mut self.marks {
+            marks.shared.insert(key.clone());
+        }
+    }
+
     /// Whether a snapshot is being read that has not named this member so far.
     pub fn lacks(&self, boot: BootId) -> bool {
         self.marks.as_ref().is_some_and(|marks| !marks.members.contains(&boot))

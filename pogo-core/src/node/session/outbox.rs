@@ -326,7 +326,7 @@ impl Node {
             }
             PutOutcome::Applied => {
                 let Put { key, record, .. } = put;
-                self.merge_shared(&key, record.clone());
+                self.merge_answered(&key, record.clone());
                 self.on_written(purpose, &record);
             }
             // An earlier try has come through, and the child has begun or is complete by now (R3).
@@ -345,11 +345,17 @@ impl Node {
             PutOutcome::Stale { current } => {
                 let found = current.as_ref().map(|current| current.stamp);
                 if let Some(current) = current {
-                    self.merge_shared(&put.key, current);
+                    self.merge_answered(&put.key, current);
                 }
                 self.on_stale(purpose, put, found);
             }
         }
+    }
+
+    /// Takes a record from an answer; no snapshot that is being read takes it away again (R15).
+    fn merge_answered(&mut self, key: &Key, record: Record) {
+        self.session.diff.observe_answered(key);
+        self.merge_shared(key, record);
     }
 
     fn on_written(&mut self, purpose: Purpose, record: &Record) {
@@ -456,7 +462,7 @@ impl Node {
 
     fn on_found(&mut self, key: &Key, lookup: Lookup, record: Option<Record>) {
         if let Some(record) = record.clone() {
-            self.merge_shared(key, record);
+            self.merge_answered(key, record);
         }
         match lookup {
             Lookup::Change(id) => self.on_change_read(&id, record.map(|record| record.stamp)),
