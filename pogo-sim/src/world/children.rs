@@ -175,9 +175,7 @@ impl World {
         match step {
             ChildStep::Kills => {
                 self.crash(&process.host, false);
-                if !self.picture.hosts.values().any(|host| host.joined) {
-                    self.killed_unseen = Some(self.now);
-                }
+                self.note_kill(child);
             }
             // It is not polled any more; only its thread can end it.
             ChildStep::Ready

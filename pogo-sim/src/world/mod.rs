@@ -138,6 +138,10 @@ pub(crate) struct World {
     last_end: Timestamp,
     /// When a child last killed its member while no other had joined.
     killed_unseen: Option<Timestamp>,
+    /// How often each child has killed its member since the faults ended.
+    kills: BTreeMap<ChildId, usize>,
+    /// When one last did that had not had its strikes (R11).
+    last_strike: Timestamp,
     /// Whether the store has lost data.
     has_lost_data: bool,
     /// How many members have to run for every child to be allowed to.
@@ -192,6 +196,8 @@ impl World {
             facts: 0,
             last_end: Timestamp::ZERO,
             killed_unseen: None,
+            kills: BTreeMap::new(),
+            last_strike: Timestamp::ZERO,
             has_lost_data: false,
             needed: healing::needed(plan),
             looks: 0,

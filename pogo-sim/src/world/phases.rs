@@ -21,6 +21,8 @@ use crate::{
 const LOOK: Duration = Duration::from_millis(250);
 /// Members that children kill are back, and killed again, within this.
 const KILLED_AGAIN: Duration = Duration::from_secs(60);
+/// So often a child may kill its member before it is quarantined (R11).
+const STRIKES: usize = 3;
 
 impl World {
     pub(super) fn run(&mut self, plan: &Plan) {
@@ -44,13 +46,15 @@ impl World {
 
     /// Runs until the cluster is at rest, or breaks the law that it cannot come to keep. It never is where
     /// children go on to kill one member after the other, each before the next has joined: nobody sees
-    /// that, so nothing is quarantined (R11).
+    /// that, so nothing is quarantined (R11). Each death that a quarantine takes is a fault, after which the cluster
+    /// has its whole time again.
     fn settle(&mut self) -> bool {
         self.see(Fact::Phase("settle"));
-        let deadline = self.now + self.options.settle;
+        let began = self.now;
         while self.violation.is_none() {
             self.run_until(self.now + LOOK);
             self.boot_enough(false);
+            let deadline = began.max(self.last_strike) + self.options.settle;
             let judged = self.judge_rest();
             match judged {
                 Ok(()) if self.now >= self.rests_from => return true,
@@ -62,6 +66,20 @@ impl World {
             }
         }
         false
+    }
+
+    /// A child has killed its member.
+    pub(super) fn note_kill(&mut self, child: &ChildId) {
+        if !self.picture.hosts.values().any(|host| host.joined) {
+            self.killed_unseen = Some(self.now);
+        }
+        if self.is_healing {
+            let kills = self.kills.entry(child.clone()).or_default();
+            *kills += 1;
+            if *kills <= STRIKES {
+                self.last_strike = self.now;
+            }
+        }
     }
 
     fn is_killed_unseen(&self) -> bool {

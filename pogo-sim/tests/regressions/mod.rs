@@ -955,3 +955,21 @@ fn release_does_not_run_out_before_it_is_published() {
 fn member_that_was_denied_a_claim_asks_for_the_state_of_its_holder() {
     holds("claim-tells-of-a-holder.plan");
 }
+
+/// Who was to write its strikes was killed at the same moments, and the one that saw them never did (L5).
+#[test]
+fn strikes_that_the_first_member_did_not_write_are_written_by_another() {
+    holds("gossip-first-dies-with-the-killed.plan");
+}
+
+/// The record was put back after the snapshot was read, and acknowledged before its end (S18).
+#[test]
+fn snapshot_does_not_end_a_child_that_was_written_while_it_was_read() {
+    holds("store-answer-during-a-snapshot.plan");
+}
+
+/// Two children killed their members, each death costing a join and a wait of a window (L5).
+#[test]
+fn cluster_has_its_time_to_rest_after_the_deaths_that_a_quarantine_takes() {
+    holds("gossip-killers-beside-slow-joins.plan");
+}

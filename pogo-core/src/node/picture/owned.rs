@@ -126,7 +126,7 @@ impl Node {
     pub(super) fn on_reporter_down(&mut self, id: &ChildId, member: &MemberId, reason: DownReason) {
         let boot = member.boot;
         let now = self.now.mono;
-        let mut struck = false;
+        let (mut struck, mut is_behind) = (false, false);
         let crashed = reason != DownReason::Left;
         let delay = self.config.failover_delay;
         if let Some(child) = self.children.edit(id) {
@@ -137,6 +137,7 @@ impl Node {
                     let starting = report.phase == ReportPhase::Starting
                         || (fresh && report.phase == ReportPhase::Running);
                     if starting && !planted("death strikes nobody") {
+                        is_behind = !child.strikes.is_recorded();
                         child.strikes.add(report.version, boot);
                         struck = true;
                     }
@@ -158,9 +159,9 @@ impl Node {
         }
         self.children.set_report(id, boot, None, now);
         // Its next start may be by that member's next process, which knows nothing of this one, and of
-        // which nobody can know when it comes.
+        // which nobody can know when it comes. Who was first at an earlier death may have died with it.
         let is_first = self.members.active().next().is_some_and(|it| it.info.id.boot == self.boot);
-        if struck && is_first {
+        if struck && (is_first || is_behind) {
             self.put_strikes(id);
         }
     }

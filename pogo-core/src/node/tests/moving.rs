@@ -310,6 +310,25 @@ fn member_that_is_back_died_of_no_child() {
 }
 
 #[test]
+fn deaths_that_the_first_member_has_not_written_are_written_at_the_next() {
+    use crate::node::wire::{StrikesRecord, strikes_key};
+    let first = (0..1_000).map(|n| format!("m{n}")).find(|it| boot(it) < boot("a")).unwrap();
+    let child = Solo::child_of(&first);
+    let mut solo = Solo::new();
+    solo.join(&first);
+    solo.start(spec(&child)).unwrap();
+    solo.report(&first, &child, ReportPhase::Stopping);
+    for (killed, written) in [("b", None), ("c", Some([boot("b"), boot("c")].into()))] {
+        solo.join(killed);
+        solo.report(killed, &child, ReportPhase::Starting);
+        solo.down(killed, DownReason::Failed);
+        let record = solo.store.get(&strikes_key(&id(&child))).and_then(|it| it.value.clone());
+        let record: Option<StrikesRecord> = record.map(|bytes| wire::from_json(&bytes).unwrap());
+        assert_eq!(record.map(|it| it.boots), written);
+    }
+}
+
+#[test]
 fn state_ends_with_its_child() {
     let mut solo = Solo::new();
     solo.running("x");
