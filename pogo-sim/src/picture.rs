@@ -226,7 +226,13 @@ impl Picture {
             Fact::Booted { host, boot } => {
                 self.hosts.insert(host.clone(), Host::new(*boot));
             }
-            Fact::Joined { host } => self.join(host),
+            Fact::Joined { host } => {
+                // Who is back puts back what it knows of cordons, where the store has lost that (R15).
+                if self.hosts.get(host).is_some_and(|host| host.synced) {
+                    self.renew_cordons(now);
+                }
+                self.join(host);
+            }
             Fact::Leaving { host, .. } => self.with_host(host, |host| host.leaving = true),
             Fact::Crashed { host, .. } | Fact::Abandoned { host, .. } => {
                 self.disturbed = now;

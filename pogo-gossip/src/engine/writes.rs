@@ -221,19 +221,21 @@ impl<A: Address> Engine<A> {
         if pogo_core::mutant::planted("write accepted in one's own hands") {
             missing.clear();
         }
+        let mut acked = BTreeSet::new();
         match &what {
             What::Shared { records, .. } if records.is_empty() => missing.clear(),
             What::Shared { .. } => {}
             // What changes nothing is not sent again, so nobody would acknowledge it again.
             What::Owned(at) => {
-                let acked = &self.writes.acked;
-                missing.retain(|peer| acked.get(peer).copied().unwrap_or_default() < *at);
+                let has_it =
+                    |peer: &PeerId| self.writes.acked.get(peer).copied().unwrap_or_default() >= *at;
+                (acked, missing) = missing.into_iter().partition(has_it);
             }
         }
         let began = self.now.mono;
         let for_all =
             began + if what.takes_a_start() { self.config.timing.detection } else { FOR_ALL };
-        let write = Write { waiter, what, began, for_all, missing, acked: BTreeSet::new() };
+        let write = Write { waiter, what, began, for_all, missing, acked };
         if write.missing.is_empty() {
             self.finish(write);
             return None;

@@ -973,3 +973,15 @@ fn snapshot_does_not_end_a_child_that_was_written_while_it_was_read() {
 fn cluster_has_its_time_to_rest_after_the_deaths_that_a_quarantine_takes() {
     holds("gossip-killers-beside-slow-joins.plan");
 }
+
+/// A report that changed nothing waited for the silent peer alone, and an uncordon behind it (S8).
+#[test]
+fn silent_peer_does_not_hold_up_what_a_member_publishes() {
+    holds("gossip-same-report-beside-a-silent-peer.plan");
+}
+
+/// The backup had the cordon, and who knew of its end came back half a minute later (S8).
+#[test]
+fn child_may_move_when_a_member_puts_back_the_end_of_a_cordon() {
+    holds("store-uncordon-put-back-late.plan");
+}

@@ -66,6 +66,17 @@ fn mark_of_a_start_waits_for_a_silent_peer_until_that_has_it_or_a_window_is_over
     }
 }
 
+#[test]
+fn report_that_changes_nothing_waits_for_a_silent_peer_no_longer_than_any_other() {
+    let mut net = Net::formed(3);
+    net.cut(&[2], &[0, 1]);
+    for _ in 0..2 {
+        let (took, answer) = net.ask(0, publish("report/a", Some("v")));
+        assert!(matches!(answer, Answer::Done), "{answer:?}");
+        assert_eq!(took, Duration::from_millis(100));
+    }
+}
+
 /// Nothing goes out for it, so nobody acknowledges it; it waited for that until it had to be
 /// called ambiguous (simulation, crash-each, seed 2).
 #[test]
