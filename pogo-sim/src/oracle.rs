@@ -172,7 +172,7 @@ impl Oracle {
         changes.filter(|change| change.outcome != Outcome::Refused).find_map(|change| change.wanted)
     }
 
-    /// Notes what an accepted restart has written: the spec that its member knew, which may be
+    /// Notes what a restart has written, or may have: the spec that its member knew, which may be
     /// another than the last one that clients asked for.
     pub fn rewrote(&mut self, child: &ChildId, index: ChangeIndex, plan: ChildPlan) {
         if let Some(change) = self.changes.get_mut(child).and_then(|all| all.get_mut(index)) {

@@ -258,16 +258,17 @@ impl World {
         let verdicts = self.verdicts(host, reply, &call.changes);
         let mut open = Vec::new();
         for ((child, change), verdict) in call.changes.into_iter().zip(&verdicts) {
+            if matches!(verdict, Verdict::Accepted | Verdict::Unknown)
+                && matches!(call.ask.want, Want::Restart(_))
+                && let Some(plan) = self.plan_at(host, &child)
+            {
+                self.oracle.rewrote(&child, change, plan);
+            }
             match verdict {
                 Verdict::Accepted => {
                     let stamp = self.record_at(host, &child).map(|(stamp, _)| stamp);
                     let outcome = Outcome::Accepted { at: self.now, stamp };
                     self.oracle.answered(&child, change, outcome);
-                    if let (Want::Restart(_), Some(plan)) =
-                        (&call.ask.want, self.plan_at(host, &child))
-                    {
-                        self.oracle.rewrote(&child, change, plan);
-                    }
                     if let Some(stamp) = stamp {
                         self.judge_acceptance(host, &child, stamp);
                     }

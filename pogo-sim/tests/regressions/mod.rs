@@ -985,3 +985,9 @@ fn silent_peer_does_not_hold_up_what_a_member_publishes() {
 fn child_may_move_when_a_member_puts_back_the_end_of_a_cordon() {
     holds("store-uncordon-put-back-late.plan");
 }
+
+/// The restart had no answer and was put back above a later start; it bore the spec that its member knew (S4).
+#[test]
+fn restart_without_an_answer_may_have_written_what_its_member_knew() {
+    holds("store-unanswered-restart-of-another-spec.plan");
+}
