@@ -313,11 +313,12 @@ fn member_that_is_back_died_of_no_child() {
 fn deaths_that_the_first_member_has_not_written_are_written_at_the_next() {
     use crate::node::wire::{StrikesRecord, strikes_key};
     let first = (0..1_000).map(|n| format!("m{n}")).find(|it| boot(it) < boot("a")).unwrap();
-    let child = Solo::child_of(&first);
+    let child = "x".to_owned();
     let mut solo = Solo::new();
     solo.join(&first);
+    // Its report keeps this member from starting the child, which would write them, too.
+    solo.report_of(&first, &child, Version::of(1, boot(&first), None), ReportPhase::Stopping);
     solo.start(spec(&child)).unwrap();
-    solo.report(&first, &child, ReportPhase::Stopping);
     for (killed, written) in [("b", None), ("c", Some([boot("b"), boot("c")].into()))] {
         solo.join(killed);
         solo.report(killed, &child, ReportPhase::Starting);
