@@ -258,7 +258,7 @@ impl World {
         let verdicts = self.verdicts(host, reply, &call.changes);
         let mut open = Vec::new();
         for ((child, change), verdict) in call.changes.into_iter().zip(&verdicts) {
-            if matches!(verdict, Verdict::Accepted | Verdict::Unknown)
+            if *verdict != Verdict::Refused
                 && matches!(call.ask.want, Want::Restart(_))
                 && let Some(plan) = self.plan_at(host, &child)
             {
