@@ -229,6 +229,11 @@ impl Report {
         self.more.as_ref()?.failure.as_ref()
     }
 
+    /// Whether a run may just be beginning: not one that says why it gets no claim (R11).
+    pub(super) fn may_be_starting(&self) -> bool {
+        self.phase == ReportPhase::Starting && self.failure().is_none()
+    }
+
     /// Whom the child is released to.
     pub(super) const fn released_to(&self) -> Option<BootId> {
         let ReportPhase::Released { to, .. } = self.phase else { return None };

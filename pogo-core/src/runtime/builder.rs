@@ -257,7 +257,8 @@ impl<B: Backends> Builder<B> {
     }
 
     /// How long starts wait at most, once a member was added, until all see the same members; without
-    /// this the backend says.
+    /// this the backend says. Where news takes longer than that, a child may start twice as members join or are
+    /// uncordoned, and miss the state of the other instance.
     pub const fn view_settle(mut self, bound: Duration) -> Self {
         self.config.view_settle = Some(bound);
         self

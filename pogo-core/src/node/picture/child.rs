@@ -42,6 +42,8 @@ pub(in crate::node) struct Child {
     /// A handed-over state that no instance has used yet, by the feed.
     pub(in crate::node) state: Option<Lineage>,
     pub(super) state_stamp: Option<Box<Stamp>>,
+    /// Whether an instance here has used the state of that stamp.
+    pub(in crate::node) is_state_used: bool,
     /// Whether its last holder may have stopped it, and no report names its state: it was released to nobody, the
     /// release went before its taker was heard of, or only its claim has told of that holder (R9).
     pub(in crate::node) was_put_down: bool,
@@ -177,6 +179,7 @@ impl Child {
             owner: None,
             state: None,
             state_stamp: None,
+            is_state_used: false,
             was_put_down: false,
             last_lineage: Lineage::default(),
             strikes: Strikes::default(),
@@ -218,6 +221,12 @@ impl Child {
     /// The newest state that no instance has used, or that one would have to be newer than.
     pub(in crate::node) fn unused_state(&self) -> Option<Lineage> {
         self.state.max(self.local.as_ref().and_then(|local| local.missing))
+    }
+
+    /// Whether the state of this stamp has been used here, or something newer is known.
+    pub(in crate::node) fn is_past_state(&self, stamp: Stamp) -> bool {
+        let known = self.state_stamp.as_deref();
+        known.is_some_and(|known| *known > stamp || (*known == stamp && self.is_state_used))
     }
 
     /// Whether the handed-over state that stands is what this process wrote.

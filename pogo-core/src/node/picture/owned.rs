@@ -112,7 +112,7 @@ impl Node {
         for OwnedUpdate { key, value } in updates {
             if let Ok(OwnedKey::Report(id)) = OwnedKey::parse(key)
                 && let Some(Ok(report)) = value.as_ref().map(|bytes| Report::unpack(bytes))
-                && report.phase == ReportPhase::Starting
+                && report.may_be_starting()
                 && !planted("death strikes nobody")
                 && let Some(child) = self.children.edit(&id)
             {
@@ -134,8 +134,8 @@ impl Node {
             match report {
                 Some(Seen { report, since, saw_ready, .. }) if crashed => {
                     let fresh = *saw_ready && now.since(*since) <= JUST_STARTED;
-                    let starting = report.phase == ReportPhase::Starting
-                        || (fresh && report.phase == ReportPhase::Running);
+                    let starting =
+                        report.may_be_starting() || (fresh && report.phase == ReportPhase::Running);
                     if starting && !planted("death strikes nobody") {
                         is_behind = !child.strikes.is_recorded();
                         child.strikes.add(report.version, boot);

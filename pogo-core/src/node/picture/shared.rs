@@ -135,6 +135,7 @@ impl Node {
         let unused = child.state.filter(|_| child.has_state_by(self.boot) && !goes_on);
         let is_lost = value.as_ref().is_some_and(|value| Some(value.lineage) <= unused);
         child.state_stamp = Some(Box::new(record.stamp));
+        child.is_state_used = false;
         child.state = None;
         let Some(value) = value else { return Ok(()) };
         child.last_lineage = child.last_lineage.max(value.lineage);

@@ -49,8 +49,13 @@ impl Node {
             }
             return;
         }
+        // A death counts against it only once the others know that it waits no more (R11).
+        let was_refused = child.local.as_ref().is_some_and(|local| local.waits_for.is_some());
         self.tell_wait(id, None);
-        self.meet(id, |_, needs| needs.claim = false);
+        self.meet(id, |_, needs| {
+            needs.claim = false;
+            needs.report |= was_refused;
+        });
         self.publisher.report_changed(id);
     }
 

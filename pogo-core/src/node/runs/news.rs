@@ -37,6 +37,7 @@ impl Node {
             local.inherited = None;
         }
         let used = if stays { None } else { child.state.take() };
+        child.is_state_used |= used.is_some();
         child.has_run = true;
         self.set_phase(id, Phase::Running { since }, "ready");
         if used.is_some() {

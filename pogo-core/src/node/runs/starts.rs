@@ -194,7 +194,8 @@ impl Node {
         // The release that named it may be gone by now: this member has said that it takes the child.
         let named = child.local.as_ref().and_then(|local| local.missing);
         let expected = handed_over(child).max(named);
-        let value = record.and_then(|record| record.value);
+        // A read may be older than a `ready` here (R9).
+        let value = record.filter(|it| !child.is_past_state(it.stamp)).and_then(|it| it.value);
         let found = value.and_then(|bytes| StateRecord::unpack(&bytes).ok());
         let kind = child.local.as_ref().map(|local| &local.spec.kind);
         let found = found.filter(|it| Some(&it.kind) == kind);
@@ -202,8 +203,11 @@ impl Node {
         let missing = expected.filter(|_| state.is_none());
         let Some(child) = self.children.edit(id) else { return };
         child.last_lineage = child.last_lineage.max(expected.unwrap_or_default());
-        if let Some(local) = &mut child.local
-            && let Phase::Preparing(needs) = &mut local.phase
+        let Some(local) = &mut child.local else { return };
+        // Where no read is waited for, the answer to an earlier one takes nothing away.
+        let is_news = state.as_ref().is_some_and(|it| local.lacks(it.lineage));
+        if let Phase::Preparing(needs) = &mut local.phase
+            && (needs.state || is_news)
         {
             needs.state = false;
             local.missing = missing;

@@ -143,3 +143,32 @@ fn child_that_gets_no_claim_says_why_until_it_has_one() {
     assert_eq!(solo.tokens(), [Some(FencingToken::new(7))]);
     assert_eq!(solo.node.inspect().child(&id("x")).unwrap().waits_for, None);
 }
+
+#[test]
+fn death_of_a_member_strikes_no_child_that_it_got_no_claim_for() {
+    for (waits_for, strikes) in [(None, 1), (Some("the store's epoch is unknown"), 0)] {
+        let mut solo = Solo::new();
+        solo.running("x");
+        solo.join("b");
+        let version = solo.node.inspect().record(&id("x")).unwrap().0.version;
+        let mut told = Report::unpack(&report(version, ReportPhase::Starting)).unwrap();
+        let more = |why: &str| wire::More { finding: None, failure: Some(why.to_owned()) };
+        told.more = waits_for.map(more).map(Box::new);
+        solo.owned("b", &OwnedKey::Report(id("x")), Some(told.pack().unwrap()));
+        solo.down("b", DownReason::Failed);
+        assert_eq!(solo.node.children.get(&id("x")).unwrap().strikes.against(version), strikes);
+    }
+}
+
+#[test]
+fn child_that_got_no_claim_begins_once_the_backend_has_that_it_waits_no_more() {
+    let mut solo = Solo::new();
+    solo.answers_claims = false;
+    solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
+    (solo.answers_claims, solo.claims, solo.answers_publish) = (true, Some(held(7)), false);
+    solo.advance(Duration::from_secs(1));
+    assert!(solo.started.is_empty(), "it might kill its member without a strike");
+    let publish = solo.unanswered.take().unwrap();
+    solo.input(Input::Answer(publish, Answer::Done));
+    assert_eq!(solo.tokens(), [Some(FencingToken::new(7))]);
+}

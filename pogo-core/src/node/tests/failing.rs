@@ -164,11 +164,13 @@ fn quarantine_for_what_one_member_refuses_stays_there() {
 /// hub, seed 22001480).
 #[test]
 fn quarantine_goes_with_a_child_whose_member_leaves_before_it_has_released_it() {
-    let phase = ReportPhase::Quarantined { last: "no".to_owned() };
-    let report = Report { phase, ..released_after(&no()) };
-    let mut solo = taker(report, &Config::default());
-    solo.down("b", DownReason::Left);
-    solo.advance(Duration::from_secs(1));
-    assert!(solo.started.is_empty());
-    assert!(matches!(solo.status(&Solo::child_of("a")), Some(Status::Quarantined { .. })));
+    let moving = ReportPhase::Moving { to: MemberName::new("a").unwrap() };
+    for phase in [ReportPhase::Quarantined { last: "no".to_owned() }, moving] {
+        let report = Report { phase, ..released_after(&no()) };
+        let mut solo = taker(report, &Config::default());
+        solo.down("b", DownReason::Left);
+        solo.advance(Duration::from_secs(1));
+        assert!(solo.started.is_empty());
+        assert!(matches!(solo.status(&Solo::child_of("a")), Some(Status::Quarantined { .. })));
+    }
 }

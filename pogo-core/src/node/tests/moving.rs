@@ -474,3 +474,46 @@ fn time_of_a_release_counts_from_when_the_backend_has_it() {
     solo.advance(timeout);
     assert_eq!(solo.published(&child), None);
 }
+
+/// The state that the next start of `x` is given, where a read is answered like this while that is prepared.
+fn restarted_beside_a_late_read(solo: &mut Solo, found: Option<Record>) -> Option<bytes::Bytes> {
+    solo.answers_publish = false;
+    solo.exit("x", ExitReason::Failed("no".into()));
+    solo.advance(Duration::from_secs(1));
+    let begun = solo.started.len();
+    solo.node.on_state_read(&id("x"), found);
+    solo.answers_publish = true;
+    let publish = solo.unanswered.take().unwrap();
+    solo.input(Input::Answer(publish, Answer::Done));
+    solo.started[begun].inherited.clone()
+}
+
+/// Its child `x` has begun with a state.
+fn heir() -> Solo {
+    let mut solo = Solo::new();
+    let key = state_key(&id("x"));
+    solo.store.insert(key.clone(), state_of(1, "old"));
+    solo.event(membership::Event::Shared(vec![(key, state_of(1, "old"))]));
+    solo.start(spec("x")).unwrap();
+    solo
+}
+
+#[test]
+fn read_that_is_older_than_a_ready_brings_the_used_state_to_no_later_start() {
+    for is_removed in [false, true] {
+        let mut solo = heir();
+        solo.answers_put = is_removed;
+        solo.ready("x");
+        solo.answers_put = true;
+        // Another version has not been ready yet.
+        solo.request(Request::Restart(id("x")));
+        solo.exit("x", ExitReason::Normal);
+        assert_eq!(restarted_beside_a_late_read(&mut solo, Some(state_of(1, "old"))), None);
+    }
+}
+
+#[test]
+fn read_that_nobody_waits_for_takes_no_state_away() {
+    let given = restarted_beside_a_late_read(&mut heir(), None);
+    assert_eq!(given.as_deref(), Some(&b"old"[..]));
+}

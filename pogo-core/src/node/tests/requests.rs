@@ -405,3 +405,21 @@ fn start_whose_answer_was_lost_is_not_written_again_over_its_own_completion() {
     );
     assert!(solo.puts.is_empty() && solo.started.is_empty());
 }
+
+/// Between members the mark waits for a silent one, and a request is answered whole (R5).
+#[test]
+fn mark_of_a_temporary_start_holds_no_other_write_up() {
+    for (mut solo, sizes) in [(between_members(), vec![1, 1]), (Solo::new(), vec![2])] {
+        for purpose in [session::Purpose::Spent(id("x")), session::Purpose::Fact] {
+            let (key, record) = (Key::new("spec/x"), solo.node.new_record(None));
+            let put = membership::Put { key, record, expect: membership::Expect::Newer };
+            solo.node.outbox.put(put, purpose);
+        }
+        solo.node.flush();
+        let asked = std::iter::from_fn(|| solo.node.poll_output()).filter_map(|output| {
+            let Output::Membership(_, MembershipRequest::Put(puts)) = output else { return None };
+            Some(puts.len())
+        });
+        assert_eq!(asked.collect::<Vec<_>>(), sizes);
+    }
+}
