@@ -36,6 +36,8 @@ pub struct Picture {
     pub failures: BTreeMap<ChildId, u32>,
     /// When each child was first given up as it was not ready in time, and when last.
     pub late: BTreeMap<ChildId, (Timestamp, Timestamp)>,
+    /// How far clocks have jumped since the first of those.
+    pub jumped_since_late: BTreeMap<ChildId, Duration>,
     /// For how long a child may fail before it is quarantined, where that is limited (R11).
     pub patience: Option<Duration>,
     /// The processes that ended, or may seem to have, while a child started or shortly after (R11).
@@ -192,10 +194,13 @@ impl Picture {
     }
 
     /// Whether a child was late for so long that it may be quarantined, however seldom it was tried: an
-    /// outage may lie between two attempts. A member's clock may be 1 % fast.
+    /// outage may lie between two attempts. A member's clock may be 1 % fast, or jump.
     pub fn has_outlasted_patience(&self, child: &ChildId) -> bool {
         let both = self.late.get(child).zip(self.patience);
-        both.is_some_and(|((first, last), patience)| last.since(*first).mul_f64(1.01) >= patience)
+        let jumped = self.jumped_since_late.get(child).copied().unwrap_or_default();
+        both.is_some_and(|((first, last), patience)| {
+            last.since(*first).mul_f64(1.01) + jumped >= patience
+        })
     }
 
     /// The children that have more than one instance.
@@ -331,7 +336,12 @@ impl Picture {
                     host.slow = *by;
                 });
             }
-            Fact::Jumped { host, .. } => self.with_host(host, |host| host.jumped = Some(now)),
+            Fact::Jumped { host, by } => {
+                self.with_host(host, |host| host.jumped = Some(now));
+                for child in self.late.keys() {
+                    *self.jumped_since_late.entry(child.clone()).or_default() += *by;
+                }
+            }
             Fact::Stepped { .. } => {}
             _ => return,
         }

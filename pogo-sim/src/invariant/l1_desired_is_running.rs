@@ -235,13 +235,19 @@ mod tests {
 
     #[test]
     fn child_that_was_late_twice_has_to_run_unless_the_patience_lay_between() {
-        for (patience, apart, is_excused) in
-            [(Some(60), 59, false), (Some(60), 60, true), (None, 60, false)]
-        {
+        for (patience, apart, jump, is_excused) in [
+            (Some(60), 59, 0, false),
+            (Some(60), 60, 0, true),
+            (Some(60), 40, 19, false),
+            (Some(60), 40, 20, true),
+            (None, 60, 0, false),
+        ] {
             let mut world = world();
             world.picture.patience = patience.map(std::time::Duration::from_secs);
             for (number, second) in [(1, 1), (2, 1 + apart)] {
                 world.at(second);
+                let by = std::time::Duration::from_secs(jump);
+                world.see(&Fact::Jumped { host: name("a"), by }).unwrap();
                 world.starts("a", number).unwrap();
                 let (host, child, run) = (name("a"), child(), RunId::new(number));
                 world.see(&Fact::StopAsked { host, child, run, reason: "restarted" }).unwrap();

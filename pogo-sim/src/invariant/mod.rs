@@ -159,7 +159,8 @@ impl Laws {
         let alarm = options.noticed_within() + options.failover_delay + slack;
         let timely = options.request_timeout + slack + Duration::from_secs(1);
         let start = options.start_timeout;
-        let in_flight = start_in_flight(options);
+        let overlap =
+            s07_overlap::Overlap::new(options.view_settle, alarm, start_in_flight(options));
         // Over a store a start may be under way that was decided before the others went; over gossip
         // nobody's stay is ended like that.
         let comes_back = match options.backend {
@@ -176,7 +177,7 @@ impl Laws {
             Box::new(s04_no_lost_change::NoLostChange),
             Box::new(s05_no_resurrection::NoResurrection::new(alarm)),
             Box::new(s06_no_phantom::NoPhantom::default()),
-            Box::new(s07_overlap::Overlap::new(options.view_settle, alarm, in_flight)),
+            Box::new(overlap.asking_within(options.longest_way())),
             Box::new(
                 s08_bounded_movement::BoundedMovement::new(
                     slack + Duration::from_secs(2),
@@ -193,7 +194,7 @@ impl Laws {
             Box::new(s11_monotone::Monotone::default()),
             Box::new(s15_quorum::Quorum::new(options.noticed_within(), slack)),
             Box::new(s14_drain::Drain::new(options.handover_timeout, slack)),
-            Box::new(s16_handover::HandedOver::new(alarm, slack)),
+            Box::new(s16_handover::HandedOver::new(alarm, slack).settling_in(options.view_settle)),
             Box::new(s21_mass_loss::MassLoss::new(comes_back, slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
             Box::new(s18_no_harm::NoHarm::new(

@@ -1,7 +1,14 @@
 //! S4: an accepted change is never lost: at rest every member knows a record at or above the one
 //! that was accepted, and a child that must be present is.
+//!
+//! The mark of a temporary child's start is no part of its change, even where the answering member has it
+//! already: one that was never acknowledged may be lost, and has begun nothing (R5).
 
-use pogo_core::{id::ChildId, time::Timestamp};
+use pogo_core::{
+    id::ChildId,
+    record::{Stage, Stamp},
+    time::Timestamp,
+};
 
 use super::{Law, Violation};
 use crate::{
@@ -16,7 +23,7 @@ impl NoLostChange {
     fn judge(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
         let accepted =
             rest.oracle.changes(child).iter().filter_map(|change| match change.outcome {
-                Outcome::Accepted { stamp, .. } => stamp,
+                Outcome::Accepted { stamp, .. } => stamp.map(unspent),
                 Outcome::Refused | Outcome::Unknown => None,
             });
         let highest = accepted.max();
@@ -38,6 +45,14 @@ impl NoLostChange {
             }
         }
         Ok(())
+    }
+}
+
+fn unspent(stamp: Stamp) -> Stamp {
+    if matches!(stamp.stage, Stage::Spent(_)) {
+        Stamp { stage: Stage::Live, ..stamp }
+    } else {
+        stamp
     }
 }
 
@@ -79,5 +94,15 @@ mod tests {
         world.at(2);
         world.accepts(None, stamp(7));
         world.rests().unwrap();
+    }
+
+    #[test]
+    fn mark_of_a_start_may_be_lost_and_that_of_a_completion_not() {
+        for (stage, holds) in [(Stage::Spent(boot("a")), true), (Stage::Done, false)] {
+            let mut world = World::of(NoLostChange, &["a"]);
+            world.accepts(Some(ChildPlan::default()), Stamp { stage, ..stamp(5) });
+            world.all_know(Some((stamp(5), true)), "a");
+            assert_eq!(world.rests().is_ok(), holds);
+        }
     }
 }

@@ -5,7 +5,7 @@
 //! views do not agree yet (or nobody can know: the feed is slow, the cluster divided), and the time for views to settle ran
 //! out (R6). Where nothing has gone
 //! wrong for longer than it takes to notice, nothing explains it: planned joins, leaves and drains
-//! stop the old instance first (R7).
+//! stop the old instance first (R7). Only a request that may take longer than views have to settle does then.
 //!
 //! A member without a session is seen by nobody, and an evicted one joins again only once its strict
 //! children have ended (R15): that is trouble for as long as it takes. One that is refused its name as it
@@ -30,6 +30,8 @@ pub(super) struct Overlap {
     view_settle: Duration,
     calm_after: Duration,
     in_flight: Duration,
+    /// How long a request takes to the backend at most.
+    way: Duration,
     /// Who was evicted, and when it first had an answer to a join after that.
     evicted: BTreeMap<BootId, Timestamp>,
 }
@@ -38,7 +40,12 @@ impl Overlap {
     /// Views settle within `view_settle`; what went wrong is known to all after `calm_after`; a
     /// start that was decided may take `in_flight` to begin.
     pub(super) fn new(view_settle: Duration, calm_after: Duration, in_flight: Duration) -> Self {
-        Self { view_settle, calm_after, in_flight, evicted: BTreeMap::new() }
+        Self { view_settle, calm_after, in_flight, way: Duration::ZERO, evicted: BTreeMap::new() }
+    }
+
+    /// The same where a request may take so long to the backend.
+    pub(super) fn asking_within(self, way: Duration) -> Self {
+        Self { way, ..self }
     }
 
     fn is_explained(
@@ -96,13 +103,19 @@ impl Overlap {
         let is_divided = picture.divided || now <= picture.disturbed + on_its_way.max(known_after);
         let keeps = is_divided
             && [&started.host, &other.host].iter().any(|it| picture.cordoned.contains_key(*it));
-        trouble
-            && (keeps
-                || just_met
-                || is_held_up
-                || !newer.sees_member(other.boot)
-                || !older.sees_member(started.boot)
-                || ran_out)
+        // What either of them published was still on its way when the time had run out; clocks differ a little.
+        let is_outrun = self.way + picture.delay * 3 >= self.view_settle
+            && now <= due + on_its_way
+            && due <= decided + self.view_settle / 50
+            && due <= other.since + on_its_way
+            && other.stopping != Some("moving");
+        let is_apart = keeps
+            || just_met
+            || is_held_up
+            || !newer.sees_member(other.boot)
+            || !older.sees_member(started.boot)
+            || ran_out;
+        is_outrun || (trouble && is_apart)
     }
 }
 
@@ -310,6 +323,21 @@ mod tests {
             world.at(second);
             world.sees("a", "b");
             assert_eq!(world.picture.delay, Duration::from_secs(delay));
+        }
+    }
+
+    #[test]
+    fn way_that_outlasts_the_settling_explains_it_once_that_has_run_out() {
+        let second = Duration::from_secs(1);
+        for (way, at, holds) in [(3, 33, true), (3, 31, false), (3, 40, false), (1, 33, false)] {
+            let law = Overlap::new(second * 2, second * 10, second * 3).asking_within(second * way);
+            let mut world = World::of(law, &["a"]);
+            world.at(30);
+            world.boots("b");
+            world.sees("b", "a");
+            world.starts("a", 1).unwrap();
+            world.at(at);
+            assert_eq!(world.starts("b", 1).is_ok(), holds, "way of {way} s, at {at} s");
         }
     }
 }

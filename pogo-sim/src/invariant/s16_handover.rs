@@ -77,6 +77,7 @@ impl Lineage {
 pub(super) struct HandedOver {
     known_after: Duration,
     in_flight: Duration,
+    view_settle: Duration,
     lineages: BTreeMap<ChildId, Lineage>,
 }
 
@@ -84,7 +85,12 @@ impl HandedOver {
     /// What went wrong bears on states for `known_after`; who restarts a child knows a state `in_flight`
     /// after it was handed over.
     pub(super) fn new(known_after: Duration, in_flight: Duration) -> Self {
-        Self { known_after, in_flight, lineages: BTreeMap::new() }
+        Self { known_after, in_flight, view_settle: Duration::MAX, lineages: BTreeMap::new() }
+    }
+
+    /// The same where views have no longer than this to settle.
+    pub(super) fn settling_in(self, view_settle: Duration) -> Self {
+        Self { view_settle, ..self }
     }
 
     fn on_start(
@@ -97,13 +103,16 @@ impl HandedOver {
         let host = &started.host;
         let lineage = self.lineages.entry(started.child.clone()).or_default();
         let owed = lineage.owed.take();
-        let is_race = is_race(now, started, picture, self.in_flight);
+        let is_race = is_race(now, started, picture, self.in_flight, self.view_settle);
         let is_calm = |since: Timestamp| {
             !is_race && !picture.divided && picture.disturbed + self.known_after < since
         };
         let is_restart = picture.is_restart(&started.child, started.boot);
         let is_second = !picture.of(&started.child).is_empty();
-        let is_known = |at: Timestamp| !(is_restart || is_second) || at + self.in_flight < now;
+        // Who is slow handles the news, the answer to its read and the start itself late.
+        let late = picture.hosts.get(host).map_or(Duration::ZERO, |host| host.slow * 3);
+        let is_known =
+            |at: Timestamp| !(is_restart || is_second) || at + self.in_flight + late < now;
         let Some(number) = started.inherited else {
             return match owed.filter(|(_, at, by)| *by == started.boot || is_known(*at)) {
                 Some((owed, at, by)) if is_calm(at) && !is_held_dead(now, started, picture, by) => {
@@ -160,14 +169,25 @@ impl HandedOver {
     }
 }
 
-/// Whether the last instance began and ended elsewhere while this start was under way, on a member that had
-/// just met others: where views settle sooner than news comes, both take the child for an orphan (R6).
-fn is_race(now: Timestamp, started: &Started, picture: &Picture, in_flight: Duration) -> bool {
+/// Whether the last instance began and ended elsewhere just now, and the starter has just met others: both may
+/// have taken the child for theirs (R6). So may they as the cordon of either changes, where views settle sooner
+/// than news comes.
+fn is_race(
+    now: Timestamp,
+    started: &Started,
+    picture: &Picture,
+    in_flight: Duration,
+    view_settle: Duration,
+) -> bool {
     let is_recent =
         |at: Timestamp| at > Timestamp::ZERO && now <= at + in_flight + picture.delay * 2;
-    let last = picture.last.get(&started.child);
-    last.is_some_and(|last| last.boot != started.boot && is_recent(last.since))
-        && picture.hosts.get(&started.host).is_some_and(|host| is_recent(host.gained))
+    let Some(last) = picture.last.get(&started.child) else { return false };
+    let gained = picture.hosts.get(&started.host).map(|host| host.gained);
+    let cordons = [&started.host, &last.host].map(|host| picture.cordoned.get(host).copied());
+    let cordons = cordons.into_iter().filter(|_| view_settle <= picture.delay * 3);
+    last.boot != started.boot
+        && is_recent(last.since)
+        && cordons.chain([gained]).flatten().any(is_recent)
 }
 
 /// Whether a starter does not see a process that runs on, too slow or far to be seen, or did not as it decided.
@@ -417,6 +437,35 @@ mod tests {
             hands_over(&mut world, "a", 1, 7);
             world.at(second);
             assert_eq!(begins(&mut world, "b", 2, None).is_ok(), holds, "at {second}");
+        }
+    }
+
+    #[test]
+    fn start_may_miss_a_short_run_elsewhere_as_a_cordon_changes_and_views_do_not_settle() {
+        for (cordoned_at, settle, holds) in [(20, 0, true), (15, 0, false), (20, 1, false)] {
+            let mut world = world();
+            world.law.view_settle = Duration::from_secs(settle);
+            hands_over(&mut world, "a", 1, 7);
+            world.at(cordoned_at);
+            world.see(&Fact::Cordon(name("b"))).unwrap();
+            world.at(20);
+            begins(&mut world, "a", 2, Some(7)).unwrap();
+            hands_over(&mut world, "a", 2, 8);
+            assert_eq!(begins(&mut world, "b", 1, Some(7)).is_ok(), holds);
+        }
+    }
+
+    #[test]
+    fn slow_member_hears_later_that_a_state_was_used_beside_it() {
+        for (second, holds) in [(24, true), (25, false)] {
+            let mut world = world();
+            world.see(&Fact::Slowed { host: name("a"), by: Duration::from_secs(1) }).unwrap();
+            world.at(20);
+            hands_over(&mut world, "a", 1, 7);
+            begins(&mut world, "b", 1, Some(7)).unwrap();
+            world.readies("b", 1).unwrap();
+            world.at(second);
+            assert_eq!(begins(&mut world, "a", 2, Some(7)).is_ok(), holds, "at {second}");
         }
     }
 }

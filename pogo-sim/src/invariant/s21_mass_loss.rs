@@ -11,7 +11,7 @@ use pogo_core::{
 use super::{Law, Violation};
 use crate::{
     fact::{Fact, Started},
-    picture::Picture,
+    picture::{Host, Picture},
 };
 
 /// A process whose stay was ended.
@@ -54,14 +54,17 @@ impl MassLoss {
     }
 }
 
-/// Whether another member gave the child up, so that it is not taken from anybody.
-fn is_released(started: &Started, picture: &Picture) -> bool {
+/// Whether another member gave the child up, so that it is not taken from anybody. The news of that may be
+/// late: who still sees a giver that has ended has not heard what came after it.
+fn is_released(started: &Started, host: &Host, picture: &Picture) -> bool {
     let last = picture.last.get(&started.child).filter(|last| last.boot != started.boot);
-    let told = last
-        .filter(|it| matches!(it.stopping, Some("moving" | "draining" | "supervisor stopped")))
-        .and_then(|last| last.told);
+    let given =
+        last.filter(|it| matches!(it.stopping, Some("moving" | "draining" | "supervisor stopped")));
+    let told = given.and_then(|last| last.told);
+    let has_ended = |boot| picture.hosts.values().all(|host| host.boot != boot);
     started.inherited.is_some()
         || picture.of(&started.child).iter().all(|one| Some(one.since) < told)
+        || given.is_some_and(|last| has_ended(last.boot) && host.sees_member(last.boot))
 }
 
 impl Law for MassLoss {
@@ -93,7 +96,7 @@ impl Law for MassLoss {
             }
 
             Fact::Started(started)
-                if !is_released(started, picture)
+                if !is_released(started, host, picture)
                     && !picture.is_restart(&started.child, started.boot) =>
             {
                 let Some(back) = self.returns.get(&started.boot) else { return Ok(()) };
@@ -157,6 +160,27 @@ mod tests {
             let decided = Duration::from_secs(decided);
             let started = Started { decided, ..World::<MassLoss>::start_of("a", 1) };
             assert_eq!(world.see(&Fact::Started(started)).is_ok(), holds, "{decided:?} ago");
+        }
+    }
+
+    #[test]
+    fn release_counts_while_its_giver_is_seen() {
+        for (is_seen, holds) in [(true, true), (false, false)] {
+            let law = MassLoss::new(Duration::from_secs(5), Duration::ZERO);
+            let mut world = World::of(law, &["a", "b", "c", "d", "e"]);
+            world.starts("c", 1).unwrap();
+            world.stops("c", 1).unwrap();
+            world.exits("c", 1).unwrap();
+            world.see(&Fact::Stopped { host: name("c") }).unwrap();
+            world.at(2);
+            world.starts("b", 1).unwrap();
+            world.readies("b", 1).unwrap();
+            world.see(&Fact::Evicted { host: name("a") }).unwrap();
+            world.see(&Fact::SnapshotBegan { host: name("a") }).unwrap();
+            world.sees("a", "a");
+            world.sees("a", if is_seen { "c" } else { "d" });
+            world.see(&Fact::Synced { host: name("a") }).unwrap();
+            assert_eq!(world.starts("a", 1).is_ok(), holds);
         }
     }
 }

@@ -189,13 +189,17 @@ impl Options {
     pub(crate) fn feed_delay(&self, delay: Duration) -> Duration {
         match self.backend {
             BackendKind::Hub => delay * 2,
-            // A draw of the way is at most ten times its mean, which is half of the latency.
             BackendKind::Gossip => {
-                delay * 2 + self.latency * 5 + self.resend() + self.longest_tail()
+                delay * 2 + self.longest_way() + self.resend() + self.longest_tail()
             }
             // A snapshot is as old as it took to come.
-            BackendKind::Store => delay * 2 + self.latency * 5,
+            BackendKind::Store => delay * 2 + self.longest_way(),
         }
+    }
+
+    /// A draw of one way is at most ten times its mean, which is half of the latency.
+    pub(crate) fn longest_way(&self) -> Duration {
+        self.latency * 5
     }
 
     /// How much longer than its own time a step of several members may take.

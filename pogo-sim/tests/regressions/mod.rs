@@ -763,9 +763,9 @@ fn temporary_child_that_is_not_ready_in_time_has_had_its_one_run() {
     assert_eq!(outcome.trace.iter().filter(|(_, fact)| is_start(fact)).count(), 1);
 }
 
-/// Its last report said only that it moves (R11).
+/// The release waits to be published for longer than its time is (R7, R11).
 #[test]
-fn quarantine_goes_on_where_a_release_runs_out_unpublished() {
+fn quarantine_goes_on_where_a_release_is_published_late() {
     holds("release-runs-out-unpublished.plan");
 }
 
@@ -990,4 +990,52 @@ fn child_may_move_when_a_member_puts_back_the_end_of_a_cordon() {
 #[test]
 fn restart_without_an_answer_may_have_written_what_its_member_knew() {
     holds("store-unanswered-restart-of-another-spec.plan");
+}
+
+/// The store granted no claims after a wipe, and members that could not leave struck what waited for one (L1).
+#[test]
+fn child_that_gets_no_claim_is_not_blamed_for_deaths() {
+    holds("store-deaths-while-no-claim-is-granted.plan");
+}
+
+/// The read of a preparation that was dropped was answered after the next instance had been ready (S16).
+#[test]
+fn late_read_brings_no_used_state_back() {
+    holds("read-of-a-state-outlasts-its-use.plan");
+}
+
+/// A release is no orphan, also where its giver has ended and a newcomer runs the child by then (S21).
+#[test]
+fn release_that_is_heard_late_is_taken_up_after_a_mass_loss() {
+    holds("release-heard-after-a-division.plan");
+}
+
+/// Views had 25 ms to settle, and a request took 350 ms (S7, R6).
+#[test]
+fn child_may_start_twice_where_a_request_outlasts_the_settling() {
+    holds("status-slower-than-settling.plan");
+}
+
+/// Views had no time to settle, so the owner did not wait for the taker, whose state it missed (S16, R6).
+#[test]
+fn start_may_miss_a_taker_where_a_cordon_ends_and_views_do_not_settle() {
+    holds("uncordoned-as-its-child-is-released.plan");
+}
+
+/// The patience is counted by the clock of the member, jumps included (L1, R11).
+#[test]
+fn child_may_be_quarantined_sooner_where_its_members_clock_jumps() {
+    holds("store-patience-ends-by-a-jump.plan");
+}
+
+/// A start is accepted, not the mark that its member had heard of by then (S4, R5).
+#[test]
+fn accepted_start_outlives_the_mark_that_its_member_knew() {
+    holds("gossip-answer-beside-a-lost-mark.plan");
+}
+
+/// Its start was under way, and it handles every input 353 ms late (S16).
+#[test]
+fn slow_member_may_begin_with_a_state_that_was_just_used() {
+    holds("gossip-slow-start-with-a-used-state.plan");
 }
