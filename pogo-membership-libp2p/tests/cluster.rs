@@ -9,7 +9,9 @@ use pogo_core::{
 use pogo_membership_libp2p::{Libp2pConfig, Libp2pMembership, Timing};
 use tokio::time::Instant;
 
-use super::members::{Member, WITHIN, assert_works, eventually, joining, loopback, pair};
+use super::members::{
+    Member, WITHIN, assert_works, eventually, free_port, joining, loopback, pair,
+};
 
 /// Members of the large cluster, the children of each, and the changes of the burst.
 const MANY: usize = 30;
@@ -86,10 +88,7 @@ async fn member_keeps_its_identity_and_its_port_over_a_restart() {
 #[tokio::test]
 async fn member_whose_only_seed_is_itself_forms_a_cluster_at_once() {
     let folder = tempfile::tempdir().unwrap();
-    let first = Member::join(loopback(), "one").await;
-    let addr = first.addr();
-    drop(first);
-    let port = addr.rsplit('/').next().unwrap().to_owned();
+    let port = free_port();
     let config = Libp2pConfig::new(&format!("127.0.0.1:{port}"))
         .unwrap()
         .key_file(folder.path().join("one.key"))

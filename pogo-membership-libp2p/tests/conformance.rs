@@ -16,7 +16,7 @@ use pogo_core::{
 use pogo_gossip::key::Key;
 use pogo_membership_libp2p::{Form, Libp2pConfig, Libp2pMembership};
 
-use super::members::loopback;
+use super::members::{free_port, loopback};
 
 #[derive(Debug)]
 struct Libp2p;
@@ -94,20 +94,6 @@ impl Cluster for Processes {
 
     async fn other_wire(&self) -> Result<Box<dyn Cluster>, HarnessError> {
         Ok(Box::new(Self::new(Some(Key::from_bytes([7; Key::BYTES])))))
-    }
-}
-
-/// A port that nobody has, below those which the system hands out by itself.
-fn free_port() -> u16 {
-    static NEXT: std::sync::atomic::AtomicU16 = std::sync::atomic::AtomicU16::new(0);
-    let offset = u16::try_from(std::process::id() % 10_000).unwrap();
-    loop {
-        let nth = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let port = 12_000 + (offset + nth) % 20_000;
-        let is_free = std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if is_free && std::net::UdpSocket::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
     }
 }
 

@@ -18,7 +18,8 @@ use tokio::{
 };
 
 use super::{
-    Member, assert_works, eventually, joining, key, keyed, loopback, pair, proxy::Proxy, seeded,
+    Member, assert_works, eventually, joining, key, keyed, loopback, pair, proxy::Proxy,
+    relay::free_address, seeded,
 };
 
 #[tokio::test]
@@ -95,7 +96,7 @@ async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     let addr = tcp.local_addr().unwrap();
     let udp = UdpSocket::bind(addr).await.unwrap();
     // The others reach it through the proxy alone.
-    let bound = free_port().await;
+    let bound = free_address();
     let config = GossipConfig::new(bound).key(key(7)).advertise(&addr.to_string()).unwrap();
     let proxy = Proxy::to(bound, tcp, udp);
     let mut two = Member::join(seeded(config, one.addr()), "member-two").await;
@@ -128,12 +129,6 @@ async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
         let is_change = |it: &&Event| matches!(it, Event::MemberUp(_) | Event::MemberDown(..));
         assert_eq!(member.seen.iter().find(is_change), None, "nobody goes or comes");
     }
-}
-
-/// A port of loopback that nobody listens on now.
-async fn free_port() -> SocketAddr {
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    free.local_addr().unwrap()
 }
 
 /// What a dial with this hello is answered, up to its end.
