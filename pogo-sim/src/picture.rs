@@ -539,6 +539,13 @@ impl Host {
         }
     }
 
+    /// How much later than another's a start of its own may be: it handles the news, the answer to its report
+    /// and the start itself late, also where it has just become faster.
+    pub fn starts_late_by(&self, now: Timestamp) -> Duration {
+        let is_behind = self.sped_up.is_some_and(|at| now <= at + self.was_slow * 3);
+        3 * if is_behind { self.slow.max(self.was_slow) } else { self.slow }
+    }
+
     /// Whether its feed told it that this process takes part.
     pub fn sees_member(&self, boot: BootId) -> bool {
         matches!(self.sees.get(&boot), Some(MemberStatus::Active | MemberStatus::Draining))

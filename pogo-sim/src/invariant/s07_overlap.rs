@@ -67,8 +67,7 @@ impl Overlap {
         // There and back again, and the wait for a publish that was under way: views that need not
         // agree for any time at all settle before anybody can have heard of them.
         let slow = picture.delay * 3 >= self.view_settle;
-        // Who is slow handles the change, the answer to its report and the start itself late.
-        let late = newer.slow * 3;
+        let late = newer.starts_late_by(now);
         let on_its_way = self.in_flight + picture.delay * 2 + late;
         let known_after = self.calm_after + picture.delay * 4;
         let trouble = picture.divided
@@ -338,6 +337,22 @@ mod tests {
             world.starts("a", 1).unwrap();
             world.at(at);
             assert_eq!(world.starts("b", 1).is_ok(), holds, "way of {way} s, at {at} s");
+        }
+    }
+
+    #[test]
+    fn member_that_was_slow_explains_it_until_it_has_caught_up() {
+        for (second, holds) in [(33, true), (34, false)] {
+            let mut world = world();
+            world.starts("a", 1).unwrap();
+            world.at(30);
+            for by in [Duration::from_secs(1), Duration::ZERO] {
+                world.see(&Fact::Slowed { host: name("b"), by }).unwrap();
+            }
+            world.loses("a", "b");
+            world.sees("a", "b");
+            world.at(second);
+            assert_eq!(world.starts("b", 1).is_ok(), holds, "at {second}");
         }
     }
 }

@@ -109,8 +109,7 @@ impl HandedOver {
         };
         let is_restart = picture.is_restart(&started.child, started.boot);
         let is_second = !picture.of(&started.child).is_empty();
-        // Who is slow handles the news, the answer to its read and the start itself late.
-        let late = picture.hosts.get(host).map_or(Duration::ZERO, |host| host.slow * 3);
+        let late = picture.hosts.get(host).map_or(Duration::ZERO, |host| host.starts_late_by(now));
         let is_known =
             |at: Timestamp| !(is_restart || is_second) || at + self.in_flight + late < now;
         let Some(number) = started.inherited else {

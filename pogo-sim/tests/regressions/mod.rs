@@ -1039,3 +1039,9 @@ fn accepted_start_outlives_the_mark_that_its_member_knew() {
 fn slow_member_may_begin_with_a_state_that_was_just_used() {
     holds("gossip-slow-start-with-a-used-state.plan");
 }
+
+/// What a slow member had put off is still done late (S7).
+#[test]
+fn member_that_catches_up_may_start_what_it_has_not_heard_of() {
+    holds("start-from-the-backlog-of-a-slow-member.plan");
+}
