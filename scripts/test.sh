@@ -36,10 +36,10 @@ options:
   --help     show this text
 
 Every stage needs Rust, a C linker, and protoc with its standard definitions (the client of etcd is generated); all but
-the last six need nothing else. 'network' needs Linux and iproute2, iptables, openssl, util-linux; and root only where
-the kernel keeps users from making namespaces. 'stores' and 'containers' need Linux and a Docker daemon that answers to
-you; with POGO_ETCD=process the servers of 'stores' are processes of this machine: etcd, etcdctl and Redis are needed
-instead. 'browser' needs Chromium, 'api' Python, 'counts' valgrind.
+the last six need nothing else. 'network' needs Linux and iproute2, iptables, openssl, strace, util-linux; and root only
+where the kernel keeps users from making namespaces. 'stores' and 'containers' need Linux and a Docker daemon that
+answers to you; with POGO_ETCD=process the servers of 'stores' are processes of this machine: etcd, etcdctl and Redis
+are needed instead. 'browser' needs Chromium, 'api' Python, 'counts' valgrind.
 No stage is ever skipped: to do without one, name the others.
 TEXT
 }
@@ -64,7 +64,7 @@ REQUIREMENTS=(
     "util-linux|command -v unshare && command -v setpriv|install_package util-linux|network"
     "network namespaces|as_root_of_a_network true|refuse_namespaces|network"
     "what servers run on|store_servers_answer|install_store_servers|stores"
-    "strace, to hold a disk|command -v strace|install_package strace|stores"
+    "strace, to hold up calls|command -v strace|install_package strace|network stores"
     "Docker engine|docker_answers|install_docker|containers"
     "dpkg-deb|command -v dpkg-deb|install_package dpkg|containers"
     "docker-compose|compose_answers|install_package docker-compose|containers"

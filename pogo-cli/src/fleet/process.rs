@@ -44,10 +44,10 @@ pub(super) struct Process {
 /// The end of a process, on the machine's monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Killed {
-    /// Right before the signal.
+    /// Right before the signal. Its runs count as ended then.
     pub at: Duration,
-    /// Right after the signal: from then on none of its threads runs code of its own. Its sockets
-    /// close later, and it is reaped later still, when others may have taken over already.
+    /// After the signal: from then on none of its threads runs code of its own. On a busy machine
+    /// this is read so late that others have taken over already.
     pub over_at: Duration,
 }
 

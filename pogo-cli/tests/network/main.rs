@@ -16,6 +16,8 @@ mod counters;
 #[cfg(test)]
 mod first_process;
 #[cfg(test)]
+mod held_up;
+#[cfg(test)]
 mod http;
 #[cfg(test)]
 mod lan;

@@ -1,0 +1,25 @@
+//! The demo on a machine that is so busy that a thread waits long for its turn.
+
+use serde_json::Value;
+
+use crate::namespace::mortal;
+
+/// The others have taken over long before the thread that killed gets to look at the clock.
+#[test]
+fn demo_that_is_held_up_right_after_a_kill_counts_no_duplicates() {
+    let output = mortal("strace")
+        .args(["--follow-forks", "--seccomp-bpf", "--trace=kill", "--inject=kill:delay_exit=500ms"])
+        .arg(env!("CARGO_BIN_EXE_pogo"))
+        .args(["demo", "--nodes", "3", "--children", "30", "--kill-every", "2s", "--for", "3s"])
+        .arg("--json")
+        .output()
+        .expect("strace");
+    let traced = String::from_utf8_lossy(&output.stderr);
+    assert!(traced.contains("(DELAYED)"), "nothing was held up: {traced}");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let events = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    let failovers: Vec<_> = events.filter(|event| event["event"] == "failover").collect();
+    assert!(!failovers.is_empty(), "{text}");
+    assert!(failovers.iter().all(|it| it["duplicates"] == 0 && it["lost"] == 0), "{text}");
+    assert!(output.status.success(), "{text}");
+}
