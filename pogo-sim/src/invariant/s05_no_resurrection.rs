@@ -19,12 +19,20 @@ use crate::{
     rest::Rest,
 };
 
+#[derive(Debug)]
+struct OneStart {
+    by: BootId,
+    at: Timestamp,
+    /// Whether its starter held a member to be dead that lived, and so did not wait for it to have the mark.
+    is_apart: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct NoResurrection {
     acted_on: BTreeMap<(BootId, ChildId), Stamp>,
     known_after: Duration,
     /// The one start of each write of a temporary child.
-    spent: BTreeMap<(ChildId, Version), (BootId, Timestamp)>,
+    spent: BTreeMap<(ChildId, Version), OneStart>,
     /// When members last began or ended being apart.
     apart: Timestamp,
 }
@@ -36,7 +44,7 @@ impl NoResurrection {
     }
 
     /// A temporary child runs once, whatever becomes of its member (R5); two sides of a division may
-    /// each run it.
+    /// each run it, and a member that is held to be dead as it stands still or is slow is such a side.
     fn judge_spent(
         &mut self,
         now: Timestamp,
@@ -45,8 +53,16 @@ impl NoResurrection {
         picture: &Picture,
     ) -> Result<(), Violation> {
         let key = (started.child.clone(), version);
-        let Some((boot, at)) = self.spent.insert(key, (started.boot, now)) else { return Ok(()) };
-        if boot != started.boot && (picture.divided || at <= self.apart + self.known_after) {
+        let sees = |boot| picture.hosts.get(&started.host).is_some_and(|it| it.sees_member(boot));
+        let mut others = picture.hosts.values().filter(|other| other.boot != started.boot);
+        let is_apart = others
+            .any(|other| (other.paused.is_some() || !other.slow.is_zero()) && !sees(other.boot));
+        let start = OneStart { by: started.boot, at: now, is_apart };
+        let Some(OneStart { by: boot, at, is_apart }) = self.spent.insert(key, start) else {
+            return Ok(());
+        };
+        let was_divided = is_apart || picture.divided || at <= self.apart + self.known_after;
+        if boot != started.boot && was_divided {
             return Ok(());
         }
         let host = &started.host;
@@ -151,5 +167,24 @@ mod tests {
         world.all_know(Some((stamp(9), false)), "a");
         world.starts("b", 1).unwrap();
         assert!(world.rests().is_err());
+    }
+
+    #[test]
+    fn member_that_stood_still_may_start_it_again_only_if_it_was_held_to_be_dead() {
+        for is_held_dead in [true, false] {
+            let mut world = World::of(NoResurrection::new(Duration::from_secs(5)), &["a", "b"]);
+            let temporary = |host: &str| {
+                let mut started = World::<NoResurrection>::start_of(host, 1);
+                started.plan.restart = Restart::Temporary;
+                Fact::Started(started)
+            };
+            world.at(10);
+            world.see(&Fact::Paused { host: name("b") }).unwrap();
+            if is_held_dead {
+                world.loses("a", "b");
+            }
+            world.see(&temporary("a")).unwrap();
+            assert_eq!(world.see(&temporary("b")).is_ok(), is_held_dead);
+        }
     }
 }

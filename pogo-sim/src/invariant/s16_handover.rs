@@ -19,6 +19,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
     id::{BootId, ChildId},
+    spec::Restart,
     time::Timestamp,
 };
 
@@ -152,16 +153,18 @@ impl HandedOver {
         lineage.given.retain(|(one, _)| one.boot != ended.boot || one.run != ended.run);
         lineage.owed = None;
         let told = ended.stopping.unwrap_or_default();
-        // That of one whose successor runs already is no start's (S20).
-        let is_absorbed = told == "moving" && ended.plan.start_first;
+        // That of one which gives way to another that runs is no start's (S20).
+        let is_absorbed = told == "superseded" || (told == "moving" && ended.plan.start_first);
         let kept_back = is_absorbed || matches!(told, "ownership lost" | "terminated");
         let Some(number) = state.filter(|_| !kept_back) else { return };
         let (by, began) = (ended.boot, ended.since);
         // Who ends it may know that it is terminated, and write nothing; or not yet.
         let is_lost = lineage.terminated.is_some_and(|at| now <= at + self.known_after);
         lineage.states.push(State { number, at: now, by, began, used: None, is_lost });
-        let goes_on =
-            matches!(told, "moving" | "replaced" | "supervisor stopped" | "draining" | "restarted");
+        // A temporary child ends with its member (R5); what is started under its id then is another one.
+        let outlives = ended.plan.restart != Restart::Temporary;
+        let goes_on = matches!(told, "moving" | "replaced" | "restarted")
+            || (outlives && matches!(told, "supervisor stopped" | "draining"));
         if goes_on && !is_lost {
             lineage.owed = Some((number, now, ended.boot));
         }
@@ -465,6 +468,38 @@ mod tests {
             world.readies("b", 1).unwrap();
             world.at(second);
             assert_eq!(begins(&mut world, "a", 2, Some(7)).is_ok(), holds, "at {second}");
+        }
+    }
+
+    fn ends_as(world: &mut World<HandedOver>, host: &str, reason: &'static str, state: u64) {
+        let (host, run) = (name(host), pogo_core::id::RunId::new(1));
+        world.see(&Fact::StopAsked { host: host.clone(), child: child(), run, reason }).unwrap();
+        let how = "ended normally".to_owned();
+        world.see(&Fact::Exited { host, child: child(), run, how, exported: Some(state) }).unwrap();
+    }
+
+    #[test]
+    fn state_of_an_instance_that_gave_way_is_for_no_start() {
+        for (given, holds) in [(7, true), (8, false)] {
+            let mut world = world();
+            world.starts("b", 1).unwrap();
+            ends_as(&mut world, "a", "supervisor stopped", 7);
+            ends_as(&mut world, "b", "superseded", 8);
+            assert_eq!(begins(&mut world, "b", 2, Some(given)).is_ok(), holds, "given {given}");
+        }
+    }
+
+    #[test]
+    fn state_of_a_temporary_child_is_owed_only_to_its_replacement() {
+        for (reason, holds) in [("supervisor stopped", true), ("replaced", false)] {
+            let law = HandedOver::new(Duration::from_secs(5), Duration::from_secs(1));
+            let mut world = World::of(law, &["a", "b"]);
+            world.at(10);
+            let mut started = World::<HandedOver>::start_of("a", 1);
+            started.plan.restart = Restart::Temporary;
+            world.see(&Fact::Started(started)).unwrap();
+            ends_as(&mut world, "a", reason, 7);
+            assert_eq!(begins(&mut world, "b", 1, None).is_ok(), holds, "{reason}");
         }
     }
 }

@@ -29,9 +29,10 @@ impl Return {
     /// Whether a start may have been decided in this stay, before the last member went: a lost answer
     /// holds it up for longer than `in_flight`.
     fn was_under_way(&self, now: Timestamp, decided: Duration, in_flight: Duration) -> bool {
-        let decided = now.earlier_by(decided);
+        // Its member's clock measured that.
+        let [first, last] = [1.01, 0.99].map(|drift| now.earlier_by(decided.mul_f64(drift)));
         self.lost.is_some_and(|lost| {
-            now <= lost + in_flight || self.since.is_some_and(|it| (it..=lost).contains(&decided))
+            now <= lost + in_flight || self.since.is_some_and(|it| it <= last && first <= lost)
         })
     }
 }

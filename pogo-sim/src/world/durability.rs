@@ -94,9 +94,11 @@ impl World {
         let hosts = &self.picture.hosts;
         let (Some(here), Some(there)) = (hosts.get(host), hosts.get(other)) else { return false };
         let is_stalled = |name| self.picture.is_stalled(name, self.now, lag);
-        // It may have met the other only just before a division, or stood still since the last one.
+        // It may have met the other only just before a division, or stood still since the last one,
+        // and not know yet that the other holds it to be dead.
         !self.picture.divided
             && here.sees.contains_key(&there.boot)
+            && there.sees.contains_key(&here.boot)
             && here.view.get(&there.boot).is_none_or(|since| *since + lag <= self.now)
             && !is_stalled(host)
             && !is_stalled(other)

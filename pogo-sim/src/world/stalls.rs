@@ -176,7 +176,9 @@ impl World {
         let names: Vec<MemberName> = self.expected_hosts().cloned().collect();
         for name in names {
             self.slow(&name, Duration::ZERO);
-            if let Some((process, _)) = self.process(&name) {
+            if let Some((process, up)) = self.process(&name) {
+                // What it has put off may be an operation of the plan.
+                self.rests_from = self.rests_from.max(up.stall.busy_until);
                 self.end_pause(&process);
             }
         }

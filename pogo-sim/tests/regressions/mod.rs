@@ -1045,3 +1045,39 @@ fn slow_member_may_begin_with_a_state_that_was_just_used() {
 fn member_that_catches_up_may_start_what_it_has_not_heard_of() {
     holds("start-from-the-backlog-of-a-slow-member.plan");
 }
+
+/// What it left was for that instance alone; the next start has what the slow member handed over (S16, R8).
+#[test]
+fn start_is_not_owed_what_was_left_for_another_instance() {
+    holds("gossip-gives-way-to-one-that-has-stopped.plan");
+}
+
+/// That is another child, which begins with nothing (S16, R5).
+#[test]
+fn start_after_a_temporary_child_is_owed_no_state() {
+    holds("temporary-ends-with-its-member.plan");
+}
+
+/// The sleeper had the spec and was held to be dead before the mark was written (S5, R5).
+#[test]
+fn member_that_was_held_dead_may_run_a_temporary_child_again() {
+    holds("gossip-temporary-beside-a-sleeper.plan");
+}
+
+/// It saw the others, who held it to be dead: its start is as old as it knew it (S4, R2).
+#[test]
+fn member_that_others_hold_dead_has_not_heard_of_their_changes() {
+    holds("gossip-sleeper-is-asked-as-the-cut-heals.plan");
+}
+
+/// A cluster is not at rest while a member has yet to do what it was told (L5).
+#[test]
+fn rest_waits_for_the_backlog_of_a_slow_member() {
+    holds("slow-member-drains-after-the-plan.plan");
+}
+
+/// How long ago it decided, its own clock says (S21, R22).
+#[test]
+fn start_that_was_decided_as_a_member_left_may_begin() {
+    holds("decided-by-a-clock-that-drifts.plan");
+}
