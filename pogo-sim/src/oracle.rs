@@ -267,7 +267,7 @@ impl Oracle {
         let hidden = self
             .divisions
             .iter()
-            .any(|(cut, heal)| *cut <= at + self.spread && *heal + self.spread > later.asked);
+            .any(|(cut, heal)| *cut <= at + self.spread && *heal + self.spread >= later.asked);
         at + self.lag < later.asked
             && !hidden
             && !was_out_of_reach(later, change)

@@ -37,9 +37,12 @@ impl DesiredIsRunning {
 
     /// Nobody runs it, which is right where nobody may; else says where it should be and what is said of it.
     fn judge_missing(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
-        // A cordoned member begins what was handed over to it, once it has the claim (R23).
+        // A cordoned member begins what is handed over to it, and tries again what has failed there (R23).
         let mut listed = rest.nodes.values().filter_map(|node| node.children.get(child));
-        if rest.nobody_may_run(child) && !listed.any(|it| it.status == Status::Starting) {
+        let is_under_way = |status: &Status| {
+            !matches!(status, Status::Pending { .. } | Status::Quarantined { .. })
+        };
+        if rest.nobody_may_run(child) && !listed.any(|it| is_under_way(&it.status)) {
             return Ok(());
         }
         if rest.is_short_of_members(child) {
@@ -167,10 +170,21 @@ mod tests {
         let mut world = world();
         for node in world.nodes.values_mut() {
             node.known.get_mut(&child()).unwrap().owner = None;
+            let why = PendingReason::Joining;
+            node.children.get_mut(&child()).unwrap().status = Status::Pending { why };
         }
         assert!(world.rests().is_err());
         world.nodes.values_mut().for_each(|node| node.cordoned = node.members.clone());
         world.rests().unwrap();
+        for status in [
+            Status::Stuck,
+            Status::Moving { to: name("b") },
+            Status::Backoff { last: String::new() },
+        ] {
+            world.nodes.get_mut(&name("a")).unwrap().children.get_mut(&child()).unwrap().status =
+                status;
+            assert!(world.rests().is_err(), "it is about to begin");
+        }
     }
 
     #[test]

@@ -96,7 +96,10 @@ impl Overlap {
             && decided <= met.max(cordoned) + self.view_settle + on_its_way;
         let just_due = (slow || !late.is_zero() || picture.divided) && now <= due + on_its_way;
         let apart = !newer.view.keys().eq(older.view.keys());
-        let ran_out = now >= due && (apart || just_due);
+        // The other began before it knew of the starter, who was cut off then and only now catches up.
+        let catches_up = (newer.gained..=in_view).contains(&other.since)
+            && now <= picture.disturbed + on_its_way;
+        let ran_out = now >= due && (apart || just_due || catches_up);
         // It may begin what it had prepared, whoever owns that by now: on the other side of a division the
         // owner has, perhaps, and nobody can have heard of it (R23).
         let is_divided = picture.divided || now <= picture.disturbed + on_its_way.max(known_after);
@@ -353,6 +356,25 @@ mod tests {
             world.sees("a", "b");
             world.at(second);
             assert_eq!(world.starts("b", 1).is_ok(), holds, "at {second}");
+        }
+    }
+
+    #[test]
+    fn newcomer_that_was_cut_off_may_start_what_began_meanwhile_only_as_it_catches_up() {
+        for (second, holds) in [(5, true), (6, false)] {
+            let mut world = world();
+            world.boots("d");
+            world.sees("d", "a");
+            world.views("d", &["a", "d"]);
+            world.see(&Fact::Cut(Vec::new())).unwrap();
+            world.starts("a", 1).unwrap();
+            world.at(2);
+            world.sees("a", "d");
+            world.views("a", &["a", "d"]);
+            world.at(5);
+            world.see(&Fact::Healed).unwrap();
+            world.at(second);
+            assert_eq!(world.starts("d", 1).is_ok(), holds, "at {second}");
         }
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! Pauses excuse, and slowness: nobody stops anything while it stands still. So does a clock that jumps
 //! ahead while its member waits: R17 rests on clocks that count durations alike. That member begins too
-//! early, and the lost one may restart its own instance beside it.
+//! early, and may hand the child on; the lost one may restart its own instance beside it.
 //!
 //! The side that keeps a store learns that it is too small as the others' leases end, and those begin anew
 //! when the store has elected a leader. Nobody else can start anything meanwhile.
@@ -34,6 +34,8 @@ pub(super) struct Quorum {
     has_twins: bool,
     /// Until when the store may be without a leader.
     elected: Timestamp,
+    /// Children that began on a member whose clock had jumped, and when it had.
+    early: BTreeMap<ChildId, Timestamp>,
     /// Instances on a side that is too small, and when they must have ended.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
 }
@@ -41,7 +43,8 @@ pub(super) struct Quorum {
 impl Quorum {
     /// A member counts for `window` after its last answer, and a step takes `slack`.
     pub(super) fn new(window: Duration, slack: Duration) -> Self {
-        Self { window, slack, has_twins: false, elected: Timestamp::ZERO, due: BTreeMap::new() }
+        let (early, due) = (BTreeMap::new(), BTreeMap::new());
+        Self { window, slack, has_twins: false, elected: Timestamp::ZERO, early, due }
     }
 
     fn is_excused(&self, one: &Instance, now: Timestamp, picture: &Picture) -> bool {
@@ -111,12 +114,14 @@ impl Law for Quorum {
             | Fact::Disturbed(_) => self.due.clear(),
             Fact::Started(started) if matches!(started.exclusivity, Exclusivity::Quorum { .. }) => {
                 let jumped = |host| picture.hosts.get(host).and_then(|host| host.jumped);
+                let early = jumped(&started.host).max(self.early.get(&started.child).copied());
+                self.early.extend(early.map(|at| (started.child.clone(), at)));
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| {
                     matches!(one.exclusivity, Exclusivity::Quorum { .. })
                         && !self.is_excused(one, now, picture)
                         && !self.are_too_many(one, picture)
-                        && jumped(&started.host)
+                        && early
                             .max(jumped(&one.host))
                             .is_none_or(|at| now > at + self.window + one.plan.grace + self.slack)
                 });
@@ -208,6 +213,19 @@ mod tests {
             world.see(&starts("a")).unwrap();
             world.at(second);
             assert_eq!(world.see(&starts("b")).is_ok(), holds, "{jumps} at {second}");
+        }
+    }
+
+    #[test]
+    fn child_that_began_early_by_a_jump_may_be_handed_on() {
+        for (second, holds) in [(3, true), (30, false)] {
+            let mut world = world();
+            world.see(&starts("a")).unwrap();
+            world.see(&Fact::Jumped { host: name("b"), by: Duration::from_secs(4) }).unwrap();
+            world.see(&starts("b")).unwrap();
+            world.exits("b", 1).unwrap();
+            world.at(second);
+            assert_eq!(world.see(&starts("c")).is_ok(), holds, "at {second}");
         }
     }
 }

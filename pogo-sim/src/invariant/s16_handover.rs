@@ -18,7 +18,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
-    id::{BootId, ChildId},
+    id::{BootId, ChildId, MemberName, RequestId},
     spec::Restart,
     time::Timestamp,
 };
@@ -53,7 +53,7 @@ struct Lineage {
     states: Vec<State>,
     /// The next start must be given this.
     owed: Option<(u64, Timestamp, BootId)>,
-    /// When it was last asked to be terminated.
+    /// When it was last asked to be terminated, or that was answered.
     terminated: Option<Timestamp>,
     /// Who was given which.
     given: Vec<(Instance, u64)>,
@@ -80,13 +80,16 @@ pub(super) struct HandedOver {
     in_flight: Duration,
     view_settle: Duration,
     lineages: BTreeMap<ChildId, Lineage>,
+    /// The terminations that have no answer yet.
+    terminating: BTreeMap<(MemberName, RequestId), ChildId>,
 }
 
 impl HandedOver {
     /// What went wrong bears on states for `known_after`; who restarts a child knows a state `in_flight`
     /// after it was handed over.
     pub(super) fn new(known_after: Duration, in_flight: Duration) -> Self {
-        Self { known_after, in_flight, view_settle: Duration::MAX, lineages: BTreeMap::new() }
+        let (lineages, terminating) = (BTreeMap::new(), BTreeMap::new());
+        Self { known_after, in_flight, view_settle: Duration::MAX, lineages, terminating }
     }
 
     /// The same where views have no longer than this to settle.
@@ -146,6 +149,12 @@ impl HandedOver {
             ),
             _ => Ok(()),
         }
+    }
+
+    /// Terminated and started anew, a child begins with nothing.
+    fn on_termination(&mut self, now: Timestamp, child: ChildId) {
+        let lineage = self.lineages.entry(child).or_default();
+        (lineage.owed, lineage.terminated) = (None, Some(now));
     }
 
     fn on_end(&mut self, now: Timestamp, child: &ChildId, ended: &Instance, state: Option<u64>) {
@@ -239,11 +248,16 @@ impl Law for HandedOver {
                     lineage.lose(picture.hosts.get(host).map(|host| host.boot));
                 }
             }
-            // Terminated and started anew, a child begins with nothing.
-            Fact::Asked { changes, .. } => {
+            Fact::Asked { host, request, changes, .. } => {
                 for (child, _) in changes.iter().filter(|(_, wanted)| wanted.is_none()) {
-                    let lineage = self.lineages.entry(child.clone()).or_default();
-                    (lineage.owed, lineage.terminated) = (None, Some(now));
+                    self.terminating.insert((host.clone(), *request), child.clone());
+                    self.on_termination(now, child.clone());
+                }
+            }
+            // It may have taken effect only now.
+            Fact::Replied { host, request, .. } => {
+                if let Some(child) = self.terminating.remove(&(host.clone(), *request)) {
+                    self.on_termination(now, child);
                 }
             }
             _ => {}
@@ -500,6 +514,20 @@ mod tests {
             world.see(&Fact::Started(started)).unwrap();
             ends_as(&mut world, "a", reason, 7);
             assert_eq!(begins(&mut world, "b", 1, None).is_ok(), holds, "{reason}");
+        }
+    }
+
+    #[test]
+    fn termination_counts_from_its_answer() {
+        for (stops_at, holds) in [(24, true), (26, false)] {
+            let mut world = world();
+            world.asks(None).unwrap();
+            world.at(20);
+            let (host, request, what) = (name("a"), RequestId::new(1), String::new());
+            world.see(&Fact::Replied { host, request, what }).unwrap();
+            world.at(stops_at);
+            hands_over(&mut world, "a", 1, 7);
+            assert_eq!(begins(&mut world, "b", 1, None).is_ok(), holds, "at {stops_at} s");
         }
     }
 }

@@ -15,6 +15,7 @@ use super::World;
 use crate::{
     fact::Fact,
     oracle::{Change, Heard, Outcome},
+    picture::Host,
     plan::BackendKind,
 };
 
@@ -47,7 +48,7 @@ impl World {
         } else {
             self.last_end.max(self.picture.disturbed)
         };
-        let nobody_ended = self.now > heard + JUST_ENDED + self.picture.delay;
+        let nobody_ended = self.now > heard + JUST_ENDED + self.picture.delay + self.longest_clog;
         if is_own && !is_alone && all_show && nobody_ended {
             let what = format!("accepts a change of {child} that no other member has");
             self.see(Fact::BackendBroke { host: host.clone(), what });
@@ -94,12 +95,15 @@ impl World {
         let hosts = &self.picture.hosts;
         let (Some(here), Some(there)) = (hosts.get(host), hosts.get(other)) else { return false };
         let is_stalled = |name| self.picture.is_stalled(name, self.now, lag);
+        let has_met = |one: &Host, other: &Host| {
+            one.sees.contains_key(&other.boot)
+                && one.view.get(&other.boot).is_none_or(|since| *since + lag <= self.now)
+        };
         // It may have met the other only just before a division, or stood still since the last one,
         // and not know yet that the other holds it to be dead.
         !self.picture.divided
-            && here.sees.contains_key(&there.boot)
-            && there.sees.contains_key(&here.boot)
-            && here.view.get(&there.boot).is_none_or(|since| *since + lag <= self.now)
+            && has_met(here, there)
+            && has_met(there, here)
             && !is_stalled(host)
             && !is_stalled(other)
     }

@@ -138,8 +138,8 @@ pub(crate) struct World {
     last_end: Timestamp,
     /// When a child last killed its member while no other had joined.
     killed_unseen: Option<Timestamp>,
-    /// How often each child has killed its member since the faults ended.
-    kills: BTreeMap<ChildId, usize>,
+    /// How often each child has killed its member since the faults ended, unseen and seen.
+    kills: BTreeMap<(ChildId, bool), usize>,
     /// When one last did that had not had its strikes (R11).
     last_strike: Timestamp,
     /// Whether the store has lost data.

@@ -70,11 +70,12 @@ impl World {
 
     /// A child has killed its member.
     pub(super) fn note_kill(&mut self, child: &ChildId) {
-        if !self.picture.hosts.values().any(|host| host.joined) {
+        let is_seen = self.picture.hosts.values().any(|host| host.joined);
+        if !is_seen {
             self.killed_unseen = Some(self.now);
         }
         if self.is_healing {
-            let kills = self.kills.entry(child.clone()).or_default();
+            let kills = self.kills.entry((child.clone(), is_seen)).or_default();
             *kills += 1;
             if *kills <= STRIKES {
                 self.last_strike = self.now;

@@ -1081,3 +1081,63 @@ fn rest_waits_for_the_backlog_of_a_slow_member() {
 fn start_that_was_decided_as_a_member_left_may_begin() {
     holds("decided-by-a-clock-that-drifts.plan");
 }
+
+/// That is no rest: a cordoned member keeps its child (L1, L5, R23).
+#[test]
+fn rest_waits_for_the_next_attempt_on_a_cordoned_member() {
+    holds("cordoned-member-tries-again.plan");
+}
+
+/// That is no rest: its taker begins it (L1, L5, R23).
+#[test]
+fn rest_waits_for_a_move_between_cordoned_members() {
+    holds("moves-as-all-are-cordoned.plan");
+}
+
+/// What is started after it begins with nothing (S16).
+#[test]
+fn start_after_a_late_termination_is_owed_no_state() {
+    holds("termination-waits-for-a-session.plan");
+}
+
+/// The other side had the child (S5).
+#[test]
+fn termination_in_the_last_moment_of_a_division_may_find_nothing() {
+    holds("terminated-as-the-cut-heals.plan");
+}
+
+/// Deaths that nobody saw are no strikes: those that a quarantine takes are still to come (L1, R11).
+#[test]
+fn cluster_has_its_time_again_once_deaths_are_seen() {
+    holds("store-killers-are-seen-at-last.plan");
+}
+
+/// The jump excuses the child, wherever it goes (S15, R17).
+#[test]
+fn child_that_began_early_by_a_jump_may_move_on() {
+    holds("store-early-start-is-handed-on.plan");
+}
+
+/// Its time to wait had run out while it heard nothing (S7, R6).
+#[test]
+fn newcomer_that_was_cut_off_may_start_what_runs() {
+    holds("store-newcomer-catches-up.plan");
+}
+
+/// They had had no time to tell it (S4, R2).
+#[test]
+fn member_that_others_have_just_met_has_not_heard_of_their_changes() {
+    holds("gossip-sleeper-is-asked-as-it-is-met.plan");
+}
+
+/// The other member had the change when it said so (B0, R3).
+#[test]
+fn change_may_be_accepted_on_the_late_word_of_a_dead_member() {
+    holds("gossip-acknowledged-by-the-dead.plan");
+}
+
+/// That is no rest: it has ended, and its taker begins it (L1, L5, R23).
+#[test]
+fn rest_waits_for_the_end_of_a_stuck_child_to_be_known() {
+    holds("stuck-child-ends-as-all-are-cordoned.plan");
+}
