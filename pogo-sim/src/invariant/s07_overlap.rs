@@ -97,8 +97,8 @@ impl Overlap {
         let just_due = (slow || !late.is_zero() || picture.divided) && now <= due + on_its_way;
         let apart = !newer.view.keys().eq(older.view.keys());
         // The other began before it knew of the starter, who was cut off then and only now catches up.
-        let catches_up = (newer.gained..=in_view).contains(&other.since)
-            && now <= picture.disturbed + on_its_way;
+        let catches_up = (newer.gained..=in_view).contains(&other.held)
+            && now <= picture.disturbed + known_after;
         let ran_out = now >= due && (apart || just_due || catches_up);
         // It may begin what it had prepared, whoever owns that by now: on the other side of a division the
         // owner has, perhaps, and nobody can have heard of it (R23).
@@ -361,7 +361,7 @@ mod tests {
 
     #[test]
     fn newcomer_that_was_cut_off_may_start_what_began_meanwhile_only_as_it_catches_up() {
-        for (second, holds) in [(5, true), (6, false)] {
+        for (second, holds) in [(5, true), (16, false)] {
             let mut world = world();
             world.boots("d");
             world.sees("d", "a");

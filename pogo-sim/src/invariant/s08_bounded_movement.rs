@@ -71,8 +71,13 @@ impl BoundedMovement {
         if stopped.is_some_and(|at| at <= picture.disturbed + self.unanswered) {
             in_flight += self.release;
         }
-        !started.owned
-            && now.earlier_by(started.decided) > last_gain.max(last_cordon(picture)) + in_flight
+        // Where all are cordoned it goes to whom it was stopped for, however long that took (R23).
+        let all_keep = picture.hosts.keys().all(|host| picture.cordoned.contains_key(host));
+        let decided = stopped
+            .filter(|_| all_keep)
+            .unwrap_or(Timestamp::MAX)
+            .min(now.earlier_by(started.decided));
+        !started.owned && decided > last_gain.max(last_cordon(picture)) + in_flight
     }
 
     fn is_explained(&self, started: &Started, last: &Instance, picture: &Picture) -> bool {

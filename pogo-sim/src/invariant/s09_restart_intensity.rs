@@ -26,6 +26,9 @@ use crate::{
     rest::Rest,
 };
 
+/// How long a report takes to the backend, where answers are lost on the way.
+const TOLD_WITHIN: Duration = Duration::from_secs(1);
+
 /// The restarts of a child on a process.
 #[derive(Debug, Default)]
 struct Chain {
@@ -172,13 +175,17 @@ impl RestartIntensity {
     }
 
     /// What may end a quarantine before its time.
-    fn release(&mut self, fact: &Fact, picture: &Picture) {
+    fn release(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) {
         match fact {
             // Who has a quarantined child now is not seen, as it has no run there.
             Fact::Leaving { deadline: None, .. } | Fact::Cordon(_) => self.quarantined.clear(),
             // Where nobody else may run it, there is no release.
             Fact::Leaving { .. } if picture.hosts.values().filter(|it| !it.leaving).count() < 2 => {
                 self.quarantined.clear();
+            }
+            // One that has only just begun may be told to nobody before the drain's time is over.
+            Fact::Leaving { deadline: Some(deadline), .. } => {
+                self.quarantined.retain(|_, it| it.since + TOLD_WITHIN <= now + *deadline);
             }
             // Its holder may know of a change, and drop it, before the next one does.
             Fact::Asked { changes, .. } => {
@@ -246,7 +253,7 @@ impl Law for RestartIntensity {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         self.judge_due(now, picture)?;
-        self.release(fact, picture);
+        self.release(now, fact, picture);
         match fact {
             Fact::Started(started) => return self.on_start(now, started, picture),
             Fact::Exited { host, child, run, .. } => {

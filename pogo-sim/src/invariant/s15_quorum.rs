@@ -21,7 +21,7 @@ use pogo_core::{
 
 use super::{Law, Violation};
 use crate::{
-    fact::Fact,
+    fact::{Fact, Started},
     picture::{Instance, Picture},
     store::ELECTION,
 };
@@ -34,8 +34,8 @@ pub(super) struct Quorum {
     has_twins: bool,
     /// Until when the store may be without a leader.
     elected: Timestamp,
-    /// Children that began on a member whose clock had jumped, and when it had.
-    early: BTreeMap<ChildId, Timestamp>,
+    /// When a process last ended where there were so many.
+    ended_among: BTreeMap<usize, Timestamp>,
     /// Instances on a side that is too small, and when they must have ended.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
 }
@@ -43,20 +43,43 @@ pub(super) struct Quorum {
 impl Quorum {
     /// A member counts for `window` after its last answer, and a step takes `slack`.
     pub(super) fn new(window: Duration, slack: Duration) -> Self {
-        let (early, due) = (BTreeMap::new(), BTreeMap::new());
-        Self { window, slack, has_twins: false, elected: Timestamp::ZERO, early, due }
+        let (ended_among, due) = (BTreeMap::new(), BTreeMap::new());
+        Self { window, slack, has_twins: false, elected: Timestamp::ZERO, ended_among, due }
     }
 
     fn is_excused(&self, one: &Instance, now: Timestamp, picture: &Picture) -> bool {
-        let recently = self.window + one.plan.grace + self.slack;
-        one.is_blocked() || picture.is_stalled(&one.host, now, recently)
+        one.is_blocked() || picture.is_stalled(&one.host, now, self.lingers(one))
     }
 
-    /// Whether namesakes make more processes than its quorum is a majority of. Members count names, so
-    /// none of them can know.
-    fn are_too_many(&self, one: &Instance, picture: &Picture) -> bool {
+    /// For how long an instance may go on once its member has heard nothing more.
+    fn lingers(&self, one: &Instance) -> Duration {
+        self.window + one.plan.grace + self.slack
+    }
+
+    /// Whether namesakes make more processes than its quorum is a majority of, or did so lately that the answers
+    /// of one that has ended still count. Members count names, so none of them can know.
+    fn are_too_many(&self, one: &Instance, now: Timestamp, picture: &Picture) -> bool {
         let Exclusivity::Quorum { size } = one.exclusivity else { return false };
-        self.has_twins && picture.hosts.len() >= 2 * size.get() as usize
+        let many = 2 * size.get() as usize;
+        let were = self.ended_among.range(many..).any(|(_, at)| now <= *at + self.lingers(one));
+        self.has_twins && (were || picture.hosts.len() >= many)
+    }
+
+    /// Whether the clock of either member has just jumped; or that of a third, which may have handed the child on,
+    /// where the two do not see each other.
+    fn is_early(
+        &self,
+        started: &Started,
+        one: &Instance,
+        now: Timestamp,
+        picture: &Picture,
+    ) -> bool {
+        let sees = |host, boot| picture.hosts.get(host).is_some_and(|it| it.sees_member(boot));
+        let are_apart = !sees(&started.host, one.boot) || !sees(&one.host, started.boot);
+        picture.hosts.iter().any(|(name, host)| {
+            (are_apart || *name == started.host || *name == one.host)
+                && host.jumped.is_some_and(|at| now <= at + self.lingers(one))
+        })
     }
 
     /// Who is in the minority after this cut stops within the window and its own grace.
@@ -101,6 +124,9 @@ impl Law for Quorum {
         match fact {
             Fact::Cut(groups) => self.on_cut(now, groups, picture),
             Fact::Twin { .. } => self.has_twins = true,
+            Fact::Crashed { .. } | Fact::Stopped { .. } => {
+                self.ended_among.insert(picture.hosts.len(), now);
+            }
             Fact::Disturbed("the store") => {
                 self.elected = now + ELECTION * 2;
                 self.due.clear();
@@ -113,17 +139,12 @@ impl Law for Quorum {
             | Fact::Delayed(_)
             | Fact::Disturbed(_) => self.due.clear(),
             Fact::Started(started) if matches!(started.exclusivity, Exclusivity::Quorum { .. }) => {
-                let jumped = |host| picture.hosts.get(host).and_then(|host| host.jumped);
-                let early = jumped(&started.host).max(self.early.get(&started.child).copied());
-                self.early.extend(early.map(|at| (started.child.clone(), at)));
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| {
                     matches!(one.exclusivity, Exclusivity::Quorum { .. })
                         && !self.is_excused(one, now, picture)
-                        && !self.are_too_many(one, picture)
-                        && early
-                            .max(jumped(&one.host))
-                            .is_none_or(|at| now > at + self.window + one.plan.grace + self.slack)
+                        && !self.are_too_many(one, now, picture)
+                        && !self.is_early(started, one, now, picture)
                 });
                 if let Some(other) = other {
                     let (host, there) = (&started.host, &other.host);
@@ -222,10 +243,22 @@ mod tests {
             let mut world = world();
             world.see(&starts("a")).unwrap();
             world.see(&Fact::Jumped { host: name("b"), by: Duration::from_secs(4) }).unwrap();
-            world.see(&starts("b")).unwrap();
-            world.exits("b", 1).unwrap();
+            world.loses("c", "a");
             world.at(second);
             assert_eq!(world.see(&starts("c")).is_ok(), holds, "at {second}");
+        }
+    }
+
+    #[test]
+    fn namesake_that_has_just_ended_still_counts() {
+        for (second, holds) in [(3, true), (30, false)] {
+            let mut world = world();
+            world.law.has_twins = true;
+            world.boots("d");
+            world.see(&starts("a")).unwrap();
+            world.crashes("d");
+            world.at(second);
+            assert_eq!(world.see(&starts("b")).is_ok(), holds, "at {second}");
         }
     }
 }

@@ -69,8 +69,9 @@ impl NoHarm {
         picture: &Picture,
     ) -> bool {
         let asked = self.asked.get(child);
-        let asked_since =
-            asked.is_some_and(|it| one.since <= it.last + self.in_flight + picture.delay * 4);
+        let is_open = self.open.values().flatten().any(|other| other == child);
+        let asked_since = is_open
+            || asked.is_some_and(|it| one.since <= it.last + self.in_flight + picture.delay * 4);
         let trouble = picture.divided
             || picture.has_stalled()
             || one.since <= picture.disturbed + self.known_after
@@ -120,6 +121,7 @@ impl Law for NoHarm {
                     self.asked.entry(child).or_default().last = now;
                 }
             }
+            Fact::Crashed { host, .. } => self.open.retain(|(asked, _), _| asked != host),
             // A draining member is in no view any more, but counts for a quorum until it is gone.
             Fact::Sees { status: None, .. }
             | Fact::Views { .. }

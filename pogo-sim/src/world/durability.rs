@@ -137,8 +137,9 @@ impl World {
         if self.options.backend == BackendKind::Hub {
             return;
         }
-        // States that were handed over are gone with them.
-        let nobody_is_left = !self.picture.hosts.values().any(|host| host.joined);
+        // States that were handed over are gone with them; one that stands still may not have them.
+        let nobody_is_left =
+            !self.picture.hosts.values().any(|host| host.joined && host.paused.is_none());
         if self.options.backend == BackendKind::Gossip && nobody_is_left {
             self.see(Fact::Disturbed("the last member has ended"));
         }

@@ -1141,3 +1141,39 @@ fn change_may_be_accepted_on_the_late_word_of_a_dead_member() {
 fn rest_waits_for_the_end_of_a_stuck_child_to_be_known() {
     holds("stuck-child-ends-as-all-are-cordoned.plan");
 }
+
+/// Its answers count for a window more (S15, R17).
+#[test]
+fn too_many_namesakes_excuse_for_a_window_after_one_has_died() {
+    holds("gossip-one-of-too-many-has-just-died.plan");
+}
+
+/// It takes a while to be connected again (S7, R6).
+#[test]
+fn newcomer_that_was_cut_off_may_catch_up_after_the_heal() {
+    holds("store-newcomer-catches-up-later.plan");
+}
+
+/// Nobody has heard of that quarantine (S9, R11).
+#[test]
+fn quarantine_that_was_never_published_may_end_with_a_drain() {
+    holds("quarantined-just-before-a-drain.plan");
+}
+
+/// What is asked for and not answered yet is a cause (S18).
+#[test]
+fn child_may_be_replaced_by_a_request_that_is_still_open() {
+    holds("gossip-replacement-is-held-up.plan");
+}
+
+/// It has no other owner to go to (S8, R23).
+#[test]
+fn child_that_was_stuck_may_begin_on_its_cordoned_taker() {
+    holds("stuck-for-long-as-all-are-cordoned.plan");
+}
+
+/// The sleeper never had it (S16).
+#[test]
+fn state_ends_with_the_last_member_that_is_awake() {
+    holds("gossip-last-member-awake-ends.plan");
+}
