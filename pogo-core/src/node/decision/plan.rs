@@ -369,13 +369,7 @@ fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<
     let gate = scene.takeover_gate.clone();
     let gate = gate.or_else(|| scene.tenure_gate(spec)).or_else(|| scene.quorum_gate(spec));
     if child.owner != Some(scene.me) {
-        if gate.is_some() {
-            return Step::Nothing;
-        }
-        // What was released may have been replaced since by what cannot run here.
-        let mine = matches!(standing(child, spec, version, scene), Standing::ReleasedToMe)
-            && scene.can_run(scene.me, child);
-        return if mine { plan_claim(child) } else { Step::Nothing };
+        return plan_anothers(child, spec, version, gate, scene);
     }
     if let Some(gate) = gate {
         return Step::Blocked(gate);
@@ -386,6 +380,32 @@ fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<
         Standing::ReleasedElsewhere(until) => Step::WaitUntil(until),
         Standing::ReleasedToMe => plan_claim(child),
         Standing::Orphan => plan_orphan(child, spec, scene),
+    }
+}
+
+/// A child that belongs elsewhere is taken only where it was released to this member, and as soon as it may be.
+fn plan_anothers(
+    child: &Child,
+    spec: &ChildSpec,
+    version: Version,
+    gate: Option<PendingReason>,
+    scene: &Scene<'_>,
+) -> Step {
+    let is_offered = child.reports.iter().any(|seen| seen.report.released_to() == Some(scene.me));
+    // What was released may have been replaced since by what cannot run here.
+    if !is_offered || !scene.can_run(scene.me, child) {
+        return Step::Nothing;
+    }
+    if let Some(gate) = gate {
+        return Step::Blocked(gate);
+    }
+    match standing(child, spec, version, scene) {
+        Standing::ReleasedToMe => plan_claim(child),
+        Standing::Orphan => {
+            let settling = scene.settling_gate(spec).map(Step::Blocked);
+            settling.or_else(|| waiting(scene.wait_for_lost(spec), scene)).unwrap_or(Step::Nothing)
+        }
+        Standing::Held(_) | Standing::Completing | Standing::ReleasedElsewhere(_) => Step::Nothing,
     }
 }
 

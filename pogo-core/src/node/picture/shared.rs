@@ -140,7 +140,7 @@ impl Node {
         let Some(value) = value else { return Ok(()) };
         child.last_lineage = child.last_lineage.max(value.lineage);
         match value.absorb_by {
-            Some(by) if by == self.boot => self.absorb(id, record.stamp.version.author, value),
+            Some(by) if by == self.boot => self.absorb(id, record.stamp, value),
             Some(_) => {}
             None => {
                 child.state = Some(value.lineage);

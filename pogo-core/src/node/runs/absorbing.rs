@@ -1,18 +1,24 @@
 //! State that an instance left for another one as it gave way to that (R8, R9).
 
+use bytes::Bytes;
+
 use super::local::Phase;
 use crate::{
-    id::{BootId, ChildId},
+    id::ChildId,
+    membership::{Expect, Put},
     node::{
         Event, Node, Output,
+        session::Purpose,
         wire::{StateRecord, state_key},
     },
+    record::{Record, Stamp, Version},
 };
 
 impl Node {
-    /// Gives `value` to the instance here, for which `by` left it. Where that has gone on elsewhere
-    /// meanwhile its state follows it, but not to `by`, whose report may be older than the state.
-    pub(in crate::node) fn absorb(&mut self, id: &ChildId, by: BootId, value: StateRecord) {
+    /// Gives `value` to the instance here, for which the write `left` left it. Where that has gone on elsewhere
+    /// meanwhile its state follows it, but not to its author, whose report may be older than the state.
+    pub(in crate::node) fn absorb(&mut self, id: &ChildId, left: Stamp, value: StateRecord) {
+        let by = left.version.author;
         let Some(child) = self.children.get_mut(id) else { return };
         let local = child.local.as_ref();
         let running = local.filter(|local| matches!(local.phase, Phase::Running { .. }));
@@ -27,12 +33,22 @@ impl Node {
             self.emit(Output::Absorb { child: id.clone(), run, state: value.state });
         } else if let Some(bytes) = heir.filter(|_| is_wanted && !keeps).and_then(follows) {
             child.last_lineage = lineage;
-            self.put_fact(state_key(id), Some(bytes));
+            self.follow(id, left, bytes);
         } else if is_wanted {
             let reason = "the instance that was to take it over has ended".to_owned();
             self.tell(Event::HandoverLost { id: id.clone(), reason });
         }
         // It took the place of what the instance here keeps.
         self.keep_again(id);
+    }
+
+    /// Writes `bytes` in the place of `left` and of nothing later: the feed may be behind, and the instance
+    /// that they follow may have handed over its own state by now.
+    fn follow(&mut self, id: &ChildId, left: Stamp, bytes: Bytes) {
+        let version = Version::of(left.version.hlc.saturating_add(1), self.boot, Some(&bytes));
+        let record = Record { stamp: Stamp { version, ..left }, value: Some(bytes) };
+        let expect =
+            if self.session.has_compare_and_set() { Expect::Exactly(left) } else { Expect::Newer };
+        self.outbox.put(Put { key: state_key(id), record, expect }, Purpose::Follow(id.clone()));
     }
 }

@@ -32,6 +32,8 @@ pub(in crate::node) enum Purpose {
     Done(ChildId),
     /// State handed over (R7).
     Export(ChildId),
+    /// State that follows the instance for which it was left (R9).
+    Follow(ChildId),
     /// State that a run leaves while it goes on (R9), and the number by which it asks.
     Keep(ChildId, RunId, u64),
     /// Deaths while it started (R11).
@@ -50,6 +52,7 @@ impl Purpose {
             Self::Spent(_)
             | Self::Done(_)
             | Self::Export(_)
+            | Self::Follow(_)
             | Self::Keep(..)
             | Self::Strikes(_)
             | Self::Fact => None,
@@ -107,6 +110,15 @@ struct Batch {
     gets: Vec<(Key, Lookup)>,
     acquires: BTreeSet<ChildId>,
     releases: BTreeSet<ChildId>,
+}
+
+impl Batch {
+    fn is_empty(&self) -> bool {
+        self.puts.is_empty()
+            && self.gets.is_empty()
+            && self.acquires.is_empty()
+            && self.releases.is_empty()
+    }
 }
 
 impl Default for Outbox {
@@ -281,6 +293,13 @@ impl Node {
         // A late answer of a former session, or a driver's mistake: either way nobody waits.
         let Some(open) = self.outbox.open.remove(&request) else { return };
         self.outbox.given_up.remove(&request);
+        // A member may write nothing but reports for days: failures that are over must not add up.
+        if !matches!(answer, Answer::Failed(_))
+            && self.outbox.failed.is_empty()
+            && !self.publisher.has_failed()
+        {
+            self.outbox.backoff.reset();
+        }
         match (open, answer) {
             (open, Answer::Failed(error)) => self.on_request_failed(open, &error),
             (Open::Status(_), Answer::Done) => self.on_status_told(),
@@ -367,7 +386,7 @@ impl Node {
             Purpose::Keep(id, run, number) => self.on_kept(&id, run, number),
             Purpose::Strikes(id) => self.on_strikes_told(&id),
             Purpose::MemberChange(request) => self.on_member_change_written(request),
-            Purpose::Fact => {}
+            Purpose::Follow(_) | Purpose::Fact => {}
         }
     }
 
@@ -379,6 +398,9 @@ impl Node {
             Purpose::Done(id) => self.on_done_told(&id),
             Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
             Purpose::Export(id) => self.export_again(&id, put),
+            // An earlier try has come through.
+            Purpose::Follow(_) if found == Some(put.record.stamp) => {}
+            Purpose::Follow(id) => self.tell_state_overwritten(&id),
             Purpose::Keep(id, run, number) => self.on_keep_stale(&id, run, number, found),
             Purpose::Strikes(id) => self.put_strikes(&id),
             Purpose::MemberChange(request) => self.put_member_change(request),
@@ -442,6 +464,7 @@ impl Node {
         match purpose {
             Purpose::Change(id) => self.on_change_refused(&id, error),
             Purpose::Export(id) => self.on_export_lost(&id, &error.to_string()),
+            Purpose::Follow(id) => self.tell(Event::HandoverLost { id, reason: error.to_string() }),
             Purpose::Keep(id, run, number) => {
                 self.tell_kept(&id, run, number, Some(error.to_string()));
             }

@@ -75,6 +75,11 @@ impl Publisher {
         self.waiting = false;
     }
 
+    /// Whether a batch waits for its next try.
+    pub(super) const fn has_failed(&self) -> bool {
+        self.waiting
+    }
+
     /// Whether the others have been told everything.
     pub(in crate::node) fn is_idle(&self) -> bool {
         !self.open && self.dirty.is_empty() && self.status.is_none()

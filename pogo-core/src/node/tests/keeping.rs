@@ -147,6 +147,28 @@ fn state_that_was_left_for_an_instance_follows_it_where_it_has_gone() {
     assert_eq!(losses(&solo), 0);
 }
 
+/// The feed was seconds behind, and the next start had no state at all.
+#[test]
+fn state_that_follows_an_instance_does_not_replace_what_that_has_handed_over_since() {
+    let mut solo = Solo::new();
+    left_after_a_move(&mut solo, true);
+    let mut theirs = left_elsewhere(&solo, Some(boot("a")));
+    theirs.stamp.version.author = boot("c");
+    let mut later = left_elsewhere(&solo, None);
+    later.stamp.version.hlc += 2;
+    solo.advance(Duration::from_secs(3));
+    solo.puts.clear();
+    let key = state_key(&id(&Solo::child_of("b")));
+    solo.event(membership::Event::Shared(vec![(key.clone(), theirs.clone())]));
+    assert!(theirs.stamp < solo.puts[0].record.stamp && solo.puts[0].record.stamp < later.stamp);
+    assert_eq!(losses(&solo), 0);
+    theirs.stamp.version.hlc += 2;
+    later.stamp.version.hlc += 5;
+    solo.overtaken = Some(later);
+    solo.event(membership::Event::Shared(vec![(key, theirs)]));
+    assert_eq!(losses(&solo), 1, "it is not written, and that is told");
+}
+
 #[test]
 fn state_that_was_left_for_an_instance_which_nobody_runs_now_is_told_to_be_lost() {
     let mut solo = Solo::new();

@@ -233,3 +233,24 @@ fn two_starts_of_one_name_have_the_same_first_whichever_comes_last() {
         }
     }
 }
+
+/// Only a write of a shared record ended the back-off, so that in the end each lost answer held reports, and the
+/// starts that wait for them, for two seconds.
+#[test]
+fn report_that_failed_is_soon_sent_again_however_many_failed_long_before() {
+    let mut solo = Solo::new();
+    solo.running("x");
+    for round in 0..10 {
+        solo.answers_publish = false;
+        let (child, run, endpoint) = (id("x"), solo.run_of("x"), Some(format!("port {round}")));
+        solo.input(Input::ChildReady { child, run, endpoint });
+        let reason = "no answer".to_owned();
+        let error = membership::MembershipError::Unavailable { backend: "solo", reason };
+        let request = solo.unanswered.take().unwrap();
+        solo.input(Input::Answer(request, Answer::Failed(error)));
+        solo.answers_publish = true;
+        solo.published.clear();
+        solo.advance(Duration::from_millis(100));
+        assert_eq!(solo.published("x"), Some(ReportPhase::Running), "round {round}");
+    }
+}
