@@ -165,6 +165,11 @@ impl Oracle {
         self.divisions.last().is_some_and(|(_, end)| *end == Timestamp::MAX)
     }
 
+    /// Whether the last division has ended, at or after `since`.
+    pub(crate) fn has_healed_since(&self, since: Timestamp) -> bool {
+        self.divisions.last().is_some_and(|(_, end)| (since..Timestamp::MAX).contains(end))
+    }
+
     /// The spec that a restart of the child would write anew, as far as clients know: the last one
     /// that was asked for and not refused.
     pub fn restarted(&self, child: &ChildId) -> Option<ChildPlan> {

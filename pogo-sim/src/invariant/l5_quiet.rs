@@ -26,6 +26,8 @@ pub(super) struct Quiet {
     alarm: Duration,
     /// When somebody last asked for something, or was answered, or a fault ended.
     stirred: Timestamp,
+    /// When the network began to lose nothing.
+    healed: Timestamp,
     /// The children that can be expected to run, when the cluster came to rest.
     healthy: BTreeSet<ChildId>,
     /// Whether every child is one of them.
@@ -83,11 +85,14 @@ impl Law for Quiet {
         }
         // A quorum rests on answers of a whole window: those that a fault has taken are missed after its end.
         if matches!(fact, Fact::StopAsked { reason: "ownership lost", .. })
-            && now <= picture.disturbed + self.alarm
+            && now <= picture.disturbed.max(self.healed) + self.alarm
         {
             self.since = None;
         }
         if let Fact::Phase(phase) = fact {
+            if *phase == "heal" {
+                self.healed = now;
+            }
             self.since = (*phase == "quiet").then_some(now);
             self.effects.clear();
         }
@@ -110,7 +115,12 @@ impl Law for Quiet {
     }
 
     fn may_rest(&mut self, now: Timestamp, picture: &Picture, _: &Oracle) -> Result<(), Violation> {
-        if now < self.stirred + self.spread || picture.hosts.values().any(|host| !host.joined) {
+        // What set out over a slower way may still be on it.
+        let is_on_its_way = picture.next_delay.is_some_and(|(until, _)| now < until);
+        if is_on_its_way
+            || now < self.stirred + self.spread
+            || picture.hosts.values().any(|host| !host.joined)
+        {
             return self.broken(None, format_args!("it is not at rest"));
         }
         Ok(())

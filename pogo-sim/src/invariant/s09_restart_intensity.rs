@@ -94,8 +94,10 @@ impl RestartIntensity {
         let key = (*boot, child.clone());
         let elsewhere = picture.last.get(child).is_some_and(|last| last.boot != *boot);
         let chain = self.chains.entry(key.clone()).or_default();
-        // It gave way to that one, which handed it back with counters of its own.
-        let is_back = chain.had_company
+        // It gave way to that one, or to one that it has just met, which handed it back with counters of its own.
+        let has_met =
+            picture.hosts.get(&started.host).is_some_and(|it| now <= it.gained + picture.delay * 4);
+        let is_back = (chain.had_company || has_met)
             && chain.ends.back().is_some_and(|end| started.decided < now.since(*end));
         if chain.stamp != stamp || elsewhere || is_back || !picture.is_restart(child, *boot) {
             *chain = Chain { stamp, ..Chain::default() };

@@ -7,8 +7,8 @@
 //! nothing over, whatever it says at its end: another may run elsewhere by then. What it was given
 //! stays good for the next attempt where it was never ready; what it said is given to nobody.
 //!
-//! A restart in place, or a start beside another instance (which S7 judges), may be under way when that
-//! one hands over or becomes ready. And who restarts a child that it had before a second instance began (S7
+//! A restart in place, a start beside another instance (which S7 judges) or on a slow member may be under way when
+//! another hands over or becomes ready. And who restarts a child that it had before a second instance began (S7
 //! again) stays with its own state: that of the second does not follow from it, so neither is the newer.
 //!
 //! Where members cannot reach each other, or one has crashed with what it had, none of this can be
@@ -114,8 +114,8 @@ impl HandedOver {
         let is_restart = picture.is_restart(&started.child, started.boot);
         let is_second = !picture.of(&started.child).is_empty();
         let late = picture.hosts.get(host).map_or(Duration::ZERO, |host| host.starts_late_by(now));
-        let is_known =
-            |at: Timestamp| !(is_restart || is_second) || at + self.in_flight + late < now;
+        let may_be_under_way = is_restart || is_second || !late.is_zero();
+        let is_known = |at: Timestamp| !may_be_under_way || at + self.in_flight + late < now;
         let Some(number) = started.inherited else {
             return match owed.filter(|(_, at, by)| *by == started.boot || is_known(*at)) {
                 Some((owed, at, by)) if is_calm(at) && !is_held_dead(now, started, picture, by) => {
@@ -142,11 +142,17 @@ impl HandedOver {
             return self
                 .broken(child, format_args!("{host} is given state {number}, {newer} is newer"));
         }
-        match used {
-            Some(used) if is_calm(used) && (!is_second || is_known(used)) => self.broken(
-                child,
-                format_args!("{host} is given state {number}, which was used at {used:?}"),
-            ),
+        let mut others = picture.of(&started.child).iter();
+        // Who said it is not heard yet, or has ended before its far peers could answer, and told that.
+        let is_unheard = others.any(|one| is_held_dead(now, started, picture, one.boot))
+            || (picture.delay > PROBE && lineage.states.get(at).is_some_and(|state| state.is_lost));
+        match used.filter(|_| !is_unheard) {
+            Some(used) if is_calm(used) && ((!is_second && late.is_zero()) || is_known(used)) => {
+                self.broken(
+                    child,
+                    format_args!("{host} is given state {number}, which was used at {used:?}"),
+                )
+            }
             _ => Ok(()),
         }
     }

@@ -59,8 +59,9 @@ impl MassLoss {
 /// late: who still sees a giver that has ended has not heard what came after it.
 fn is_released(started: &Started, host: &Host, picture: &Picture) -> bool {
     let last = picture.last.get(&started.child).filter(|last| last.boot != started.boot);
-    let given =
-        last.filter(|it| matches!(it.stopping, Some("moving" | "draining" | "supervisor stopped")));
+    let given = last.filter(|it| {
+        matches!(it.stopping, Some("moving" | "draining" | "supervisor stopped" | "replaced"))
+    });
     let told = given.and_then(|last| last.told);
     let has_ended = |boot| picture.hosts.values().all(|host| host.boot != boot);
     started.inherited.is_some()

@@ -106,7 +106,9 @@ impl World {
                     up.session = Some(session);
                     up.delivers_at = None;
                 }
-                self.see_islands(host, false);
+                // Its last dials may have been lost in a division.
+                let dialled = self.now.earlier_by(self.options.detection);
+                self.see_islands(host, self.oracle.has_healed_since(dialled));
                 self.see(Fact::Joined { host: host.clone() });
                 self.handle(host, "joined", Input::Joined { me, capabilities });
                 // A slow process hears of its session long after the hub had its snapshot.

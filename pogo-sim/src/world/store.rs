@@ -17,6 +17,7 @@ use crate::{
 impl World {
     pub(super) fn operate_store(&mut self, op: &StoreOp) {
         let now = self.now;
+        self.wait_for_slow_requests();
         let Some(store) = self.backend.store() else { return };
         let may_lose = operate(store, now, op);
         if may_lose && !matches!(op, StoreOp::Failover(_)) {
@@ -32,6 +33,13 @@ impl World {
         }
         self.see_feed_delay();
         self.see_division();
+    }
+
+    /// A request that has set out to a slow store arrives late, whatever the store is like by then.
+    fn wait_for_slow_requests(&mut self) {
+        let slow = self.backend.store().map(|store| store.slow()).filter(|slow| *slow > 1);
+        let arrived = slow.map(|slow| self.now + self.options.longest_way() * slow);
+        self.rests_from = self.rests_from.max(arrived.unwrap_or_default());
     }
 
     fn on_store_loss(&mut self) {
@@ -55,6 +63,7 @@ impl World {
     /// Ends what is wrong with the store and the ways to it.
     pub(super) fn heal_store(&mut self) {
         let now = self.now;
+        self.wait_for_slow_requests();
         let Some(store) = self.backend.store() else { return };
         store.bump_epoch(now);
         if !store.is_faulty() {

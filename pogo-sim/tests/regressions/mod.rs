@@ -1177,3 +1177,75 @@ fn child_that_was_stuck_may_begin_on_its_cordoned_taker() {
 fn state_ends_with_the_last_member_that_is_awake() {
     holds("gossip-last-member-awake-ends.plan");
 }
+
+/// The feed was seconds behind, and the next start had no state, with no word of a loss (S16, R9).
+#[test]
+fn state_that_follows_an_instance_replaces_no_later_handover() {
+    holds("store-old-state-follows-too-late.plan");
+}
+
+/// Every lost answer had made the next wait longer (S9, R11).
+#[test]
+fn lost_answers_that_are_long_over_hold_no_report_back() {
+    holds("reports-wait-for-old-failures.plan");
+}
+
+/// A feed that is fast again still has what it took on before (L5).
+#[test]
+fn rest_waits_for_what_is_on_a_slow_feed() {
+    holds("uncordon-on-a-slow-feed.plan");
+}
+
+/// A quorum rests on the answers of a whole window (L5, R17).
+#[test]
+fn quorum_may_end_at_rest_by_what_was_lost_before() {
+    holds("gossip-probes-lost-before-the-heal.plan");
+}
+
+/// The store was fast again by then (L5).
+#[test]
+fn rest_waits_for_requests_to_a_slow_store() {
+    holds("store-report-on-a-slow-way.plan");
+}
+
+/// It handles every input 353 ms late (S16).
+#[test]
+fn slow_member_may_begin_with_a_state_that_was_just_followed() {
+    holds("gossip-slow-start-is-overtaken.plan");
+}
+
+/// Nobody could know (S16).
+#[test]
+fn state_that_a_slow_member_has_used_may_be_given_again() {
+    holds("gossip-slow-member-has-used-the-state.plan");
+}
+
+/// That is a release like any other (S21, R7).
+#[test]
+fn replaced_child_may_be_released_to_who_is_back_first() {
+    holds("replaced-to-who-is-back-first.plan");
+}
+
+/// The news of the other one was on a slow feed (S9, R11).
+#[test]
+fn child_that_is_handed_back_late_may_count_afresh() {
+    holds("handed-back-after-a-second-failure.plan");
+}
+
+/// Their dials were lost in it, and they meet with the next (L2, R12).
+#[test]
+fn islands_that_form_just_after_a_cut_meet_with_the_next_dial() {
+    holds("gossip-islands-form-just-after-a-cut.plan");
+}
+
+/// It told the loss of its own (S16, R2).
+#[test]
+fn used_state_may_be_given_again_where_nothing_could_be_written() {
+    holds("gossip-used-by-a-clock-that-is-ahead.plan");
+}
+
+/// It was taken up only at the slow pass, seconds after they did (S8, R7, R17).
+#[test]
+fn release_is_taken_up_as_soon_as_it_counts() {
+    holds("released-before-views-agree.plan");
+}
