@@ -23,8 +23,8 @@ use crate::{
 struct OneStart {
     by: BootId,
     at: Timestamp,
-    /// Whether its starter held a member to be dead that lived, and so did not wait for it to have the mark.
-    is_apart: bool,
+    /// Whom its starter held to be dead as they stood still or were slow, and so did not wait for to have the mark.
+    unseen: Vec<BootId>,
 }
 
 #[derive(Debug, Default)]
@@ -54,14 +54,15 @@ impl NoResurrection {
     ) -> Result<(), Violation> {
         let key = (started.child.clone(), version);
         let sees = |boot| picture.hosts.get(&started.host).is_some_and(|it| it.sees_member(boot));
-        let mut others = picture.hosts.values().filter(|other| other.boot != started.boot);
-        let is_apart = others
-            .any(|other| (other.paused.is_some() || !other.slow.is_zero()) && !sees(other.boot));
-        let start = OneStart { by: started.boot, at: now, is_apart };
-        let Some(OneStart { by: boot, at, is_apart }) = self.spent.insert(key, start) else {
+        let stalled = picture.hosts.values().filter(|it| it.paused.is_some() || !it.slow.is_zero());
+        let unseen = stalled.map(|it| it.boot).filter(|boot| !sees(*boot)).collect();
+        let start = OneStart { by: started.boot, at: now, unseen };
+        let Some(OneStart { by: boot, at, unseen }) = self.spent.insert(key, start) else {
             return Ok(());
         };
-        let was_divided = is_apart || picture.divided || at <= self.apart + self.known_after;
+        let was_divided = unseen.contains(&started.boot)
+            || picture.divided
+            || at <= self.apart + self.known_after;
         if boot != started.boot && was_divided {
             return Ok(());
         }

@@ -71,12 +71,14 @@ impl BoundedMovement {
         if stopped.is_some_and(|at| at <= picture.disturbed + self.unanswered) {
             in_flight += self.release;
         }
-        // Where all are cordoned it goes to whom it was stopped for, however long that took (R23).
-        let all_keep = picture.hosts.keys().all(|host| picture.cordoned.contains_key(host));
-        let decided = stopped
-            .filter(|_| all_keep)
-            .unwrap_or(Timestamp::MAX)
-            .min(now.earlier_by(started.decided));
+        // One that was stuck goes to whom it was stopped for where all were cordoned meanwhile (R23).
+        let was_stuck = picture
+            .last
+            .get(&started.child)
+            .is_some_and(|last| last.stuck && last.stopping == Some("moving"));
+        let is_due =
+            was_stuck && picture.hosts.keys().all(|host| picture.cordoned.contains_key(host));
+        let decided = stopped.filter(|_| is_due).unwrap_or_else(|| now.earlier_by(started.decided));
         !started.owned && decided > last_gain.max(last_cordon(picture)) + in_flight
     }
 

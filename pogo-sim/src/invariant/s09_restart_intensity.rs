@@ -186,8 +186,11 @@ impl RestartIntensity {
                 self.quarantined.clear();
             }
             // One that has only just begun may be told to nobody before the drain's time is over.
-            Fact::Leaving { deadline: Some(deadline), .. } => {
-                self.quarantined.retain(|_, it| it.since + TOLD_WITHIN <= now + *deadline);
+            Fact::Leaving { host, deadline: Some(deadline) } => {
+                let leaver = picture.hosts.get(host).map(|it| it.boot);
+                self.quarantined.retain(|_, it| {
+                    Some(it.boot) != leaver || it.since + TOLD_WITHIN <= now + *deadline
+                });
             }
             // Its holder may know of a change, and drop it, before the next one does.
             Fact::Asked { changes, .. } => {

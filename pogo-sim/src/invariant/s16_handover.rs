@@ -143,9 +143,13 @@ impl HandedOver {
                 .broken(child, format_args!("{host} is given state {number}, {newer} is newer"));
         }
         let mut others = picture.of(&started.child).iter();
+        let was_cut_short = picture.delay > PROBE
+            && picture.last.get(&started.child).is_some_and(|last| {
+                last.ready == used && last.stopping == Some("supervisor stopped")
+            });
         // Who said it is not heard yet, or has ended before its far peers could answer, and told that.
         let is_unheard = others.any(|one| is_held_dead(now, started, picture, one.boot))
-            || (picture.delay > PROBE && lineage.states.get(at).is_some_and(|state| state.is_lost));
+            || (was_cut_short && lineage.states.get(at).is_some_and(|state| state.is_lost));
         match used.filter(|_| !is_unheard) {
             Some(used) if is_calm(used) && ((!is_second && late.is_zero()) || is_known(used)) => {
                 self.broken(

@@ -405,7 +405,8 @@ fn plan_anothers(
             let settling = scene.settling_gate(spec).map(Step::Blocked);
             settling.or_else(|| waiting(scene.wait_for_lost(spec), scene)).unwrap_or(Step::Nothing)
         }
-        Standing::Held(_) | Standing::Completing | Standing::ReleasedElsewhere(_) => Step::Nothing,
+        Standing::ReleasedElsewhere(until) => Step::WaitUntil(until),
+        Standing::Held(_) | Standing::Completing => Step::Nothing,
     }
 }
 

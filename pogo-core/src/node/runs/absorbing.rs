@@ -51,4 +51,24 @@ impl Node {
             if self.session.has_compare_and_set() { Expect::Exactly(left) } else { Expect::Newer };
         self.outbox.put(Put { key: state_key(id), record, expect }, Purpose::Follow(id.clone()));
     }
+
+    /// Something later stands there. The mark that a state was used may be replaced, a state may not.
+    pub(in crate::node) fn on_follow_stale(
+        &mut self,
+        id: &ChildId,
+        put: Put,
+        found: Option<Stamp>,
+    ) {
+        if self.children.get(id).is_none_or(|child| child.wanted().is_none()) {
+            return;
+        }
+        let is_mark =
+            |it: &Stamp| it.version == Version::of(it.version.hlc, it.version.author, None);
+        if let Some((mark, bytes)) = found.filter(is_mark).zip(put.record.value) {
+            self.follow(id, mark, bytes);
+        } else {
+            let reason = "a later state stands in its place".to_owned();
+            self.tell(Event::HandoverLost { id: id.clone(), reason });
+        }
+    }
 }

@@ -294,10 +294,8 @@ impl Node {
         let Some(open) = self.outbox.open.remove(&request) else { return };
         self.outbox.given_up.remove(&request);
         // A member may write nothing but reports for days: failures that are over must not add up.
-        if !matches!(answer, Answer::Failed(_))
-            && self.outbox.failed.is_empty()
-            && !self.publisher.has_failed()
-        {
+        let is_all_done = self.outbox.open.is_empty() && self.outbox.failed.is_empty();
+        if is_all_done && !self.publisher.has_failed() && !matches!(answer, Answer::Failed(_)) {
             self.outbox.backoff.reset();
         }
         match (open, answer) {
@@ -398,9 +396,7 @@ impl Node {
             Purpose::Done(id) => self.on_done_told(&id),
             Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
             Purpose::Export(id) => self.export_again(&id, put),
-            // An earlier try has come through.
-            Purpose::Follow(_) if found == Some(put.record.stamp) => {}
-            Purpose::Follow(id) => self.tell_state_overwritten(&id),
+            Purpose::Follow(id) => self.on_follow_stale(&id, put, found),
             Purpose::Keep(id, run, number) => self.on_keep_stale(&id, run, number, found),
             Purpose::Strikes(id) => self.put_strikes(&id),
             Purpose::MemberChange(request) => self.put_member_change(request),

@@ -170,6 +170,21 @@ fn state_that_follows_an_instance_does_not_replace_what_that_has_handed_over_sin
 }
 
 #[test]
+fn state_that_follows_an_instance_replaces_the_mark_of_its_start() {
+    let mut solo = Solo::new();
+    let mut mark = solo.node.new_record(None);
+    mark.stamp.version = Version::of(mark.stamp.version.hlc + 100, boot("b"), None);
+    left_after_a_move(&mut solo, true);
+    let mut theirs = left_elsewhere(&solo, Some(boot("a")));
+    theirs.stamp.version.author = boot("c");
+    let key = state_key(&id(&Solo::child_of("b")));
+    solo.overtaken = Some(mark.clone());
+    solo.event(membership::Event::Shared(vec![(key.clone(), theirs)]));
+    assert!(solo.store[&key].stamp > mark.stamp && solo.store[&key].value.is_some());
+    assert_eq!(losses(&solo), 0);
+}
+
+#[test]
 fn state_that_was_left_for_an_instance_which_nobody_runs_now_is_told_to_be_lost() {
     let mut solo = Solo::new();
     left_after_a_move(&mut solo, false);
