@@ -69,7 +69,9 @@ impl NoHarm {
         picture: &Picture,
     ) -> bool {
         let asked = self.asked.get(child);
-        let is_open = self.open.values().flatten().any(|other| other == child);
+        // Its start may have waited for as long as the change does.
+        let is_open = self.open.values().flatten().any(|other| other == child)
+            && asked.is_some_and(|it| one.held <= it.last);
         let asked_since = is_open
             || asked.is_some_and(|it| one.since <= it.last + self.in_flight + picture.delay * 4);
         let trouble = picture.divided
