@@ -42,6 +42,8 @@ pub(super) struct MassLoss {
     window: Duration,
     in_flight: Duration,
     returns: BTreeMap<BootId, Return>,
+    /// When an instance of each child last exited.
+    exited: BTreeMap<ChildId, Timestamp>,
     /// Who last said that a state is lost, whose, and when: a start with that word was handed over.
     bereft: Option<(BootId, ChildId, Timestamp)>,
 }
@@ -51,21 +53,29 @@ impl MassLoss {
     /// `in_flight` after that.
     pub(super) fn new(window: Duration, in_flight: Duration) -> Self {
         // Clocks that count durations differ a little.
-        Self { window: window.mul_f64(0.98), in_flight, returns: BTreeMap::new(), bereft: None }
+        let window = window.mul_f64(0.98);
+        Self { window, in_flight, returns: BTreeMap::new(), exited: BTreeMap::new(), bereft: None }
     }
 }
 
 /// Whether another member gave the child up, so that it is not taken from anybody. The news of that may be
 /// late: who still sees a giver that has ended has not heard what came after it.
-fn is_released(started: &Started, host: &Host, picture: &Picture) -> bool {
+fn is_released(
+    started: &Started,
+    host: &Host,
+    exited: Option<Timestamp>,
+    picture: &Picture,
+) -> bool {
     let last = picture.last.get(&started.child).filter(|last| last.boot != started.boot);
     let given = last.filter(|it| {
         matches!(it.stopping, Some("moving" | "draining" | "supervisor stopped" | "replaced"))
     });
-    let told = given.and_then(|last| last.told);
+    // It is released when its stop has ended, which may take its whole grace.
+    let released =
+        given.and_then(|last| last.told.max(exited.filter(|_| host.sees_member(last.boot))));
     let has_ended = |boot| picture.hosts.values().all(|host| host.boot != boot);
     started.inherited.is_some()
-        || picture.of(&started.child).iter().all(|one| Some(one.since) < told)
+        || picture.of(&started.child).iter().all(|one| Some(one.since) < released)
         || given.is_some_and(|last| has_ended(last.boot) && host.sees_member(last.boot))
 }
 
@@ -89,6 +99,7 @@ impl Law for MassLoss {
             }
             // By its own clock the window may be over.
             Fact::Jumped { .. } => drop(self.returns.remove(&host.boot)),
+            Fact::Exited { child, .. } => drop(self.exited.insert(child.clone(), now)),
             Fact::HandoverLost { child, .. } => self.bereft = Some((host.boot, child.clone(), now)),
             Fact::Started(it) if self.bereft == Some((it.boot, it.child.clone(), now)) => {}
             Fact::Synced { .. } => {
@@ -98,8 +109,12 @@ impl Law for MassLoss {
             }
 
             Fact::Started(started)
-                if !is_released(started, host, picture)
-                    && !picture.is_restart(&started.child, started.boot) =>
+                if !is_released(
+                    started,
+                    host,
+                    self.exited.get(&started.child).copied(),
+                    picture,
+                ) && !picture.is_restart(&started.child, started.boot) =>
             {
                 let Some(back) = self.returns.get(&started.boot) else { return Ok(()) };
                 let waits = back.since.is_some_and(|since| now < since + self.window)
@@ -183,6 +198,31 @@ mod tests {
             world.sees("a", if is_seen { "c" } else { "d" });
             world.see(&Fact::Synced { host: name("a") }).unwrap();
             assert_eq!(world.starts("a", 1).is_ok(), holds);
+        }
+    }
+
+    #[test]
+    fn release_counts_where_the_other_began_before_the_giver_had_stopped() {
+        for (begins, holds) in [(2, true), (4, false)] {
+            let law = MassLoss::new(Duration::from_secs(5), Duration::ZERO);
+            let mut world = World::of(law, &["a", "b", "c", "d", "e"]);
+            world.starts("c", 1).unwrap();
+            world.stops("c", 1).unwrap();
+            for second in 2..=4 {
+                world.at(second);
+                if second == begins {
+                    world.starts("b", 1).unwrap();
+                    world.readies("b", 1).unwrap();
+                } else if second == 3 {
+                    world.exits("c", 1).unwrap();
+                }
+            }
+            world.see(&Fact::Evicted { host: name("a") }).unwrap();
+            world.see(&Fact::SnapshotBegan { host: name("a") }).unwrap();
+            world.sees("a", "a");
+            world.sees("a", "c");
+            world.see(&Fact::Synced { host: name("a") }).unwrap();
+            assert_eq!(world.starts("a", 1).is_ok(), holds, "it began at {begins} s");
         }
     }
 }

@@ -1249,3 +1249,9 @@ fn used_state_may_be_given_again_where_nothing_could_be_written() {
 fn release_is_taken_up_as_soon_as_it_counts() {
     holds("released-before-views-agree.plan");
 }
+
+/// It was released to that member all the same (S21, R7).
+#[test]
+fn child_that_stops_slowly_may_be_released_to_who_is_back_first() {
+    holds("slow-stop-for-who-is-back-first.plan");
+}
