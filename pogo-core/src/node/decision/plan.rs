@@ -203,7 +203,7 @@ fn plan_leave(local: &Local) -> Step {
 }
 
 /// Another start is this member now: nothing runs here. What was only prepared is that one's to
-/// start; what else has no run is judged with the next session, by what the others report then.
+/// start; what else has no run is judged after the next snapshot, by what is wanted and reported then.
 fn plan_name_taken(local: &Local, scene: &Scene<'_>) -> Step {
     match local.run {
         Some(_) => Step::Stop(StopCause::NameTaken),

@@ -11,7 +11,7 @@ use crate::{
     node::{
         Config, Node, PendingReason,
         picture::{Child, Members, Seen},
-        runs::Local,
+        runs::{Local, Phase},
     },
     spec::{ChildSpec, Exclusivity},
     time::Timestamp,
@@ -34,7 +34,7 @@ pub(in crate::node) struct Scene<'a> {
     view_settle: Duration,
     ttl: Option<Duration>,
     pub(super) leaving: Leaving,
-    /// Whether another start is this member now (R13).
+    /// Whether another start is this member now, or was and what happened meanwhile is not read yet (R13).
     pub(super) name_taken: bool,
     pub(super) cordoned: bool,
 }
@@ -61,10 +61,13 @@ impl Scene<'_> {
     }
 
     /// Whether others may have taken the child over while this member was out of its quorum, so
-    /// that what it holds of it is worth nothing (R17).
+    /// that what it holds of it is worth nothing. A start that is prepared is given up as soon as the quorum is
+    /// gone: it would be listed as starting for as long as that lasts (R17).
     pub(super) fn may_run_elsewhere(&self, local: &Local) -> bool {
         let needs_quorum = matches!(self.bond(&local.spec), Some(Bond::Quorum { .. }));
-        needs_quorum && local.returns != self.tenure.returns()
+        let is_in_vain =
+            || matches!(local.phase, Phase::Preparing(_)) && self.is_tenure_over(&local.spec);
+        needs_quorum && (local.returns != self.tenure.returns() || is_in_vain())
     }
 
     /// Whether a quorum child that was released to this member may run elsewhere by now, or before the others hear
@@ -176,7 +179,7 @@ impl Node {
             view_settle: self.view_settle().unwrap_or_default(),
             ttl: self.session.capabilities.as_ref().and_then(|it| it.lease_ttl),
             leaving: self.departure.leaving(),
-            name_taken: self.session.is_name_taken(),
+            name_taken: self.session.is_displaced,
             cordoned: self.session.is_cordoned(),
         }
     }

@@ -13,6 +13,7 @@ use crate::{
 
 /// This member's stay in the cluster.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each outlasts changes of the state on its own")]
 pub(in crate::node) struct Session {
     pub(in crate::node) me: Option<MemberId>,
     pub(in crate::node) capabilities: Option<Capabilities>,
@@ -26,6 +27,8 @@ pub(in crate::node) struct Session {
     pub(in crate::node) mass_loss: bool,
     /// Whether the last session was ended by its store, and there is no next one yet.
     pub(in crate::node) is_evicted_by_store: bool,
+    /// Whether its name was another's, and no snapshot has been read since (R13).
+    pub(in crate::node) is_displaced: bool,
     /// How often this member was cordoned and uncordoned: odd while it is cordoned.
     pub(in crate::node) cordons: u32,
     /// Whether views have agreed once since the first join.
@@ -61,6 +64,7 @@ impl Default for Session {
             members_when_degraded: 0,
             mass_loss: false,
             is_evicted_by_store: false,
+            is_displaced: false,
             cordons: 0,
             settled_once: false,
             member_records: BTreeMap::new(),
@@ -162,6 +166,7 @@ impl Node {
         // What the feed would have told of claims may be lost with the rest.
         self.doubt_claims();
         self.session.state = State::Live;
+        self.session.is_displaced = false;
         if self.is_leaving() {
             self.set_my_status(MemberStatus::Draining);
         } else {
@@ -230,6 +235,7 @@ impl Node {
             return;
         }
         self.session.state = State::NameTaken;
+        self.session.is_displaced = true;
         for id in self.children.local_ids() {
             self.children.revisit(&id);
         }

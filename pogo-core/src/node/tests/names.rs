@@ -53,6 +53,22 @@ fn failed_child_is_not_tried_again_while_the_name_is_taken() {
     assert_eq!(solo.started.len(), 2);
 }
 
+/// The attempt that was due began with the join, before the snapshot that had the tombstone.
+#[test]
+fn failed_child_that_was_terminated_while_the_name_was_taken_is_not_tried_again() {
+    let mut solo = Solo::new();
+    solo.running("x");
+    solo.exit("x", ExitReason::Failed("oh".to_owned()));
+    solo.event(membership::Event::Evicted);
+    solo.input(Input::NameTaken);
+    solo.advance(Duration::from_secs(3_600));
+    let record = solo.store.get_mut(&Key::new("spec/x")).unwrap();
+    record.stamp.version = Version::of(record.stamp.version.hlc + 1, boot("b"), None);
+    record.value = None;
+    join_again(&mut solo);
+    assert_eq!((solo.started.len(), solo.status("x")), (1, None));
+}
+
 #[test]
 fn state_that_nobody_can_be_given_is_lost_and_told_so() {
     let mut solo = displaced();

@@ -184,6 +184,18 @@ fn quorum_run_stops_when_too_few_have_answered_within_the_window() {
     assert_eq!(solo.pending(&child), Some(why));
 }
 
+#[test]
+fn prepared_start_whose_quorum_is_gone_is_listed_with_that_reason() {
+    let child = Solo::child_of_then_a("a");
+    let mut solo = Solo::five(&child);
+    solo.hear_for(WINDOW * 3, &["b", "c"]);
+    solo.exit(&child, ExitReason::Failed("oh".to_owned()));
+    solo.down("b", DownReason::Left);
+    solo.hear_for(WINDOW * 3, &["c"]);
+    let why = PendingReason::NoQuorum { size: NonZeroU32::new(3).unwrap() };
+    assert_eq!((solo.started.len(), solo.pending(&child)), (1, Some(why)));
+}
+
 /// The answers of those who stayed had been read and were too old by then, and nobody read them again: the
 /// run went on for ever (simulation, random clusters over gossip, seed 746).
 #[test]
