@@ -294,6 +294,7 @@ impl<A: Address> Engine<A> {
                 self.lose_name(scope, other.info.id.boot);
             }
         }
+        self.writes.ease_for(announced.peer);
         self.shown.insert(scope, announced);
         self.tell(scope, None, Event::MemberUp(info.clone()));
         self.forget_predecessors(scope, &info.id.name);

@@ -139,9 +139,18 @@ pub(super) struct Writes {
     last: u64,
     /// Up to which number each peer has acknowledged this one's own records.
     acked: BTreeMap<PeerId, u64>,
-    /// Those that wait for fewer peers than before.
+    /// Those that wait for less than before.
     eased: BTreeSet<u64>,
     leaving: Vec<Leaving>,
+}
+
+impl Writes {
+    /// A peer's member has joined or is active now, so what the peer has acknowledged may count. Were that found
+    /// out only with the next news, the peer might be long dead by then.
+    pub(super) fn ease_for(&mut self, peer: PeerId) {
+        let had = self.open.iter().filter(|(_, it)| it.acked.contains(&peer));
+        self.eased.extend(had.map(|(id, _)| *id));
+    }
 }
 
 impl<A: Address> Engine<A> {
@@ -300,7 +309,7 @@ impl<A: Address> Engine<A> {
         self.writes.eased.extend(waiting);
     }
 
-    /// Judges the writes that wait for fewer peers; says whether there were any.
+    /// Judges the writes that wait for less; says whether there were any.
     pub(super) fn check_eased_writes(&mut self) -> bool {
         let eased = mem::take(&mut self.writes.eased);
         for id in &eased {

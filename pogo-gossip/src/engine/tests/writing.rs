@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo_core::{
-    membership::{MembershipError, PutOutcome},
+    membership::{MemberStatus, MembershipError, PutOutcome},
     node::{Answer, MembershipRequest},
     record::{Key, Record, Stage, Stamp},
 };
@@ -157,6 +157,23 @@ fn acknowledgement_of_a_member_that_still_joins_is_not_enough() {
     assert!(!net.hosts[0].answers.contains_key(&call), "its name may be another's yet");
     net.run(Duration::from_secs(3));
     assert!(is_applied(&net.hosts[0].answers[&call].1), "and then all have it");
+}
+
+/// It waited for the silent member to be found dead, and was then accepted for one that had died meanwhile.
+#[test]
+fn acknowledgement_counts_as_soon_as_its_member_is_active() {
+    let mut net = Net::formed(2);
+    net.hosts.push(Net::new(2).hosts.remove(1));
+    net.hosts[2].stays_joining = true;
+    net.join(2, "m2");
+    net.run(Duration::from_secs(1));
+    net.cut(&[1], &[0, 2]);
+    let call = net.request(0, put("spec/a", record(1, "v")));
+    net.run(Duration::from_millis(150));
+    net.request(2, MembershipRequest::SetStatus(MemberStatus::Active));
+    net.run(Duration::from_millis(50));
+    assert_eq!(net.sees(0).len(), 3, "nobody is held to be dead yet");
+    assert!(is_applied(&net.hosts[0].answers[&call].1));
 }
 
 /// Its user had been told by then that nothing is known of it, so it was not tried again: all but
