@@ -280,12 +280,14 @@ impl Oracle {
     }
 
     /// Whether the backend had lost `change` when `later` was written below it, or it was back by the
-    /// time of the answer: clocks that differ then order the two. Where a change without an answer
-    /// stands nobody can say.
+    /// time of the answer, at whatever stage: clocks that differ then order the two. Where a change without an
+    /// answer stands nobody can say.
     fn was_lost_to(&self, later: &Change, change: &Change) -> bool {
         let Outcome::Accepted { at, stamp: below } = later.outcome else { return false };
         let is_above = match change.outcome {
-            Outcome::Accepted { stamp: above, .. } => above.is_some() && below <= above,
+            Outcome::Accepted { stamp: above, .. } => {
+                above.is_some() && below.map(|it| it.version) <= above.map(|it| it.version)
+            }
             Outcome::Unknown => true,
             Outcome::Refused => false,
         };
@@ -420,6 +422,9 @@ mod tests {
         assert_eq!(oracle.expected(&child()), present, "it was written above");
         oracle.answered(&child(), start, answer(at(6), stamp(15)));
         assert_eq!(oracle.expected(&child()), Expected::Open, "it was back before the answer");
+        let done = Stamp { stage: pogo_core::record::Stage::Done, ..stamp(15) };
+        oracle.answered(&child(), start, answer(at(6), done));
+        assert_eq!(oracle.expected(&child()), Expected::Open, "it was back, and complete");
         oracle.answered(&child(), ended, Outcome::Unknown);
         assert_eq!(oracle.expected(&child()), Expected::Open, "nobody knows where it stands");
     }

@@ -129,6 +129,12 @@ mod tests {
         Fact::Started(Started { record, ..started })
     }
 
+    fn temporary(host: &str) -> Fact {
+        let mut started = World::<NoResurrection>::start_of(host, 1);
+        started.plan.restart = Restart::Temporary;
+        Fact::Started(started)
+    }
+
     #[test]
     fn start_without_a_live_record_breaks_it() {
         let mut world = World::of(NoResurrection::default(), &["a"]);
@@ -142,11 +148,6 @@ mod tests {
     #[test]
     fn temporary_child_that_starts_twice_breaks_it() {
         let mut world = World::of(NoResurrection::new(Duration::from_secs(5)), &["a", "b"]);
-        let temporary = |host: &str| {
-            let mut started = World::<NoResurrection>::start_of(host, 1);
-            started.plan.restart = Restart::Temporary;
-            Fact::Started(started)
-        };
         world.at(10);
         world.see(&temporary("a")).unwrap();
         assert!(world.see(&temporary("b")).is_err());
@@ -174,11 +175,6 @@ mod tests {
     fn member_that_stood_still_may_start_it_again_only_if_it_was_held_to_be_dead() {
         for is_held_dead in [true, false] {
             let mut world = World::of(NoResurrection::new(Duration::from_secs(5)), &["a", "b"]);
-            let temporary = |host: &str| {
-                let mut started = World::<NoResurrection>::start_of(host, 1);
-                started.plan.restart = Restart::Temporary;
-                Fact::Started(started)
-            };
             world.at(10);
             world.see(&Fact::Paused { host: name("b") }).unwrap();
             if is_held_dead {

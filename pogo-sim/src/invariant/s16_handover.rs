@@ -147,7 +147,8 @@ impl HandedOver {
             && picture.last.get(&started.child).is_some_and(|last| {
                 last.ready == used && last.stopping == Some("supervisor stopped")
             });
-        // Who said it is not heard yet, or has ended before its far peers could answer, and told that.
+        // That a state is used is its user's word. That may not be heard here, as its member is held to be dead; or
+        // the member has ended before its far peers had it, and told the loss.
         let is_unheard = others.any(|one| is_held_dead(now, started, picture, one.boot))
             || (was_cut_short && lineage.states.get(at).is_some_and(|state| state.is_lost));
         match used.filter(|_| !is_unheard) {

@@ -1255,3 +1255,21 @@ fn release_is_taken_up_as_soon_as_it_counts() {
 fn child_that_stops_slowly_may_be_released_to_who_is_back_first() {
     holds("slow-stop-for-who-is-back-first.plan");
 }
+
+/// It was accepted 7 s after that death, when another peer was found dead (B0, R3).
+#[test]
+fn change_is_accepted_when_the_peer_that_has_it_becomes_active() {
+    holds("gossip-only-a-joining-peer-has-it.plan");
+}
+
+/// The former version began with the join, before the snapshot was read (S18, R13).
+#[test]
+fn member_whose_name_was_taken_begins_nothing_before_its_snapshot() {
+    holds("gossip-name-is-free-and-an-attempt-is-due.plan");
+}
+
+/// It was back by the time of the answer, and the oracle took its stage for a later write (S4, R15).
+#[test]
+fn completed_record_that_is_put_back_may_stand_above_a_later_change() {
+    holds("completed-record-is-back-before-the-answer.plan");
+}
