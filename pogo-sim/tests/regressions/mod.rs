@@ -1273,3 +1273,9 @@ fn member_whose_name_was_taken_begins_nothing_before_its_snapshot() {
 fn completed_record_that_is_put_back_may_stand_above_a_later_change() {
     holds("completed-record-is-back-before-the-answer.plan");
 }
+
+/// Another had its view and not yet its status, took it for found, and started the child too (S15, R17).
+#[test]
+fn lost_member_is_waited_for_while_it_is_seen_joining() {
+    holds("back-at-once-and-still-seen-joining.plan");
+}

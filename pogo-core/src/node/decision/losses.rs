@@ -10,7 +10,7 @@ use std::{
 use super::tenure::grace;
 use crate::{
     id::{BootId, MemberId, MemberName},
-    membership::DownReason,
+    membership::{DownReason, MemberStatus},
     mutant::planted,
     node::{Node, PendingReason, picture::Members, wire::ViewRecord},
     spec::Shutdown,
@@ -149,9 +149,17 @@ impl Node {
         self.recount_losses();
     }
 
-    /// A member is there, and what it runs is known.
-    pub(in crate::node) fn note_found(&mut self, boot: BootId) {
-        self.losses.lost.remove(&boot);
+    /// A member that was lost is found once it is known what it runs, and what it will. Its view comes after its
+    /// reports. But while it is seen joining it owns nothing here, and may own children by its own view already: to
+    /// it, views from before its loss agree with that.
+    pub(in crate::node) fn note_if_found(&mut self, boot: BootId) {
+        let is_found = self
+            .members
+            .get(boot)
+            .is_some_and(|it| it.view.is_some() && it.info.status != MemberStatus::Joining);
+        if is_found && self.losses.lost.remove(&boot).is_some() {
+            self.children.unblock();
+        }
     }
 
     /// What views say of those who are lost has changed.

@@ -35,6 +35,7 @@ impl Node {
         let change = self.members.upsert(info);
         self.after_member_change(boot, change);
         self.after_keeping(boot, kept);
+        self.note_if_found(boot);
         if is_new && self.tenure.is_about_quorum() {
             self.publisher.view_changed();
             self.judge_changed_quorums();
@@ -42,7 +43,6 @@ impl Node {
     }
 
     pub(in crate::node) fn on_member_view(&mut self, boot: BootId, view: Option<ViewRecord>) {
-        let told = view.is_some();
         let cordons = |node: &Self| node.members.get(boot).map(Member::cordons);
         let (before, kept) = (cordons(self), self.keeps(boot));
         let change = self.members.set_view(boot, view);
@@ -56,10 +56,7 @@ impl Node {
             self.after_member_change(boot, change);
         }
         self.after_keeping(boot, kept);
-        if told {
-            // Its view comes after its reports: what it runs is known from now on.
-            self.note_found(boot);
-        }
+        self.note_if_found(boot);
         self.recount_losses();
     }
 

@@ -252,6 +252,23 @@ fn child_of_a_lost_member_waits_until_that_one_must_have_stopped_it() {
     assert_eq!(solo.started.len(), 1);
 }
 
+/// To the one that is back the others' views agree at once, so it may start its children before they hear that it is
+/// active.
+#[test]
+fn lost_member_that_is_back_is_waited_for_while_it_joins() {
+    let child = Solo::child_of_then_a("e");
+    let mut solo = Solo::five(&child);
+    let all = ["a", "b", "c", "d", "e"];
+    solo.hear_for(WINDOW * 3, &all);
+    solo.down("e", DownReason::Failed);
+    solo.event(membership::Event::MemberUp(info("e", MemberStatus::Joining)));
+    solo.sees("e", &all);
+    solo.hear_for(WINDOW * 3, &all);
+    assert!(matches!(solo.pending(&child), Some(PendingReason::HolderMayRun { .. })));
+    solo.event(membership::Event::MemberUp(info("e", MemberStatus::Draining)));
+    assert_eq!(solo.started.len(), 1, "it owns nothing, and runs nothing");
+}
+
 #[test]
 fn wait_begins_anew_where_a_member_sees_the_lost_one_again() {
     let child = Solo::child_of_then_a("e");
