@@ -334,8 +334,13 @@ impl<A: Address> Engine<A> {
             });
         write.acked.extend(known);
         write.missing.clone_from(&missing);
+        // Own records have gone to whoever has a link.
+        let What::Shared { records, .. } = &write.what else { return };
+        let records = records.clone();
         for peer in missing {
-            self.repeat_for(peer);
+            if let Some(link) = self.links.told(peer) {
+                self.send_batch(link, id, records.clone());
+            }
         }
     }
 
