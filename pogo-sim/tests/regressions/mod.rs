@@ -1279,3 +1279,15 @@ fn completed_record_that_is_put_back_may_stand_above_a_later_change() {
 fn lost_member_is_waited_for_while_it_is_seen_joining() {
     holds("back-at-once-and-still-seen-joining.plan");
 }
+
+/// For each of them all were sent again (S17, R3).
+#[test]
+fn writes_that_have_lost_their_peers_go_to_newcomers_once() {
+    holds("gossip-many-writes-for-newcomers.plan");
+}
+
+/// Its owner, a third member, began afresh (S9, R11).
+#[test]
+fn quarantine_outlasts_a_release_that_runs_out() {
+    holds("quarantined-and-released-in-vain.plan");
+}

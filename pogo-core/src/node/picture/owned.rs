@@ -76,15 +76,15 @@ impl Node {
         }
     }
 
-    /// Whoever held a quarantined child back, or released it to this member, says no more of it, as where a
-    /// drain has no time: should it be started here next, the quarantine goes on (R11).
+    /// Whoever held a quarantined child back, or released it, says no more of it, as where a drain has no
+    /// time: should it be started here next, the quarantine goes on (R11).
     fn inherit_failures(&mut self, id: &ChildId, by: BootId) {
         let Some(child) = self.children.get(id) else { return };
         let Some(Seen { report, .. }) = child.report_by(by) else { return };
         let waits = match &report.phase {
-            ReportPhase::Released { to, .. } => *to == self.boot,
-            // A member may end before it has published its release.
-            ReportPhase::Moving { .. }
+            // A release may run out, and a member may end before it has published one.
+            ReportPhase::Released { .. }
+            | ReportPhase::Moving { .. }
             | ReportPhase::Backoff { .. }
             | ReportPhase::Quarantined { .. } => true,
             ReportPhase::Starting

@@ -25,7 +25,7 @@ impl Node {
         let former = self.children.get_mut(id).and_then(|child| child.former.take());
         let Some(child) = self.children.get(id) else { return };
         let Some((spec, version)) = child.wanted() else { return };
-        let released = released_to(child, self.boot).filter(|report| report.version == version);
+        let released = last_release(child, self.boot).filter(|report| report.version == version);
         let mut local = Local::new(version, Arc::clone(spec), &self.config.restart, self.now.mono);
         local.returns = self.tenure.returns();
         let mut waits = former.and_then(|former| former.bear_on(&mut local, self.now.mono));
@@ -290,14 +290,14 @@ impl Node {
     }
 }
 
-/// The report that gives the child to `me`, if one does.
-fn released_to(child: &Child, me: BootId) -> Option<&Report> {
+/// The report that gives the child to `me`, or else one that gave it to another member in vain.
+fn last_release(child: &Child, me: BootId) -> Option<&Report> {
     child
         .reports
         .iter()
         .map(|seen| &seen.report)
-        .filter(|report| report.released_to() == Some(me))
-        .max_by_key(|report| lineage_of(report))
+        .filter(|report| report.released_to().is_some())
+        .max_by_key(|report| (report.released_to() == Some(me), lineage_of(report)))
 }
 
 /// The newest state that waits for an instance. A release names it whomever it is to: that member
