@@ -85,6 +85,11 @@ impl ViewDiff {
         }
     }
 
+    /// Whether a snapshot is being read of a store that came back empty or older.
+    pub(crate) fn is_rolled_back(&self) -> bool {
+        self.marks.as_ref().is_some_and(|marks| marks.rolled_back)
+    }
+
     /// Whether a snapshot is being read that has not named this member so far.
     pub fn lacks(&self, boot: BootId) -> bool {
         self.marks.as_ref().is_some_and(|marks| !marks.members.contains(&boot))

@@ -1291,3 +1291,9 @@ fn writes_that_have_lost_their_peers_go_to_newcomers_once() {
 fn quarantine_outlasts_a_release_that_runs_out() {
     holds("quarantined-and-released-in-vain.plan");
 }
+
+/// The survivor took what was left for it for older news, and no loss was told (S20, R9).
+#[test]
+fn state_below_one_that_the_store_has_lost_is_absorbed() {
+    holds("restored-store-and-a-newcomer-gives-way.plan");
+}

@@ -61,7 +61,7 @@ impl Scene<'_> {
     }
 
     /// Whether others may have taken the child over while this member was out of its quorum, so
-    /// that what it holds of it is worth nothing. A start that is prepared is given up as soon as the quorum is
+    /// that what it holds of it is worth nothing. A start that is prepared is given up where it finds the quorum
     /// gone: it would be listed as starting for as long as that lasts (R17).
     pub(super) fn may_run_elsewhere(&self, local: &Local) -> bool {
         let needs_quorum = matches!(self.bond(&local.spec), Some(Bond::Quorum { .. }));

@@ -128,6 +128,7 @@ impl Node {
             }
             DropWhy::NotTakenUp => {
                 self.departure.note_left_behind(id);
+                self.resume_quarantine(id);
                 "released, but not taken up"
             }
             DropWhy::Superseded => "dropped: another instance survives",
@@ -143,6 +144,15 @@ impl Node {
             DropWhy::Cordoned => "dropped: cordoned before its claim was granted",
         };
         self.drop_local(id, note);
+    }
+
+    /// A child that was released from its quarantine in vain is in it again, should it begin here next (R11).
+    fn resume_quarantine(&mut self, id: &ChildId) {
+        let policy = &self.config.restart;
+        let local = self.children.get_mut(id).and_then(|child| child.local.as_mut());
+        if let Some(local) = local.filter(|local| local.failures.is_excessive(policy)) {
+            local.phase = Phase::Quarantined { until: self.now.mono + policy.quarantine_retry };
+        }
     }
 
     /// Nothing of the child is left here; whether it starts anew is decided afresh.

@@ -31,6 +31,14 @@ impl Node {
             self.absolve(boot);
         }
         let is_new = !self.members.is_live(boot);
+        let has_joined = |it: &Member| it.info.status != MemberStatus::Joining;
+        if boot != self.boot
+            && info.status == MemberStatus::Joining
+            && self.members.get(boot).is_some_and(has_joined)
+        {
+            // It joins again, and the end of its former stay was never heard here (R17).
+            self.note_lost(&info.id, DownReason::Failed);
+        }
         let kept = self.keeps(boot);
         let change = self.members.upsert(info);
         self.after_member_change(boot, change);

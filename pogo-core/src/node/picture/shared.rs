@@ -127,6 +127,14 @@ impl Node {
                 // A store that was put back to an older copy shows state that has been used (R9).
                 let record = Record { stamp: known, value: None };
                 self.outbox.put_fact(state_key(id), record);
+            } else if known > record.stamp
+                && child.state.is_none()
+                && self.session.diff.is_rolled_back()
+            {
+                // What it has lost was left for an instance, and is not put back. Who never saw that may
+                // stamp the next one below it.
+                child.state_stamp = Some(Box::new(record.stamp));
+                child.is_state_used = true;
             }
             return Ok(());
         }

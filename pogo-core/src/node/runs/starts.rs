@@ -25,7 +25,7 @@ impl Node {
         let former = self.children.get_mut(id).and_then(|child| child.former.take());
         let Some(child) = self.children.get(id) else { return };
         let Some((spec, version)) = child.wanted() else { return };
-        let released = last_release(child, self.boot).filter(|report| report.version == version);
+        let released = last_release(child, version, self.boot);
         let mut local = Local::new(version, Arc::clone(spec), &self.config.restart, self.now.mono);
         local.returns = self.tenure.returns();
         let mut waits = former.and_then(|former| former.bear_on(&mut local, self.now.mono));
@@ -290,13 +290,13 @@ impl Node {
     }
 }
 
-/// The report that gives the child to `me`, or else one that gave it to another member in vain.
-fn last_release(child: &Child, me: BootId) -> Option<&Report> {
+/// The report that gives this version to `me`, or else one that gave it to another member in vain.
+fn last_release(child: &Child, version: Version, me: BootId) -> Option<&Report> {
     child
         .reports
         .iter()
         .map(|seen| &seen.report)
-        .filter(|report| report.released_to().is_some())
+        .filter(|report| report.version == version && report.released_to().is_some())
         .max_by_key(|report| (report.released_to() == Some(me), lineage_of(report)))
 }
 

@@ -174,3 +174,26 @@ fn quarantine_goes_with_a_child_whose_member_leaves_before_it_has_released_it() 
         assert!(matches!(solo.status(&Solo::child_of("a")), Some(Status::Quarantined { .. })));
     }
 }
+
+#[test]
+fn quarantine_goes_on_at_a_third_member_where_its_release_runs_out() {
+    let phase = ReportPhase::Released { to: boot("c"), lineage: None };
+    let solo = taker(Report { phase, ..released_after(&no()) }, &Config::default());
+    assert!(solo.started.is_empty());
+    assert!(matches!(solo.status(&Solo::child_of("a")), Some(Status::Quarantined { .. })));
+}
+
+#[test]
+fn quarantine_goes_on_where_the_member_that_was_to_take_it_dies() {
+    let (mut solo, child) = (Solo::new(), Solo::child_of("b"));
+    solo.start(spec(&child)).unwrap();
+    fail_until(&mut solo, &child, &no(), Timestamp::ZERO + MINUTE * 11);
+    let tried = solo.started.len();
+    solo.join("b");
+    solo.want("b", &child);
+    solo.down("b", DownReason::Failed);
+    solo.advance(MINUTE);
+    assert_eq!(solo.started.len(), tried);
+    solo.advance(MINUTE * 2);
+    assert_eq!(solo.started.len(), tried + 1);
+}

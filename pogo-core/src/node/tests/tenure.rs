@@ -269,6 +269,18 @@ fn lost_member_that_is_back_is_waited_for_while_it_joins() {
     assert_eq!(solo.started.len(), 1, "it owns nothing, and runs nothing");
 }
 
+/// Over gossip the end of one stay and the beginning of the next may come as one change.
+#[test]
+fn member_that_joins_again_is_waited_for_though_its_end_was_never_heard() {
+    let child = Solo::child_of_then_a("e");
+    let mut solo = Solo::five(&child);
+    let all = ["a", "b", "c", "d", "e"];
+    solo.hear_for(WINDOW * 3, &all);
+    solo.event(membership::Event::MemberUp(info("e", MemberStatus::Joining)));
+    solo.hear_for(WINDOW * 3, &all);
+    assert!(matches!(solo.pending(&child), Some(PendingReason::HolderMayRun { .. })));
+}
+
 #[test]
 fn wait_begins_anew_where_a_member_sees_the_lost_one_again() {
     let child = Solo::child_of_then_a("e");
