@@ -103,13 +103,13 @@ impl World {
     }
 
     /// A member that dies strikes every child that it has announced as starting, also one that still waits for its
-    /// claim, and of which no run is seen.
+    /// claim, and of which no run is seen. Where the claim was denied, the others may not have heard that yet.
     fn strike_announced(&mut self, name: &MemberName) {
         let Some(boot) = self.picture.hosts.get(name).map(|host| host.boot) else { return };
-        let Some((_, up)) = self.process(name) else { return };
-        let children = up.node.inspect().children(Listing::Global);
-        let announced = children
-            .into_iter()
+        let ups = self.hosts.values().filter_map(|host| host.up.as_ref());
+        let announced = ups
+            .filter(|up| up.node.inspect().members().iter().any(|it| it.id.boot == boot))
+            .flat_map(|up| up.node.inspect().children(Listing::Global))
             .filter(|it| it.member.as_ref() == Some(name) && it.status == Status::Starting);
         for child in announced {
             self.picture.strikes.entry(child.id).or_default().insert(boot);

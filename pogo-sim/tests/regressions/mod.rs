@@ -1297,3 +1297,9 @@ fn quarantine_outlasts_a_release_that_runs_out() {
 fn state_below_one_that_the_store_has_lost_is_absorbed() {
     holds("restored-store-and-a-newcomer-gives-way.plan");
 }
+
+/// The others had its report and not yet its withdrawal; the harness counted no strike (L1, R11).
+#[test]
+fn death_strikes_what_others_still_see_starting() {
+    holds("dies-as-its-claim-is-denied.plan");
+}
