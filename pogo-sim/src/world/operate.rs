@@ -24,6 +24,9 @@ const MOMENT: Duration = Duration::from_secs(2);
 /// How often seeds that never answered are dialled (R12).
 const SEEDS_DIALLED: Duration = Duration::from_secs(10);
 
+/// Over slower ways than this a member that stops may end before its leave has arrived.
+const SLOW_LEAVE: Duration = Duration::from_millis(500);
+
 impl World {
     /// Makes the hosts that a plan boots and puts its operations on the agenda.
     pub(super) fn take_plan(&mut self, plan: &Plan) {
@@ -142,6 +145,10 @@ impl World {
         let Some(host) = self.picture.hosts.get(name) else { return false };
         let begins = host.joined && !host.leaving;
         if begins {
+            // Where its leave does not come through, the others see a death.
+            if self.picture.divided || self.picture.delay > SLOW_LEAVE {
+                self.strike_announced(name);
+            }
             self.see(Fact::Leaving { host: name.clone(), deadline });
         }
         begins

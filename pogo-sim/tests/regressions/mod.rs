@@ -1303,3 +1303,9 @@ fn state_below_one_that_the_store_has_lost_is_absorbed() {
 fn death_strikes_what_others_still_see_starting() {
     holds("dies-as-its-claim-is-denied.plan");
 }
+
+/// Their leaves never came through, so the others saw deaths; the harness counted no strike (L1, R11).
+#[test]
+fn stop_that_is_not_heard_strikes_like_a_death() {
+    holds("stops-unheard-while-it-starts.plan");
+}
