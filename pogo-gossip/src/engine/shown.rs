@@ -187,7 +187,17 @@ impl<A: Address> Engine<A> {
     /// Tells the sessions of changes to the records of a peer that is shown, this one included.
     pub(super) fn announce(&mut self, peer: PeerId, mut updates: Vec<(OwnedKey, Option<Bytes>)>) {
         updates.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let mut updates = updates.into_iter().peekable();
+        // A status comes behind the reports that it has come with: who hears that a member drains starts what
+        // that one does not report (R23).
+        let is_status = |(key, value): &mut (OwnedKey, Option<Bytes>)| {
+            let known = self.shown.member(&key.scope, key.boot).filter(|_| key.key.is_none());
+            known.is_some_and(|known| match value.as_deref().and_then(Stay::decode) {
+                Some(Stay::Here(info)) => known.peer == peer && known.info.id == info.id,
+                Some(Stay::Failed) | None => false,
+            })
+        };
+        let statuses: Vec<_> = updates.extract_if(.., is_status).collect();
+        let mut updates = updates.into_iter().chain(statuses).peekable();
         while let Some((OwnedKey { scope, boot, key }, value)) = updates.next() {
             let Some(key) = key else {
                 let was_announced = self.is_announced(peer, &scope, boot);

@@ -1309,3 +1309,9 @@ fn death_strikes_what_others_still_see_starting() {
 fn stop_that_is_not_heard_strikes_like_a_death() {
     holds("stops-unheard-while-it-starts.plan");
 }
+
+/// The status was told first, and the next owner began the child beside it (S7, R23).
+#[test]
+fn status_is_told_behind_the_reports_that_it_came_with() {
+    holds("gossip-drain-is-told-with-its-reports.plan");
+}
