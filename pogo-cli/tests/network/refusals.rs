@@ -167,7 +167,7 @@ struct Trio {
 
 impl Trio {
     /// The last one is reached by the port `front`; it waits for the others, so that all links go that way.
-    fn new(lan: Lan, front: u16) -> Self {
+    fn new(lan: Lan, front: u16, preset: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let key = folder.path().join("pogo.key");
         fs::write(&key, "5e".repeat(32)).expect("a key");
@@ -176,7 +176,7 @@ impl Trio {
             let last = format!("{}:{front}", Lan::address(2));
             let way = if at == 2 { format!("advertise={last}") } else { format!("seeds={last}") };
             let (address, key) = (Lan::address(at), key.display());
-            let backend = format!("gossip://{address}:{PORT}?{way}&key={key}&preset=local");
+            let backend = format!("gossip://{address}:{PORT}?{way}&key={key}&preset={preset}");
             let spans = file(at);
             let args = [OsStr::new("--spans"), spans.as_os_str()];
             let name = format!("m{at}");
@@ -213,15 +213,16 @@ impl Trio {
     }
 }
 
+/// With `preset=lan` a silent member is suspected for three seconds before it is dead, which leaves a busy machine room.
 #[test]
 fn killed_member_is_noticed_at_once() {
-    let mut trio = Trio::new(Lan::new(3), PORT);
+    let mut trio = Trio::new(Lan::new(3), PORT, "lan");
     let killed = now();
     trio.agents[2].process.kill().expect("it runs");
     trio.runs_all_on(&[0, 1]);
     let took = trio.spans.last_change().saturating_sub(killed);
     println!("the last child ran again after {took:?}");
-    assert!(took < DETECTION / 2, "{took:?}");
+    assert!(took < Duration::from_secs(3), "{took:?}");
 }
 
 /// Something in front of an agent that passes on streams, and no datagrams.
@@ -282,7 +283,7 @@ fn member_behind_a_proxy_that_is_down_for_2_s_is_not_held_to_be_dead() {
     let at = |port| SocketAddr::from((Lan::address(2), port));
     let (before, behind) = (at(front), at(PORT));
     let proxy = lan.machine(2).inside(move || Proxy::open(before, behind));
-    let mut trio = Trio::new(lan, front);
+    let mut trio = Trio::new(lan, front, "local");
 
     let began = now();
     trio.lan.machine(2).inside(move || proxy.close());
