@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo_core::{
-    membership::{MemberStatus, MembershipError, PutOutcome},
+    membership::{Event, MemberStatus, MembershipError, PutOutcome},
     node::{Answer, MembershipRequest},
     record::{Key, Record, Stage, Stamp},
 };
@@ -289,4 +289,21 @@ fn read_on_a_link_that_breaks_is_answered_over_the_next() {
     net.run(Duration::from_millis(200));
     let (_, answer) = net.hosts[0].answers.get(&get).expect("an answer");
     assert!(matches!(answer, Answer::Got(_)), "{answer:?}");
+}
+
+/// Who hears that a member drains starts what that one does not report (R23).
+#[test]
+fn status_is_told_behind_the_reports_that_came_with_it() {
+    let mut net = Net::formed(2);
+    net.run(Duration::from_secs(2));
+    let since = net.now;
+    net.request(0, publish("report/a", Some("v")));
+    net.request(0, MembershipRequest::SetStatus(MemberStatus::Draining));
+    net.lose_link(0);
+    net.run(Duration::from_millis(500));
+    let told = net.told(1, since);
+    let [(reported, Event::Owned(..)), (drained, Event::MemberUp(info))] = &told[..] else {
+        panic!("{told:?}")
+    };
+    assert_eq!((drained, &info.status), (reported, &MemberStatus::Draining), "as one change");
 }
