@@ -7,7 +7,7 @@ use std::{
 };
 
 use pogo_core::{
-    id::{BootId, ChildId, FencingToken, MemberName, RunId},
+    id::{BootId, ChildId, FencingToken, MemberName, RequestId, RunId},
     membership::MemberStatus,
     record::Stamp,
     spec::Exclusivity,
@@ -18,6 +18,9 @@ use crate::{
     fact::{Fact, Started},
     plan::{ChildPlan, Stop},
 };
+
+/// What a request wants of a child; `None` terminates it.
+type Change = (ChildId, Option<ChildPlan>);
 
 /// The state of a cluster as the facts tell it.
 #[derive(Debug, Clone, Default)]
@@ -63,6 +66,8 @@ pub struct Picture {
     pub cordoned: BTreeMap<MemberName, Timestamp>,
     /// When something last went wrong or ended going wrong.
     pub disturbed: Timestamp,
+    /// What the requests change that have no answer yet.
+    pub open: BTreeMap<(MemberName, RequestId), Vec<Change>>,
 }
 
 /// A process.
@@ -203,6 +208,22 @@ impl Picture {
         })
     }
 
+    /// The changes that may take effect with a fact: as they are asked for, or, held up, only as they are answered.
+    pub(crate) fn changes_by<'a>(&'a self, fact: &'a Fact) -> &'a [Change] {
+        match fact {
+            Fact::Asked { changes, .. } => changes,
+            Fact::Replied { host, request, .. } => {
+                self.open.get(&(host.clone(), *request)).map_or(&[], Vec::as_slice)
+            }
+            _ => &[],
+        }
+    }
+
+    /// Whether a change of the child has no answer yet.
+    pub(crate) fn is_being_changed(&self, child: &ChildId) -> bool {
+        self.open.values().flatten().any(|(changed, _)| changed == child)
+    }
+
     /// The children that have more than one instance.
     pub fn doubled(&self) -> impl Iterator<Item = (&ChildId, &[Instance])> {
         self.instances
@@ -224,6 +245,20 @@ impl Picture {
         self.apply_to_process(now, fact);
         self.apply_to_feed(now, fact);
         self.apply_to_instance(now, fact);
+        self.apply_to_requests(fact);
+    }
+
+    fn apply_to_requests(&mut self, fact: &Fact) {
+        match fact {
+            Fact::Asked { host, request, changes, .. } => {
+                self.open.insert((host.clone(), *request), changes.clone());
+            }
+            Fact::Replied { host, request, .. } => {
+                self.open.remove(&(host.clone(), *request));
+            }
+            Fact::Crashed { host, .. } => self.open.retain(|(asked, _), _| asked != host),
+            _ => {}
+        }
     }
 
     fn apply_to_cluster(&mut self, now: Timestamp, fact: &Fact) {

@@ -161,6 +161,12 @@ impl<L: Law> World<L> {
         self.see(&Fact::Asked { host, request, what, changes: vec![(child(), wanted)] })
     }
 
+    /// Member `a` answers that.
+    pub(super) fn answers(&mut self) -> Result<(), Violation> {
+        let (host, request, what) = (name("a"), RequestId::new(1), String::new());
+        self.see(&Fact::Replied { host, request, what })
+    }
+
     /// Every node knows the child by this record and owner, and lists it on `on` if it is live.
     pub(super) fn all_know(&mut self, record: Option<(Stamp, bool)>, on: &str) {
         let known = Known { record, owner: Some(name(on)) };

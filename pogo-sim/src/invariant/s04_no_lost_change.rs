@@ -1,18 +1,20 @@
 //! S4: an accepted change is never lost: at rest every member knows a record at or above the one
 //! that was accepted, and a child that must be present is.
 //!
-//! The mark of a temporary child's start is no part of its change, even where the answering member has it
-//! already: one that was never acknowledged may be lost, and has begun nothing (R5).
+//! The marks of a temporary child are no part of its change, even where the answering member has them
+//! already. One that was never acknowledged may be lost: that of its start has begun nothing, and without
+//! that of its end it has ended with its member all the same (R5).
 
 use pogo_core::{
     id::ChildId,
     record::{Stage, Stamp},
+    spec::Restart,
     time::Timestamp,
 };
 
 use super::{Law, Violation};
 use crate::{
-    oracle::{Expected, Outcome},
+    oracle::{Change, Expected, Outcome},
     rest::Rest,
 };
 
@@ -23,7 +25,7 @@ impl NoLostChange {
     fn judge(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
         let accepted =
             rest.oracle.changes(child).iter().filter_map(|change| match change.outcome {
-                Outcome::Accepted { stamp, .. } => stamp.map(unspent),
+                Outcome::Accepted { stamp, .. } => stamp.map(|stamp| unmarked(change, stamp)),
                 Outcome::Refused | Outcome::Unknown => None,
             });
         let highest = accepted.max();
@@ -48,8 +50,9 @@ impl NoLostChange {
     }
 }
 
-fn unspent(stamp: Stamp) -> Stamp {
-    if matches!(stamp.stage, Stage::Spent(_)) {
+fn unmarked(change: &Change, stamp: Stamp) -> Stamp {
+    let is_temporary = change.wanted.is_some_and(|plan| plan.restart == Restart::Temporary);
+    if is_temporary || matches!(stamp.stage, Stage::Spent(_)) {
         Stamp { stage: Stage::Live, ..stamp }
     } else {
         stamp
@@ -97,10 +100,17 @@ mod tests {
     }
 
     #[test]
-    fn mark_of_a_start_may_be_lost_and_that_of_a_completion_not() {
-        for (stage, holds) in [(Stage::Spent(boot("a")), true), (Stage::Done, false)] {
+    fn marks_of_a_temporary_child_may_be_lost_and_the_completion_of_another_not() {
+        for (restart, stage, holds) in [
+            (Restart::Temporary, Stage::Spent(boot("a")), true),
+            (Restart::Temporary, Stage::Done, true),
+            (Restart::Transient, Stage::Done, false),
+        ] {
             let mut world = World::of(NoLostChange, &["a"]);
-            world.accepts(Some(ChildPlan::default()), Stamp { stage, ..stamp(5) });
+            world.accepts(
+                Some(ChildPlan { restart, ..ChildPlan::default() }),
+                Stamp { stage, ..stamp(5) },
+            );
             world.all_know(Some((stamp(5), true)), "a");
             assert_eq!(world.rests().is_ok(), holds);
         }

@@ -13,7 +13,8 @@
 //! the end of one that does not heed that. One that it has not told to stop breaks the law.
 //!
 //! A restart in place begins nothing: where there were two before, R8 settles it. Nor does what a
-//! child asks for whose successor is to start before it stops (R7).
+//! child asks for whose successor is to start before it stops (R7), nor the move of one of two to a
+//! member that cannot have heard of the other.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -111,7 +112,12 @@ impl Overlap {
             && due <= decided + self.view_settle / 50
             && due <= other.since + on_its_way
             && other.stopping != Some("moving");
+        let is_handed_on = is_unheard(other.since)
+            && picture.last.get(&started.child).is_some_and(|last| {
+                last.boot != other.boot && is_passed_on_beside(now, last, other, on_its_way)
+            });
         let is_apart = keeps
+            || is_handed_on
             || just_met
             || is_held_up
             || !newer.sees_member(other.boot)
@@ -119,6 +125,12 @@ impl Overlap {
             || ran_out;
         is_outrun || (trouble && is_apart)
     }
+}
+
+/// Whether an instance was stopped just now to go on elsewhere, when `other` was there already.
+fn is_passed_on_beside(now: Timestamp, last: &Instance, other: &Instance, way: Duration) -> bool {
+    matches!(last.stopping, Some("moving" | "replaced" | "supervisor stopped"))
+        && last.told.is_some_and(|at| other.since <= at && now <= at + last.plan.grace + way)
 }
 
 impl Law for Overlap {
@@ -197,6 +209,22 @@ mod tests {
         assert!(world.starts("b", 1).is_err());
         world.loses("b", "a");
         world.starts("b", 1).unwrap();
+    }
+
+    #[test]
+    fn one_of_two_moves_on_within_its_side_of_a_division() {
+        for (taken_at, holds) in [(3, true), (30, false)] {
+            let mut world = world();
+            world.starts("a", 1).unwrap();
+            world.see(&Fact::Cut(Vec::new())).unwrap();
+            world.at(3);
+            world.loses("b", "a");
+            world.starts("b", 1).unwrap();
+            world.stops("a", 1).unwrap();
+            world.exits("a", 1).unwrap();
+            world.at(taken_at);
+            assert_eq!(world.starts("c", 1).is_ok(), holds);
+        }
     }
 
     #[test]

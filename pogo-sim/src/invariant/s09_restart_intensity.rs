@@ -193,7 +193,8 @@ impl RestartIntensity {
                 });
             }
             // Its holder may know of a change, and drop it, before the next one does.
-            Fact::Asked { changes, .. } => {
+            Fact::Asked { .. } | Fact::Replied { .. } => {
+                let changes = picture.changes_by(fact);
                 self.quarantined.retain(|id, _| changes.iter().all(|(changed, _)| changed != id));
             }
             Fact::Stopped { .. } => {}

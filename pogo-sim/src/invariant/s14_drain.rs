@@ -1,6 +1,7 @@
 //! S14: a member that leaves has nothing left when it is gone, says truly what became of its
 //! children, and takes no longer than it was given. Time counts for a process only while it goes on:
-//! one that stands still ends nothing; and of one that is left for good nothing more is told.
+//! one that stands still ends nothing; and of one that is left for good nothing more is told. A child
+//! that a client changes meanwhile need not be named, nor one whose earlier change is held up until then.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,7 +38,7 @@ pub(super) struct Drain {
     handover: Duration,
     slack: Duration,
     leavers: BTreeMap<MemberName, Leaver>,
-    /// When clients last asked for the end of each child: its holder may hear of that only as it leaves.
+    /// When the end of each child was last asked for or answered: its holder may hear of that only as it leaves.
     terminated: BTreeMap<ChildId, Timestamp>,
 }
 
@@ -100,7 +101,7 @@ impl Drain {
         };
         let named = named.concat();
         let mut hidden = leaver.ran.iter().filter(|child| gave_up(child) && !named.contains(child));
-        match hidden.next() {
+        match hidden.find(|child| !picture.is_being_changed(child)) {
             Some(child) => self.broken(Some(child), format_args!("{host} hides what became of it")),
             None => Ok(()),
         }
@@ -113,12 +114,13 @@ impl Law for Drain {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        if self.leavers.is_empty() && !matches!(fact, Fact::Leaving { .. } | Fact::Asked { .. }) {
+        let changes = picture.changes_by(fact);
+        if self.leavers.is_empty() && changes.is_empty() && !matches!(fact, Fact::Leaving { .. }) {
             return Ok(());
         }
         match fact {
             Fact::Leaving { host, deadline } => self.begin(now, host, *deadline, picture),
-            Fact::Asked { changes, .. } => {
+            Fact::Asked { .. } | Fact::Replied { .. } => {
                 let ended = changes.iter().filter(|(_, wanted)| wanted.is_none());
                 self.terminated.extend(ended.map(|(child, _)| (child.clone(), now)));
                 for leaver in self.leavers.values_mut() {
@@ -207,6 +209,29 @@ mod tests {
         assert!(world.see(&drained(&[])).is_err());
         world.asks(None).unwrap();
         world.see(&drained(&[])).unwrap();
+    }
+
+    #[test]
+    fn termination_from_before_the_drain_excuses_only_where_it_was_held_up_until_then() {
+        for (answered, holds) in [(Some(1), false), (Some(4), true), (None, true)] {
+            let law = Drain::new(Duration::from_secs(10), Duration::ZERO);
+            let mut world = World::of(law, &["a", "b"]);
+            world.asks(None).unwrap();
+            if answered == Some(1) {
+                world.answers().unwrap();
+            }
+            world.at(2);
+            world.starts("a", 1).unwrap();
+            world.readies("a", 1).unwrap();
+            world.see(&Fact::Leaving { host: name("a"), deadline: None }).unwrap();
+            world.stops("a", 1).unwrap();
+            world.exits("a", 1).unwrap();
+            world.at(4);
+            if answered == Some(4) {
+                world.answers().unwrap();
+            }
+            assert_eq!(world.see(&drained(&[])).is_ok(), holds, "{answered:?}");
+        }
     }
 
     #[test]

@@ -18,7 +18,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
-    id::{BootId, ChildId, MemberName, RequestId},
+    id::{BootId, ChildId},
     spec::Restart,
     time::Timestamp,
 };
@@ -80,16 +80,13 @@ pub(super) struct HandedOver {
     in_flight: Duration,
     view_settle: Duration,
     lineages: BTreeMap<ChildId, Lineage>,
-    /// The terminations that have no answer yet.
-    terminating: BTreeMap<(MemberName, RequestId), ChildId>,
 }
 
 impl HandedOver {
     /// What went wrong bears on states for `known_after`; who restarts a child knows a state `in_flight`
     /// after it was handed over.
     pub(super) fn new(known_after: Duration, in_flight: Duration) -> Self {
-        let (lineages, terminating) = (BTreeMap::new(), BTreeMap::new());
-        Self { known_after, in_flight, view_settle: Duration::MAX, lineages, terminating }
+        Self { known_after, in_flight, view_settle: Duration::MAX, lineages: BTreeMap::new() }
     }
 
     /// The same where views have no longer than this to settle.
@@ -259,16 +256,10 @@ impl Law for HandedOver {
                     lineage.lose(picture.hosts.get(host).map(|host| host.boot));
                 }
             }
-            Fact::Asked { host, request, changes, .. } => {
-                for (child, _) in changes.iter().filter(|(_, wanted)| wanted.is_none()) {
-                    self.terminating.insert((host.clone(), *request), child.clone());
+            Fact::Asked { .. } | Fact::Replied { .. } => {
+                let changes = picture.changes_by(fact).iter();
+                for (child, _) in changes.filter(|(_, wanted)| wanted.is_none()) {
                     self.on_termination(now, child.clone());
-                }
-            }
-            // It may have taken effect only now.
-            Fact::Replied { host, request, .. } => {
-                if let Some(child) = self.terminating.remove(&(host.clone(), *request)) {
-                    self.on_termination(now, child);
                 }
             }
             _ => {}
@@ -534,8 +525,7 @@ mod tests {
             let mut world = world();
             world.asks(None).unwrap();
             world.at(20);
-            let (host, request, what) = (name("a"), RequestId::new(1), String::new());
-            world.see(&Fact::Replied { host, request, what }).unwrap();
+            world.answers().unwrap();
             world.at(stops_at);
             hands_over(&mut world, "a", 1, 7);
             assert_eq!(begins(&mut world, "b", 1, None).is_ok(), holds, "at {stops_at} s");

@@ -4,10 +4,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use pogo_core::{
-    id::{ChildId, MemberName, RequestId},
-    time::Timestamp,
-};
+use pogo_core::{id::ChildId, time::Timestamp};
 
 use super::{Law, Violation};
 use crate::{
@@ -31,8 +28,6 @@ pub(super) struct NoHarm {
     known_after: Duration,
     window: Duration,
     asked: BTreeMap<ChildId, Asked>,
-    /// What is not answered yet: a change may be held up, and takes effect when it is accepted.
-    open: BTreeMap<(MemberName, RequestId), Vec<ChildId>>,
     /// When any member's view, or its stay, last changed.
     shifted: Timestamp,
     /// When each child last had two instances.
@@ -54,7 +49,6 @@ impl NoHarm {
             known_after,
             window,
             asked: BTreeMap::new(),
-            open: BTreeMap::new(),
             shifted: Timestamp::ZERO,
             doubled: BTreeMap::new(),
         }
@@ -70,8 +64,8 @@ impl NoHarm {
     ) -> bool {
         let asked = self.asked.get(child);
         // Its start may have waited for as long as the change does.
-        let is_open = self.open.values().flatten().any(|other| other == child)
-            && asked.is_some_and(|it| one.held <= it.last);
+        let is_open =
+            picture.is_being_changed(child) && asked.is_some_and(|it| one.held <= it.last);
         let asked_since = is_open
             || asked.is_some_and(|it| one.since <= it.last + self.in_flight + picture.delay * 4);
         let trouble = picture.divided
@@ -107,9 +101,7 @@ impl Law for NoHarm {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         match fact {
-            Fact::Asked { host, request, changes, .. } => {
-                let children = changes.iter().map(|(child, _)| child.clone()).collect();
-                self.open.insert((host.clone(), *request), children);
+            Fact::Asked { changes, .. } => {
                 for (child, wanted) in changes {
                     let first = !self.asked.contains_key(child);
                     let asked = self.asked.entry(child.clone()).or_default();
@@ -118,12 +110,11 @@ impl Law for NoHarm {
                     asked.last = now;
                 }
             }
-            Fact::Replied { host, request, .. } => {
-                for child in self.open.remove(&(host.clone(), *request)).unwrap_or_default() {
-                    self.asked.entry(child).or_default().last = now;
+            Fact::Replied { .. } => {
+                for (child, _) in picture.changes_by(fact) {
+                    self.asked.entry(child.clone()).or_default().last = now;
                 }
             }
-            Fact::Crashed { host, .. } => self.open.retain(|(asked, _), _| asked != host),
             // A draining member is in no view any more, but counts for a quorum until it is gone.
             Fact::Sees { status: None, .. }
             | Fact::Views { .. }
@@ -220,8 +211,7 @@ mod tests {
             reason: "replaced",
         };
         assert!(world.see(&told).is_err(), "it began after that change");
-        let (host, request, what) = (name("a"), RequestId::new(1), String::new());
-        world.see(&Fact::Replied { host, request, what }).unwrap();
+        world.answers().unwrap();
         world.see(&told).unwrap();
     }
 

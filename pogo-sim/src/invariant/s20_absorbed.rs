@@ -132,8 +132,8 @@ impl Law for Absorbed {
             }
             Fact::Crashed { .. } | Fact::Abandoned { .. } => self.lost = Some(now),
             Fact::HandoverLost { child, .. } => drop(self.owed.remove(child)),
-            Fact::Asked { changes, .. } => {
-                for (child, _) in changes {
+            Fact::Asked { .. } | Fact::Replied { .. } => {
+                for (child, _) in picture.changes_by(fact) {
                     self.owed.remove(child);
                     self.asked.insert(child.clone(), now);
                 }

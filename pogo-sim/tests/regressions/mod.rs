@@ -1315,3 +1315,33 @@ fn stop_that_is_not_heard_strikes_like_a_death() {
 fn status_is_told_behind_the_reports_that_it_came_with() {
     holds("gossip-drain-is-told-with-its-reports.plan");
 }
+
+/// Its successor was given the state that had been used (S16, R9).
+#[test]
+fn state_that_could_not_be_marked_as_used_is_not_given_again() {
+    holds("gossip-used-state-is-not-marked.plan");
+}
+
+/// There were two before, and the taker cannot have heard of the other (S7).
+#[test]
+fn one_of_two_instances_may_move_within_its_side() {
+    holds("one-of-two-moves-within-its-side.plan");
+}
+
+/// It is gone, and the drain has nothing to say of it (S14).
+#[test]
+fn child_whose_termination_was_held_up_is_not_named_by_a_drain() {
+    holds("gossip-termination-lands-in-a-drain.plan");
+}
+
+/// It was called present, and no other member had it (B0, R3).
+#[test]
+fn retry_that_is_refused_for_its_clock_is_not_accepted() {
+    holds("gossip-retry-is-refused-for-its-clock.plan");
+}
+
+/// It is spent by a member that is gone, which is as good (S4, R5).
+#[test]
+fn end_of_a_temporary_child_is_no_part_of_its_start() {
+    holds("store-loses-the-end-of-a-temporary-child.plan");
+}

@@ -223,6 +223,12 @@ impl Child {
         self.state.max(self.local.as_ref().and_then(|local| local.missing))
     }
 
+    /// What a release names that has no new state. While the backend lacks the mark that one was used here, that is
+    /// the next, which nobody wrote: the successor is to take nothing older (R9).
+    pub(in crate::node) fn state_to_pass_on(&self) -> Option<Lineage> {
+        self.unused_state().or_else(|| self.is_state_used.then(|| self.last_lineage.next()))
+    }
+
     /// Whether the state of this stamp has been used here, or something newer is known.
     pub(in crate::node) fn is_past_state(&self, stamp: Stamp) -> bool {
         let known = self.state_stamp.as_deref();

@@ -323,9 +323,11 @@ impl Node {
 
     pub(in crate::node) fn on_change_refused(&mut self, id: &ChangeId, error: &MembershipError) {
         let known = self.known_stamp(&id.child);
+        let is_own = known.is_some_and(|stamp| stamp.version.author == self.boot);
         let Some(open) = self.current(id) else { return };
-        if open.is_repeat {
-            // Nothing new was to be written, so the answer is what is known here.
+        if open.is_repeat && !is_own {
+            // Nothing new was to be written, and it has come from another member: the answer is what is known
+            // here. What this one wrote nobody else may have.
             (open.is_repeat, open.in_flight) = (false, false);
             open.shared = known;
             return self.advance(&id.child);

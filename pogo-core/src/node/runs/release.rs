@@ -27,13 +27,14 @@ impl Node {
             }
             state => state,
         };
+        let stays = matches!(then, AfterExport::Restart) && !self.is_leaving();
         let Some(child) = self.children.get_mut(id) else { return };
         // A child that was terminated meanwhile has no next start.
         let state = state.filter(|_| child.wanted().is_some());
         let Some(state) = state else {
             // State that no attempt has used yet is still where it was; or what stands there was used, and
             // the one that should have followed it is missing.
-            let unused = child.unused_state();
+            let unused = if stays { child.unused_state() } else { child.state_to_pass_on() };
             return self.after_export(id, then, unused);
         };
         let lineage = child.last_lineage.next();

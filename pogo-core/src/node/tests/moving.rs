@@ -87,6 +87,22 @@ fn state_is_written_before_the_child_is_released() {
 }
 
 #[test]
+fn release_without_state_names_a_newer_one_only_while_the_used_one_stands() {
+    for (is_marked, lineage) in [(true, None), (false, Some(Lineage::new(2)))] {
+        let (mut solo, child) = (Solo::new(), Solo::child_of("b"));
+        solo.running(&child);
+        solo.request(Request::Restart(id(&child)));
+        solo.leaves(&child, b"7");
+        solo.answers_put = is_marked;
+        solo.ready(&child);
+        solo.join("b");
+        solo.want("b", &child);
+        solo.exit(&child, ExitReason::Normal);
+        assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
+    }
+}
+
+#[test]
 fn owner_asks_the_holder_and_starts_with_its_state() {
     let mut solo = Solo::new();
     solo.join("b");

@@ -195,6 +195,21 @@ fn what_the_members_keep_is_given_to_the_others_before_it_is_called_present_or_g
     assert_eq!(solo.puts.pop().map(|put| put.record), Some(gone));
 }
 
+#[test]
+fn own_record_that_cannot_be_given_to_the_others_is_not_called_present() {
+    let mut solo = between_members();
+    solo.running("x");
+    solo.answers_put = false;
+    let (specs, mode) = (vec![spec("x")], StartMode::Start);
+    solo.request(Request::Start { specs, mode, all_or_nothing: false });
+    let refusal = MembershipError::ClockAhead { ahead_ms: 100_000 };
+    solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(refusal)));
+    let Some((_, Reply::Started(results))) = solo.replies.pop() else { panic!("no reply") };
+    let is_refused =
+        matches!(results[..], [Err(StartChildError::Request(RequestError::Refused(_)))]);
+    assert!(is_refused, "{results:?}");
+}
+
 /// The same record as another member would have written it a moment later.
 fn written_by_b(record: &Record) -> Record {
     let version = Version::of(record.stamp.version.hlc + 1, boot("b"), record.value.as_deref());
