@@ -100,16 +100,18 @@ impl Overlap {
         // The other began before it knew of the starter, who was cut off then and only now catches up.
         let catches_up = (newer.gained..=in_view).contains(&other.held)
             && now <= picture.disturbed + known_after;
-        let ran_out = now >= due && (apart || just_due || catches_up);
+        // The starter's clock measured that, and clocks differ a little.
+        let drift = self.view_settle / 50;
+        let ran_out = now + drift >= due && (apart || just_due || catches_up);
         // It may begin what it had prepared, whoever owns that by now: on the other side of a division the
         // owner has, perhaps, and nobody can have heard of it (R23).
         let is_divided = picture.divided || now <= picture.disturbed + on_its_way.max(known_after);
         let keeps = is_divided
             && [&started.host, &other.host].iter().any(|it| picture.cordoned.contains_key(*it));
-        // What either of them published was still on its way when the time had run out; clocks differ a little.
+        // What either of them published was still on its way when the time had run out.
         let is_outrun = self.way + picture.delay * 3 >= self.view_settle
             && now <= due + on_its_way
-            && due <= decided + self.view_settle / 50
+            && due <= decided + drift
             && due <= other.since + on_its_way
             && other.stopping != Some("moving");
         let is_handed_on = is_unheard(other.since)

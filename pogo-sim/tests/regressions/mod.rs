@@ -1345,3 +1345,9 @@ fn retry_that_is_refused_for_its_clock_is_not_accepted() {
 fn end_of_a_temporary_child_is_no_part_of_its_start() {
     holds("store-loses-the-end-of-a-temporary-child.plan");
 }
+
+/// That was ten microseconds before the law expected it (S7, R6).
+#[test]
+fn time_to_settle_runs_out_by_the_clock_of_the_starter() {
+    holds("store-views-settle-by-a-fast-clock.plan");
+}
