@@ -96,11 +96,11 @@ impl Node {
 
     /// This member waits no longer for the states that it is writing (R9).
     pub(in crate::node) fn tell_open_exports(&mut self) {
-        for id in self.children.local_ids() {
-            if self.exporting(&id).is_some() {
-                let reason = "its member stopped before the backend had acknowledged it".to_owned();
-                self.tell(Event::HandoverLost { id, reason });
-            }
+        let own = self.children.local_ids().into_iter().filter(|id| self.exporting(id).is_some());
+        let open: Vec<ChildId> = own.chain(self.outbox.followed().cloned()).collect();
+        for id in open {
+            let reason = "its member stopped before the backend had acknowledged it".to_owned();
+            self.tell(Event::HandoverLost { id, reason });
         }
     }
 

@@ -213,20 +213,28 @@ impl Outbox {
         }
     }
 
-    /// The records that are to be written though nobody waits for them, and are not known to be.
-    pub(in crate::node) fn facts(&self) -> BTreeSet<Key> {
+    /// What is to be written, and is not known to be.
+    fn unwritten(&self) -> impl Iterator<Item = &(Put, Purpose)> {
         let open = self.open.values();
         let open = open.filter_map(|it| if let Open::Put(puts) = it { Some(puts) } else { None });
-        let all = open.chain([&self.ready.puts, &self.failed.puts]).flatten();
-        let facts = all.filter(|(_, purpose)| *purpose == Purpose::Fact);
+        open.chain([&self.ready.puts, &self.failed.puts]).flatten()
+    }
+
+    /// The unwritten records for which nobody waits.
+    pub(in crate::node) fn facts(&self) -> BTreeSet<Key> {
+        let facts = self.unwritten().filter(|(_, purpose)| *purpose == Purpose::Fact);
         facts.map(|(put, _)| put.key.clone()).collect()
+    }
+
+    /// The children whose unwritten state follows an instance (R9).
+    pub(in crate::node) fn followed(&self) -> impl Iterator<Item = &ChildId> {
+        let purposes = self.unwritten().map(|(_, purpose)| purpose);
+        purposes.filter_map(|it| if let Purpose::Follow(id) = it { Some(id) } else { None })
     }
 
     /// Whether a record is still to be written.
     pub(in crate::node) fn has_puts(&self) -> bool {
-        !self.ready.puts.is_empty()
-            || !self.failed.puts.is_empty()
-            || self.open.values().any(|open| matches!(open, Open::Put(_)))
+        self.unwritten().next().is_some()
     }
 }
 

@@ -185,6 +185,20 @@ fn state_that_follows_an_instance_replaces_the_mark_of_its_start() {
 }
 
 #[test]
+fn state_that_follows_an_instance_is_told_to_be_lost_where_its_member_stops_before_it_is_written() {
+    let mut solo = Solo::new();
+    left_after_a_move(&mut solo, true);
+    let mut theirs = left_elsewhere(&solo, Some(boot("a")));
+    theirs.stamp.version.author = boot("c");
+    solo.answers_put = false;
+    solo.event(membership::Event::Shared(vec![(state_key(&id(&Solo::child_of("b"))), theirs)]));
+    solo.input(Input::Shutdown);
+    assert_eq!((solo.stops, losses(&solo)), (0, 0), "it waits for the write");
+    solo.advance(Config::default().handover_timeout);
+    assert_eq!((solo.stops, losses(&solo)), (1, 1));
+}
+
+#[test]
 fn state_that_was_left_for_an_instance_which_nobody_runs_now_is_told_to_be_lost() {
     let mut solo = Solo::new();
     left_after_a_move(&mut solo, false);
