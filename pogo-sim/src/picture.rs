@@ -219,11 +219,6 @@ impl Picture {
         }
     }
 
-    /// Whether a change of the child has no answer yet.
-    pub(crate) fn is_being_changed(&self, child: &ChildId) -> bool {
-        self.open.values().flatten().any(|(changed, _)| changed == child)
-    }
-
     /// The children that have more than one instance.
     pub fn doubled(&self) -> impl Iterator<Item = (&ChildId, &[Instance])> {
         self.instances
@@ -256,7 +251,9 @@ impl Picture {
             Fact::Replied { host, request, .. } => {
                 self.open.remove(&(host.clone(), *request));
             }
-            Fact::Crashed { host, .. } => self.open.retain(|(asked, _), _| asked != host),
+            Fact::Crashed { host, .. } | Fact::Abandoned { host, .. } => {
+                self.open.retain(|(asked, _), _| asked != host);
+            }
             _ => {}
         }
     }

@@ -1,20 +1,19 @@
 //! S4: an accepted change is never lost: at rest every member knows a record at or above the one
 //! that was accepted, and a child that must be present is.
 //!
-//! The marks of a temporary child are no part of its change, even where the answering member has them
-//! already. One that was never acknowledged may be lost: that of its start has begun nothing, and without
-//! that of its end it has ended with its member all the same (R5).
+//! The mark of a temporary child's start is no part of its change, even where the answering member has it
+//! already: one that was never acknowledged may be lost, and has begun nothing (R5). So may the mark of
+//! its end, where that of its start stands: it does not run again either way.
 
 use pogo_core::{
     id::ChildId,
     record::{Stage, Stamp},
-    spec::Restart,
     time::Timestamp,
 };
 
 use super::{Law, Violation};
 use crate::{
-    oracle::{Change, Expected, Outcome},
+    oracle::{Expected, Outcome},
     rest::Rest,
 };
 
@@ -25,14 +24,14 @@ impl NoLostChange {
     fn judge(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
         let accepted =
             rest.oracle.changes(child).iter().filter_map(|change| match change.outcome {
-                Outcome::Accepted { stamp, .. } => stamp.map(|stamp| unmarked(change, stamp)),
+                Outcome::Accepted { stamp, .. } => stamp.map(|it| spent_as(Stage::Live, it)),
                 Outcome::Refused | Outcome::Unknown => None,
             });
         let highest = accepted.max();
         let must_be_there = matches!(rest.oracle.expected(child), Expected::Present(_));
         for (host, node) in &rest.nodes {
             let record = node.known.get(child).and_then(|known| known.record);
-            if record.map(|(stamp, _)| stamp) < highest {
+            if record.map(|(stamp, _)| spent_as(Stage::Done, stamp)) < highest {
                 return self.broken(
                     Some(child),
                     format_args!("{host} knows {record:?}, accepted was {highest:?}"),
@@ -50,13 +49,8 @@ impl NoLostChange {
     }
 }
 
-fn unmarked(change: &Change, stamp: Stamp) -> Stamp {
-    let is_temporary = change.wanted.is_some_and(|plan| plan.restart == Restart::Temporary);
-    if is_temporary || matches!(stamp.stage, Stage::Spent(_)) {
-        Stamp { stage: Stage::Live, ..stamp }
-    } else {
-        stamp
-    }
+fn spent_as(stage: Stage, stamp: Stamp) -> Stamp {
+    if matches!(stamp.stage, Stage::Spent(_)) { Stamp { stage, ..stamp } } else { stamp }
 }
 
 impl Law for NoLostChange {
@@ -100,18 +94,16 @@ mod tests {
     }
 
     #[test]
-    fn marks_of_a_temporary_child_may_be_lost_and_the_completion_of_another_not() {
-        for (restart, stage, holds) in [
-            (Restart::Temporary, Stage::Spent(boot("a")), true),
-            (Restart::Temporary, Stage::Done, true),
-            (Restart::Transient, Stage::Done, false),
+    fn mark_of_a_start_may_be_lost_and_that_of_a_completion_only_where_the_first_stands() {
+        let spent = Stage::Spent(boot("a"));
+        for (stage, known, holds) in [
+            (spent, Stage::Live, true),
+            (Stage::Done, spent, true),
+            (Stage::Done, Stage::Live, false),
         ] {
             let mut world = World::of(NoLostChange, &["a"]);
-            world.accepts(
-                Some(ChildPlan { restart, ..ChildPlan::default() }),
-                Stamp { stage, ..stamp(5) },
-            );
-            world.all_know(Some((stamp(5), true)), "a");
+            world.accepts(Some(ChildPlan::default()), Stamp { stage, ..stamp(5) });
+            world.all_know(Some((Stamp { stage: known, ..stamp(5) }, true)), "a");
             assert_eq!(world.rests().is_ok(), holds);
         }
     }

@@ -114,7 +114,9 @@ impl Overlap {
             && due <= decided + drift
             && due <= other.since + on_its_way
             && other.stopping != Some("moving");
+        // Later the starter would have heard of it, or noticed the division.
         let is_handed_on = is_unheard(other.since)
+            && now <= other.since + known_after
             && picture.last.get(&started.child).is_some_and(|last| {
                 last.boot != other.boot && is_passed_on_beside(now, last, other, on_its_way)
             });
@@ -214,14 +216,15 @@ mod tests {
     }
 
     #[test]
-    fn one_of_two_moves_on_within_its_side_of_a_division() {
-        for (taken_at, holds) in [(3, true), (30, false)] {
+    fn one_of_two_moves_on_while_a_division_is_not_noticed() {
+        for (stopped_at, taken_at, holds) in [(3, 3, true), (3, 9, false), (30, 30, false)] {
             let mut world = world();
             world.starts("a", 1).unwrap();
             world.see(&Fact::Cut(Vec::new())).unwrap();
             world.at(3);
             world.loses("b", "a");
             world.starts("b", 1).unwrap();
+            world.at(stopped_at);
             world.stops("a", 1).unwrap();
             world.exits("a", 1).unwrap();
             world.at(taken_at);

@@ -1,7 +1,7 @@
 //! S14: a member that leaves has nothing left when it is gone, says truly what became of its
 //! children, and takes no longer than it was given. Time counts for a process only while it goes on:
 //! one that stands still ends nothing; and of one that is left for good nothing more is told. A child
-//! that a client changes meanwhile need not be named, nor one whose earlier change is held up until then.
+//! that a client changes meanwhile need not be named, nor one whose termination is held up until then.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -101,7 +101,10 @@ impl Drain {
         };
         let named = named.concat();
         let mut hidden = leaver.ran.iter().filter(|child| gave_up(child) && !named.contains(child));
-        match hidden.find(|child| !picture.is_being_changed(child)) {
+        let is_ending = |child: &ChildId| {
+            picture.open.values().flatten().any(|(id, wanted)| id == child && wanted.is_none())
+        };
+        match hidden.find(|child| !is_ending(child)) {
             Some(child) => self.broken(Some(child), format_args!("{host} hides what became of it")),
             None => Ok(()),
         }
@@ -123,8 +126,11 @@ impl Law for Drain {
             Fact::Asked { .. } | Fact::Replied { .. } => {
                 let ended = changes.iter().filter(|(_, wanted)| wanted.is_none());
                 self.terminated.extend(ended.map(|(child, _)| (child.clone(), now)));
-                for leaver in self.leavers.values_mut() {
-                    leaver.ran.retain(|child| !changes.iter().any(|(changed, _)| changed == child));
+                let is_new = matches!(fact, Fact::Asked { .. });
+                for (child, _) in changes.iter().filter(|(_, wanted)| is_new || wanted.is_none()) {
+                    for leaver in self.leavers.values_mut() {
+                        leaver.ran.remove(child);
+                    }
                 }
             }
             Fact::Crashed { host, .. } | Fact::Abandoned { host, .. } => {

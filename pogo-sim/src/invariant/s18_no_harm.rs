@@ -64,8 +64,8 @@ impl NoHarm {
     ) -> bool {
         let asked = self.asked.get(child);
         // Its start may have waited for as long as the change does.
-        let is_open =
-            picture.is_being_changed(child) && asked.is_some_and(|it| one.held <= it.last);
+        let is_open = picture.open.values().flatten().any(|(other, _)| other == child)
+            && asked.is_some_and(|it| one.held <= it.last);
         let asked_since = is_open
             || asked.is_some_and(|it| one.since <= it.last + self.in_flight + picture.delay * 4);
         let trouble = picture.divided

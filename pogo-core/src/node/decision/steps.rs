@@ -96,7 +96,7 @@ impl Node {
             Step::Stop(cause) => self.stop(id, cause),
             Step::Release { to } => {
                 // What no attempt has used yet goes with it.
-                let unused = self.children.get(id).and_then(Child::state_to_pass_on);
+                let unused = self.children.get(id).and_then(Child::unused_state);
                 self.begin_release(id, to, unused);
             }
             Step::Drop(why) => self.apply_drop(id, why),

@@ -44,6 +44,8 @@ pub(in crate::node) struct Child {
     pub(super) state_stamp: Option<Box<Stamp>>,
     /// Whether an instance here has used the state of that stamp.
     pub(in crate::node) is_state_used: bool,
+    /// Whether the backend has refused the mark of that.
+    pub(in crate::node) is_mark_refused: bool,
     /// Whether its last holder may have stopped it, and no report names its state: it was released to nobody, the
     /// release went before its taker was heard of, or only its claim has told of that holder (R9).
     pub(in crate::node) was_put_down: bool,
@@ -180,6 +182,7 @@ impl Child {
             state: None,
             state_stamp: None,
             is_state_used: false,
+            is_mark_refused: false,
             was_put_down: false,
             last_lineage: Lineage::default(),
             strikes: Strikes::default(),
@@ -223,10 +226,10 @@ impl Child {
         self.state.max(self.local.as_ref().and_then(|local| local.missing))
     }
 
-    /// What a release names that has no new state. While the backend lacks the mark that one was used here, that is
-    /// the next, which nobody wrote: the successor is to take nothing older (R9).
-    pub(in crate::node) fn state_to_pass_on(&self) -> Option<Lineage> {
-        self.unused_state().or_else(|| self.is_state_used.then(|| self.last_lineage.next()))
+    /// What a release names that has no state to name. Where a used one still stands that is the next, which nobody
+    /// wrote: the successor is to take nothing older (R9).
+    pub(in crate::node) fn above_used_state(&self) -> Option<Lineage> {
+        self.is_mark_refused.then(|| self.last_lineage.next())
     }
 
     /// Whether the state of this stamp has been used here, or something newer is known.

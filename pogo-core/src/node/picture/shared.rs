@@ -144,6 +144,7 @@ impl Node {
         let is_lost = value.as_ref().is_some_and(|value| Some(value.lineage) <= unused);
         child.state_stamp = Some(Box::new(record.stamp));
         child.is_state_used = false;
+        child.is_mark_refused = false;
         child.state = None;
         let Some(value) = value else { return Ok(()) };
         child.last_lineage = child.last_lineage.max(value.lineage);
@@ -206,6 +207,7 @@ impl Node {
                 if let Some(child) = self.children.get_mut(&id) {
                     child.state = None;
                     child.state_stamp = None;
+                    child.is_mark_refused = false;
                 }
             }
             Ok(SharedKey::Strikes(id)) => {

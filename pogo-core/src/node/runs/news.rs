@@ -3,9 +3,11 @@
 use super::local::Phase;
 use crate::{
     id::{ChildId, RunId},
+    membership::{Expect, Put},
     mutant::planted,
     node::{
         Event, Node,
+        session::Purpose,
         wire::{OwnedKey, state_key},
     },
     spec::{Finding, limits::ENDPOINT_BYTES},
@@ -42,7 +44,16 @@ impl Node {
         self.set_phase(id, Phase::Running { since }, "ready");
         if used.is_some() {
             // From its first `ready` on the state is the child's own (R9).
-            self.put_fact(state_key(id), None);
+            let put =
+                Put { key: state_key(id), record: self.new_record(None), expect: Expect::Newer };
+            self.outbox.put(put, Purpose::Used(id.clone()));
+        }
+    }
+
+    /// The backend refuses the mark that a state was used, as for a clock that is ahead; it is tried again.
+    pub(in crate::node) fn on_mark_refused(&mut self, id: &ChildId) {
+        if let Some(child) = self.children.get_mut(id) {
+            child.is_mark_refused = child.is_state_used;
         }
     }
 

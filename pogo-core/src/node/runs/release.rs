@@ -27,14 +27,13 @@ impl Node {
             }
             state => state,
         };
-        let stays = matches!(then, AfterExport::Restart) && !self.is_leaving();
         let Some(child) = self.children.get_mut(id) else { return };
         // A child that was terminated meanwhile has no next start.
         let state = state.filter(|_| child.wanted().is_some());
         let Some(state) = state else {
             // State that no attempt has used yet is still where it was; or what stands there was used, and
             // the one that should have followed it is missing.
-            let unused = if stays { child.unused_state() } else { child.state_to_pass_on() };
+            let unused = child.unused_state();
             return self.after_export(id, then, unused);
         };
         let lineage = child.last_lineage.next();
@@ -161,7 +160,9 @@ impl Node {
     /// Drops a child whose state was handed over to whoever starts it next. Who is known by now to
     /// be that is told what to read: the report may be gone before the state has arrived (R9).
     fn drop_handed_over(&mut self, id: &ChildId, lineage: Option<Lineage>) {
-        let owner = self.children.get(id).and_then(|child| child.owner);
+        let child = self.children.get(id);
+        let lineage = lineage.or_else(|| child.and_then(Child::above_used_state));
+        let owner = child.and_then(|child| child.owner);
         match owner.filter(|owner| *owner != self.boot && lineage.is_some() && self.is_leaving()) {
             Some(to) => self.begin_release(id, to, lineage),
             None => self.drop_local(id, "stopped"),
@@ -176,6 +177,7 @@ impl Node {
         lineage: Option<Lineage>,
     ) {
         let Some(child) = self.children.get(id) else { return };
+        let lineage = lineage.or_else(|| child.above_used_state());
         if child.claim.is_none() {
             return self.release(id, to, lineage);
         }

@@ -32,6 +32,8 @@ pub(in crate::node) enum Purpose {
     Done(ChildId),
     /// State handed over (R7).
     Export(ChildId),
+    /// The mark that a state was used (R9).
+    Used(ChildId),
     /// State that follows the instance for which it was left (R9).
     Follow(ChildId),
     /// State that a run leaves while it goes on (R9), and the number by which it asks.
@@ -45,6 +47,14 @@ pub(in crate::node) enum Purpose {
 }
 
 impl Purpose {
+    /// Whether it records what has happened, and so has to be written some day.
+    const fn is_mark(&self) -> bool {
+        matches!(
+            self,
+            Self::Spent(_) | Self::Done(_) | Self::Used(_) | Self::Strikes(_) | Self::Fact
+        )
+    }
+
     /// The user's request that waits for it.
     const fn request(&self) -> Option<RequestId> {
         match self {
@@ -52,6 +62,7 @@ impl Purpose {
             Self::Spent(_)
             | Self::Done(_)
             | Self::Export(_)
+            | Self::Used(_)
             | Self::Follow(_)
             | Self::Keep(..)
             | Self::Strikes(_)
@@ -392,7 +403,7 @@ impl Node {
             Purpose::Keep(id, run, number) => self.on_kept(&id, run, number),
             Purpose::Strikes(id) => self.on_strikes_told(&id),
             Purpose::MemberChange(request) => self.on_member_change_written(request),
-            Purpose::Follow(_) | Purpose::Fact => {}
+            Purpose::Used(_) | Purpose::Follow(_) | Purpose::Fact => {}
         }
     }
 
@@ -408,7 +419,7 @@ impl Node {
             Purpose::Keep(id, run, number) => self.on_keep_stale(&id, run, number, found),
             Purpose::Strikes(id) => self.put_strikes(&id),
             Purpose::MemberChange(request) => self.put_member_change(request),
-            Purpose::Fact => {}
+            Purpose::Used(_) | Purpose::Fact => {}
         }
     }
 
@@ -422,13 +433,12 @@ impl Node {
                     if !self.is_awaited(purpose.request()) || self.is_void(&purpose) {
                         continue;
                     }
-                    let is_mark = matches!(
-                        purpose,
-                        Purpose::Spent(_) | Purpose::Done(_) | Purpose::Strikes(_) | Purpose::Fact
-                    );
-                    // A mark must be written some day: whatever refuses it may be put right.
+                    if !retryable && let Purpose::Used(id) = &purpose {
+                        self.on_mark_refused(id);
+                    }
+                    // Whatever refuses a mark may be put right.
                     // Of a user's change that may have run nobody can say that it was refused.
-                    let must_go_on = is_mark || self.may_have_run(&purpose);
+                    let must_go_on = purpose.is_mark() || self.may_have_run(&purpose);
                     let too_large = matches!(error, MembershipError::TooLarge { .. });
                     if retryable || (must_go_on && !too_large) {
                         self.note_change_failure(&purpose, Some(error));
@@ -473,7 +483,11 @@ impl Node {
                 self.tell_kept(&id, run, number, Some(error.to_string()));
             }
             Purpose::MemberChange(request) => self.on_member_change_refused(request, error),
-            Purpose::Spent(_) | Purpose::Done(_) | Purpose::Strikes(_) | Purpose::Fact => {
+            Purpose::Spent(_)
+            | Purpose::Done(_)
+            | Purpose::Used(_)
+            | Purpose::Strikes(_)
+            | Purpose::Fact => {
                 self.tell(Event::Bug { what: format!("a mark was refused: {error}") });
             }
         }

@@ -87,14 +87,18 @@ fn state_is_written_before_the_child_is_released() {
 }
 
 #[test]
-fn release_without_state_names_a_newer_one_only_while_the_used_one_stands() {
-    for (is_marked, lineage) in [(true, None), (false, Some(Lineage::new(2)))] {
+fn release_without_state_names_a_newer_one_only_where_the_mark_of_the_used_one_was_refused() {
+    for (is_refused, lineage) in [(false, None), (true, Some(Lineage::new(2)))] {
         let (mut solo, child) = (Solo::new(), Solo::child_of("b"));
         solo.running(&child);
         solo.request(Request::Restart(id(&child)));
         solo.leaves(&child, b"7");
-        solo.answers_put = is_marked;
+        solo.answers_put = false;
         solo.ready(&child);
+        if is_refused {
+            let refusal = membership::MembershipError::ClockAhead { ahead_ms: 100_000 };
+            solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(refusal)));
+        }
         solo.join("b");
         solo.want("b", &child);
         solo.exit(&child, ExitReason::Normal);

@@ -195,21 +195,6 @@ fn what_the_members_keep_is_given_to_the_others_before_it_is_called_present_or_g
     assert_eq!(solo.puts.pop().map(|put| put.record), Some(gone));
 }
 
-#[test]
-fn own_record_that_cannot_be_given_to_the_others_is_not_called_present() {
-    let mut solo = between_members();
-    solo.running("x");
-    solo.answers_put = false;
-    let (specs, mode) = (vec![spec("x")], StartMode::Start);
-    solo.request(Request::Start { specs, mode, all_or_nothing: false });
-    let refusal = MembershipError::ClockAhead { ahead_ms: 100_000 };
-    solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(refusal)));
-    let Some((_, Reply::Started(results))) = solo.replies.pop() else { panic!("no reply") };
-    let is_refused =
-        matches!(results[..], [Err(StartChildError::Request(RequestError::Refused(_)))]);
-    assert!(is_refused, "{results:?}");
-}
-
 /// The same record as another member would have written it a moment later.
 fn written_by_b(record: &Record) -> Record {
     let version = Version::of(record.stamp.version.hlc + 1, boot("b"), record.value.as_deref());
@@ -234,16 +219,27 @@ fn what_another_member_here_wrote_is_called_present_without_a_write() {
 }
 
 #[test]
-fn repeated_write_that_is_refused_is_answered_with_what_is_known_here() {
-    let mut solo = between_members();
-    solo.running("x");
-    solo.answers_put = false;
-    let (specs, mode) = (vec![spec("x")], StartMode::Start);
-    solo.request(Request::Start { specs, mode, all_or_nothing: false });
-    let refused = MembershipError::Denied { backend: "test", reason: "no access".to_owned() };
-    solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(refused)));
-    let Some((_, Reply::Started(results))) = solo.replies.last() else { panic!("no reply") };
-    assert!(matches!(results[0], Ok(Started::AlreadyPresent(_))), "{results:?}");
+fn repeated_write_that_is_refused_is_called_present_only_where_another_member_wrote_it() {
+    for is_own in [false, true] {
+        let mut solo = between_members();
+        solo.running("x");
+        if !is_own {
+            let key = Key::new("spec/x");
+            let theirs = written_by_b(&solo.store[&key]);
+            solo.event(membership::Event::Shared(vec![(key, theirs)]));
+        }
+        solo.answers_put = false;
+        let (specs, mode) = (vec![spec("x")], StartMode::Start);
+        solo.request(Request::Start { specs, mode, all_or_nothing: false });
+        let refused = MembershipError::Denied { backend: "test", reason: "no access".to_owned() };
+        solo.input(Input::Answer(solo.unanswered.unwrap(), Answer::Failed(refused)));
+        let Some((_, Reply::Started(results))) = solo.replies.last() else { panic!("no reply") };
+        match &results[0] {
+            Ok(Started::AlreadyPresent(_)) => assert!(!is_own),
+            Err(StartChildError::Request(RequestError::Refused(_))) => assert!(is_own),
+            other => panic!("{other:?}"),
+        }
+    }
 }
 
 #[test]
