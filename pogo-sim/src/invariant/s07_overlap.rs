@@ -118,7 +118,8 @@ impl Overlap {
         let is_handed_on = is_unheard(other.since)
             && now <= other.since + known_after
             && picture.last.get(&started.child).is_some_and(|last| {
-                last.boot != other.boot && is_passed_on_beside(now, last, other, on_its_way)
+                ![other.boot, started.boot].contains(&last.boot)
+                    && is_passed_on_beside(now, last, other, on_its_way)
             });
         let is_apart = keeps
             || is_handed_on
