@@ -117,10 +117,7 @@ impl Overlap {
         // Later the starter would have heard of it, or noticed the division.
         let is_handed_on = is_unheard(other.since)
             && now <= other.since + known_after
-            && picture.last.get(&started.child).is_some_and(|last| {
-                ![other.boot, started.boot].contains(&last.boot)
-                    && is_passed_on_beside(now, last, other, on_its_way)
-            });
+            && is_passed_on_beside(now, started, other, picture, on_its_way);
         let is_apart = keeps
             || is_handed_on
             || just_met
@@ -132,9 +129,17 @@ impl Overlap {
     }
 }
 
-/// Whether an instance was stopped just now to go on elsewhere, when `other` was there already.
-fn is_passed_on_beside(now: Timestamp, last: &Instance, other: &Instance, way: Duration) -> bool {
-    matches!(last.stopping, Some("moving" | "replaced" | "supervisor stopped"))
+/// Whether a third member stopped its instance just now to go on elsewhere, when `other` was there already.
+fn is_passed_on_beside(
+    now: Timestamp,
+    started: &Started,
+    other: &Instance,
+    picture: &Picture,
+    way: Duration,
+) -> bool {
+    let Some(last) = picture.last.get(&started.child) else { return false };
+    ![other.boot, started.boot].contains(&last.boot)
+        && matches!(last.stopping, Some("moving" | "replaced" | "supervisor stopped"))
         && last.told.is_some_and(|at| other.since <= at && now <= at + last.plan.grace + way)
 }
 
