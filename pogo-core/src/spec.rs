@@ -25,6 +25,9 @@ pub mod limits {
     pub const VERSION_BYTES: usize = 128;
     /// Arguments of a child, canonical JSON, in bytes.
     pub const ARGS_BYTES: usize = 64 * 1024;
+    /// Arrays and objects within each other, in arguments and in a finding. Members read JSON to a depth of 127, and a
+    /// record has two levels of its own.
+    pub const DEPTH: usize = 125;
     /// Labels of a child or member.
     pub const LABELS: usize = 16;
     /// A label's key or value, in bytes.
@@ -65,6 +68,14 @@ pub enum SpecError {
         /// Their length in bytes.
         len: usize,
         /// The limit in bytes.
+        max: usize,
+    },
+    /// The arguments are nested too deeply for members to read them.
+    #[error("args are nested {depth} deep, at most {max} are allowed")]
+    ArgsTooDeep {
+        /// Arrays and objects within each other.
+        depth: usize,
+        /// The limit.
         max: usize,
     },
     /// The arguments cannot be written as JSON.
@@ -260,6 +271,14 @@ pub enum FindingError {
         /// The limit in bytes.
         max: usize,
     },
+    /// It is above [`limits::DEPTH`].
+    #[error("a finding is nested {depth} deep, at most {max} are told")]
+    TooDeep {
+        /// Arrays and objects within each other.
+        depth: usize,
+        /// The limit.
+        max: usize,
+    },
     /// It has no JSON form.
     #[error("a finding cannot be written as JSON: {reason}")]
     NotJson {
@@ -279,6 +298,9 @@ impl Finding {
         let text = canonical_json(&value);
         if text.len() > limits::FINDING_BYTES {
             return Err(FindingError::TooLong { len: text.len(), max: limits::FINDING_BYTES });
+        }
+        if let Some(depth) = excessive_depth(&text) {
+            return Err(FindingError::TooDeep { depth, max: limits::DEPTH });
         }
         Ok(Self(text.into()))
     }
@@ -427,6 +449,9 @@ impl ChildSpec {
         if len > limits::ARGS_BYTES {
             return Err(SpecError::ArgsTooLong { len, max: limits::ARGS_BYTES });
         }
+        if let Some(depth) = excessive_depth(self.args.as_json()) {
+            return Err(SpecError::ArgsTooDeep { depth, max: limits::DEPTH });
+        }
         check_labels("labels", &self.labels)?;
         check_labels("required labels", &self.placement.require)?;
         if self.shutdown == Shutdown::Grace(Duration::ZERO) {
@@ -474,6 +499,28 @@ pub fn check_labels(what: &'static str, labels: &Labels) -> Result<(), SpecError
         }
     }
     Ok(())
+}
+
+/// How deeply a JSON text is nested, where that is above the limit.
+fn excessive_depth(json: &str) -> Option<usize> {
+    if json.len() <= 2 * limits::DEPTH {
+        return None;
+    }
+    let (mut depth, mut deepest, mut is_quoted) = (0_usize, 0, false);
+    let mut bytes = json.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_quoted = !is_quoted,
+            b'\\' => drop(bytes.next()),
+            b'[' | b'{' if !is_quoted => {
+                depth += 1;
+                deepest = deepest.max(depth);
+            }
+            b']' | b'}' if !is_quoted => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    (deepest > limits::DEPTH).then_some(deepest)
 }
 
 /// `value` with sorted keys and no white space, whatever map type `serde_json` was built with.
@@ -538,6 +585,13 @@ mod tests {
             let text = serde_json::to_string(&spec).unwrap();
             assert_eq!(serde_json::from_str::<ChildSpec>(&text).unwrap(), spec);
         }
+    }
+
+    #[test]
+    fn brackets_in_texts_and_side_by_side_are_no_depth() {
+        let brackets = format!("\\\"{}\\", "[{".repeat(200));
+        let args = json!([brackets, brackets, vec![json!({"a": []}); 200]]);
+        assert_eq!(ChildSpec { args: Args::from_value(&args), ..spec() }.validate(), Ok(()));
     }
 
     #[test]

@@ -338,6 +338,7 @@ fn take_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Garbage>
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::spec::{Args, FindingError, limits};
 
     #[test]
     fn reports_survive_the_wire_and_garbage_does_not_pass() {
@@ -415,6 +416,32 @@ mod tests {
         let bytes = to_packed(&former).unwrap();
         assert_eq!(handed_over.pack().unwrap(), bytes);
         assert_eq!(StateRecord::unpack(&bytes), Ok(handed_over));
+    }
+
+    fn nested(depth: usize) -> serde_json::Value {
+        (0..depth).fold(serde_json::Value::Null, |inner, _| serde_json::json!([inner]))
+    }
+
+    #[test]
+    fn args_are_accepted_exactly_as_deep_as_members_read_them() {
+        for depth in [limits::DEPTH, limits::DEPTH + 1] {
+            let (id, kind) = (ChildId::new("a").unwrap(), Kind::new("k").unwrap());
+            let spec = ChildSpec::of_kind(id, kind, Args::from_value(&nested(depth)));
+            let generation = Generation::new(1);
+            let record = SpecRecord { generation, restarts_asked: 0, over: None, spec };
+            let read = from_json::<SpecRecord>(&to_json(&record).unwrap());
+            assert_eq!(record.spec.validate().is_ok(), read.is_ok(), "{depth}");
+            assert_eq!(read.is_ok(), depth == limits::DEPTH);
+        }
+    }
+
+    #[test]
+    fn finding_that_would_make_its_report_unreadable_is_refused() {
+        let finding = Some(Finding::new(&nested(limits::DEPTH)).unwrap());
+        let more = More { finding, failure: None };
+        assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
+        let refusal = FindingError::TooDeep { depth: 128, max: limits::DEPTH };
+        assert_eq!(Finding::new(&nested(128)), Err(refusal));
     }
 
     #[test]
