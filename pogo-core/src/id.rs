@@ -47,6 +47,9 @@ pub(crate) fn check_text(what: &'static str, text: &str, max: usize) -> Result<(
     if text.len() > max {
         return Err(IdError::TooLong { what, len: text.len(), max });
     }
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return Ok(());
+    }
     match text.char_indices().find(|(_, c)| c.is_control()) {
         Some((at, _)) => Err(IdError::ControlCharacter { what, at }),
         None => Ok(()),

@@ -25,9 +25,11 @@ pub mod limits {
     pub const VERSION_BYTES: usize = 128;
     /// Arguments of a child, canonical JSON, in bytes.
     pub const ARGS_BYTES: usize = 64 * 1024;
-    /// Arrays and objects within each other, in arguments and in a finding. Members read JSON to a depth of 127, and a
-    /// record has two levels of its own.
-    pub const DEPTH: usize = 125;
+    /// Arrays and objects within each other in arguments. Members read JSON to a depth of 127, and a record has two
+    /// levels of its own.
+    pub const ARGS_DEPTH: usize = 125;
+    /// The same in a finding, which answers and events wrap in more.
+    pub const FINDING_DEPTH: usize = 100;
     /// Labels of a child or member.
     pub const LABELS: usize = 16;
     /// A label's key or value, in bytes.
@@ -226,6 +228,11 @@ impl Args {
         &self.0
     }
 
+    /// How deeply they are nested, where that is above [`limits::ARGS_DEPTH`].
+    pub(crate) fn excessive_depth(&self) -> Option<usize> {
+        excessive_depth(&self.0, limits::ARGS_DEPTH)
+    }
+
     /// Reads the arguments as an `A`.
     ///
     /// # Errors
@@ -271,7 +278,7 @@ pub enum FindingError {
         /// The limit in bytes.
         max: usize,
     },
-    /// It is above [`limits::DEPTH`].
+    /// It is above [`limits::FINDING_DEPTH`].
     #[error("a finding is nested {depth} deep, at most {max} are told")]
     TooDeep {
         /// Arrays and objects within each other.
@@ -295,12 +302,18 @@ impl Finding {
     pub fn new<F: Serialize + ?Sized>(finding: &F) -> Result<Self, FindingError> {
         let value = serde_json::to_value(finding)
             .map_err(|error| FindingError::NotJson { reason: error.to_string() })?;
-        let text = canonical_json(&value);
+        let (finding, max) = (Self::of(&value)?, limits::FINDING_DEPTH);
+        match excessive_depth(&finding.0, max) {
+            Some(depth) => Err(FindingError::TooDeep { depth, max }),
+            None => Ok(finding),
+        }
+    }
+
+    /// Of any depth: a report that can be read is not dropped for that.
+    fn of(value: &Value) -> Result<Self, FindingError> {
+        let text = canonical_json(value);
         if text.len() > limits::FINDING_BYTES {
             return Err(FindingError::TooLong { len: text.len(), max: limits::FINDING_BYTES });
-        }
-        if let Some(depth) = excessive_depth(&text) {
-            return Err(FindingError::TooDeep { depth, max: limits::DEPTH });
         }
         Ok(Self(text.into()))
     }
@@ -344,7 +357,7 @@ impl<'de> Deserialize<'de> for Finding {
             let text = String::deserialize(deserializer)?;
             serde_json::from_str(&text).map_err(serde::de::Error::custom)?
         };
-        Self::new(&value).map_err(serde::de::Error::custom)
+        Self::of(&value).map_err(serde::de::Error::custom)
     }
 }
 
@@ -449,8 +462,8 @@ impl ChildSpec {
         if len > limits::ARGS_BYTES {
             return Err(SpecError::ArgsTooLong { len, max: limits::ARGS_BYTES });
         }
-        if let Some(depth) = excessive_depth(self.args.as_json()) {
-            return Err(SpecError::ArgsTooDeep { depth, max: limits::DEPTH });
+        if let Some(depth) = self.args.excessive_depth() {
+            return Err(SpecError::ArgsTooDeep { depth, max: limits::ARGS_DEPTH });
         }
         check_labels("labels", &self.labels)?;
         check_labels("required labels", &self.placement.require)?;
@@ -501,9 +514,9 @@ pub fn check_labels(what: &'static str, labels: &Labels) -> Result<(), SpecError
     Ok(())
 }
 
-/// How deeply a JSON text is nested, where that is above the limit.
-fn excessive_depth(json: &str) -> Option<usize> {
-    if json.len() <= 2 * limits::DEPTH {
+/// How deeply a JSON text is nested, where that is above `max`.
+fn excessive_depth(json: &str, max: usize) -> Option<usize> {
+    if json.len() <= 2 * max {
         return None;
     }
     let (mut depth, mut deepest, mut is_quoted) = (0_usize, 0, false);
@@ -520,7 +533,7 @@ fn excessive_depth(json: &str) -> Option<usize> {
             _ => {}
         }
     }
-    (deepest > limits::DEPTH).then_some(deepest)
+    (deepest > max).then_some(deepest)
 }
 
 /// `value` with sorted keys and no white space, whatever map type `serde_json` was built with.

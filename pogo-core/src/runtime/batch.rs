@@ -1,7 +1,9 @@
 //! Starting many children in one request.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use super::supervisor::{Batch, Inner};
 use crate::{
@@ -16,31 +18,40 @@ type Outcome = Result<Started, StartChildError>;
 
 /// Refuses here what needs no cluster, and asks the node for the rest; one outcome per spec.
 pub(super) async fn start(inner: &Inner, specs: Vec<ChildSpec>, batch: Batch) -> Vec<Outcome> {
-    let mut seen = FxHashSet::default();
-    let mut checks = Vec::with_capacity(specs.len());
-    for spec in &specs {
-        checks.push(if seen.insert(&spec.id) {
+    let mut refusals = refusals(inner, &specs);
+    let all_or_nothing = batch == Batch::AllOrNothing;
+    if refusals.is_empty() {
+        return if all_or_nothing {
+            ask(inner, specs, true).await
+        } else {
+            ask_in_parts(inner, specs).await
+        };
+    }
+    let places = 0..specs.len();
+    if all_or_nothing && let Some(reason) = refusals.values().next().map(ToString::to_string) {
+        let together = || StartChildError::RefusedTogether { reason: reason.clone() };
+        return places.map(|place| Err(refusals.remove(&place).unwrap_or_else(together))).collect();
+    }
+    let good = specs.into_iter().enumerate().filter(|(place, _)| !refusals.contains_key(place));
+    let mut outcomes = ask_in_parts(inner, good.map(|(_, spec)| spec).collect()).await.into_iter();
+    let outcome = |place| match refusals.remove(&place) {
+        Some(refusal) => Err(refusal),
+        None => outcomes.next().unwrap_or_else(stopping),
+    };
+    places.map(outcome).collect()
+}
+
+/// What is wrong with specs, by their places.
+fn refusals(inner: &Inner, specs: &[ChildSpec]) -> BTreeMap<usize, StartChildError> {
+    let mut seen = FxHashSet::with_capacity_and_hasher(specs.len(), FxBuildHasher);
+    let checks = specs.iter().map(|spec| {
+        if seen.insert(&spec.id) {
             inner.kinds.check(spec)
         } else {
             Err(StartChildError::Duplicate { id: spec.id.clone() })
-        });
-    }
-    let all_or_nothing = batch == Batch::AllOrNothing;
-    if all_or_nothing && let Some(reason) = first_refusal(&checks) {
-        return refuse_together(checks, &reason);
-    }
-    let accepted = specs.into_iter().zip(&checks).filter(|(_, check)| check.is_ok());
-    let specs: Vec<_> = accepted.map(|(spec, _)| spec).collect();
-    let outcomes = if all_or_nothing {
-        ask(inner, specs, true).await
-    } else {
-        ask_in_parts(inner, specs).await
-    };
-    let mut outcomes = outcomes.into_iter();
-    let outcome = |check: Result<(), StartChildError>| {
-        check.and_then(|()| outcomes.next().unwrap_or_else(stopping))
-    };
-    checks.into_iter().map(outcome).collect()
+        }
+    });
+    checks.enumerate().filter_map(|(place, check)| Some((place, check.err()?))).collect()
 }
 
 /// Asks for each part by itself, all at once: the driver does other work between two.
@@ -64,15 +75,6 @@ async fn ask(inner: &Inner, specs: Vec<ChildSpec>, all_or_nothing: bool) -> Vec<
         // The only other answer is that of a supervisor that stops.
         Ok(_) | Err(_) => std::iter::repeat_with(stopping).take(asked).collect(),
     }
-}
-
-fn first_refusal(checks: &[Result<(), StartChildError>]) -> Option<String> {
-    checks.iter().find_map(|check| check.as_ref().err()).map(ToString::to_string)
-}
-
-fn refuse_together(checks: Vec<Result<(), StartChildError>>, reason: &str) -> Vec<Outcome> {
-    let refused = || StartChildError::RefusedTogether { reason: reason.to_owned() };
-    checks.into_iter().map(|check| Err(check.err().unwrap_or_else(refused))).collect()
 }
 
 fn stopping() -> Outcome {

@@ -125,7 +125,7 @@ impl<S> ChildContext<S> {
     }
 
     /// Tells what the child does or has found, in place of what it told before: any JSON of up to
-    /// [`limits::FINDING_BYTES`] (1 KiB), which every member then shows with the child
+    /// [`limits::FINDING_BYTES`] (1 KiB) and [`limits::FINDING_DEPTH`], which every member then shows with the child
     /// ([`ChildInfo::finding`]). It travels to all of them, so tell changes, not every measurement.
     ///
     /// # Errors
@@ -198,7 +198,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// # Cancel safety
     /// Dropping the future loses nothing.
     pub async fn absorbed(&self) -> Result<S, StateError> {
-        let state = self.run.until(|control| control.absorbed.pop_front()).await;
+        let state = self.run.until(|control| control.states().absorbed.pop_front()).await;
         decode(&state)
     }
 
@@ -209,7 +209,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// a stop was asked for.
     pub fn hand_over(&self, state: &S) -> Result<(), HandOverError> {
         if let Some(state) = encode(state)? {
-            self.run.control().state = Some(state);
+            self.run.control().states().handed_over = Some(state);
         }
         Ok(())
     }
@@ -229,7 +229,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     pub async fn keep(&self, state: &S) -> Result<(), KeepError> {
         let Some(state) = encode(state)? else { return Ok(()) };
         let number = self.run.keep(state);
-        let outcome = self.run.until(|control| control.keeping.outcome(number)).await;
+        let outcome = self.run.until(|control| control.states().keeping.outcome(number)).await;
         outcome.map_err(|reason| KeepError::Refused { reason })
     }
 }

@@ -52,15 +52,17 @@ impl Lease for Told {
     }
 }
 
-/// Until when a strict run may be polled.
+/// Until when a strict run may be polled; a cheap handle.
 #[derive(Clone)]
-pub(super) struct Fence {
+pub(super) struct Fence(Arc<Terms>);
+
+struct Terms {
     /// Without one nothing may be polled.
     lease: Option<Arc<dyn Lease>>,
     clock: Arc<dyn Clock>,
     margin: Duration,
     /// The lease's end as it was last told: one that has ended has none.
-    last: Arc<AtomicU64>,
+    last: AtomicU64,
 }
 
 impl Fence {
@@ -78,8 +80,8 @@ impl Fence {
         clock: Arc<dyn Clock>,
         ttl: Duration,
     ) -> Self {
-        let last = Arc::default();
-        let fence = Self { lease, clock, margin: lease_margin(ttl), last };
+        let last = AtomicU64::new(0);
+        let fence = Self(Arc::new(Terms { lease, clock, margin: lease_margin(ttl), last }));
         // Read once, so that it is known also where the session ends before the first poll.
         fence.deadline();
         fence
@@ -87,15 +89,15 @@ impl Fence {
 
     /// The time from which nothing is polled any more; each renewal puts it off.
     pub(super) fn deadline(&self) -> Timestamp {
-        let lease = self.lease.as_ref().and_then(|lease| lease.deadline());
+        let lease = self.0.lease.as_ref().and_then(|lease| lease.deadline());
         let told = lease.map_or(0, Timestamp::as_nanos);
-        let known = self.last.fetch_max(told, Ordering::AcqRel).max(told);
-        Timestamp::from_nanos(known).earlier_by(self.margin)
+        let known = self.0.last.fetch_max(told, Ordering::AcqRel).max(told);
+        Timestamp::from_nanos(known).earlier_by(self.0.margin)
     }
 
     /// How long the run may go on without another renewal.
     pub(super) fn valid_for(&self) -> Duration {
-        self.deadline().since(self.clock.now().mono)
+        self.deadline().since(self.0.clock.now().mono)
     }
 
     pub(super) fn is_past(&self) -> bool {
@@ -111,22 +113,22 @@ impl fmt::Debug for Fence {
 
 /// A future behind a fence; `None` once that is past.
 #[derive(Debug)]
-pub(super) struct Fenced<F> {
-    fence: Option<Fence>,
+pub(super) struct Fenced<'a, F> {
+    fence: Option<&'a Fence>,
     future: F,
 }
 
-impl<F> Fenced<F> {
-    pub(super) const fn new(fence: Option<Fence>, future: F) -> Self {
+impl<'a, F> Fenced<'a, F> {
+    pub(super) const fn new(fence: Option<&'a Fence>, future: F) -> Self {
         Self { fence, future }
     }
 }
 
-impl<F: Future + Unpin> Future for Fenced<F> {
+impl<F: Future + Unpin> Future for Fenced<'_, F> {
     type Output = Option<F::Output>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        if self.fence.as_ref().is_some_and(Fence::is_past) {
+        if self.fence.is_some_and(Fence::is_past) {
             return Poll::Ready(None);
         }
         Pin::new(&mut self.future).poll(cx).map(Some)
@@ -156,7 +158,7 @@ mod tests {
             polls.fetch_add(1, Ordering::SeqCst);
             Poll::<()>::Pending
         });
-        let mut child = Fenced::new(Some(fence), child);
+        let mut child = Fenced::new(Some(&fence), child);
         let mut poll = || Pin::new(&mut child).poll(&mut Context::from_waker(Waker::noop()));
         assert!(poll().is_pending());
         hands.now.store(seconds(9) - 1, Ordering::SeqCst);
@@ -185,7 +187,7 @@ mod tests {
     #[test]
     fn strict_child_without_a_session_is_never_polled() {
         let fence = Fence::new(None, Arc::<Hands>::default(), Duration::from_secs(10));
-        let mut child = Fenced::new(Some(fence), std::future::ready(()));
+        let mut child = Fenced::new(Some(&fence), std::future::ready(()));
         let polled = Pin::new(&mut child).poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(polled, Poll::Ready(None));
     }

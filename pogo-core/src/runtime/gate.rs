@@ -6,7 +6,7 @@
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     task::{Context, Poll, Waker},
@@ -32,7 +32,7 @@ impl Gate {
     }
 
     /// A future that is polled only while this is open.
-    pub(super) const fn pass<F>(self: Arc<Self>, future: F) -> Gated<F> {
+    pub(super) const fn pass<F>(&self, future: F) -> Gated<'_, F> {
         Gated { gate: self, future }
     }
 
@@ -54,12 +54,12 @@ impl Gate {
 
 /// See [`Gate::pass`].
 #[derive(Debug)]
-pub(super) struct Gated<F> {
-    gate: Arc<Gate>,
+pub(super) struct Gated<'a, F> {
+    gate: &'a Gate,
     future: F,
 }
 
-impl<F: Future + Unpin> Future for Gated<F> {
+impl<F: Future + Unpin> Future for Gated<'_, F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
@@ -72,6 +72,8 @@ impl<F: Future + Unpin> Future for Gated<F> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use futures_util::FutureExt;
 
     use super::*;
@@ -80,7 +82,8 @@ mod tests {
     async fn run_of_a_process_that_stands_still_goes_on_with_it() {
         let gate = Arc::<Gate>::default();
         gate.close();
-        let mut run = tokio::spawn(Arc::clone(&gate).pass(std::future::ready(7)));
+        let its = Arc::clone(&gate);
+        let mut run = tokio::spawn(async move { its.pass(std::future::ready(7)).await });
         for _ in 0..10 {
             tokio::task::yield_now().await;
         }

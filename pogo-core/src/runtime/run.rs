@@ -8,10 +8,11 @@ use std::{
     any::Any,
     collections::VecDeque,
     error::Error,
-    future::Future,
+    future::{Future, poll_fn},
     panic::{AssertUnwindSafe, catch_unwind},
     pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    task::{Poll, Waker, ready},
 };
 
 use bytes::Bytes;
@@ -80,14 +81,31 @@ pub(super) struct Run {
 pub(super) struct Control {
     pub(super) stop: Option<StopReason>,
     pub(super) abort: bool,
-    pub(super) absorbed: VecDeque<Bytes>,
-    pub(super) state: Option<Bytes>,
+    /// Of the run itself, which is woken with each change.
+    task: Option<Waker>,
     pub(super) finished: bool,
-    pub(super) keeping: Keeping,
+    /// Made when it is first needed: most runs have no state.
+    states: Option<Box<States>>,
     stage: Stage,
     tasks: Option<JoinSet<()>>,
     /// Nothing of it is left.
     is_over: bool,
+}
+
+impl Control {
+    pub(super) fn states(&mut self) -> &mut States {
+        self.states.get_or_insert_default()
+    }
+}
+
+/// What a run leaves, and is given while it goes on.
+#[derive(Debug, Default)]
+pub(super) struct States {
+    /// Those of instances that it has outlived.
+    pub(super) absorbed: VecDeque<Bytes>,
+    /// For the next instance.
+    pub(super) handed_over: Option<Bytes>,
+    pub(super) keeping: Keeping,
 }
 
 /// What a run leaves with the cluster while it goes on.
@@ -167,7 +185,12 @@ impl Run {
 
     /// Changes what the run is told, and wakes it.
     pub(super) fn tell(&self, change: impl FnOnce(&mut Control)) {
-        change(&mut self.control());
+        let task = {
+            let mut control = self.control();
+            change(&mut control);
+            control.task.take()
+        };
+        task.into_iter().for_each(Waker::wake);
         self.changed.notify_waiters();
     }
 
@@ -209,8 +232,9 @@ impl Run {
     /// Leaves state with the cluster; returns the number under which the answer comes.
     pub(super) fn keep(&self, state: Bytes) -> u64 {
         let mut control = self.control();
-        control.keeping.last += 1;
-        let number = control.keeping.last;
+        let keeping = &mut control.states().keeping;
+        keeping.last += 1;
+        let number = keeping.last;
         // Under the lock, so that the numbers come in their order.
         self.notify(Notice::Keeps(self.start.run, number, state));
         number
@@ -225,42 +249,51 @@ impl Run {
         while tasks.try_join_next().is_some() {}
         let (fence, gate) = (self.fence.clone(), Arc::clone(&self.gate));
         let task = async move {
-            gate.pass(Fenced::new(fence, pin!(task))).await;
+            gate.pass(Fenced::new(fence.as_ref(), pin!(task))).await;
         };
         tasks.spawn_on(task, &self.runtime);
     }
 
-    async fn run_to_end(self: &Arc<Self>, kind: Option<Arc<dyn Runnable>>) -> ExitReason {
-        let Some(kind) = kind else {
-            return ExitReason::Unstartable(format!("kind {} is unknown", self.start.spec.kind));
-        };
-        let mut future = kind.start(Arc::clone(self));
-        let child = AssertUnwindSafe(future.as_mut()).catch_unwind();
-        let ended = tokio::select! {
-            biased;
-            () = self.until(|control| control.abort.then_some(())) => None,
-            end = Arc::clone(&self.gate).pass(Fenced::new(self.fence.clone(), child)) => end,
-        };
-        let dropped = catch_unwind(AssertUnwindSafe(move || drop(future)));
-        match (ended, dropped) {
-            (Some(Err(panic)), _) | (_, Err(panic)) => ExitReason::Panicked(panic_text(&*panic)),
-            (None, Ok(())) => ExitReason::Aborted,
-            (Some(Ok(Err(why))), Ok(())) => ExitReason::Unstartable(shorten(why)),
-            (Some(Ok(Ok(Err(error)))), Ok(())) => ExitReason::Failed(error_text(&*error)),
-            (Some(Ok(Ok(Ok(())))), Ok(())) => ExitReason::Normal,
-        }
+    /// Whether it is told to abort; where it is not, its task hears of that.
+    fn is_aborted(&self, task: &Waker) -> bool {
+        let mut control = self.control();
+        control.task.get_or_insert_with(|| task.clone()).clone_from(task);
+        control.abort
     }
 
-    async fn end_tasks(&self) {
-        let tasks = {
-            let mut control = self.control();
-            control.stage = Stage::Ended;
-            control.tasks.take()
-        };
-        if let Some(mut tasks) = tasks {
-            self.notify(Notice::Ending(self.start.run));
-            tasks.shutdown().await;
-        }
+    /// Polls the child to its end. Not an `async fn`, whose state would be several times as large: each run has one.
+    fn run_to_end(
+        self: Arc<Self>,
+        kind: &dyn Runnable,
+    ) -> impl Future<Output = ExitReason> + use<> {
+        let mut child = Some(kind.start(Arc::clone(&self)));
+        poll_fn(move |task| {
+            let ended = match &mut child {
+                Some(child) if !self.is_aborted(task.waker()) => {
+                    let child = AssertUnwindSafe(child.as_mut()).catch_unwind();
+                    let fenced = Fenced::new(self.fence.as_ref(), child);
+                    ready!(self.gate.pass(fenced).poll_unpin(task))
+                }
+                Some(_) | None => None,
+            };
+            let dropped = catch_unwind(AssertUnwindSafe(|| drop(child.take())));
+            Poll::Ready(match (ended, dropped) {
+                (Some(Err(panic)), _) | (_, Err(panic)) => {
+                    ExitReason::Panicked(panic_text(&*panic))
+                }
+                (None, Ok(())) => ExitReason::Aborted,
+                (Some(Ok(Err(why))), Ok(())) => ExitReason::Unstartable(shorten(why)),
+                (Some(Ok(Ok(Err(error)))), Ok(())) => ExitReason::Failed(error_text(&*error)),
+                (Some(Ok(Ok(Ok(())))), Ok(())) => ExitReason::Normal,
+            })
+        })
+    }
+
+    /// The child's future has ended; returns the tasks that are tied to it.
+    fn end(&self) -> Option<JoinSet<()>> {
+        let mut control = self.control();
+        control.stage = Stage::Ended;
+        control.tasks.take()
     }
 
     fn notify(&self, notice: Notice) {
@@ -281,9 +314,16 @@ impl Prepared {
         let Self { mut exit, kind } = self;
         let runtime = exit.run.runtime.clone();
         runtime.spawn(async move {
-            let run = Arc::clone(&exit.run);
-            exit.reason = run.run_to_end(kind).await;
-            run.end_tasks().await;
+            exit.reason = match kind {
+                Some(kind) => Arc::clone(&exit.run).run_to_end(&*kind).await,
+                None => {
+                    ExitReason::Unstartable(format!("kind {} is unknown", exit.run.start.spec.kind))
+                }
+            };
+            if let Some(mut tasks) = exit.run.end() {
+                exit.run.notify(Notice::Ending(exit.run.start.run));
+                Box::pin(async move { tasks.shutdown().await }).await;
+            }
             drop(exit);
         });
     }
@@ -307,7 +347,9 @@ impl Drop for ExitNotice {
             let mut control = self.run.control();
             control.stage = Stage::Ended;
             control.is_over = true;
-            (control.finished, control.state.take())
+            // It would keep the task's memory for as long as somebody holds a context.
+            control.task = None;
+            (control.finished, control.states.as_mut().and_then(|it| it.handed_over.take()))
         };
         self.run.mailbox.close();
         let reason = self.reason.clone();

@@ -172,14 +172,14 @@ impl Runs {
     /// Gives a run the state of an instance that it outlived.
     pub(super) fn absorb(&self, id: RunId, state: Bytes) {
         if let Some(live) = self.live.get(&id) {
-            live.run.tell(|control| control.absorbed.push_back(state));
+            live.run.tell(|control| control.states().absorbed.push_back(state));
         }
     }
 
     /// Tells a run what became of state that it left with the cluster.
     pub(super) fn kept(&self, id: RunId, number: u64, refusal: Option<String>) {
         if let Some(live) = self.live.get(&id) {
-            live.run.tell(|control| control.keeping.answer(number, refusal));
+            live.run.tell(|control| control.states().keeping.answer(number, refusal));
         }
     }
 

@@ -357,8 +357,8 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
 
 /// The child is desired and nothing of it is here.
 fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<'_>) -> Step {
-    if spec.restart == Restart::Temporary
-        && let Some(boot) = child.desired.as_ref().and_then(Desired::spent_by)
+    if let Some(boot) = child.desired.as_ref().and_then(Desired::spent_by)
+        && spec.restart == Restart::Temporary
     {
         let ended_here = boot == scene.me && !child.reports.iter().any(Seen::is_holder);
         return if ended_here { Step::MarkDone } else { Step::Nothing };
@@ -366,12 +366,10 @@ fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<
     if scene.leaving != Leaving::No && !planted("leaver takes children") {
         return Step::Nothing;
     }
-    let gate = scene.takeover_gate.clone();
-    let gate = gate.or_else(|| scene.tenure_gate(spec)).or_else(|| scene.quorum_gate(spec));
     if child.owner != Some(scene.me) {
-        return plan_anothers(child, spec, version, gate, scene);
+        return plan_anothers(child, spec, version, scene);
     }
-    if let Some(gate) = gate {
+    if let Some(gate) = gate(spec, scene) {
         return Step::Blocked(gate);
     }
     match standing(child, spec, version, scene) {
@@ -383,20 +381,21 @@ fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<
     }
 }
 
-/// A child that belongs elsewhere is taken only where it was released to this member, and as soon as it may be.
-fn plan_anothers(
-    child: &Child,
-    spec: &ChildSpec,
-    version: Version,
-    gate: Option<PendingReason>,
-    scene: &Scene<'_>,
-) -> Step {
+/// Why this member takes no child of `spec`, if so.
+fn gate(spec: &ChildSpec, scene: &Scene<'_>) -> Option<PendingReason> {
+    let gate = scene.takeover_gate.clone();
+    gate.or_else(|| scene.tenure_gate(spec)).or_else(|| scene.quorum_gate(spec))
+}
+
+/// A child that belongs elsewhere is taken only where it was released to this member, and as soon as it may be. That
+/// is most children, and all is decided for them without reading their spec.
+fn plan_anothers(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<'_>) -> Step {
     let is_offered = child.reports.iter().any(|seen| seen.report.released_to() == Some(scene.me));
     // What was released may have been replaced since by what cannot run here.
     if !is_offered || !scene.can_run(scene.me, child) {
         return Step::Nothing;
     }
-    if let Some(gate) = gate {
+    if let Some(gate) = gate(spec, scene) {
         return Step::Blocked(gate);
     }
     match standing(child, spec, version, scene) {
@@ -459,7 +458,7 @@ fn standing<'a>(
             | ReportPhase::Stuck => return Standing::Held(seen),
         }
     }
-    match child.passed_on.as_deref() {
+    match child.rare().passed_on.as_ref() {
         // As far as anybody knows it was taken up: that news comes another way, and may be slower.
         Some((to, since))
             if matches!(standing, Standing::Orphan)
@@ -501,7 +500,7 @@ fn plan_orphan(child: &Child, spec: &ChildSpec, scene: &Scene<'_>) -> Step {
     if let Some(step) = waiting(scene.wait_for_losses(spec), scene) {
         return step;
     }
-    match child.not_before {
+    match child.rare().not_before {
         Some(at) if at > scene.now => return Step::WaitUntil(at),
         _ => {}
     }
@@ -519,7 +518,7 @@ fn waiting(wait: Wait, scene: &Scene<'_>) -> Option<Step> {
 
 /// Nothing is in the way but perhaps its claim.
 fn plan_claim(child: &Child) -> Step {
-    match child.claim_held_by.as_deref() {
+    match child.rare().claim_held_by.as_ref() {
         Some(by) => Step::Blocked(PendingReason::ClaimHeld { by: by.clone() }),
         None => Step::Prepare,
     }

@@ -162,7 +162,7 @@ impl Node {
             child.note(wall, note);
             if let Some(local) = child.local.take() {
                 let is_lost = local.tells_loss();
-                child.former = Former::of(*local);
+                child.change_rare(|it| it.former = Former::of(*local));
                 if is_lost {
                     self.tell_state_missing(id);
                 }
@@ -239,12 +239,12 @@ impl Node {
     pub(in crate::node) fn on_child_due(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         child.due = None;
-        if child.claim_held_by.is_none() && child.not_before.is_none() {
+        if child.rare().claim_held_by.is_none() && child.rare().not_before.is_none() {
             self.children.revisit(id);
         } else if let Some(child) = self.children.edit(id) {
             // Whether its claim is still held elsewhere, only asking tells; a wait that is over is
             // told to observers.
-            child.claim_held_by = None;
+            child.change_rare(|it| it.claim_held_by = None);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A child in a node: what is desired of it, who reports it, and this member's own instance.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -27,14 +27,10 @@ pub(in crate::node) struct Child {
     pub(in crate::node) key: ChildKey,
     /// The spec record, tombstones and completed ones too.
     pub(in crate::node) desired: Option<Desired>,
-    /// What a terminated child was, until its last run has ended.
-    pub(in crate::node) terminated: Option<Arc<ChildSpec>>,
     /// Who else reports it; few, so a list.
     pub(in crate::node) reports: Vec<Seen>,
     /// This member's instance, or what is left of it.
     pub(in crate::node) local: Option<Box<Local>>,
-    /// Failures of a dropped instance of this member, which its next one is charged with.
-    pub(in crate::node) former: Option<Box<Former>>,
     /// Where the members that may own it are listed; none while it is not wanted.
     pub(in crate::node) pool: Option<PoolId>,
     /// The member that placement names.
@@ -54,12 +50,6 @@ pub(in crate::node) struct Child {
     pub(in crate::node) strikes: Strikes,
     /// Whether an instance of it was ready since it was asked for.
     pub(in crate::node) has_run: bool,
-    /// Its crashed member is waited for until then (R14).
-    pub(in crate::node) not_before: Option<Timestamp>,
-    /// Who was released it last by a report that is gone, and since when (R7).
-    pub(in crate::node) passed_on: Option<Box<(BootId, Timestamp)>>,
-    /// The member that holds its claim, when asked last.
-    pub(in crate::node) claim_held_by: Option<Box<MemberName>>,
     /// The token of the claim, while this member holds it.
     pub(in crate::node) claim: Option<FencingToken>,
     /// Whether it may have passed on, and is asked for again.
@@ -68,10 +58,49 @@ pub(in crate::node) struct Child {
     pub(in crate::node) claim_releasing: bool,
     /// Whether this member asks for it (R7).
     pub(in crate::node) wanted_here: bool,
-    pub(in crate::node) history: VecDeque<(WallTime, &'static str)>,
+    pub(in crate::node) history: Vec<(WallTime, &'static str)>,
     /// Its deadline in the table, while it has one.
     pub(in crate::node) due: Option<Timestamp>,
     pub(super) queued: Queued,
+    rare: Option<Box<Rare>>,
+}
+
+/// What few children have.
+#[derive(Debug, Clone)]
+pub(in crate::node) struct Rare {
+    /// What a terminated child was, until its last run has ended.
+    pub(in crate::node) terminated: Option<Arc<ChildSpec>>,
+    /// Failures of a dropped instance of this member, which its next one is charged with.
+    pub(in crate::node) former: Option<Box<Former>>,
+    /// Its crashed member is waited for until then (R14).
+    pub(in crate::node) not_before: Option<Timestamp>,
+    /// Who was released it last by a report that is gone, and since when (R7).
+    pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
+    /// The member that holds its claim, when asked last.
+    pub(in crate::node) claim_held_by: Option<MemberName>,
+}
+
+impl Rare {
+    const NONE: Self = Self {
+        terminated: None,
+        former: None,
+        not_before: None,
+        passed_on: None,
+        claim_held_by: None,
+    };
+
+    const fn is_empty(&self) -> bool {
+        matches!(
+            self,
+            Self {
+                terminated: None,
+                former: None,
+                not_before: None,
+                passed_on: None,
+                claim_held_by: None
+            }
+        )
+    }
 }
 
 /// What a child waits for in the queues of [`Children`](super::Children).
@@ -109,7 +138,7 @@ impl Desired {
                 restarts_asked: record.restarts_asked,
                 over: record.over.map(Box::new),
             };
-            (Arc::new(record.spec), head)
+            (record.spec, head)
         });
         Self { stamp, value, bytes }
     }
@@ -173,10 +202,8 @@ impl Child {
         Self {
             key: ChildKey::new(id.as_str()),
             desired: None,
-            terminated: None,
             reports: Vec::new(),
             local: None,
-            former: None,
             pool: None,
             owner: None,
             state: None,
@@ -187,17 +214,32 @@ impl Child {
             last_lineage: Lineage::default(),
             strikes: Strikes::default(),
             has_run: false,
-            not_before: None,
-            passed_on: None,
-            claim_held_by: None,
             claim: None,
             claim_in_doubt: false,
             claim_releasing: false,
             wanted_here: false,
-            history: VecDeque::new(),
+            history: Vec::new(),
             due: None,
             queued: Queued::default(),
+            rare: None,
         }
+    }
+
+    pub(in crate::node) fn rare(&self) -> &Rare {
+        static NONE: Rare = Rare::NONE;
+        self.rare.as_deref().unwrap_or(&NONE)
+    }
+
+    /// Changes what is rare, which takes room only while there is any.
+    pub(in crate::node) fn change_rare<T>(&mut self, change: impl FnOnce(&mut Rare) -> T) -> T {
+        let mut first = Rare::NONE;
+        let answer = change(self.rare.as_deref_mut().unwrap_or(&mut first));
+        if !first.is_empty() {
+            self.rare = Some(Box::new(first));
+        } else if self.rare().is_empty() {
+            self.rare = None;
+        }
+        answer
     }
 
     /// The spec that should run, and its version.
@@ -268,9 +310,9 @@ impl Child {
             && report.as_ref().and_then(Report::released_to) != Some(to)
             && self.report_by(to).is_none()
         {
-            self.passed_on = Some(Box::new((to, now)));
-        } else if report.is_some() && self.passed_on.as_ref().is_some_and(|it| it.0 == by) {
-            self.passed_on = None;
+            self.change_rare(|it| it.passed_on = Some((to, now)));
+        } else if report.is_some() && self.rare().passed_on.is_some_and(|it| it.0 == by) {
+            self.change_rare(|it| it.passed_on = None);
         }
         match (at.and_then(|at| self.reports.get_mut(at)), report) {
             (Some(seen), Some(report)) => {
@@ -290,15 +332,15 @@ impl Child {
             (_, None) => self.reports.retain(|seen| seen.by != by),
         }
         if self.reports.is_empty() {
-            self.terminated = None;
+            self.change_rare(|it| it.terminated = None);
         }
     }
 
     pub(in crate::node) fn note(&mut self, wall: WallTime, what: &'static str) {
         if self.history.len() == HISTORY {
-            self.history.pop_front();
+            self.history.remove(0);
         }
-        self.history.push_back((wall, what));
+        self.history.push((wall, what));
     }
 
     /// Whether nothing is known of it that is worth keeping.

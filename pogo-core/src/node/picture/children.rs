@@ -163,7 +163,7 @@ impl Children {
         let child = self.entry(id);
         child.desired = desired;
         // A new spec is a new start: who died or held on under the old one bears on it no more.
-        child.claim_held_by = None;
+        child.change_rare(|it| it.claim_held_by = None);
         let spec = child.wanted().map(|(spec, _)| std::sync::Arc::clone(spec));
         let pool = spec.map(|spec| self.pools.intern(&spec, members));
         if let Some(child) = self.get_mut(id) {

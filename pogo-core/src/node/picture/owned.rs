@@ -99,7 +99,7 @@ impl Node {
         if let Some(former) = Former::reported(report, &self.config.restart, self.now.mono)
             && let Some(child) = self.children.get_mut(id)
         {
-            child.former = Some(former);
+            child.change_rare(|it| it.former = Some(former));
         }
     }
 
@@ -151,7 +151,7 @@ impl Node {
                 child.state = child.state.max(Some(lineage));
             }
             if crashed && !delay.is_zero() {
-                child.not_before = Some(now + delay);
+                child.change_rare(|it| it.not_before = Some(now + delay));
             }
         }
         if !crashed {

@@ -59,8 +59,11 @@ impl Node {
             self.set_desired(id, desired);
             return Ok(());
         }
-        let value: Option<SpecRecord> = match &record.value {
-            Some(bytes) => Some(from_json(bytes)?),
+        let value = match &record.value {
+            Some(bytes) => Some(match self.being_written(id, record.stamp.version) {
+                Some(value) => value,
+                None => SpecRecord::read(bytes)?,
+            }),
             None => None,
         };
         if value.as_ref().is_some_and(|value| value.spec.id != *id) {
@@ -91,7 +94,9 @@ impl Node {
         let former = former.and_then(|child| child.wanted().map(|(spec, _)| Arc::clone(spec)));
         self.children.set_desired(id, Some(desired), &self.members);
         if let Some(child) = self.children.get_mut(id) {
-            child.terminated = former.or_else(|| child.terminated.take().filter(|_| ended));
+            child.change_rare(|it| {
+                it.terminated = former.or_else(|| it.terminated.take().filter(|_| ended));
+            });
             child.has_run &= !ended;
             child.was_put_down &= !ended;
         }

@@ -10,9 +10,9 @@ use crate::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         picture::{Child, Desired},
         session::{Lookup, Purpose},
-        wire::{SpecRecord, spec_key, to_json},
+        wire::{SpecRecord, spec_key},
     },
-    record::{Record, Stamp},
+    record::{Record, Stamp, Version},
     spec::{ChildSpec, SpecError},
 };
 
@@ -40,6 +40,7 @@ impl Node {
             is_unsure: false,
             is_repeat: false,
             shared: None,
+            written: None,
         };
         let queue = self.requests.changes.entry(child.clone());
         queue.or_insert_with(|| VecDeque::with_capacity(1)).push_back(open);
@@ -228,9 +229,9 @@ impl Node {
             generation: head.map(|it| it.generation).unwrap_or_default().next(),
             restarts_asked: head.map_or(0, |it| it.restarts_asked) + u64::from(restart),
             over: known.map(|it| it.version),
-            spec: ChildSpec::clone(&spec),
+            spec,
         });
-        let bytes = match value.as_ref().map(to_json).transpose() {
+        let bytes = match value.as_ref().map(SpecRecord::write).transpose() {
             Ok(bytes) => bytes,
             Err(garbage) => {
                 let reason = garbage.to_string();
@@ -239,7 +240,11 @@ impl Node {
             }
         };
         let record = self.new_record(bytes);
-        let found = self.first_change(child).and_then(|open| open.found);
+        let found = self.current(id).and_then(|open| {
+            let value = value.filter(SpecRecord::is_read_as_it_is);
+            open.written = value.map(|value| (record.stamp.version, value));
+            open.found
+        });
         let stands = found.map_or(known, |Found(found)| found);
         let expect = match stands {
             _ if !self.session.has_compare_and_set() => Expect::Newer,
@@ -249,6 +254,16 @@ impl Node {
         let put = Put { key: spec_key(child), record, expect };
         self.outbox.put(put, Purpose::Change(id.clone()));
         None
+    }
+
+    /// What a spec record says, where it is this member's write under way.
+    pub(in crate::node) fn being_written(
+        &self,
+        id: &ChildId,
+        version: Version,
+    ) -> Option<SpecRecord> {
+        let (written, value) = self.first_change(id)?.written.as_ref()?;
+        (*written == version).then(|| value.clone())
     }
 
     fn set_in_flight(&mut self, child: &ChildId) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rustc_hash::FxHashSet;
+use rustc_hash::{FxBuildHasher, FxHashSet};
 
 use super::open::{Change, ChangeId, Form};
 use crate::{
@@ -65,21 +65,23 @@ impl Node {
         all_or_nothing: bool,
     ) {
         let ids: Vec<_> = specs.iter().map(|spec| spec.id.clone()).collect();
-        let mut seen = FxHashSet::default();
+        let mut seen = FxHashSet::with_capacity_and_hasher(ids.len(), FxBuildHasher);
         let checked: Vec<_> = specs
             .into_iter()
-            .map(|spec| {
-                let first = seen.insert(spec.id.clone());
-                self.check_spec(spec, first).map(Arc::new)
+            .zip(&ids)
+            .map(|(spec, id)| {
+                self.check_spec(spec, seen.insert(id)).map(Arc::new).map_err(Box::new)
             })
             .collect();
+        drop(seen);
         self.open_request(request, ids, Form::Start { all_or_nothing });
         if all_or_nothing && let Some(refusal) = checked.iter().find_map(|it| it.as_ref().err()) {
             let reason = refusal.to_string();
             for (slot, spec) in checked.into_iter().enumerate() {
-                let refusal = spec
-                    .err()
-                    .unwrap_or_else(|| StartChildError::RefusedTogether { reason: reason.clone() });
+                let refusal = spec.err().map_or_else(
+                    || StartChildError::RefusedTogether { reason: reason.clone() },
+                    |it| *it,
+                );
                 self.finish(request, slot, Reply::Started(vec![Err(refusal)]));
             }
             return;
@@ -89,7 +91,7 @@ impl Node {
         }
         for (slot, spec) in checked.into_iter().enumerate() {
             match spec {
-                Err(refusal) => self.finish(request, slot, Reply::Started(vec![Err(refusal)])),
+                Err(refusal) => self.finish(request, slot, Reply::Started(vec![Err(*refusal)])),
                 Ok(spec) => {
                     let id = ChangeId { child: spec.id.clone(), request, slot };
                     self.enqueue(id, Change::Start { spec, mode });

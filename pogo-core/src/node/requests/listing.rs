@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::room::list_for;
 use crate::{
     id::{ChildId, MemberId, MemberName},
     membership::Health,
@@ -59,7 +60,7 @@ impl<'a> Inspect<'a> {
     pub fn children(&self, listing: Listing) -> Vec<ChildInfo> {
         match listing {
             Listing::Global => {
-                let mut all = Vec::with_capacity(self.0.children.len());
+                let mut all = list_for(self.0.children.len());
                 all.extend(
                     self.0.children.sorted().filter_map(|(id, child)| self.0.info_of(&id, child)),
                 );
@@ -207,7 +208,7 @@ impl Node {
         }
         let local = child.local.as_ref().is_some_and(|it| it.run.is_some());
         let known = child.desired.as_ref().is_some_and(|it| it.value.is_some());
-        let known = known || child.terminated.is_some();
+        let known = known || child.rare().terminated.is_some();
         local || (known && child.reports.iter().any(|seen| has_run(&seen.report)))
     }
 
@@ -218,7 +219,7 @@ impl Node {
         let value = child.desired.as_ref().and_then(|it| it.value.as_ref());
         let spec: Option<&Arc<ChildSpec>> =
             value.map(|(spec, _)| spec).or_else(|| child.local.as_ref().map(|it| &it.spec));
-        let spec = spec.or(child.terminated.as_ref())?;
+        let spec = spec.or_else(|| child.rare().terminated.as_ref())?;
         let mine = child.local.as_ref().filter(|it| it.is_instance());
         let mine = mine.map(|local| {
             let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
@@ -267,7 +268,7 @@ impl Node {
             if let Some(gate) = scene.tenure_gate(spec).or_else(|| scene.quorum_gate(spec)) {
                 return gate;
             }
-            if let Some(by) = child.claim_held_by.as_deref() {
+            if let Some(by) = child.rare().claim_held_by.as_ref() {
                 return PendingReason::ClaimHeld { by: by.clone() };
             }
             if let Some(gate) = scene.settling_gate(spec) {
@@ -276,7 +277,7 @@ impl Node {
             if let Some(gate) = scene.losses_gate(spec) {
                 return gate;
             }
-            if child.not_before.is_some_and(|at| at > self.now.mono) {
+            if child.rare().not_before.is_some_and(|at| at > self.now.mono) {
                 return PendingReason::FailoverDelay;
             }
         }

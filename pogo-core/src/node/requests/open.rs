@@ -12,8 +12,11 @@ use super::window::Window;
 use crate::{
     id::{ChildId, MemberName, RequestId},
     membership::MembershipError,
-    node::{Reply, RequestError, StartMode, Started, wire::DrainOrder},
-    record::Stamp,
+    node::{
+        Reply, RequestError, StartMode, Started,
+        wire::{DrainOrder, SpecRecord},
+    },
+    record::{Stamp, Version},
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -137,6 +140,8 @@ pub(super) struct OpenChange {
     pub(super) is_repeat: bool,
     /// The record that the others were found to have, too.
     pub(super) shared: Option<Stamp>,
+    /// The spec record that was written for it last: it need not be read when it comes back.
+    pub(super) written: Option<(Version, SpecRecord)>,
 }
 
 /// What a read found: a record of this place in the order, or none.

@@ -2,7 +2,10 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::open::{Change, ChangeId, Failure, Form, Kept, OpenChange, OpenRequest};
+use super::{
+    open::{Change, ChangeId, Failure, Form, Kept, OpenChange, OpenRequest},
+    room::list_for,
+};
 use crate::{
     id::{ChildId, RequestId},
     membership::MembershipError,
@@ -163,7 +166,8 @@ impl Node {
         let reply = match open.form {
             Form::Silent => return,
             Form::Start { all_or_nothing } => {
-                let results = replies.flat_map(started).collect();
+                let mut results = list_for(open.children.len());
+                results.extend(replies.flat_map(started));
                 Reply::Started(if all_or_nothing {
                     self.undo_where_refused(&open.children, results)
                 } else {

@@ -80,7 +80,7 @@ impl Node {
 
     fn on_claim_denied(&mut self, id: &ChildId, holder: &MemberId) {
         let Some(child) = self.children.edit(id) else { return };
-        child.claim_held_by = Some(Box::new(holder.name.clone()));
+        child.change_rare(|it| it.claim_held_by = Some(holder.name.clone()));
         // Its holder may hand it over before the feed has told of either (R9).
         child.was_put_down = true;
         let had_it = child.claim.is_some();
@@ -100,7 +100,7 @@ impl Node {
         for key in keys {
             let Ok(id) = ChildId::new(key.as_str()) else { continue };
             let Some(child) = self.children.edit(&id) else { continue };
-            child.claim_held_by = None;
+            child.change_rare(|it| it.claim_held_by = None);
             // Late news, or the truth: only asking again tells.
             if child.claim.is_some() && !child.claim_releasing {
                 child.claim_in_doubt = true;

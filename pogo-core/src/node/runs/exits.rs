@@ -149,11 +149,7 @@ impl Node {
         let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut()) else {
             return;
         };
-        if planted("back-off starts over") {
-            local.failures.backoff.reset();
-        }
         local.endpoint = None;
-        local.failures.restarts = local.failures.restarts.saturating_add(1);
         if local.failures.record(&policy, now, reason) {
             let until = self.quarantine_until();
             self.set_phase(id, Phase::Quarantined { until }, "quarantined");
@@ -237,7 +233,7 @@ impl Node {
         self.children
             .get_mut(id)
             .and_then(|child| child.local.as_mut())
-            .map_or(now, |local| now + local.failures.backoff.next_delay(random))
+            .map_or(now, |local| now + local.failures.next_delay(&self.config.restart, random))
     }
 
     /// Quarantined children are tried again after this time, spread so that they do not all come

@@ -1,6 +1,6 @@
 //! Failures of a child on this member, and when they are too many (R11).
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
 use crate::{
     membership::Backoff,
@@ -12,14 +12,17 @@ use crate::{
 /// As failures of a released child: it has failed for too long wherever it goes.
 const FOR_LONG: u32 = u32::MAX;
 
-/// Failures that still count against a child (R11).
+/// Failures that still count against a child (R11). Most children have none.
+#[derive(Debug, Clone, Default)]
+pub(in crate::node) struct Failures(Option<Box<Counted>>);
+
 #[derive(Debug, Clone)]
-pub(in crate::node) struct Failures {
-    pub(super) backoff: Backoff,
+struct Counted {
+    backoff: Backoff,
     recent: VecDeque<Timestamp>,
-    pub(in crate::node) restarts: u32,
+    restarts: u32,
     /// How it ended last; never empty once it has failed.
-    pub(super) last: String,
+    last: String,
     /// Since when it fails, never healthy in between.
     since: Option<Timestamp>,
     /// Whether that is too long: it is quarantined after each failure until it is healthy.
@@ -28,75 +31,109 @@ pub(in crate::node) struct Failures {
     is_refused: bool,
 }
 
+impl Counted {
+    fn count(&self) -> u32 {
+        u32::try_from(self.recent.len()).unwrap_or(u32::MAX)
+    }
+}
+
 impl Failures {
-    pub(super) const fn new(policy: &RestartPolicy) -> Self {
-        Self {
-            backoff: Backoff::new(policy.first_delay, policy.longest_delay),
-            recent: VecDeque::new(),
-            restarts: 0,
-            last: String::new(),
-            since: None,
-            fails_long: false,
-            is_refused: false,
-        }
+    fn counted(&mut self, policy: &RestartPolicy) -> &mut Counted {
+        self.0.get_or_insert_with(|| {
+            Box::new(Counted {
+                backoff: Backoff::new(policy.first_delay, policy.longest_delay),
+                recent: VecDeque::new(),
+                restarts: 0,
+                last: String::new(),
+                since: None,
+                fails_long: false,
+                is_refused: false,
+            })
+        })
     }
 
     /// Takes over the counters that came with a released child.
     pub(super) fn inherit(&mut self, report: &Report, policy: &RestartPolicy, now: Timestamp) {
-        self.restarts = report.restarts;
-        self.recent = (0..report.failures.min(1_000)).map(|_| now).collect();
-        self.since = (report.failures > 0).then_some(now);
-        self.fails_long = report.failures == FOR_LONG && policy.patience.is_some();
-        self.is_refused = false;
-        self.last = report
+        if self.0.is_none() && report.restarts == 0 && report.failures == 0 {
+            return;
+        }
+        let counted = self.counted(policy);
+        counted.restarts = report.restarts;
+        counted.recent = (0..report.failures.min(1_000)).map(|_| now).collect();
+        counted.since = (report.failures > 0).then_some(now);
+        counted.fails_long = report.failures == FOR_LONG && policy.patience.is_some();
+        counted.is_refused = false;
+        counted.last = report
             .failure()
             .cloned()
             .unwrap_or_else(|| "it failed on the member that ran it before".to_owned());
     }
 
-    /// Counts a failure; answers whether the child has had too many.
+    /// Counts a failure and the restart that follows it; answers whether the child has had too many.
     pub(super) fn record(
         &mut self,
         policy: &RestartPolicy,
         now: Timestamp,
         reason: &ExitReason,
     ) -> bool {
-        self.recent.retain(|at| now.since(*at) < policy.window);
-        self.recent.push_back(now);
-        self.last = reason.to_string();
-        self.is_refused = matches!(reason, ExitReason::Unstartable(_));
-        let since = *self.since.get_or_insert(now);
-        self.fails_long |= policy.patience.is_some_and(|patience| now.since(since) >= patience);
+        let counted = self.counted(policy);
+        if planted("back-off starts over") {
+            counted.backoff.reset();
+        }
+        counted.restarts = counted.restarts.saturating_add(1);
+        counted.recent.retain(|at| now.since(*at) < policy.window);
+        counted.recent.push_back(now);
+        counted.last = reason.to_string();
+        counted.is_refused = matches!(reason, ExitReason::Unstartable(_));
+        let since = *counted.since.get_or_insert(now);
+        counted.fails_long |= policy.patience.is_some_and(|patience| now.since(since) >= patience);
         self.is_excessive(policy)
     }
 
-    pub(in crate::node) fn is_excessive(&self, policy: &RestartPolicy) -> bool {
-        let are_many = policy.intensity.is_some_and(|most| self.count() > most);
-        (are_many || self.fails_long) && !planted("nothing is quarantined")
+    /// Says why it is held back, where no run here has failed.
+    pub(super) fn blame(&mut self, policy: &RestartPolicy, why: String) {
+        self.counted(policy).last = why;
     }
 
-    fn count(&self) -> u32 {
-        u32::try_from(self.recent.len()).unwrap_or(u32::MAX)
+    /// The delay before its next attempt.
+    pub(super) fn next_delay(&mut self, policy: &RestartPolicy, random: u64) -> Duration {
+        self.counted(policy).backoff.next_delay(random)
+    }
+
+    pub(in crate::node) fn restarts(&self) -> u32 {
+        self.0.as_ref().map_or(0, |it| it.restarts)
+    }
+
+    /// How it ended last.
+    pub(super) fn last(&self) -> String {
+        self.0.as_ref().map(|it| it.last.clone()).unwrap_or_default()
+    }
+
+    pub(in crate::node) fn is_excessive(&self, policy: &RestartPolicy) -> bool {
+        let Some(counted) = &self.0 else { return false };
+        let are_many = policy.intensity.is_some_and(|most| counted.count() > most);
+        (are_many || counted.fails_long) && !planted("nothing is quarantined")
     }
 
     /// What of it bears on the child wherever it goes.
     pub(super) fn told(&self) -> u32 {
-        match (self.is_refused, self.fails_long) {
-            (true, _) => 0,
-            (false, true) => FOR_LONG,
-            (false, false) => self.count(),
+        match self.0.as_deref() {
+            None | Some(Counted { is_refused: true, .. }) => 0,
+            Some(Counted { fails_long: true, .. }) => FOR_LONG,
+            Some(counted) => counted.count(),
         }
     }
 
     pub(in crate::node) fn is_clear(&self) -> bool {
-        self.recent.is_empty() && self.backoff.tries() == 0
+        self.0.as_ref().is_none_or(|it| it.recent.is_empty() && it.backoff.tries() == 0)
     }
 
     /// Forgets after a stretch of health.
     pub(in crate::node) fn clear(&mut self) {
-        self.recent.clear();
-        self.backoff.reset();
-        self.since = None;
-        self.fails_long = false;
+        let Some(counted) = &mut self.0 else { return };
+        counted.recent.clear();
+        counted.backoff.reset();
+        counted.since = None;
+        counted.fails_long = false;
     }
 }

@@ -201,7 +201,7 @@ impl Former {
         policy: &RestartPolicy,
         now: Timestamp,
     ) -> Option<Box<Self>> {
-        let mut failures = Failures::new(policy);
+        let mut failures = Failures::default();
         failures.inherit(report, policy, now);
         let until = now + policy.quarantine_retry;
         let waits = Some(Phase::Quarantined { until });
@@ -241,12 +241,7 @@ impl Phase {
 }
 
 impl Local {
-    pub(super) fn new(
-        version: Version,
-        spec: Arc<ChildSpec>,
-        policy: &RestartPolicy,
-        taken: Timestamp,
-    ) -> Self {
+    pub(super) fn new(version: Version, spec: Arc<ChildSpec>, taken: Timestamp) -> Self {
         Self {
             version,
             spec,
@@ -263,7 +258,7 @@ impl Local {
             keeps: false,
             beside: None,
             was_ready: false,
-            failures: Failures::new(policy),
+            failures: Failures::default(),
             returns: 0,
             taken,
         }
@@ -284,10 +279,8 @@ impl Local {
             | Phase::Ended { .. } => {
                 to.map_or(ReportPhase::Stopping, |to| ReportPhase::Moving { to })
             }
-            Phase::Backoff { .. } => ReportPhase::Backoff { last: self.failures.last.clone() },
-            Phase::Quarantined { .. } => {
-                ReportPhase::Quarantined { last: self.failures.last.clone() }
-            }
+            Phase::Backoff { .. } => ReportPhase::Backoff { last: self.failures.last() },
+            Phase::Quarantined { .. } => ReportPhase::Quarantined { last: self.failures.last() },
             Phase::Released { to, lineage, .. } => {
                 ReportPhase::Released { to: *to, lineage: *lineage }
             }
@@ -299,14 +292,14 @@ impl Local {
         let failure = if phase == ReportPhase::Starting {
             self.waits_for.clone()
         } else if is_charged {
-            Some(self.failures.last.clone())
+            Some(self.failures.last())
         } else {
             self.failure.clone()
         };
         Report {
             version: self.version,
             phase,
-            restarts: self.failures.restarts,
+            restarts: self.failures.restarts(),
             failures: self.failures.told(),
             token,
             endpoint: self.endpoint.clone(),

@@ -22,11 +22,12 @@ use crate::{
 impl Node {
     /// Begins an instance: asks for everything that its run needs.
     pub(in crate::node) fn prepare(&mut self, id: &ChildId) {
-        let former = self.children.get_mut(id).and_then(|child| child.former.take());
+        let former =
+            self.children.get_mut(id).and_then(|child| child.change_rare(|it| it.former.take()));
         let Some(child) = self.children.get(id) else { return };
         let Some((spec, version)) = child.wanted() else { return };
         let released = last_release(child, version, self.boot);
-        let mut local = Local::new(version, Arc::clone(spec), &self.config.restart, self.now.mono);
+        let mut local = Local::new(version, Arc::clone(spec), self.now.mono);
         local.returns = self.tenure.returns();
         let mut waits = former.and_then(|former| former.bear_on(&mut local, self.now.mono));
         let mut excessive = false;
@@ -49,8 +50,8 @@ impl Node {
         };
         let struck_out = child.strikes.are_too_many(version);
         if struck_out {
-            local.failures.last =
-                format!("{} members died while it started", child.strikes.against(version));
+            let why = format!("{} members died while it started", child.strikes.against(version));
+            local.failures.blame(&self.config.restart, why);
             // Those that started beside the one to blame have its strikes: each is tried at a time of its own.
             let later = (self.config.restart.quarantine_retry / 3)
                 .saturating_mul(child.strikes.turn(version));
@@ -64,8 +65,7 @@ impl Node {
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
             child.note(wall, if begins { "preparing" } else { "held back: it failed before" });
-            child.not_before = None;
-            child.claim_held_by = None;
+            child.change_rare(|it| (it.not_before, it.claim_held_by) = (None, None));
             child.local = Some(Box::new(local));
         }
         self.children.index_local(id);

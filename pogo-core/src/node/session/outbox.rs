@@ -18,8 +18,13 @@ use crate::{
     record::{Key, Record, Stamp},
 };
 
-/// The most records in one request: so many stay in a processor's cache, and others work on them while the next are sent.
+/// The records in one request, among a few members: others work on them while the next are sent.
 const BATCH: usize = 256;
+/// The same among many.
+const LARGEST_BATCH: usize = 1_000;
+/// What a batch has for each member between these. Each tells all others what it starts of one, so the messages for a
+/// batch grow with the square of the members, however small it is.
+const BATCH_A_MEMBER: usize = 64;
 
 /// What a put is for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -264,9 +269,9 @@ fn take_unasked(claims: &mut BTreeSet<ChildId>, open: &BTreeMap<RequestId, Open>
     free
 }
 
-fn take_batches<T>(items: &mut Vec<T>) -> impl Iterator<Item = Vec<T>> + use<T> {
+fn take_batches<T>(items: &mut Vec<T>, size: usize) -> impl Iterator<Item = Vec<T>> + use<T> {
     let mut items = std::mem::take(items).into_iter();
-    std::iter::from_fn(move || (items.len() > 0).then(|| items.by_ref().take(BATCH).collect()))
+    std::iter::from_fn(move || (items.len() > 0).then(|| items.by_ref().take(size).collect()))
 }
 
 impl Node {
@@ -282,16 +287,17 @@ impl Node {
         if !self.session.is_live() {
             return;
         }
+        let size = (BATCH_A_MEMBER * self.members.len()).clamp(BATCH, LARGEST_BATCH);
         // Without compare-and-set the mark of a start waits for more members, and nothing is to wait with it (R5).
         let is_apart = !self.session.has_compare_and_set();
         let is_mark = |(_, purpose): &mut (Put, Purpose)| matches!(purpose, Purpose::Spent(_));
         let puts = &mut self.outbox.ready.puts;
         let mut marks = puts.extract_if(.., |put| is_apart && is_mark(put)).collect();
-        for batch in take_batches(puts).chain(take_batches(&mut marks)) {
+        for batch in take_batches(puts, size).chain(take_batches(&mut marks, size)) {
             let puts = batch.iter().map(|(put, _)| put.clone()).collect();
             self.ask(Open::Put(batch), MembershipRequest::Put(puts));
         }
-        for batch in take_batches(&mut self.outbox.ready.gets) {
+        for batch in take_batches(&mut self.outbox.ready.gets, size) {
             let keys = batch.iter().map(|(key, _)| key.clone()).collect();
             self.ask(Open::Get(batch), MembershipRequest::Get(keys));
         }

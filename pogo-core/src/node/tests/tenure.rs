@@ -494,7 +494,7 @@ fn failing_child_stays_in_quarantine_when_its_member_comes_back_into_its_quorum(
     }
     assert!(matches!(solo.status(&child), Some(Status::Quarantined { .. })));
     let restarts = |solo: &Solo| {
-        solo.node.children.get(&id(&child)).unwrap().local.as_ref().map(|it| it.failures.restarts)
+        solo.node.children.get(&id(&child)).unwrap().local.as_ref().map(|it| it.failures.restarts())
     };
     assert_eq!(restarts(&solo), Some(6));
     // Out of the quorum and in again: others may have taken it meanwhile.

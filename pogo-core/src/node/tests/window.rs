@@ -182,3 +182,18 @@ fn all_or_nothing_begins_no_more_once_one_is_refused() {
     let is_undone = |it| matches!(it, Err(StartChildError::RefusedTogether { .. }));
     assert_eq!(results.into_iter().map(is_undone).filter(|it| *it).count(), MANY - 1);
 }
+
+#[test]
+fn more_members_get_fewer_and_larger_batches() {
+    for (members, size) in [(3, 256), (10, 640), (30, 1_000)] {
+        let config = Config { min_members: 100.try_into().unwrap(), ..Config::default() };
+        let mut slow = Slow { solo: Solo::with(&config), open: VecDeque::new() };
+        for other in 1..members {
+            let other = info(&format!("m{other}"), MemberStatus::Active);
+            slow.solo.event(membership::Event::MemberUp(other));
+        }
+        let start = Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: false };
+        slow.after(0, Input::Client(RequestId::new(1), start));
+        assert_eq!(slow.open[0].1.len(), size, "{members} members");
+    }
+}

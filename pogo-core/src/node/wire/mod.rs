@@ -5,15 +5,18 @@
 //! postcard behind a version byte, because there are many and they are large. Garbage is an error
 //! that the caller counts and drops.
 
+mod spec_record;
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+pub(super) use self::spec_record::SpecRecord;
 use crate::{
-    id::{BootId, ChildId, FencingToken, Generation, IdError, Kind, Lineage, MemberName},
+    id::{BootId, ChildId, FencingToken, IdError, Kind, Lineage, MemberName},
     record::{Key, Version},
-    spec::{ChildSpec, Finding},
+    spec::Finding,
 };
 
 /// The first byte of every packed record.
@@ -113,20 +116,6 @@ impl OwnedKey {
             Self::Want(id) => Key::joined("w/", id.as_str()),
         }
     }
-}
-
-/// The value of `spec/<id>`; a tombstone has none.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct SpecRecord {
-    /// Counts changes, for people.
-    pub(super) generation: Generation,
-    /// Counts the restarts asked for: a change of nothing else restarts the child in place.
-    pub(super) restarts_asked: u64,
-    /// The write that this one replaced: a winner that had not seen the loser overwrote it (R3).
-    pub(super) over: Option<Version>,
-    /// What to run.
-    pub(super) spec: ChildSpec,
 }
 
 /// The value of `state/<id>`.
@@ -338,7 +327,7 @@ fn take_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Garbage>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::{Args, FindingError, limits};
+    use crate::spec::{FindingError, limits};
 
     #[test]
     fn reports_survive_the_wire_and_garbage_does_not_pass() {
@@ -418,30 +407,17 @@ mod tests {
         assert_eq!(StateRecord::unpack(&bytes), Ok(handed_over));
     }
 
-    fn nested(depth: usize) -> serde_json::Value {
+    pub(super) fn nested(depth: usize) -> serde_json::Value {
         (0..depth).fold(serde_json::Value::Null, |inner, _| serde_json::json!([inner]))
     }
 
     #[test]
-    fn args_are_accepted_exactly_as_deep_as_members_read_them() {
-        for depth in [limits::DEPTH, limits::DEPTH + 1] {
-            let (id, kind) = (ChildId::new("a").unwrap(), Kind::new("k").unwrap());
-            let spec = ChildSpec::of_kind(id, kind, Args::from_value(&nested(depth)));
-            let generation = Generation::new(1);
-            let record = SpecRecord { generation, restarts_asked: 0, over: None, spec };
-            let read = from_json::<SpecRecord>(&to_json(&record).unwrap());
-            assert_eq!(record.spec.validate().is_ok(), read.is_ok(), "{depth}");
-            assert_eq!(read.is_ok(), depth == limits::DEPTH);
-        }
-    }
-
-    #[test]
-    fn finding_that_would_make_its_report_unreadable_is_refused() {
-        let finding = Some(Finding::new(&nested(limits::DEPTH)).unwrap());
+    fn deepest_finding_is_read_and_a_deeper_one_refused() {
+        let finding = Some(Finding::new(&nested(limits::FINDING_DEPTH)).unwrap());
         let more = More { finding, failure: None };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
-        let refusal = FindingError::TooDeep { depth: 128, max: limits::DEPTH };
-        assert_eq!(Finding::new(&nested(128)), Err(refusal));
+        let refusal = FindingError::TooDeep { depth: 101, max: limits::FINDING_DEPTH };
+        assert_eq!(Finding::new(&nested(101)), Err(refusal));
     }
 
     #[test]
