@@ -11,6 +11,7 @@
 //! The thread has a runtime of its own, whatever number of supervisors share it. What carries the
 //! messages is a [`Network`]: UDP and TCP are one, libp2p is another.
 
+mod alarm;
 mod contacts;
 mod knock;
 pub mod link;

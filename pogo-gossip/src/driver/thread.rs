@@ -27,7 +27,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{ContactBoard, Network, Opened, Settings, random};
+use super::{ContactBoard, Network, Opened, Settings, alarm::Alarm, random};
 use crate::{
     LOG,
     data::{FolderError, Keeper, Turn},
@@ -38,6 +38,9 @@ use crate::{
 
 /// How many inputs are taken in before what they led to gets its turn.
 const INPUTS_IN_A_ROW: usize = 256;
+
+/// So many records are worth a write to each link by themselves.
+const BATCH: usize = 128;
 
 /// How long the last words of a transport may take to get out, and to be safe on a disk.
 const FAREWELL: Duration = Duration::from_millis(300);
@@ -73,6 +76,13 @@ pub(crate) enum Command<A> {
     Addresses { session: SessionId, reply: oneshot::Sender<Vec<(BootId, A)>> },
     /// Nobody is interested in the session any more.
     Drop(SessionId),
+}
+
+impl<A> Command<A> {
+    /// Whether it writes so much that the links should not wait for more.
+    const fn is_batch(&self) -> bool {
+        matches!(self, Self::Ask { request: MembershipRequest::Put(puts), .. } if puts.len() >= BATCH)
+    }
 }
 
 /// What a session brings.
@@ -179,6 +189,7 @@ struct Driver<N: Network> {
     /// Where records outlive the process.
     keeper: Option<Keeper<N::Address>>,
     clock: SystemClock,
+    alarm: Alarm,
     commands: mpsc::UnboundedReceiver<Command<N::Address>>,
     sessions: BTreeMap<SessionId, Port>,
     calls: BTreeMap<CallId, oneshot::Sender<Answer>>,
@@ -213,6 +224,7 @@ impl<N: Network> Driver<N> {
             network,
             keeper,
             clock,
+            alarm: Alarm::new(),
             commands,
             sessions: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -235,8 +247,7 @@ impl<N: Network> Driver<N> {
             }
             let keeper = self.keeper.as_ref().and_then(Keeper::poll_timeout);
             let next = self.engine.poll_timeout().into_iter().chain(keeper).min();
-            let wait = next.map(|at| at.since(self.now()));
-            match wait {
+            match next.map(|at| at.since(self.now())) {
                 Some(Duration::ZERO) if looked => {
                     looked = false;
                     self.feed(Input::Timeout);
@@ -247,7 +258,7 @@ impl<N: Network> Driver<N> {
                 }
                 Some(_) | None => {
                     looked = false;
-                    if !self.wait(wait).await {
+                    if !self.wait(next).await {
                         return self.shut_down().await;
                     }
                 }
@@ -290,7 +301,12 @@ impl<N: Network> Driver<N> {
             if let Some(input) = self.network.poll() {
                 self.feed(input);
             } else if let Ok(command) = self.commands.try_recv() {
+                let is_batch = command.is_batch();
                 self.obey(command);
+                if is_batch {
+                    // Others work on it while the next is taken in.
+                    return true;
+                }
             } else {
                 return taken > 0;
             }
@@ -299,10 +315,11 @@ impl<N: Network> Driver<N> {
     }
 
     /// Waits until there is something to do; `false` when nobody is left.
-    async fn wait(&mut self, wait: Option<Duration>) -> bool {
+    async fn wait(&mut self, until: Option<Timestamp>) -> bool {
+        let now = self.now();
         let time_is_up = async {
-            match wait {
-                Some(wait) => sleep(wait).await,
+            match until {
+                Some(until) => self.alarm.ring(now, until).await,
                 None => std::future::pending().await,
             }
         };
@@ -314,7 +331,13 @@ impl<N: Network> Driver<N> {
         };
         tokio::select! {
             command = self.commands.recv() => match command {
-                Some(command) => self.obey(command),
+                Some(command) => {
+                    let is_batch = command.is_batch();
+                    self.obey(command);
+                    if is_batch {
+                        yield_now().await;
+                    }
+                }
                 None => return false,
             },
             () = self.network.ready() => {}

@@ -129,15 +129,21 @@ impl<A: Address> Engine<A> {
                 Merged::Known => {}
             }
         }
-        self.tell_shared(&applied, None);
-        self.forward(came_over, &applied);
+        let onward = self.onward(&applied);
+        self.tell_shared(applied, None);
+        self.forward(came_over, &onward);
         for records in parts(outranking).into_iter().filter(|part| !part.is_empty()) {
             self.send(came_over, Message::Sync(SyncMessage::Records { records, last: false }));
         }
     }
 
+    /// What goes on of new records: nothing where everybody has a link to everybody.
+    fn onward(&self, records: &[(ScopedKey, Record)]) -> Vec<(ScopedKey, Record)> {
+        if self.is_mesh() { Vec::new() } else { records.to_vec() }
+    }
+
     fn forward(&mut self, came_over: LinkId, records: &[(ScopedKey, Record)]) {
-        if records.is_empty() || self.is_mesh() {
+        if records.is_empty() {
             return;
         }
         for (_, link) in self.links.all_told() {
@@ -156,9 +162,10 @@ impl<A: Address> Engine<A> {
         for reply in replies {
             self.send(link, Message::Sync(reply));
         }
-        self.tell_shared(&applied, None);
+        let onward = self.onward(&applied);
+        self.tell_shared(applied, None);
         self.tell_gone(gone);
-        self.forward(link, &applied);
+        self.forward(link, &onward);
         if is_page && finished {
             self.on_copied(link);
         } else if finished && self.forming.is_done() {
@@ -203,6 +210,9 @@ impl<A: Address> Engine<A> {
 
 /// Records in parts of which each fits well into a frame.
 pub(super) fn parts(records: Vec<(ScopedKey, Record)>) -> Vec<Vec<(ScopedKey, Record)>> {
+    if records.iter().map(|(key, record)| record_bytes(key, record)).sum::<usize>() <= PART {
+        return vec![records];
+    }
     let mut parts: Vec<Vec<_>> = vec![Vec::new()];
     let mut size = 0;
     for (key, record) in records {

@@ -111,17 +111,22 @@ impl Sessions {
         same.map(|(other, _)| *other).collect()
     }
 
-    fn live_in(&self, scope: &Scope) -> Vec<(SessionId, BootId)> {
+    fn live_in(&self, scope: &Scope) -> impl Iterator<Item = (SessionId, BootId)> {
         let live = self.all.iter().filter(|(_, it)| matches!(it.state, State::Live(_)));
-        live.filter(|(_, it)| it.scope == *scope).map(|(id, it)| (*id, it.boot)).collect()
+        live.filter(move |(_, it)| it.scope == *scope).map(|(id, it)| (*id, it.boot))
     }
 }
 
 impl<A: Address> Engine<A> {
+    /// Whether [`tell`](Self::tell) would reach anybody: most peers have one session, which wrote what is told.
+    pub(super) fn has_listener(&self, scope: &Scope, author: Option<BootId>) -> bool {
+        self.sessions.live_in(scope).any(|(_, boot)| author != Some(boot))
+    }
+
     /// Tells all sessions of a scope, but not `author`'s.
     pub(super) fn tell(&mut self, scope: &Scope, author: Option<BootId>, event: Event) {
-        let mut told = self.sessions.live_in(scope);
-        told.retain(|(_, boot)| author != Some(*boot));
+        let told = self.sessions.live_in(scope).filter(|(_, boot)| author != Some(*boot));
+        let told: Vec<_> = told.collect();
         for (event, (session, _)) in std::iter::repeat_n(event, told.len()).zip(told) {
             self.emit(Output::Event { session, event });
         }

@@ -10,7 +10,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    mem,
+    iter, mem,
     time::Duration,
 };
 
@@ -19,7 +19,7 @@ use pogo_core::{
     id::{BootId, Scope},
     membership::{Event, MembershipError, Put, PutOutcome},
     node::Answer,
-    record::{Key, Record, Stage},
+    record::{Record, Stage},
     time::Timestamp,
 };
 
@@ -157,14 +157,18 @@ impl<A: Address> Engine<A> {
     /// Publishes own records.
     pub(super) fn publish(&mut self, updates: Vec<(OwnedKey, Option<Bytes>)>, waiter: Waiter) {
         let before = self.owned.at(self.config.me);
-        let at = self.owned.publish(updates.clone());
+        let is_news =
+            |key: &OwnedKey| key.key.is_none() || self.has_listener(&key.scope, Some(key.boot));
+        let news = updates.iter().filter(|(key, _)| is_news(key)).cloned().collect();
+        let at = self.owned.publish(updates);
         if at != before {
             self.swim.set_owned(at);
-            self.announce(self.config.me, updates);
+            self.announce(self.config.me, news);
             let deltas = self.owned.delta_since(self.config.me, before);
-            for (_, link) in self.links.all_told() {
-                for delta in &deltas {
-                    self.send(link, Message::Owned(delta.clone()));
+            let links = self.links.all_told();
+            for (deltas, (_, link)) in iter::repeat_n(deltas, links.len()).zip(links) {
+                for delta in deltas {
+                    self.send(link, Message::Owned(delta));
                 }
             }
         }
@@ -186,12 +190,15 @@ impl<A: Address> Engine<A> {
             }
             outcomes.push(outcome);
         }
-        self.tell_shared(&written, Some(author));
+        if self.has_listener(scope, Some(author)) {
+            self.tell_shared(written.clone(), Some(author));
+        }
         let what = What::Shared { records: written.clone(), outcomes };
         let write = self.await_acks(Waiter::Call(call), what);
         if let Some(write) = write {
-            for (_, link) in self.links.all_told() {
-                self.send_batch(link, write, written.clone());
+            let links = self.links.all_told();
+            for (records, (_, link)) in iter::repeat_n(written, links.len()).zip(links) {
+                self.send_batch(link, write, records);
             }
         }
     }
@@ -214,13 +221,17 @@ impl<A: Address> Engine<A> {
     }
 
     /// Tells the sessions of shared records that are new here.
-    pub(super) fn tell_shared(&mut self, records: &[(ScopedKey, Record)], author: Option<BootId>) {
-        let mut by_scope: BTreeMap<&Scope, Vec<(Key, Record)>> = BTreeMap::new();
-        for (key, record) in records {
-            by_scope.entry(&key.scope).or_default().push((key.key.clone(), record.clone()));
-        }
-        for (scope, records) in by_scope {
-            self.tell(scope, author, Event::Shared(records));
+    pub(super) fn tell_shared(
+        &mut self,
+        mut records: Vec<(ScopedKey, Record)>,
+        author: Option<BootId>,
+    ) {
+        records.sort_by(|(one, _), (other, _)| one.scope.cmp(&other.scope));
+        let mut records = records.into_iter();
+        while let Some(scope) = records.as_slice().first().map(|(key, _)| key.scope.clone()) {
+            let count = records.as_slice().partition_point(|(key, _)| key.scope == scope);
+            let told = records.by_ref().take(count).map(|(key, record)| (key.key, record));
+            self.tell(&scope, author, Event::Shared(told.collect()));
         }
     }
 
@@ -388,7 +399,7 @@ impl<A: Address> Engine<A> {
         if let What::Shared { records, .. } = what {
             let stands = |it: &&(ScopedKey, Record)| self.shared.get(&it.0) == Some(&it.1);
             let standing: Vec<_> = records.iter().filter(stands).cloned().collect();
-            self.tell_shared(&standing, None);
+            self.tell_shared(standing, None);
         }
     }
 

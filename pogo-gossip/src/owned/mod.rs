@@ -4,6 +4,7 @@
 //! one number to a later one, whole or not at all. So a replica always is a state in which its
 //! peer was, and who sees a report sees everything that its writer published before (R6).
 
+mod log;
 mod parts;
 mod proof;
 mod replica;

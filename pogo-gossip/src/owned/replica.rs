@@ -8,6 +8,7 @@ use rustc_hash::FxBuildHasher;
 
 use super::{
     OwnedKey,
+    log::{Log, Sort},
     proof::{PROVED_TOGETHER, Proof, Signer, Written},
 };
 use crate::peer::PeerId;
@@ -24,6 +25,12 @@ pub(super) struct Slot {
     pub(super) proof: Option<Proof>,
 }
 
+impl Slot {
+    const fn sort(&self) -> Sort {
+        if self.value.is_some() { Sort::Present } else { Sort::Removed }
+    }
+}
+
 /// The records of one peer.
 #[derive(Debug, Default)]
 pub(super) struct Replica {
@@ -36,30 +43,17 @@ pub(super) struct Replica {
     proof: Option<Proof>,
 }
 
-/// The places of slots by their numbers.
-#[derive(Debug, Default)]
-struct Log {
-    present: BTreeSet<(u64, usize)>,
-    removed: BTreeSet<(u64, usize)>,
+fn known<'a>(entry: &'a Entry<'_, OwnedKey, Slot>) -> Option<&'a Slot> {
+    match entry {
+        Entry::Occupied(entry) => Some(entry.get()),
+        Entry::Vacant(_) => None,
+    }
 }
 
-impl Log {
-    const fn of(&mut self, slot: &Slot) -> &mut BTreeSet<(u64, usize)> {
-        if slot.value.is_some() { &mut self.present } else { &mut self.removed }
-    }
-
-    fn add(&mut self, slot: &Slot, place: usize) {
-        self.of(slot).insert((slot.number, place));
-    }
-
-    fn remove(&mut self, slot: &Slot, place: usize) {
-        self.of(slot).remove(&(slot.number, place));
-    }
-
-    fn after(&self, number: u64) -> impl Iterator<Item = usize> {
-        let later = [&self.present, &self.removed].map(|log| log.range((number, usize::MAX)..));
-        later.into_iter().flatten().map(|(_, place)| *place)
-    }
+/// Fills a slot, and notes that.
+fn put(log: &mut Log, entry: Entry<'_, OwnedKey, Slot>, slot: Slot) {
+    log.set(entry.index(), slot.sort(), slot.number);
+    entry.insert_entry(slot);
 }
 
 impl Replica {
@@ -100,9 +94,10 @@ impl Replica {
     pub(super) fn publish(&mut self, updates: Vec<(OwnedKey, Option<Bytes>)>) -> u64 {
         let number = self.at.saturating_add(1);
         for (key, value) in updates {
-            if self.get(&key) != value.as_ref() {
+            let entry = self.slots.entry(key);
+            if known(&entry).and_then(|it| it.value.as_ref()) != value.as_ref() {
                 self.at = number;
-                self.put(key, Slot { number, value, proof: None });
+                put(&mut self.log, entry, Slot { number, value, proof: None });
             }
         }
         self.forget_removals();
@@ -139,18 +134,22 @@ impl Replica {
         &mut self,
         from: u64,
         (to, proof): (u64, Option<Proof>),
-        slots: Vec<(OwnedKey, Slot)>,
+        mut slots: Vec<(OwnedKey, Slot)>,
     ) -> Vec<(OwnedKey, Option<Bytes>)> {
         let mut updates = if from == 0 { self.replace(&slots, to) } else { Vec::new() };
+        updates.reserve(slots.len());
+        // So each goes to the end of the log.
+        slots.sort_by_key(|(_, slot)| slot.number);
         for (key, slot) in slots {
-            let known = self.slots.get(&key);
+            let entry = self.slots.entry(key);
+            let known = known(&entry);
             if known.is_some_and(|it| it.number >= slot.number) {
                 continue;
             }
             if known.and_then(|it| it.value.as_ref()) != slot.value.as_ref() {
-                updates.push((key.clone(), slot.value.clone()));
+                updates.push((entry.key().clone(), slot.value.clone()));
             }
-            self.put(key, slot);
+            put(&mut self.log, entry, slot);
         }
         (self.at, self.proof) = (to, proof);
         self.forget_removals();
@@ -172,37 +171,24 @@ impl Replica {
                 self.forget(place);
             }
         }
-        while let Some((_, place)) = self.log.removed.pop_first() {
+        while let Some((_, place)) = self.log.oldest_removal() {
             self.forget(place);
         }
         self.floor = to;
         gone.into_iter().map(|key| (key, None)).collect()
     }
 
-    fn put(&mut self, key: OwnedKey, slot: Slot) {
-        let entry = self.slots.entry(key);
-        if let Entry::Occupied(old) = &entry {
-            self.log.remove(old.get(), old.index());
-        }
-        self.log.add(&slot, entry.index());
-        entry.insert_entry(slot);
-    }
-
     /// Drops a slot; the last one takes its place.
     fn forget(&mut self, place: usize) {
-        let Some((_, slot)) = self.slots.swap_remove_index(place) else { return };
-        self.log.remove(&slot, place);
-        if let Some((_, moved)) = self.slots.get_index(place) {
-            self.log.remove(moved, self.slots.len());
-            self.log.add(moved, place);
-        }
+        self.slots.swap_remove_index(place);
+        self.log.swap_remove(place);
     }
 
     /// Forgets the oldest removals where there are too many, at the price of full deltas for who is
     /// still before them.
     fn forget_removals(&mut self) {
-        while self.log.removed.len() > REMOVALS + self.log.present.len() {
-            let Some((number, place)) = self.log.removed.pop_first() else { return };
+        while self.log.count(Sort::Removed) > REMOVALS + self.log.count(Sort::Present) {
+            let Some((number, place)) = self.log.oldest_removal() else { return };
             self.forget(place);
             self.floor = self.floor.max(number);
         }

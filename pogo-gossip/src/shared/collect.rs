@@ -35,6 +35,7 @@ impl SharedStore {
     ///
     /// `known` are the other peers, those that failed and are not forgotten included.
     pub fn collect(&mut self, wall: WallTime, known: &[PeerId]) -> Vec<ScopedKey> {
+        self.forget_order();
         let seen_by_all =
             known.iter().map(|peer| self.common_with(*peer).mine).min().unwrap_or(u64::MAX);
         let unit =

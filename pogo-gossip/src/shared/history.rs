@@ -73,6 +73,6 @@ impl SharedStore {
 
     /// What all records take, about, in bytes.
     pub fn bytes(&self) -> usize {
-        self.after(None).map(|(key, record)| record_bytes(&key, record)).sum()
+        self.records().map(|(key, record)| record_bytes(key, record)).sum()
     }
 }

@@ -4,6 +4,7 @@ use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
+    sync::OnceLock,
 };
 
 use pogo_core::{
@@ -20,6 +21,9 @@ use super::{
     tree::{Place, Tree},
 };
 use crate::peer::PeerId;
+
+/// So many keys are sorted in a few milliseconds.
+const QUICKLY_SORTED: usize = 20_000;
 
 /// What became of a record that was to be merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,8 +51,11 @@ pub(super) struct Entry {
 #[derive(Debug, Default)]
 pub struct SharedStore {
     entries: Slab<Entry>,
-    /// Their places in the order of keys.
-    scopes: BTreeMap<Scope, BTreeMap<Key, usize>>,
+    /// Their places in the order of keys, since somebody has read them in pages. To keep that order at all times would
+    /// be most of the cost of a new record.
+    order: OnceLock<BTreeMap<ScopedKey, usize>>,
+    /// The scope of the record that came last.
+    scope: Option<Scope>,
     tree: Tree,
     /// The place of one entry in each leaf of the tree, which leads to the others.
     pub(super) leaves: FxHashMap<u16, usize>,
@@ -96,9 +103,9 @@ impl SharedStore {
 
     /// Takes in a record of a key that is new here, or the tombstone that a newer one left behind.
     fn insert(&mut self, place: Place, key: ScopedKey, record: Record) -> Merged {
-        // A million records share the text of their scope.
-        let known = self.scopes.get_key_value(&key.scope).map(|(scope, _)| scope.clone());
-        let key = ScopedKey { scope: known.unwrap_or(key.scope), key: key.key };
+        // Records that come together share the text of their scope.
+        let scope = self.scope.take().filter(|it| *it == key.scope).unwrap_or(key.scope);
+        let key = ScopedKey { scope: self.scope.insert(scope).clone(), key: key.key };
         let tombstone = self.graves.open(place).filter(|it| it.supersedes(&record));
         let merged = if tombstone.is_some() { Merged::Stale } else { Merged::Applied };
         let record = tombstone.unwrap_or(record);
@@ -111,7 +118,9 @@ impl SharedStore {
         }
         self.arrivals += 1;
         let at = self.entries.vacant_key();
-        self.scopes.entry(key.scope.clone()).or_default().insert(key.key.clone(), at);
+        if let Some(order) = self.order.get_mut() {
+            order.insert(key.clone(), at);
+        }
         let next = self.leaves.insert(place.leaf(), at);
         self.entries.insert(Entry { key, record, arrival: self.arrivals, next });
         merged
@@ -124,8 +133,15 @@ impl SharedStore {
 
     /// All records of `scope`, tombstones included, in the order of their keys.
     pub fn in_scope(&self, scope: &Scope) -> impl Iterator<Item = (&Key, &Record)> + use<'_> {
-        let places = self.scopes.get(scope).into_iter().flatten();
-        places.filter_map(|(key, at)| Some((key, &self.entries.get(*at)?.record)))
+        let all = self.records().filter(|(key, _)| key.scope == *scope);
+        let mut all: Vec<_> = all.map(|(key, record)| (&key.key, record)).collect();
+        all.sort_unstable_by_key(|(key, _)| *key);
+        all.into_iter()
+    }
+
+    /// All records, in no order that means anything.
+    pub(super) fn records(&self) -> impl Iterator<Item = (&ScopedKey, &Record)> {
+        self.entries.iter().map(|(_, it)| (&it.key, &it.record))
     }
 
     /// How many records there are, tombstones included.
@@ -174,28 +190,32 @@ impl SharedStore {
         &'a self,
         key: Option<&'a ScopedKey>,
     ) -> impl Iterator<Item = (ScopedKey, &'a Record)> {
-        let first = key.map_or(Bound::Unbounded, |it| Bound::Included(&it.scope));
-        self.scopes.range::<Scope, _>((first, Bound::Unbounded)).flat_map(
-            move |(scope, records)| {
-                let from = match key {
-                    Some(key) if key.scope == *scope => Bound::Excluded(&key.key),
-                    Some(_) | None => Bound::Unbounded,
-                };
-                records.range((from, Bound::Unbounded)).filter_map(|(_, at)| {
-                    self.entries.get(*at).map(|entry| (entry.key.clone(), &entry.record))
-                })
-            },
-        )
+        let order = self
+            .order
+            .get_or_init(|| self.entries.iter().map(|(at, it)| (it.key.clone(), at)).collect());
+        let later = order.range((key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+        later.filter_map(|(key, at)| Some((key.clone(), &self.entries.get(*at)?.record)))
+    }
+
+    /// Somebody has read the last page. A long order stays for whoever else reads, so that it is not made for each.
+    pub(super) fn end_of_pages(&mut self) {
+        if self.len() < QUICKLY_SORTED {
+            self.forget_order();
+        }
+    }
+
+    /// Nobody may be reading pages any more; if somebody is, the next one takes longer.
+    pub(super) fn forget_order(&mut self) {
+        self.order.take();
     }
 
     /// Removes a record; only R19 may ask for that. Of a tombstone the grave stays.
     pub(super) fn erase(&mut self, key: &ScopedKey) {
-        let Some(records) = self.scopes.get_mut(&key.scope) else { return };
-        let Some(at) = records.remove(&key.key) else { return };
-        if records.is_empty() {
-            self.scopes.remove(&key.scope);
-        }
         let place = Place::of(key);
+        let Some(at) = self.find(place, key) else { return };
+        if let Some(order) = self.order.get_mut() {
+            order.remove(key);
+        }
         let Some(entry) = self.unchain(place.leaf(), at) else { return };
         let stamp = entry.record.stamp;
         let grave = entry.record.value.is_none().then(|| self.graves.dig(place, stamp.version));

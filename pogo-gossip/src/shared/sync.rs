@@ -188,8 +188,11 @@ impl SharedStore {
         }
     }
 
-    fn on_pull(&self, after: Option<&ScopedKey>) -> Step {
+    fn on_pull(&mut self, after: Option<&ScopedKey>) -> Step {
         let Page { records, more } = self.page(after);
+        if !more {
+            self.end_of_pages();
+        }
         Step::reply(SyncMessage::Page { records, more })
     }
 

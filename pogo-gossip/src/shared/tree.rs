@@ -76,7 +76,8 @@ impl Place {
 #[derive(Debug, Default)]
 pub(super) struct Tree {
     sums: [u64; 16],
-    below: [Option<Box<Self>>; 16],
+    /// None at the last level, where most nodes are.
+    below: Option<Box<[Option<Box<Self>>; 16]>>,
 }
 
 impl Tree {
@@ -96,7 +97,7 @@ impl Tree {
             if level == 0 {
                 return;
             }
-            let Some(below) = node.below.get_mut(place) else { return };
+            let Some(below) = node.below.get_or_insert_default().get_mut(place) else { return };
             node = below.get_or_insert_default();
         }
     }
@@ -105,7 +106,7 @@ impl Tree {
     pub(super) fn below(&self, depth: u8, index: u16) -> Hashes {
         let mut node = self;
         for level in (0..depth).rev() {
-            let below = node.below.get(digit(index, level)).and_then(Option::as_deref);
+            let below = node.below.as_ref().and_then(|it| it.get(digit(index, level))?.as_deref());
             let Some(below) = below else { return Hashes::default() };
             node = below;
         }

@@ -4,7 +4,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     io,
-    net::{IpAddr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     path::Path,
     pin::pin,
     sync::Arc,
@@ -84,6 +84,8 @@ pub(super) struct Patience {
 #[derive(Debug)]
 pub(crate) struct Sockets {
     udp: UdpSocket,
+    /// Whether that is of IPv6.
+    is_v6: bool,
     realm: Arc<Realm>,
     seeds: Vec<HostPort>,
     patience: Patience,
@@ -241,6 +243,7 @@ impl Sockets {
         };
         calls.spawn(door.keep());
         Self {
+            is_v6: bound.udp.local_addr().is_ok_and(|it| it.is_ipv6()),
             udp: bound.udp,
             realm,
             seeds,
@@ -336,12 +339,9 @@ impl Sockets {
     }
 
     /// The address in the family of the socket.
-    fn route(&self, to: SocketAddr) -> SocketAddr {
-        match (self.udp.local_addr(), to.ip()) {
-            (Ok(SocketAddr::V6(_)), IpAddr::V4(ip)) => {
-                let mapped: Ipv6Addr = ip.to_ipv6_mapped();
-                SocketAddr::new(mapped.into(), to.port())
-            }
+    const fn route(&self, to: SocketAddr) -> SocketAddr {
+        match (self.is_v6, to.ip()) {
+            (true, IpAddr::V4(ip)) => SocketAddr::new(IpAddr::V6(ip.to_ipv6_mapped()), to.port()),
             _ => to,
         }
     }

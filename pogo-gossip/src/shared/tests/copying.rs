@@ -92,3 +92,18 @@ fn round_is_at_its_end_only_when_all_that_was_wanted_is_here() {
     pair.round();
     assert!(pair.finished[0] && pair.stores[0].len() == 40);
 }
+
+#[test]
+fn pages_show_what_has_changed_whether_or_not_their_order_was_kept() {
+    for is_kept in [true, false] {
+        let mut store = filled(3);
+        let first = store.after(None).next().unwrap().0;
+        store.erase(&key("spec/1"));
+        if !is_kept {
+            store.end_of_pages();
+        }
+        store.merge(key("zz"), record(2000, 2, Some("meanwhile")));
+        let rest: Vec<_> = store.after(Some(&first)).map(|it| it.0).collect();
+        assert_eq!(rest, [key("spec/2"), key("zz")]);
+    }
+}
