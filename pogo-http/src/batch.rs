@@ -26,8 +26,8 @@ pub(super) fn split(body: &[u8]) -> Result<Vec<&RawValue>, ApiError> {
     })
 }
 
-/// Reads one of them.
-pub(super) fn read(spec: &RawValue) -> Result<ChildSpec, ApiError> {
+/// Reads one of them; says also whether its id is as it was written.
+pub(super) fn read(spec: &RawValue) -> Result<(ChildSpec, bool), ApiError> {
     let bad = |error| ApiError::bad_request("bad_spec", error);
     let len = spec.get().len();
     if len > limits::SPEC_BYTES {
@@ -36,16 +36,17 @@ pub(super) fn read(spec: &RawValue) -> Result<ChildSpec, ApiError> {
             limits::SPEC_BYTES
         )));
     }
-    if spec.get().bytes().filter(|byte| b",:[]{}".contains(byte)).count() > limits::SPEC_MARKS {
+    let marks = || spec.get().bytes().filter(|byte| b",:[]{}".contains(byte)).count();
+    if len > limits::SPEC_MARKS && marks() > limits::SPEC_MARKS {
         return Err(bad(format!(
             "the spec has {len} bytes, of which its args may have 65536 as JSON"
         )));
     }
     if let Some(spec) = as_written(spec) {
-        return Ok(spec);
+        return Ok((spec, true));
     }
     let spec = serde_json::from_str(spec.get()).map_err(|error| bad(error.to_string()))?;
-    text::spec(spec).map_err(bad)
+    Ok((text::spec(spec).map_err(bad)?, false))
 }
 
 /// A spec of which nothing has to be completed or spelt otherwise, as programs write them: it needs no tree of values.
@@ -126,7 +127,7 @@ mod tests {
         let specs = split(body).unwrap();
         let ids: Vec<_> = specs.iter().map(|spec| id(spec).map(RawValue::get)).collect();
         assert_eq!(ids, [Some("\"h/3\""), Some("\"\""), Some("7"), None]);
-        assert_eq!(read(specs[0]).unwrap().id.as_str(), "h/3");
+        assert_eq!(read(specs[0]).unwrap().0.id.as_str(), "h/3");
         assert!(specs[1..].iter().all(|spec| read(spec).unwrap_err().code == "bad_spec"));
         assert_eq!(split(b"[]").unwrap().len(), 0);
     }

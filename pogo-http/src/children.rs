@@ -1,6 +1,6 @@
 //! `/v1/children`.
 
-use std::{borrow::Cow, sync::Arc};
+use std::sync::Arc;
 
 use axum::{
     Json,
@@ -91,33 +91,41 @@ pub(super) fn absent(id: &ChildId) -> ApiError {
 /// What became of one request for a child.
 #[derive(Debug, Serialize)]
 pub(super) struct Outcome<'a> {
-    /// As it was given; null where there was none.
-    id: Option<Cow<'a, RawValue>>,
+    id: Given<'a>,
     result: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     child: Option<Box<ChildInfo>>,
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
-    refusal: Option<ApiError>,
+    refusal: Option<Box<ApiError>>,
+}
+
+/// An id as it was given.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum Given<'a> {
+    Read(ChildId),
+    /// Whatever stood in its place; null where there was none.
+    Written(Option<&'a RawValue>),
 }
 
 impl<'a> Outcome<'a> {
-    fn of(id: Option<Cow<'a, RawValue>>, result: Result<Started, ApiError>) -> Self {
-        let (result, child, refusal) = match result {
+    fn of(id: Given<'a>, result: Result<Started, ApiError>) -> Self {
+        let mut outcome = Self { id, result: "", child: None, refusal: None };
+        outcome.set(result);
+        outcome
+    }
+
+    fn set(&mut self, result: Result<Started, ApiError>) {
+        (self.result, self.child, self.refusal) = match result {
             Ok(Started::AlreadyPresent(child)) => ("already_present", Some(Box::new(child)), None),
             Ok(_) => ("accepted", None, None),
-            Err(refusal) => ("refused", None, Some(refusal)),
+            Err(refusal) => ("refused", None, Some(Box::new(refusal))),
         };
-        Self { id, result, child, refusal }
     }
 
     fn done(id: &ChildId, result: &'static str) -> Self {
-        Self { id: as_json(id), result, child: None, refusal: None }
+        Self { id: Given::Read(id.clone()), result, child: None, refusal: None }
     }
-}
-
-fn as_json<'a>(id: &ChildId) -> Option<Cow<'a, RawValue>> {
-    // A text always has a JSON form.
-    serde_json::value::to_raw_value(id.as_str()).ok().map(Cow::Owned)
 }
 
 #[derive(Debug, Deserialize)]
@@ -141,34 +149,32 @@ pub(super) async fn start(
     let supervisor = api.supervisor()?;
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
     let given = batch::split(&body)?;
-    if query.dry_run {
-        let check = |spec| supervisor.check(&batch::read(spec)?).map_err(ApiError::from);
-        let outcomes = given.iter().map(|spec| {
-            let id = batch::id(spec).map(Cow::Borrowed);
-            Outcome::of(id, check(spec).map(|()| Started::Accepted))
+    let mut good = Vec::with_capacity(given.len());
+    // Each counts as accepted until more is known.
+    let mut outcomes = Vec::with_capacity(given.len());
+    for written in given {
+        let read = batch::read(written);
+        let id = match &read {
+            Ok((spec, true)) => Given::Read(spec.id.clone()),
+            Ok((_, false)) | Err(_) => Given::Written(batch::id(written)),
+        };
+        let result = read.and_then(|(spec, _)| {
+            if query.dry_run {
+                supervisor.check(&spec)?;
+            } else {
+                good.push(spec);
+            }
+            Ok(Started::Accepted)
         });
-        let outcomes: Vec<_> = outcomes.collect();
-        return Ok((status_of(&outcomes), Json(outcomes)).into_response());
+        outcomes.push(Outcome::of(id, result));
     }
-    let mut good = Vec::new();
-    let mut checks: Vec<_> =
-        given.iter().map(|spec| batch::read(spec).map(|spec| good.push(spec))).collect();
-    if query.all_or_nothing && refuse_with_the_first(&mut checks) {
-        good.clear();
+    if !(query.dry_run || query.all_or_nothing && refuse_with_the_first(&mut outcomes)) {
+        let batch = if query.all_or_nothing { Batch::AllOrNothing } else { Batch::EachAlone };
+        let mut started = supervisor.start_children(good, batch).await.into_iter();
+        for outcome in outcomes.iter_mut().filter(|it| it.refusal.is_none()) {
+            outcome.set(started.next().map_or_else(|| Err(Stopped.into()), |it| Ok(it?)));
+        }
     }
-    let batch = if query.all_or_nothing { Batch::AllOrNothing } else { Batch::EachAlone };
-    let mut started = supervisor.start_children(good, batch).await.into_iter();
-    let outcomes: Vec<_> = checks
-        .into_iter()
-        .zip(&given)
-        .map(|(check, spec)| {
-            let result = check.and_then(|()| match started.next() {
-                Some(result) => result.map_err(ApiError::from),
-                None => Err(Stopped.into()),
-            });
-            Outcome::of(batch::id(spec).map(Cow::Borrowed), result)
-        })
-        .collect();
     Ok((status_of(&outcomes), Json(outcomes)).into_response())
 }
 
@@ -182,12 +188,11 @@ fn status_of(outcomes: &[Outcome<'_>]) -> StatusCode {
 }
 
 /// One spec that cannot be read refuses all; whether there is one.
-fn refuse_with_the_first(checks: &mut [Result<(), ApiError>]) -> bool {
-    let first = checks.iter().find_map(|check| check.as_ref().err());
+fn refuse_with_the_first(outcomes: &mut [Outcome<'_>]) -> bool {
+    let first = outcomes.iter().find_map(|outcome| outcome.refusal.as_ref());
     let Some(reason) = first.map(|refusal| refusal.error.clone()) else { return false };
-    for check in checks.iter_mut().filter(|check| check.is_ok()) {
-        let error = StartChildError::RefusedTogether { reason: reason.clone() };
-        *check = Err(error.into());
+    for outcome in outcomes.iter_mut().filter(|it| it.refusal.is_none()) {
+        outcome.set(Err(StartChildError::RefusedTogether { reason: reason.clone() }.into()));
     }
     true
 }
@@ -237,7 +242,7 @@ pub(super) async fn put(
         Replace::True => supervisor.start_or_replace(spec).await?,
         Replace::Existing => supervisor.replace_child(spec).await?,
     };
-    Ok(Json(Outcome::of(as_json(&id), Ok(started))))
+    Ok(Json(Outcome::of(Given::Read(id), Ok(started))))
 }
 
 pub(super) async fn terminate(

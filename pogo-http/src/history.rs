@@ -4,7 +4,8 @@
 //! Only changes are kept, the last ones of the whole cluster: a calm child costs nothing.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque, hash_map::Entry},
+    hash::BuildHasher,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant, SystemTime},
 };
@@ -12,9 +13,9 @@ use std::{
 use axum::{Json, extract::State};
 use pogo_core::{
     id::{ChildId, MemberName},
-    node::{ChildInfo, Event},
+    node::{ChildInfo, Event, Status},
 };
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde::Serialize;
 
 use super::{
@@ -29,8 +30,8 @@ use super::{
 const KEPT: usize = 50_000;
 /// Changes of one child that are told.
 const TOLD: usize = 100;
-/// States that are looked through for an equal one.
-const RECENT: usize = 32;
+/// States that are remembered to be shared, at most.
+const RECENT: usize = 1024;
 
 #[derive(Debug)]
 pub(super) struct History(Mutex<Known>);
@@ -41,8 +42,10 @@ struct Known {
     changes: VecDeque<Change>,
     /// How each child that is listed was last seen, to tell a change from a repetition.
     last: FxHashMap<ChildId, Arc<Seen>>,
-    /// What was seen lately: many children change alike, and share it.
-    recent: VecDeque<Arc<Seen>>,
+    /// What was seen lately: many children change alike, and share it. By a hash of status and member.
+    recent: FxHashMap<u64, Arc<Seen>>,
+    /// What all share that are gone.
+    gone: Arc<Seen>,
     /// Instances here that give way to another, and since when.
     beside: BTreeMap<ChildId, Instant>,
     overlaps: BTreeMap<ChildId, Spans>,
@@ -58,11 +61,24 @@ struct Change {
     ran: bool,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default)]
 struct Seen {
-    state: &'static str,
+    /// None where it is gone.
+    status: Option<Status>,
     member: Option<MemberName>,
     why: String,
+}
+
+impl Seen {
+    fn of(child: &ChildInfo) -> Self {
+        // What a running one has found is what it does, and not why.
+        let why = if child.status == Status::Running { String::new() } else { words::note(child) };
+        Self { status: Some(child.status.clone()), member: child.member.clone(), why }
+    }
+
+    fn state(&self) -> &'static str {
+        self.status.as_ref().map_or("gone", Status::name)
+    }
 }
 
 /// One change, as it is told.
@@ -108,7 +124,8 @@ impl Default for History {
             since: SystemTime::now(),
             changes: VecDeque::new(),
             last: FxHashMap::default(),
-            recent: VecDeque::new(),
+            recent: FxHashMap::default(),
+            gone: Arc::default(),
             beside: BTreeMap::new(),
             overlaps: BTreeMap::new(),
         }))
@@ -131,7 +148,7 @@ impl History {
         let skipped = of_child.len().saturating_sub(TOLD);
         let transitions = of_child.iter().skip(skipped).map(|change| Transition {
             at: rfc3339(change.at),
-            state: change.to.state,
+            state: change.to.state(),
             member: change.to.member.clone(),
             why: change.to.why.clone(),
         });
@@ -149,21 +166,33 @@ impl History {
     }
 }
 
-fn seen(child: &ChildInfo) -> Seen {
-    let why = match &child.finding {
-        // That is what it does, and not why.
-        Some(_) if child.status == pogo_core::node::Status::Running => String::new(),
-        _ => words::note(child),
-    };
-    Seen { state: child.status.name(), member: child.member.clone(), why }
+/// How a child is seen, shared with others where its status and member say all.
+fn share(recent: &mut FxHashMap<u64, Arc<Seen>>, child: &ChildInfo) -> Arc<Seen> {
+    if child.status != Status::Running && (child.finding.is_some() || child.waits_for.is_some()) {
+        return Arc::new(Seen::of(child));
+    }
+    let hash = FxBuildHasher.hash_one((&child.status, &child.member));
+    let is_it =
+        |it: &&Arc<Seen>| it.status.as_ref() == Some(&child.status) && it.member == child.member;
+    if let Some(equal) = recent.get(&hash).filter(is_it) {
+        return Arc::clone(equal);
+    }
+    if recent.len() == RECENT {
+        recent.clear();
+    }
+    let seen = Arc::new(Seen::of(child));
+    recent.insert(hash, Arc::clone(&seen));
+    seen
 }
 
 impl Known {
     fn compare(&mut self, children: &[ChildInfo]) {
         if self.last.is_empty() {
             // What was so before anybody watched is no change.
-            self.last =
-                children.iter().map(|child| (child.id.clone(), self.share(seen(child)))).collect();
+            self.last = children
+                .iter()
+                .map(|child| (child.id.clone(), share(&mut self.recent, child)))
+                .collect();
             return;
         }
         // Their ends may be among what was missed.
@@ -181,8 +210,7 @@ impl Known {
 
     fn part_from(&mut self, id: &ChildId) {
         if self.last.remove(id).is_some() {
-            let gone = self.share(Seen { state: "gone", member: None, why: String::new() });
-            self.add(id, gone, false);
+            self.add(id, Arc::clone(&self.gone), false);
         }
     }
 
@@ -204,25 +232,18 @@ impl Known {
     }
 
     fn see(&mut self, child: &ChildInfo) {
-        let last = self.last.get(&child.id);
-        if last.is_some_and(|last| last.state == child.status.name() && last.member == child.member)
-        {
-            return;
+        let entry = self.last.entry(child.id.clone());
+        let mut ran = false;
+        if let Entry::Occupied(last) = &entry {
+            let last = last.get();
+            if last.state() == child.status.name() && last.member == child.member {
+                return;
+            }
+            ran = last.status == Some(Status::Running);
         }
-        let ran = last.is_some_and(|last| last.state == "running");
-        let now = self.share(seen(child));
-        self.last.insert(child.id.clone(), Arc::clone(&now));
+        let now = share(&mut self.recent, child);
+        entry.insert_entry(Arc::clone(&now));
         self.add(&child.id, now, ran);
-    }
-
-    fn share(&mut self, seen: Seen) -> Arc<Seen> {
-        if let Some(equal) = self.recent.iter().find(|it| ***it == seen) {
-            return Arc::clone(equal);
-        }
-        let seen = Arc::new(seen);
-        self.recent.truncate(RECENT - 1);
-        self.recent.push_front(Arc::clone(&seen));
-        seen
     }
 
     fn add(&mut self, child: &ChildId, to: Arc<Seen>, ran: bool) {
@@ -238,11 +259,11 @@ impl Known {
 fn gaps(changes: &[&Change]) -> Spans {
     let (mut gaps, mut away) = (Spans::default(), None);
     for change in changes {
-        if change.to.state == "running" {
+        if change.to.state() == "running" {
             if let Some(since) = away.take() {
                 gaps.take(change.instant.saturating_duration_since(since));
             }
-        } else if change.to.state == "gone" {
+        } else if change.to.status.is_none() {
             // Whoever starts it under the same id begins anew.
             away = None;
         } else if change.ran && away.is_none() {
@@ -301,6 +322,23 @@ mod tests {
         ];
         assert_eq!(states, wanted);
         assert_eq!(history.tell(&ChildId::new("b").unwrap()).transitions.len(), 0);
+    }
+
+    #[test]
+    fn children_that_change_alike_keep_their_own_reasons() {
+        let history = History::default();
+        let reasons = [("a", None), ("b", Some("no claim")), ("c", None)];
+        for (id, why) in reasons {
+            let child = serde_json::from_value(json!({
+                "id": id, "kind": "idle", "member": "m", "status": {"state": "starting"},
+                "restarts": 0, "generation": 1, "labels": {}, "waits_for": why
+            }));
+            history.note(&Event::Child(child.unwrap()));
+        }
+        for (id, why) in reasons {
+            let told = history.tell(&ChildId::new(id).unwrap());
+            assert_eq!(told.transitions[0].why, why.unwrap_or_default());
+        }
     }
 
     #[test]
