@@ -137,6 +137,7 @@ impl Replica {
         mut slots: Vec<(OwnedKey, Slot)>,
     ) -> Vec<(OwnedKey, Option<Bytes>)> {
         let mut updates = if from == 0 { self.replace(&slots, to) } else { Vec::new() };
+        let dropped = updates.len();
         updates.reserve(slots.len());
         // So each goes to the end of the log.
         slots.sort_by_key(|(_, slot)| slot.number);
@@ -151,6 +152,7 @@ impl Replica {
             }
             put(&mut self.log, entry, slot);
         }
+        updates.split_at_mut(dropped).1.sort_by(|(one, _), (other, _)| one.cmp(other));
         (self.at, self.proof) = (to, proof);
         self.forget_removals();
         updates
