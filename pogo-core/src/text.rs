@@ -53,18 +53,15 @@ impl Ord for Text {
     /// Most are so short that a call of `memcmp` takes longer than comparing them, eight bytes at a time.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let (one, other) = (self.as_bytes(), other.as_bytes());
-        let lengths = one.len().cmp(&other.len());
-        let common = one.len().min(other.len());
-        let (one, other) = (one.split_at(common).0, other.split_at(common).0);
-        let Some(last) = one.last_chunk().zip(other.last_chunk()) else {
-            let differs = one.iter().zip(other).find(|(a, b)| a != b);
-            return differs.map_or(lengths, |(a, b)| a.cmp(b));
-        };
-        // The last eight overlap those before them.
-        let mut words = one.as_chunks().0.iter().zip(other.as_chunks().0);
-        let (a, b) = words.find(|(a, b)| a != b).unwrap_or(last);
-        u64::from_be_bytes(*a).cmp(&u64::from_be_bytes(*b)).then(lengths)
+        let (mut one, mut other) = (self.as_bytes(), other.as_bytes());
+        while let (Some(a), Some(b)) = (one.split_first_chunk(), other.split_first_chunk()) {
+            if a.0 != b.0 {
+                return u64::from_be_bytes(*a.0).cmp(&u64::from_be_bytes(*b.0));
+            }
+            (one, other) = (a.1, b.1);
+        }
+        let differs = one.iter().zip(other).find(|(a, b)| a != b);
+        differs.map_or_else(|| one.len().cmp(&other.len()), |(a, b)| a.cmp(b))
     }
 }
 
