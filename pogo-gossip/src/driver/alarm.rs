@@ -104,7 +104,7 @@ mod tests {
 
         // This one passes while nobody listens.
         let _ = alarm.ring(now(), now() + SOON).now_or_never();
-        tokio::time::sleep(SOON * 2).await;
+        timeout(LONG, Alarm::new().ring(now(), now() + SOON * 2)).await.unwrap();
         let later = now() + SOON;
         timeout(LONG, alarm.ring(now(), later)).await.unwrap();
         assert!(now() >= later);
