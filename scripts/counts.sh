@@ -8,9 +8,9 @@ CHILDREN=3000
 UNITS=("messages" "allocations a child" "instructions a child" "more bytes a child at the peak")
 # Each step follows those above it. The bounds leave a fifth for other compilers and processors.
 BOUNDS=(
-    "start 30 51 490000 5400"
+    "start 30 40 490000 4100"
     "failover 8 4 75000 100"
-    "join 325 23 452000 100"
+    "join 325 22 452000 100"
 )
 
 cargo build --locked --quiet --workspace --example counted

@@ -11,6 +11,8 @@ pub mod node;
 pub mod placement;
 pub mod random;
 pub mod record;
+#[doc(hidden)]
+pub mod room;
 #[cfg(feature = "runtime")]
 pub mod runtime;
 pub mod spec;

@@ -286,10 +286,10 @@ pub enum FindingError {
         /// The limit.
         max: usize,
     },
-    /// It has no JSON form.
+    /// It has no JSON form, or one that members would misread: with a key that `serde_json` reserves.
     #[error("a finding cannot be written as JSON: {reason}")]
     NotJson {
-        /// What the serialiser said.
+        /// Why.
         reason: String,
     },
 }
@@ -303,10 +303,15 @@ impl Finding {
         let value = serde_json::to_value(finding)
             .map_err(|error| FindingError::NotJson { reason: error.to_string() })?;
         let (finding, max) = (Self::of(&value)?, limits::FINDING_DEPTH);
-        match excessive_depth(&finding.0, max) {
-            Some(depth) => Err(FindingError::TooDeep { depth, max }),
-            None => Ok(finding),
+        if let Some(depth) = excessive_depth(&finding.0, max) {
+            return Err(FindingError::TooDeep { depth, max });
         }
+        // Others would drop the whole report, and take the child for an orphan.
+        if may_be_misread(&finding.0) && finding.decode::<Value>().ok() != Some(value) {
+            let reason = "it has a key that serde_json reserves".to_owned();
+            return Err(FindingError::NotJson { reason });
+        }
+        Ok(finding)
     }
 
     /// Of any depth: a report that can be read is not dropped for that.
@@ -512,6 +517,11 @@ pub fn check_labels(what: &'static str, labels: &Labels) -> Result<(), SpecError
         }
     }
     Ok(())
+}
+
+/// Whether a JSON text may be read as something else, or not at all: `serde_json` gives keys of its own a meaning.
+pub(crate) fn may_be_misread(json: &str) -> bool {
+    json.contains('$') && json.contains("$serde_json::")
 }
 
 /// How deeply a JSON text is nested, where that is above `max`.

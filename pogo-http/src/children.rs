@@ -12,6 +12,7 @@ use axum::{
 use pogo_core::{
     id::ChildId,
     node::{ChildInfo, Explanation, Listing, StartChildError, Started, Status, Terminated},
+    room::list_for,
     runtime::{Batch, Stopped},
     spec::ChildSpec,
 };
@@ -149,7 +150,7 @@ pub(super) async fn start(
     let supervisor = api.supervisor()?;
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
     let given = batch::split(&body)?;
-    let mut good = Vec::with_capacity(given.len());
+    let mut good = list_for(given.len());
     // Each counts as accepted until more is known.
     let mut outcomes = Vec::with_capacity(given.len());
     for written in given {

@@ -7,7 +7,10 @@ use axum::{
 };
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, body::Body as _};
-use pogo_core::id::{ChildId, MemberName};
+use pogo_core::{
+    id::{ChildId, MemberName},
+    room::list_for,
+};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -83,7 +86,7 @@ pub(super) async fn read_body(
     if announced > most {
         return Err(too_large());
     }
-    let mut bytes = Vec::with_capacity(announced);
+    let mut bytes = list_for(announced);
     let arrival = async {
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| {

@@ -13,9 +13,13 @@ impl Child for Idle {
     type Args = Value;
     type State = ();
 
-    async fn run(&self, _: Value, cx: ChildContext) -> Exit {
-        cx.ready();
-        cx.stopping().await;
-        Ok(())
+    fn run(&self, args: Value, cx: ChildContext) -> impl Future<Output = Exit> + Send {
+        // An `async fn` would hold them to its end.
+        drop(args);
+        async move {
+            cx.ready();
+            cx.stopping().await;
+            Ok(())
+        }
     }
 }

@@ -135,6 +135,10 @@ impl Node {
 
     /// Takes an input. Total: any input in any state, never panics, never blocks.
     pub fn handle(&mut self, now: Now, input: Input) {
+        // What was not asked for yet is told as it was before this input.
+        while let Some(change) = self.next_change() {
+            self.tell(change);
+        }
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
         self.fire_timers();
         match input {
@@ -158,12 +162,12 @@ impl Node {
         self.reconcile();
         self.continue_departure();
         self.flush();
-        self.tell_observers();
+        self.note_gates();
     }
 
     /// The next effect; to be drained fully after each `handle`, in order.
     pub fn poll_output(&mut self) -> Option<Output> {
-        picture::pop(&mut self.outputs)
+        picture::pop(&mut self.outputs).or_else(|| self.next_change().map(Output::Event))
     }
 
     /// The earliest deadline; firing early or late is legal.

@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::future::join_all;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use super::supervisor::{Batch, Inner};
+use super::{
+    driver::Command,
+    supervisor::{Batch, Inner},
+};
 use crate::{
     node::{Reply, Request, RequestError, StartChildError, StartMode, Started},
+    room::list_for,
     spec::ChildSpec,
 };
 
@@ -56,24 +59,38 @@ fn refusals(inner: &Inner, specs: &[ChildSpec]) -> BTreeMap<usize, StartChildErr
 
 /// Asks for each part by itself, all at once: the driver does other work between two.
 async fn ask_in_parts(inner: &Inner, specs: Vec<ChildSpec>) -> Vec<Outcome> {
+    if specs.len() <= PART {
+        return ask(inner, specs, false).await;
+    }
+    let mut outcomes = list_for(specs.len());
     let mut specs = specs.into_iter().peekable();
     let mut parts = Vec::new();
     while specs.peek().is_some() {
         parts.push(ask(inner, specs.by_ref().take(PART).collect(), false));
     }
-    join_all(parts).await.into_iter().flatten().collect()
+    // One by one, so that the next has the room of the last.
+    for part in parts {
+        outcomes.extend(part.await);
+    }
+    outcomes
 }
 
-async fn ask(inner: &Inner, specs: Vec<ChildSpec>, all_or_nothing: bool) -> Vec<Outcome> {
+/// The request is sent by this call, whatever becomes of the future.
+fn ask(
+    inner: &Inner,
+    specs: Vec<ChildSpec>,
+    all_or_nothing: bool,
+) -> impl Future<Output = Vec<Outcome>> {
     let asked = specs.len();
-    if asked == 0 {
-        return Vec::new();
-    }
-    let mode = StartMode::Start;
-    match inner.request(Request::Start { specs, mode, all_or_nothing }).await {
-        Ok(Reply::Started(outcomes)) => outcomes,
-        // The only other answer is that of a supervisor that stops.
-        Ok(_) | Err(_) => std::iter::repeat_with(stopping).take(asked).collect(),
+    let request = Request::Start { specs, mode: StartMode::Start, all_or_nothing };
+    let answer = (asked > 0).then(|| inner.ask(move |reply| Command::Client(request, reply)));
+    async move {
+        let Some(answer) = answer else { return Vec::new() };
+        match answer.await {
+            Ok(Reply::Started(outcomes)) => outcomes,
+            // The only other answer is that of a supervisor that stops.
+            Ok(_) | Err(_) => std::iter::repeat_with(stopping).take(asked).collect(),
+        }
     }
 }
 

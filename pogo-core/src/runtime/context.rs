@@ -185,7 +185,8 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// ready.
     ///
     /// # Errors
-    /// [`StateError`] where it is not an `S`. Nothing is changed.
+    /// [`StateError`] where it is not an `S`, or is one that JSON does not bring back: with a NaN, or nested more than
+    /// 127 deep. Nothing is changed.
     pub fn inherited(&self) -> Result<Option<S>, StateError> {
         self.run.start.inherited.as_ref().map(decode).transpose()
     }

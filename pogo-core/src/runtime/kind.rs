@@ -95,9 +95,13 @@ impl<C: Child> Runnable for Typed<C> {
     fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>> {
         let child = Arc::clone(&self.0);
         Box::pin(async move {
-            let args = decode::<C::Args>(&run.start.spec.args)?;
-            child.accepts(&args).map_err(|refusal| error_text(&*refusal))?;
-            Ok(child.run(args, ChildContext::new(run)).await)
+            // A block of its own, or the future would keep room for the arguments twice.
+            let running = {
+                let args = decode::<C::Args>(&run.start.spec.args)?;
+                child.accepts(&args).map_err(|refusal| error_text(&*refusal))?;
+                child.run(args, ChildContext::new(run))
+            };
+            Ok(running.await)
         })
     }
 }

@@ -11,7 +11,7 @@ use std::{
     future::{Future, poll_fn},
     panic::{AssertUnwindSafe, catch_unwind},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
     task::{Poll, Waker, ready},
 };
 
@@ -72,8 +72,8 @@ pub(super) struct Run {
     notices: UnboundedSender<Notice>,
     control: Mutex<Control>,
     changed: Notify,
-    /// What it is asked.
-    pub(super) mailbox: Mailbox,
+    /// What it is asked. Most never are.
+    pub(super) mailbox: LazyLock<Box<Mailbox>>,
 }
 
 /// The part of a run that changes.
@@ -164,7 +164,7 @@ impl Run {
             notices,
             control: Mutex::default(),
             changed: Notify::new(),
-            mailbox: Mailbox::default(),
+            mailbox: LazyLock::new(Box::default),
         })
     }
 

@@ -2,12 +2,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use futures_util::FutureExt;
 use pogo_core::{
     id::{ChildId, Kind},
     node::{ChildInfo, Event, Listing, PendingReason, Status},
     runtime::{Batch, ChildContext, EventItem, Events, Stopped, WaitError},
     spec::{Exclusivity, Labels},
 };
+use tokio::task::coop;
 
 use crate::cluster::{Builder, Supervisor, WITHIN, alone, child, eventually, id, ready};
 
@@ -76,6 +78,18 @@ async fn lagging_reader_is_told_and_gets_a_new_snapshot() {
     let EventItem::Snapshot(snapshot) = next(&mut events).await else { panic!("no snapshot") };
     assert_eq!(snapshot.children.len(), 4_000);
     assert!(snapshot.children.iter().all(|child| child.status == Status::Running));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_request_that_is_dropped_after_its_first_poll_is_carried_out_whole() {
+    let supervisor = ready(idle(alone())).await;
+    let specs = (0..3_001).map(|n| child("idle", &format!("c{n}"), &()));
+    // Sets of futures stop polling theirs in a task that has had its share.
+    while coop::has_budget_remaining() {
+        coop::consume_budget().await;
+    }
+    assert!(supervisor.start_children(specs, Batch::EachAlone).now_or_never().is_none());
+    all_running(&supervisor, 3_001).await;
 }
 
 async fn all_running(supervisor: &Supervisor, expected: usize) {

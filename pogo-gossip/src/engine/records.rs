@@ -120,7 +120,7 @@ impl<A: Address> Engine<A> {
     fn merge_and_forward(&mut self, came_over: LinkId, records: Vec<(ScopedKey, Record)>) {
         let (mut applied, mut outranking) = (Vec::with_capacity(records.len()), Vec::new());
         for (key, record) in records.into_iter().filter(|(key, record)| is_legal(key, record)) {
-            match self.shared.merge(key.clone(), record.clone()) {
+            match self.shared.merge_copy(&key, &record) {
                 Merged::Applied => applied.push((key, record)),
                 Merged::Stale => {
                     let current = self.shared.get(&key).filter(|it| is_outranked(&record, it));

@@ -173,9 +173,8 @@ impl<A: Address> Engine<A> {
         let boot = member.info.id.boot;
         let records = self.owned.state(member.peer);
         let of_member = records.filter(|(key, _)| key.scope == *scope && key.boot == boot);
-        let updates = of_member.filter_map(|(key, value)| {
-            Some(OwnedUpdate { key: key.key.clone()?, value: Some(value.clone()) })
-        });
+        let updates = of_member
+            .filter_map(|(key, value)| Some(OwnedUpdate { key: key.key?, value: Some(value) }));
         updates.collect()
     }
 
@@ -275,7 +274,7 @@ impl<A: Address> Engine<A> {
         }
         let own = self.owned.state(self.config.me).map(|(key, _)| key);
         let own = own.filter(|it| it.scope == *scope && it.boot == boot && it.key.is_some());
-        let ended = own.map(|key| (key.clone(), None)).collect();
+        let ended = own.map(|key| (key, None)).collect();
         self.publish_stay(scope, info, ended, waiter);
     }
 
@@ -304,7 +303,7 @@ impl<A: Address> Engine<A> {
     /// the key stays, also that it has failed: who hears of that late must not take it for a leave (R13).
     pub(super) fn withdraw_join(&mut self, scope: &Scope, boot: BootId) {
         let key = OwnedKey { scope: scope.clone(), boot, key: None };
-        let stay = self.owned.get(self.config.me, &key).and_then(|bytes| Stay::decode(bytes));
+        let stay = self.owned.get(self.config.me, &key).and_then(|bytes| Stay::decode(&bytes));
         if self.sessions.of(scope, boot).is_none() && !matches!(stay, Some(Stay::Failed)) {
             self.publish_gone(scope, boot, None, Waiter::Nobody);
         }
@@ -313,7 +312,7 @@ impl<A: Address> Engine<A> {
     /// Takes back all that a member of this peer has published.
     fn publish_gone(&mut self, scope: &Scope, boot: BootId, stay: Option<&Stay>, waiter: Waiter) {
         let me = self.config.me;
-        let own = self.owned.state(me).map(|(key, _)| key.clone());
+        let own = self.owned.state(me).map(|(key, _)| key);
         let own = own.filter(|key| key.scope == *scope && key.boot == boot);
         let mut updates: Vec<_> = own.map(|key| (key, None)).collect();
         if let (Some((_, value)), Some(stay)) = (updates.first_mut(), stay) {
@@ -396,7 +395,7 @@ impl<A: Address> Engine<A> {
             boot: member.boot,
             key: Some(key.clone()),
         };
-        Ok(keys.iter().map(|it| self.owned.get(peer, &key(it)).cloned()).collect())
+        Ok(keys.iter().map(|it| self.owned.get(peer, &key(it))).collect())
     }
 
     /// The answer that a write of a session was waiting for.

@@ -150,11 +150,8 @@ impl<A: Address> Engine<A> {
         let is_known = self.owned.at(peer) >= required;
         if is_known && self.is_alive(peer) && self.shown.peers.insert(peer) {
             self.shown.stays.remove(&peer);
-            let state: Vec<_> = self
-                .owned
-                .state(peer)
-                .map(|(key, value)| (key.clone(), Some(value.clone())))
-                .collect();
+            let state: Vec<_> =
+                self.owned.state(peer).map(|(key, value)| (key, Some(value))).collect();
             self.announce(peer, state);
             self.on_shown(peer);
         }
@@ -331,8 +328,8 @@ impl<A: Address> Engine<A> {
         let namesake = namesake.map(|(peer, ((_, boot), _))| (peer, *boot));
         if let Some((peer, boot)) = namesake {
             let mine = |key: &OwnedKey| key.scope == *scope && key.boot == boot;
-            let state: Vec<_> = self.owned.state(peer).filter(|(key, _)| mine(key)).collect();
-            let state = state.into_iter().map(|(k, v)| (k.clone(), Some(v.clone()))).collect();
+            let state = self.owned.state(peer).filter(|(key, _)| mine(key));
+            let state = state.map(|(key, value)| (key, Some(value))).collect();
             self.announce(peer, state);
         }
     }

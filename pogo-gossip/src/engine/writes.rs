@@ -214,7 +214,7 @@ impl<A: Address> Engine<A> {
     /// A record that stands here already is written again: the others may not have it yet. What
     /// the writer expects beyond that needs compare-and-set, which gossip has not.
     fn put_one(&mut self, key: &ScopedKey, record: &Record) -> PutOutcome {
-        match self.shared.merge(key.clone(), record.clone()) {
+        match self.shared.merge_copy(key, record) {
             Merged::Applied | Merged::Known => PutOutcome::Applied,
             Merged::Stale => PutOutcome::Stale { current: self.shared.get(key).cloned() },
         }

@@ -8,6 +8,7 @@ mod log;
 mod parts;
 mod proof;
 mod replica;
+mod slot;
 mod store;
 
 #[cfg(test)]

@@ -4,10 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{
-    Change, Delta, MemberChanges, OwnedKey,
-    replica::{Replica, Slot},
-};
+use super::{Change, Delta, MemberChanges, replica::Replica, slot::Member};
 use crate::{LOG, engine::LinkId, peer::PeerId};
 
 /// The most content of one part, in bytes, unless one record alone is larger.
@@ -31,8 +28,7 @@ pub(super) fn cut(owner: PeerId, from: u64, replica: &Replica) -> Vec<Delta> {
     };
     let (mut parts, mut last, mut size) = (Vec::new(), empty(0), 0);
     for (key, slot) in replica.since(from) {
-        let Slot { number, value, proof } = slot.clone();
-        let change = Change { key: key.key.clone(), number, value, proof };
+        let (Member { scope, boot }, change) = (&*key.member, slot.to_change(key.key.clone()));
         let bytes = change_bytes(&change);
         if size + bytes > PART_BYTES && size > 0 {
             let next = empty(last.part + 1);
@@ -41,27 +37,18 @@ pub(super) fn cut(owner: PeerId, from: u64, replica: &Replica) -> Vec<Delta> {
         }
         size += bytes;
         match last.members.last_mut() {
-            Some(member) if member.scope == key.scope && member.boot == key.boot => {
+            Some(member) if member.scope == *scope && member.boot == *boot => {
                 member.changes.push(change);
             }
             Some(_) | None => {
                 size += MEMBER_BYTES;
-                let (scope, boot) = (key.scope.clone(), key.boot);
+                let (scope, boot) = (scope.clone(), *boot);
                 last.members.push(MemberChanges { scope, boot, changes: vec![change] });
             }
         }
     }
     parts.push(last);
     parts
-}
-
-/// The changes of one part by their full keys.
-pub(super) fn slots(members: Vec<MemberChanges>) -> impl Iterator<Item = (OwnedKey, Slot)> {
-    members.into_iter().flat_map(|MemberChanges { scope, boot, changes }| {
-        changes.into_iter().map(move |Change { key, number, value, proof }| {
-            (OwnedKey { scope: scope.clone(), boot, key }, Slot { number, value, proof })
-        })
-    })
 }
 
 fn change_bytes(change: &Change) -> usize {

@@ -23,12 +23,15 @@ pub(super) const PROVED_TOGETHER: usize = 256;
 
 /// Proves that a peer made certain changes; what it says is up to the [`Signer`].
 #[derive(Clone, PartialEq, Eq)]
-pub struct Proof(Arc<[u8]>);
+pub struct Proof(
+    // One word, not two: every record has room for one.
+    Arc<Bytes>,
+);
 
 impl Proof {
     /// A proof that says this.
     pub fn new(bytes: &[u8]) -> Self {
-        Self(bytes.into())
+        Self(Arc::new(Bytes::copy_from_slice(bytes)))
     }
 
     /// What it says.
@@ -60,7 +63,7 @@ pub struct Written<'a> {
     /// The number of the change.
     pub number: u64,
     /// The record now, or that it was removed.
-    pub value: Option<&'a Bytes>,
+    pub value: Option<&'a [u8]>,
 }
 
 /// Proves what this peer publishes.
@@ -78,7 +81,7 @@ impl MemberChanges {
                 boot: self.boot,
                 key: change.key.as_ref(),
                 number: change.number,
-                value: change.value.as_ref(),
+                value: change.value.as_deref(),
             };
             (written, change.proof.as_ref())
         })

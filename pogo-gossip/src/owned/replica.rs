@@ -7,28 +7,22 @@ use indexmap::{IndexMap, map::Entry};
 use rustc_hash::FxBuildHasher;
 
 use super::{
-    OwnedKey,
+    Change, MemberChanges, OwnedKey,
     log::{Log, Sort},
     proof::{PROVED_TOGETHER, Proof, Signer, Written},
+    slot::{Slot, SlotKey, SlotKeys},
 };
 use crate::peer::PeerId;
 
 /// Removals remembered beyond the number of records there are.
 const REMOVALS: usize = 4096;
 
-/// A record or its removal.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Slot {
-    /// The number of its last change.
-    pub(super) number: u64,
-    pub(super) value: Option<Bytes>,
-    pub(super) proof: Option<Proof>,
-}
-
-impl Slot {
-    const fn sort(&self) -> Sort {
-        if self.value.is_some() { Sort::Present } else { Sort::Removed }
-    }
+/// A change on its way in.
+struct Arrival {
+    key: SlotKey,
+    number: u64,
+    value: Option<Bytes>,
+    proof: Option<Proof>,
 }
 
 /// The records of one peer.
@@ -37,13 +31,14 @@ pub(super) struct Replica {
     at: u64,
     /// Replicas below this cannot be led by changes: removals since then are forgotten.
     floor: u64,
-    slots: IndexMap<OwnedKey, Slot, FxBuildHasher>,
+    slots: IndexMap<SlotKey, Slot, FxBuildHasher>,
+    keys: SlotKeys,
     log: Log,
     /// That its owner was at that number.
     proof: Option<Proof>,
 }
 
-fn known<'a>(entry: &'a Entry<'_, OwnedKey, Slot>) -> Option<&'a Slot> {
+fn known<'a>(entry: &'a Entry<'_, SlotKey, Slot>) -> Option<&'a Slot> {
     match entry {
         Entry::Occupied(entry) => Some(entry.get()),
         Entry::Vacant(_) => None,
@@ -51,7 +46,7 @@ fn known<'a>(entry: &'a Entry<'_, OwnedKey, Slot>) -> Option<&'a Slot> {
 }
 
 /// Fills a slot, and notes that.
-fn put(log: &mut Log, entry: Entry<'_, OwnedKey, Slot>, slot: Slot) {
+fn put(log: &mut Log, entry: Entry<'_, SlotKey, Slot>, slot: Slot) {
     log.set(entry.index(), slot.sort(), slot.number);
     entry.insert_entry(slot);
 }
@@ -65,13 +60,13 @@ impl Replica {
         self.proof.as_ref()
     }
 
-    pub(super) fn get(&self, key: &OwnedKey) -> Option<&Bytes> {
-        self.slots.get(key)?.value.as_ref()
+    pub(super) fn get(&self, key: &OwnedKey) -> Option<Bytes> {
+        self.slots.get(&SlotKeys::default().make(key.clone()))?.to_value()
     }
 
     /// The records, in the order of their keys.
-    pub(super) fn records(&self) -> impl Iterator<Item = (&OwnedKey, &Bytes)> {
-        self.since(0).into_iter().filter_map(|(key, slot)| Some((key, slot.value.as_ref()?)))
+    pub(super) fn records(&self) -> impl Iterator<Item = (OwnedKey, Bytes)> {
+        self.since(0).into_iter().filter_map(|(key, slot)| Some((key.to_key(), slot.to_value()?)))
     }
 
     /// The number from which a replica at `theirs` can be led: 0 is by replacing all.
@@ -80,9 +75,9 @@ impl Replica {
     }
 
     /// What changed after `from`, in the order of keys; from 0 all records and no removals.
-    pub(super) fn since(&self, from: u64) -> Vec<(&OwnedKey, &Slot)> {
+    pub(super) fn since(&self, from: u64) -> Vec<(&SlotKey, &Slot)> {
         let mut changed: Vec<_> = if from == 0 {
-            self.slots.iter().filter(|(_, slot)| slot.value.is_some()).collect()
+            self.slots.iter().filter(|(_, slot)| slot.sort() == Sort::Present).collect()
         } else {
             self.log.after(from).filter_map(|place| self.slots.get_index(place)).collect()
         };
@@ -94,10 +89,10 @@ impl Replica {
     pub(super) fn publish(&mut self, updates: Vec<(OwnedKey, Option<Bytes>)>) -> u64 {
         let number = self.at.saturating_add(1);
         for (key, value) in updates {
-            let entry = self.slots.entry(key);
-            if known(&entry).and_then(|it| it.value.as_ref()) != value.as_ref() {
+            let entry = self.slots.entry(self.keys.make(key));
+            if known(&entry).and_then(Slot::value) != value.as_deref() {
                 self.at = number;
-                put(&mut self.log, entry, Slot { number, value, proof: None });
+                put(&mut self.log, entry, Slot::new(number, value.as_ref(), None));
             }
         }
         self.forget_removals();
@@ -106,17 +101,17 @@ impl Replica {
 
     /// Proves the changes after `from`.
     pub(super) fn prove(&mut self, owner: PeerId, from: u64, signer: &dyn Signer) {
-        let changed: Vec<OwnedKey> =
+        let changed: Vec<SlotKey> =
             self.since(from).into_iter().map(|(key, _)| key.clone()).collect();
         for keys in changed.chunks(PROVED_TOGETHER) {
             let slots = keys.iter().filter_map(|key| self.slots.get_key_value(key));
             let written: Vec<Written<'_>> = slots
-                .map(|(OwnedKey { scope, boot, key }, slot)| Written {
-                    scope,
-                    boot: *boot,
+                .map(|(SlotKey { member, key }, slot)| Written {
+                    scope: &member.scope,
+                    boot: member.boot,
                     key: key.as_ref(),
                     number: slot.number,
-                    value: slot.value.as_ref(),
+                    value: slot.value(),
                 })
                 .collect();
             let proof = signer.sign(owner, self.at, &written);
@@ -134,21 +129,29 @@ impl Replica {
         &mut self,
         from: u64,
         (to, proof): (u64, Option<Proof>),
-        mut slots: Vec<(OwnedKey, Slot)>,
+        members: Vec<MemberChanges>,
     ) -> Vec<(OwnedKey, Option<Bytes>)> {
-        let mut updates = if from == 0 { self.replace(&slots, to) } else { Vec::new() };
+        let mut arrivals = Vec::new();
+        for MemberChanges { scope, boot, changes } in members {
+            arrivals.extend(changes.into_iter().map(|Change { key, number, value, proof }| {
+                let key = self.keys.make(OwnedKey { scope: scope.clone(), boot, key });
+                Arrival { key, number, value, proof }
+            }));
+        }
+        let mut updates = if from == 0 { self.replace(&arrivals, to) } else { Vec::new() };
         let dropped = updates.len();
-        updates.reserve(slots.len());
+        updates.reserve(arrivals.len());
         // So each goes to the end of the log.
-        slots.sort_by_key(|(_, slot)| slot.number);
-        for (key, slot) in slots {
+        arrivals.sort_by_key(|it| it.number);
+        for Arrival { key, number, value, proof } in arrivals {
             let entry = self.slots.entry(key);
             let known = known(&entry);
-            if known.is_some_and(|it| it.number >= slot.number) {
+            if known.is_some_and(|it| it.number >= number) {
                 continue;
             }
-            if known.and_then(|it| it.value.as_ref()) != slot.value.as_ref() {
-                updates.push((entry.key().clone(), slot.value.clone()));
+            let slot = Slot::new(number, value.as_ref(), proof);
+            if known.and_then(Slot::value) != slot.value() {
+                updates.push((entry.key().to_key(), value));
             }
             put(&mut self.log, entry, slot);
         }
@@ -160,14 +163,10 @@ impl Replica {
 
     /// Drops everything that is not named; answers what was dropped. Removals before `to` are
     /// unknown from now on.
-    fn replace(&mut self, named: &[(OwnedKey, Slot)], to: u64) -> Vec<(OwnedKey, Option<Bytes>)> {
-        let named: BTreeSet<&OwnedKey> = named.iter().map(|(key, _)| key).collect();
-        let gone: Vec<OwnedKey> = self
-            .records()
-            .map(|(key, _)| key)
-            .filter(|key| !named.contains(key))
-            .cloned()
-            .collect();
+    fn replace(&mut self, named: &[Arrival], to: u64) -> Vec<(OwnedKey, Option<Bytes>)> {
+        let named: BTreeSet<&SlotKey> = named.iter().map(|it| &it.key).collect();
+        let present = self.since(0).into_iter().map(|(key, _)| key);
+        let gone: Vec<SlotKey> = present.filter(|key| !named.contains(key)).cloned().collect();
         for key in &gone {
             if let Some(place) = self.slots.get_index_of(key) {
                 self.forget(place);
@@ -177,7 +176,7 @@ impl Replica {
             self.forget(place);
         }
         self.floor = to;
-        gone.into_iter().map(|key| (key, None)).collect()
+        gone.iter().map(|key| (key.to_key(), None)).collect()
     }
 
     /// Drops a slot; the last one takes its place.

@@ -124,7 +124,7 @@ impl OwnedStore {
             Joined::Whole(delta) => {
                 let Delta { owner, from, to, members, proof, .. } = delta;
                 let replica = self.others.entry(owner).or_default();
-                let updates = replica.lead(from, (to, proof), parts::slots(members).collect());
+                let updates = replica.lead(from, (to, proof), members);
                 Applied::Changes { updates }
             }
         }
@@ -136,12 +136,12 @@ impl OwnedStore {
     }
 
     /// The records of `owner`, in the order of their keys.
-    pub fn state(&self, owner: PeerId) -> impl Iterator<Item = (&OwnedKey, &Bytes)> {
+    pub fn state(&self, owner: PeerId) -> impl Iterator<Item = (OwnedKey, Bytes)> {
         self.replica(owner).into_iter().flat_map(Replica::records)
     }
 
     /// One record of `owner`.
-    pub fn get(&self, owner: PeerId, key: &OwnedKey) -> Option<&Bytes> {
+    pub fn get(&self, owner: PeerId, key: &OwnedKey) -> Option<Bytes> {
         self.replica(owner)?.get(key)
     }
 

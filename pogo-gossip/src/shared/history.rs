@@ -73,6 +73,6 @@ impl SharedStore {
 
     /// What all records take, about, in bytes.
     pub fn bytes(&self) -> usize {
-        self.records().map(|(key, record)| record_bytes(key, record)).sum()
+        self.entries().map(|it| record_bytes(&it.to_key(), &it.record)).sum()
     }
 }

@@ -4,26 +4,28 @@ use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
-    sync::OnceLock,
+    sync::{Arc, OnceLock},
 };
 
+use bytes::Bytes;
 use pogo_core::{
     id::Scope,
     record::{Key, Record, Stamp},
 };
-use rustc_hash::FxHashMap;
 use slab::Slab;
 
 use super::{
     Change, ScopedKey,
     collect::Common,
     graves::Graves,
-    tree::{Place, Tree},
+    tree::{Place, Row, Tree},
 };
 use crate::peer::PeerId;
 
 /// So many keys are sorted in a few milliseconds.
 const QUICKLY_SORTED: usize = 20_000;
+/// Values of up to so many bytes are copied as quickly as they are shared.
+const SHORT: usize = 256;
 
 /// What became of a record that was to be merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,12 +41,27 @@ pub enum Merged {
 /// A record and when it came.
 #[derive(Debug)]
 pub(super) struct Entry {
-    pub(super) key: ScopedKey,
+    scope: Arc<Scope>,
+    key: Key,
     pub(super) record: Record,
     /// Its arrival number here (R19).
     pub(super) arrival: u64,
     /// The place of another in its leaf.
-    next: Option<usize>,
+    next: Option<Row>,
+}
+
+impl Entry {
+    pub(super) fn to_key(&self) -> ScopedKey {
+        ScopedKey { scope: Scope::clone(&self.scope), key: self.key.clone() }
+    }
+
+    fn has(&self, key: &ScopedKey) -> bool {
+        self.key == key.key && *self.scope == key.scope
+    }
+
+    fn next(&self) -> Option<usize> {
+        self.next.map(Row::place)
+    }
 }
 
 /// A replica of all shared records of the cluster.
@@ -55,10 +72,8 @@ pub struct SharedStore {
     /// be most of the cost of a new record.
     order: OnceLock<BTreeMap<ScopedKey, usize>>,
     /// The scope of the record that came last.
-    scope: Option<Scope>,
+    scope: Option<Arc<Scope>>,
     tree: Tree,
-    /// The place of one entry in each leaf of the tree, which leads to the others.
-    pub(super) leaves: FxHashMap<u16, usize>,
     /// The arrival number given last.
     pub(super) arrivals: u64,
     /// Tombstones by their age.
@@ -88,7 +103,7 @@ impl SharedStore {
         let old = std::mem::replace(&mut entry.record, record);
         let buried = entry.record.value.is_none();
         let difference = place.hash(&new).wrapping_sub(place.hash(&old.stamp));
-        self.tree.add(place.leaf(), difference);
+        self.tree.add(place.leaf(), difference, self.tree.first(place.leaf()));
         if old.value.is_none() {
             self.tombstones.remove(&(old.stamp.version.hlc, key.clone()));
         }
@@ -101,18 +116,28 @@ impl SharedStore {
         Merged::Applied
     }
 
+    /// The same for a record that others are told of, too. Bytes that were shared once keep a counter of their own,
+    /// which would be a quarter of the usual value.
+    pub(crate) fn merge_copy(&mut self, key: &ScopedKey, record: &Record) -> Merged {
+        let copy =
+            |it: &Bytes| if it.len() <= SHORT { Bytes::copy_from_slice(it) } else { it.clone() };
+        self.merge(
+            key.clone(),
+            Record { stamp: record.stamp, value: record.value.as_ref().map(copy) },
+        )
+    }
+
     /// Takes in a record of a key that is new here, or the tombstone that a newer one left behind.
     fn insert(&mut self, place: Place, key: ScopedKey, record: Record) -> Merged {
-        // Records that come together share the text of their scope.
-        let scope = self.scope.take().filter(|it| *it == key.scope).unwrap_or(key.scope);
-        let key = ScopedKey { scope: self.scope.insert(scope).clone(), key: key.key };
+        // Records that come together share their scope.
+        self.scope.take_if(|last| **last != key.scope);
+        let scope = Arc::clone(self.scope.get_or_insert_with(|| Arc::new(key.scope.clone())));
         let tombstone = self.graves.open(place).filter(|it| it.supersedes(&record));
         let merged = if tombstone.is_some() { Merged::Stale } else { Merged::Applied };
         let record = tombstone.unwrap_or(record);
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Merged(key.clone(), record.clone()));
         }
-        self.tree.add(place.leaf(), place.hash(&record.stamp));
         if record.value.is_none() {
             self.tombstones.insert((record.stamp.version.hlc, key.clone()));
         }
@@ -121,8 +146,9 @@ impl SharedStore {
         if let Some(order) = self.order.get_mut() {
             order.insert(key.clone(), at);
         }
-        let next = self.leaves.insert(place.leaf(), at);
-        self.entries.insert(Entry { key, record, arrival: self.arrivals, next });
+        let next = self.tree.first(place.leaf()).map(Row::at);
+        self.tree.add(place.leaf(), place.hash(&record.stamp), Some(at));
+        self.entries.insert(Entry { scope, key: key.key, record, arrival: self.arrivals, next });
         merged
     }
 
@@ -133,15 +159,15 @@ impl SharedStore {
 
     /// All records of `scope`, tombstones included, in the order of their keys.
     pub fn in_scope(&self, scope: &Scope) -> impl Iterator<Item = (&Key, &Record)> + use<'_> {
-        let all = self.records().filter(|(key, _)| key.scope == *scope);
-        let mut all: Vec<_> = all.map(|(key, record)| (&key.key, record)).collect();
+        let all = self.entries().filter(|it| *it.scope == *scope);
+        let mut all: Vec<_> = all.map(|it| (&it.key, &it.record)).collect();
         all.sort_unstable_by_key(|(key, _)| *key);
         all.into_iter()
     }
 
     /// All records, in no order that means anything.
-    pub(super) fn records(&self) -> impl Iterator<Item = (&ScopedKey, &Record)> {
-        self.entries.iter().map(|(_, it)| (&it.key, &it.record))
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().map(|(_, it)| it)
     }
 
     /// How many records there are, tombstones included.
@@ -168,19 +194,19 @@ impl SharedStore {
     }
 
     fn find(&self, place: Place, key: &ScopedKey) -> Option<usize> {
-        self.chain(place.leaf()).find(|(_, entry)| entry.key == *key).map(|(at, _)| at)
+        self.chain(place.leaf()).find(|(_, entry)| entry.has(key)).map(|(at, _)| at)
     }
 
     fn chain(&self, leaf: u16) -> impl Iterator<Item = (usize, &Entry)> {
         let entry = |at: usize| Some((at, self.entries.get(at)?));
-        let first = self.leaves.get(&leaf).copied().and_then(entry);
-        std::iter::successors(first, move |(_, last)| entry(last.next?))
+        let first = self.tree.first(leaf).and_then(entry);
+        std::iter::successors(first, move |(_, last)| entry(last.next()?))
     }
 
     /// What is in one leaf of the tree, by ascending keys.
     pub(super) fn in_leaf(&self, leaf: u16) -> Vec<(ScopedKey, Stamp)> {
         let mut all: Vec<_> =
-            self.chain(leaf).map(|(_, it)| (it.key.clone(), it.record.stamp)).collect();
+            self.chain(leaf).map(|(_, it)| (it.to_key(), it.record.stamp)).collect();
         all.sort_unstable();
         all
     }
@@ -192,7 +218,7 @@ impl SharedStore {
     ) -> impl Iterator<Item = (ScopedKey, &'a Record)> {
         let order = self
             .order
-            .get_or_init(|| self.entries.iter().map(|(at, it)| (it.key.clone(), at)).collect());
+            .get_or_init(|| self.entries.iter().map(|(at, it)| (it.to_key(), at)).collect());
         let later = order.range((key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
         later.filter_map(|(key, at)| Some((key.clone(), &self.entries.get(*at)?.record)))
     }
@@ -216,25 +242,29 @@ impl SharedStore {
         if let Some(order) = self.order.get_mut() {
             order.remove(key);
         }
-        let Some(entry) = self.unchain(place.leaf(), at) else { return };
+        let Some(entry) = self.unchain(place, at) else { return };
         let stamp = entry.record.stamp;
         let grave = entry.record.value.is_none().then(|| self.graves.dig(place, stamp.version));
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Dropped(key.clone()));
             changes.extend(grave.map(Change::Buried));
         }
-        self.tree.add(place.leaf(), place.hash(&stamp).wrapping_neg());
         self.tombstones.remove(&(stamp.version.hlc, key.clone()));
     }
 
-    fn unchain(&mut self, leaf: u16, at: usize) -> Option<Entry> {
-        let before = self.chain(leaf).find(|(_, it)| it.next == Some(at)).map(|(before, _)| before);
+    /// Takes an entry out of the store and the tree.
+    fn unchain(&mut self, place: Place, at: usize) -> Option<Entry> {
+        let leaf = place.leaf();
+        let before =
+            self.chain(leaf).find(|(_, it)| it.next() == Some(at)).map(|(before, _)| before);
         let entry = self.entries.try_remove(at)?;
-        match (before.and_then(|before| self.entries.get_mut(before)), entry.next) {
-            (Some(before), next) => before.next = next,
-            (None, Some(next)) => drop(self.leaves.insert(leaf, next)),
-            (None, None) => drop(self.leaves.remove(&leaf)),
-        }
+        let first = if let Some(before) = before.and_then(|before| self.entries.get_mut(before)) {
+            before.next = entry.next;
+            self.tree.first(leaf)
+        } else {
+            entry.next()
+        };
+        self.tree.add(leaf, place.hash(&entry.record.stamp).wrapping_neg(), first);
         Some(entry)
     }
 }

@@ -221,7 +221,7 @@ impl SharedStore {
                 );
                 continue;
             }
-            match self.merge(key.clone(), record.clone()) {
+            match self.merge_copy(&key, &record) {
                 Merged::Applied => step.applied.push((key, record)),
                 // Where the newer one has only just come, it is from a grave. The peer hears of it
                 // before anything that follows, so that it does not start a child that is no more.

@@ -1,9 +1,11 @@
 //! A tree of hashes over all records: 65,536 leaves, 16 children to a node, four levels.
 //!
 //! A node's hash is the wrapping sum of what lies below it, so a write changes one path by one
-//! difference, whatever else is there. Nodes come to be when first written below.
+//! difference, whatever else is there. Nodes come to be when first written below. A leaf also names one of
+//! its records, which leads to the others.
 
 use pogo_core::record::{Stage, Stamp};
+use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -72,29 +74,71 @@ impl Place {
     }
 }
 
-/// A node and all below it.
+/// The hashes of all records, and where the records are.
 #[derive(Debug, Default)]
 pub(super) struct Tree {
+    /// Down to the last level but one. Below that are most nodes, often with a record or two: their leaves stand alone.
+    top: Node,
+    leaves: FxHashMap<u16, Leaf>,
+}
+
+#[derive(Debug, Default)]
+struct Node {
     sums: [u64; 16],
-    /// None at the last level, where most nodes are.
     below: Option<Box<[Option<Box<Self>>; 16]>>,
+}
+
+/// The place of a record in the store.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Row(u32);
+
+impl Row {
+    #[expect(clippy::cast_possible_truncation, reason = "2^32 records would take half a terabyte")]
+    pub(super) const fn at(place: usize) -> Self {
+        Self(place as u32)
+    }
+
+    pub(super) const fn place(self) -> usize {
+        self.0 as usize
+    }
+}
+
+/// Packed, so that it takes 16 bytes with its number.
+#[derive(Debug, Clone, Copy, Default)]
+#[repr(C, packed(4))]
+struct Leaf {
+    sum: u64,
+    /// One of its records.
+    first: Row,
 }
 
 impl Tree {
     /// The hash of everything.
     pub(super) fn root(&self) -> u64 {
-        self.sums.iter().fold(0, |sum, part| sum.wrapping_add(*part))
+        self.top.sums.iter().fold(0, |sum, part| sum.wrapping_add(*part))
     }
 
-    /// Changes the hash of `leaf`, and of all above it, by `difference`.
-    pub(super) fn add(&mut self, leaf: u16, difference: u64) {
-        let mut node = self;
-        for level in (0..LEVELS).rev() {
+    /// The place of the first record of `leaf`.
+    pub(super) fn first(&self, leaf: u16) -> Option<usize> {
+        Some(self.leaves.get(&leaf)?.first.place())
+    }
+
+    /// Changes the hash of `leaf`, and of all above it, by `difference`; its first record is at `first` from now on.
+    /// Without one its hash must have come to 0.
+    pub(super) fn add(&mut self, leaf: u16, difference: u64, first: Option<usize>) {
+        if let Some(first) = first {
+            let leaf = self.leaves.entry(leaf).or_default();
+            *leaf = Leaf { sum: leaf.sum.wrapping_add(difference), first: Row::at(first) };
+        } else {
+            self.leaves.remove(&leaf);
+        }
+        let mut node = &mut self.top;
+        for level in (1..LEVELS).rev() {
             let place = digit(leaf, level);
             if let Some(sum) = node.sums.get_mut(place) {
                 *sum = sum.wrapping_add(difference);
             }
-            if level == 0 {
+            if level == 1 {
                 return;
             }
             let Some(below) = node.below.get_or_insert_default().get_mut(place) else { return };
@@ -104,7 +148,14 @@ impl Tree {
 
     /// The hashes below the node that is `index` among those at `depth`.
     pub(super) fn below(&self, depth: u8, index: u16) -> Hashes {
-        let mut node = self;
+        if depth + 1 == LEVELS {
+            let mut sums = Hashes::default();
+            for (place, sum) in (0..16).zip(&mut sums.0) {
+                *sum = self.leaves.get(&(index << 4 | place)).map_or(0, |leaf| leaf.sum);
+            }
+            return sums;
+        }
+        let mut node = &self.top;
         for level in (0..depth).rev() {
             let below = node.below.as_ref().and_then(|it| it.get(digit(index, level))?.as_deref());
             let Some(below) = below else { return Hashes::default() };
@@ -127,7 +178,7 @@ mod tests {
     fn every_level_sums_up_to_the_root() {
         let mut tree = Tree::default();
         for leaf in [0, 1, 15, 16, 0x1234, 0x1235, 0xffff] {
-            tree.add(leaf, u64::from(leaf).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+            tree.add(leaf, u64::from(leaf).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1, Some(0));
         }
         for depth in 0..LEVELS {
             let sum = (0..1_u32 << (4 * depth))
@@ -142,9 +193,10 @@ mod tests {
     #[test]
     fn taking_away_what_was_added_leaves_nothing() {
         let mut tree = Tree::default();
-        tree.add(7, 99);
-        tree.add(7, 99_u64.wrapping_neg());
+        tree.add(7, 99, Some(0));
+        tree.add(7, 99_u64.wrapping_neg(), None);
         assert_eq!(tree.root(), 0);
-        assert_eq!(tree.below(0, 0), Hashes::default());
+        assert_eq!((tree.below(0, 0), tree.below(3, 0)), Default::default());
+        assert!(tree.leaves.is_empty());
     }
 }

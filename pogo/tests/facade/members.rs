@@ -42,7 +42,7 @@ async fn member_and_its_children_know_the_address_that_the_others_see() {
     a.start_child(spec).await.unwrap();
     let mut child = a.watch(&id).await.unwrap();
     let endpoint = loop {
-        assert!(child.changed().await);
+        assert!(tokio::time::timeout(WITHIN, child.changed()).await.unwrap());
         if let Some(endpoint) = child.latest().and_then(|child| child.endpoint) {
             break endpoint;
         }

@@ -53,7 +53,7 @@ async fn member_that_failed_is_missing_until_it_is_back() {
             if (now.members["active"], now.members_missing) == (members, missing) {
                 return now;
             }
-            events.next().await.unwrap();
+            tokio::time::timeout(WITHIN, events.next()).await.unwrap().unwrap();
         }
     };
     b.ready().await.unwrap();

@@ -1,16 +1,16 @@
 //! One node among a thousand members that are only told of, and run what placement gives them.
 
-use std::{sync::Arc, time::Duration};
+use std::{hint::black_box, sync::Arc, time::Duration};
 
 use pogo_core::{
     codec::encode,
-    id::{BootId, Incarnation, Kind, MemberId, MemberName, RequestId},
+    id::{BootId, Generation, Incarnation, Kind, MemberId, MemberName, RequestId},
     membership::{
         Capabilities, DownReason, Event, MemberInfo, MemberMetadata, MemberStatus, OwnedUpdate,
         PutOutcome,
     },
     node::{Answer, Config, Input, MembershipRequest, Node, Output, Request, StartMode, Status},
-    record::Key,
+    record::{Key, Version},
     time::{Now, Timestamp, WallTime},
 };
 use pogo_tests::cluster::{KIND, child, processor_time, spec};
@@ -32,7 +32,8 @@ const NOW: Now = Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_
 pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
     // It offers no kind, so all children are others'.
     let me = member(0)?.id;
-    let mut node = Node::new(Config::default(), me.boot, 1, NOW);
+    let boot = me.boot;
+    let mut node = Node::new(Config::default(), boot, 1, NOW);
     let capabilities = Capabilities::least(Duration::from_secs(1), Duration::ZERO);
     feed(&mut node, Input::Joined { me, capabilities });
     tell(&mut node, Event::Reset { rolled_back: false });
@@ -40,6 +41,14 @@ pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
         tell(&mut node, Event::MemberUp(member(number)?));
     }
     tell(&mut node, Event::Synced);
+
+    // What no member can do without. It stays, so that the node does not get its room.
+    let (before, mut specs) = (resident(), Vec::with_capacity(children));
+    for number in 0..children {
+        let (spec, version) = (Arc::new(spec(number)?), Version::of(1, boot, None));
+        specs.push((spec.id.clone(), version, Generation::new(1), spec));
+    }
+    let of_specs = (resident() - before) / count(black_box(&specs).len());
 
     let before = resident();
     for from in (0..children).step_by(BATCH) {
@@ -53,6 +62,7 @@ pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
     }
     let memory = (resident() - before) / count(children);
     figures.add(children, "memory, its spec included", "B/child", memory);
+    figures.add(children, "memory beside id, version and spec", "B/child", memory - of_specs);
 
     let (mut joins, mut deaths) = (Vec::new(), Vec::new());
     for number in 1..=SAMPLES {

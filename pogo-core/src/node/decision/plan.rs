@@ -3,7 +3,7 @@
 //! Pure, and level-triggered: it is given the picture and no reason, so it gives the same answer
 //! however the picture came about, and running it again changes nothing.
 
-use std::time::Duration;
+use std::{borrow::Cow, time::Duration};
 
 use super::{
     losses::Wait,
@@ -76,7 +76,7 @@ pub(super) enum DropWhy {
 
 /// The next step of `child`.
 pub(super) fn plan(id: &ChildId, child: &Child, scene: &Scene<'_>) -> Step {
-    match (child.wanted(), &child.local) {
+    match (child.wanted(), child.local()) {
         (None, None) => Step::Nothing,
         (None, Some(local)) => plan_unwanted(local, scene),
         (Some((_, version)), Some(local)) if local.version != version => {
@@ -122,7 +122,7 @@ fn plan_other_version(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
         // Whoever it was released to may be about to begin it, cordoned or not, and its state is still
         // good (R7, R9).
         Phase::Released { to, until, .. }
-            if child.owner == Some(*to)
+            if child.owner() == Some(*to)
                 || (may_run_alike(child, local) && scene.can_run(*to, child)) =>
         {
             plan_released(child, *to, *until, scene)
@@ -182,12 +182,12 @@ fn plan_local(
     if scene.name_taken {
         return plan_name_taken(local, scene);
     }
-    let spent_by = child.desired.as_ref().and_then(Desired::spent_by);
+    let spent_by = child.desired().and_then(Desired::spent_by);
     if matches!(local.phase, Phase::Preparing(_)) && spent_by.is_some_and(|by| by != scene.me) {
         return Step::Drop(DropWhy::Superseded);
     }
     if let Some(better) = yields_to(child, local, scene) {
-        return plan_yield(child, spec, local, better);
+        return plan_yield(child, spec, local, &better);
     }
     if let Some(step) = plan_move(id, child, spec, local, scene) {
         return step;
@@ -214,15 +214,15 @@ fn plan_name_taken(local: &Local, scene: &Scene<'_>) -> Step {
 }
 
 fn plan_released(child: &Child, to: BootId, until: Option<Timestamp>, scene: &Scene<'_>) -> Step {
-    let taken_up = child.report_by(to).is_some_and(Seen::is_holder);
+    let taken_up = child.report_by(to).is_some_and(|seen| seen.is_holder());
     // Its receiver leaves, too, and there is nobody else: a whole cluster stops.
     let in_vain =
-        scene.leaving != Leaving::No && child.owner.is_none() && !scene.members.is_active(to);
+        scene.leaving != Leaving::No && child.owner().is_none() && !scene.members.is_active(to);
     if taken_up {
         Step::Drop(DropWhy::TakenUp)
     } else if in_vain {
         Step::Drop(DropWhy::NobodyEligible)
-    } else if scene.leaving == Leaving::Now && !child.reports.iter().any(Seen::is_holder) {
+    } else if scene.leaving == Leaving::Now && !child.is_held_elsewhere() {
         // Nobody here waits for that, and the others count the time themselves. Were it taken back
         // before this member has left, its successor might hear of neither release nor state (R9).
         Step::Nothing
@@ -241,7 +241,7 @@ fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &Seen) -> 
         return Step::Drop(DropWhy::Superseded);
     }
     let newer = better.report.version > local.version;
-    let is_move = spec.handover == Handover::StartFirst && child.owner == Some(better.by);
+    let is_move = spec.handover == Handover::StartFirst && child.owner() == Some(better.by);
     Step::Stop(match (newer, is_move) {
         (true, _) => StopCause::Replaced,
         (false, true) => StopCause::Moving { to: better.by },
@@ -258,7 +258,7 @@ fn plan_move(
     scene: &Scene<'_>,
 ) -> Option<Step> {
     let draining = scene.leaving == Leaving::Drain;
-    match child.owner {
+    match child.owner() {
         Some(owner) if owner == scene.me => None,
         // A cordon keeps what is there, whether or not anybody else may own it.
         _ if scene.cordoned && !draining => {
@@ -287,7 +287,7 @@ fn plan_move(
 /// that the backend has not granted yet, which may take a lease time.
 fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
     let waits = matches!(&local.phase, Phase::Preparing(needs) if needs.claim && !needs.report);
-    let is_unused = child.state.is_none() && local.missing.is_none();
+    let is_unused = child.detail().state.is_none() && local.missing.is_none();
     waits && local.attempt == 0 && local.spec.restart != Restart::Temporary && is_unused
 }
 
@@ -296,13 +296,12 @@ fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
 /// that is about to end, or is stuck, is waited for; what was there before a restart in place is R8's. A
 /// draining member starts nothing (R23), but for a child whose one start is already taken.
 fn may_launch(child: &Child, local: &Local, scene: &Scene<'_>) -> bool {
-    let is_in_the_way = |seen: &Seen| seen.is_ending() || seen.is_stuck();
-    if local.attempt == 0 && child.reports.iter().any(is_in_the_way) {
+    if local.attempt == 0 && child.reports().any(|seen| seen.is_ending() || seen.is_stuck()) {
         return false;
     }
     let is_temporary = local.spec.restart == Restart::Temporary;
     let stays = scene.leaving == Leaving::No
-        && (child.owner == Some(scene.me) || scene.cordoned || local.attempt > 0);
+        && (child.owner() == Some(scene.me) || scene.cordoned || local.attempt > 0);
     is_temporary || stays
 }
 
@@ -311,7 +310,9 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
     match &local.phase {
         // Its claim went while something else was waited for.
         Phase::Preparing(needs)
-            if needs.is_met() && !child.is_sure_of_its_claim() && scene.is_strict(&local.spec) =>
+            if needs.is_met()
+                && !child.detail().is_sure_of_its_claim()
+                && scene.is_strict(&local.spec) =>
         {
             Step::Retry
         }
@@ -327,13 +328,13 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
                 Step::WaitUntil(until)
             }
         }
-        Phase::Running { .. } if local.failures.is_clear() && child.strikes.is_empty() => {
+        Phase::Running { .. } if local.failures.is_clear() && child.detail().strikes.is_empty() => {
             Step::Nothing
         }
         Phase::Running { since } => {
             let window = scene.config.restart.window;
             let is_on_trial =
-                local.failures.is_clear() && child.strikes.are_too_many(local.version);
+                local.failures.is_clear() && child.detail().strikes.are_too_many(local.version);
             let stable = *since + if is_on_trial { window.min(TRIAL) } else { window };
             if stable <= scene.now { Step::ClearFailures } else { Step::WaitUntil(stable) }
         }
@@ -357,23 +358,23 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
 
 /// The child is desired and nothing of it is here.
 fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<'_>) -> Step {
-    if let Some(boot) = child.desired.as_ref().and_then(Desired::spent_by)
+    if let Some(boot) = child.desired().and_then(Desired::spent_by)
         && spec.restart == Restart::Temporary
     {
-        let ended_here = boot == scene.me && !child.reports.iter().any(Seen::is_holder);
+        let ended_here = boot == scene.me && !child.is_held_elsewhere();
         return if ended_here { Step::MarkDone } else { Step::Nothing };
     }
     if scene.leaving != Leaving::No && !planted("leaver takes children") {
         return Step::Nothing;
     }
-    if child.owner != Some(scene.me) {
+    if child.owner() != Some(scene.me) {
         return plan_anothers(child, spec, version, scene);
     }
     if let Some(gate) = gate(spec, scene) {
         return Step::Blocked(gate);
     }
     match standing(child, spec, version, scene) {
-        Standing::Held(holder) => plan_held(child, spec, holder, scene),
+        Standing::Held(holder) => plan_held(child, spec, &holder, scene),
         Standing::Completing => Step::Nothing,
         Standing::ReleasedElsewhere(until) => Step::WaitUntil(until),
         Standing::ReleasedToMe => plan_claim(child),
@@ -390,7 +391,7 @@ fn gate(spec: &ChildSpec, scene: &Scene<'_>) -> Option<PendingReason> {
 /// A child that belongs elsewhere is taken only where it was released to this member, and as soon as it may be. That
 /// is most children, and all is decided for them without reading their spec.
 fn plan_anothers(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<'_>) -> Step {
-    let is_offered = child.reports.iter().any(|seen| seen.report.released_to() == Some(scene.me));
+    let is_offered = child.releases().any(|report| report.released_to() == Some(scene.me));
     // What was released may have been replaced since by what cannot run here.
     if !is_offered || !scene.can_run(scene.me, child) {
         return Step::Nothing;
@@ -411,7 +412,7 @@ fn plan_anothers(child: &Child, spec: &ChildSpec, version: Version, scene: &Scen
 
 /// What the reports say of a child that is not here.
 enum Standing<'a> {
-    Held(&'a Seen),
+    Held(Cow<'a, Seen>),
     Completing,
     ReleasedElsewhere(Timestamp),
     ReleasedToMe,
@@ -425,13 +426,13 @@ fn standing<'a>(
     scene: &Scene<'_>,
 ) -> Standing<'a> {
     let mut standing = Standing::Orphan;
-    for seen in &child.reports {
+    for seen in child.reports() {
         match &seen.report.phase {
             ReportPhase::Done if seen.report.version == version => return Standing::Completing,
             // The completion of a former version bears on nothing.
             ReportPhase::Done => {}
             ReportPhase::Released { to, .. } if *to == scene.me => {
-                if !scene.is_release_void(spec, seen) {
+                if !scene.is_release_void(spec, &seen) {
                     standing = Standing::ReleasedToMe;
                 }
             }
@@ -475,7 +476,7 @@ fn standing<'a>(
 fn plan_held(child: &Child, spec: &ChildSpec, holder: &Seen, scene: &Scene<'_>) -> Step {
     let keeps = scene.members.get(holder.by).is_some_and(Member::keeps);
     // Beside one that does not end nothing begins, whoever else holds the child.
-    let stuck = child.reports.iter().any(Seen::is_stuck);
+    let stuck = child.reports().any(|seen| seen.is_stuck());
     if keeps || stuck || spec.restart == Restart::Temporary {
         return Step::Nothing;
     }

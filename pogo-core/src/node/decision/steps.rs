@@ -62,10 +62,10 @@ impl Node {
             | Step::Drop(_)
             | Step::ClearFailures => return false,
         };
-        child.due == due
-            && !child.wanted_here
+        child.detail().due == due
+            && !child.detail().wanted_here
             && self.moves.held_back() == 0
-            && (child.claim.is_none() || self.rests_on_its_claim(child))
+            && (child.detail().claim.is_none() || self.rests_on_its_claim(child))
             && !child.is_blank()
     }
 
@@ -96,7 +96,7 @@ impl Node {
             Step::Stop(cause) => self.stop(id, cause),
             Step::Release { to } => {
                 // What no attempt has used yet goes with it.
-                let unused = self.children.get(id).and_then(Child::unused_state);
+                let unused = self.children.get(id).and_then(|child| child.detail().unused_state());
                 self.begin_release(id, to, unused);
             }
             Step::Drop(why) => self.apply_drop(id, why),
@@ -109,7 +109,7 @@ impl Node {
     /// Looks again when a gate opens. `ClaimFree` tells of claims; a feed may have missed it.
     fn wait_for_gate(&mut self, id: &ChildId, gate: &PendingReason) {
         self.children.block(id);
-        let waits = self.children.get(id).is_some_and(|child| child.due.is_some());
+        let waits = self.children.get(id).is_some_and(|child| child.detail().due.is_some());
         if !waits && matches!(gate, PendingReason::ClaimHeld { .. }) {
             self.wait_until(id, Some(self.now.mono + self.config.sync_interval));
         }
@@ -149,7 +149,7 @@ impl Node {
     /// A child that was released from its quarantine in vain is in it again, should it begin here next (R11).
     fn resume_quarantine(&mut self, id: &ChildId) {
         let policy = &self.config.restart;
-        let local = self.children.get_mut(id).and_then(|child| child.local.as_mut());
+        let local = self.children.get_mut(id).and_then(Child::local_mut);
         if let Some(local) = local.filter(|local| local.failures.is_excessive(policy)) {
             local.phase = Phase::Quarantined { until: self.now.mono + policy.quarantine_retry };
         }
@@ -159,8 +159,8 @@ impl Node {
     pub(in crate::node) fn drop_local(&mut self, id: &ChildId, note: &'static str) {
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
-            child.note(wall, note);
-            if let Some(local) = child.local.take() {
+            child.detail_mut().note(wall, note);
+            if let Some(local) = child.detail_mut().local.take() {
                 let is_lost = local.tells_loss();
                 child.change_rare(|it| it.former = Former::of(*local));
                 if is_lost {
@@ -175,8 +175,8 @@ impl Node {
 
     /// Sets or removes the child's deadline.
     pub(in crate::node) fn wait_until(&mut self, id: &ChildId, at: Option<Timestamp>) {
-        if let Some(child) = self.children.get_mut(id) {
-            let due = std::mem::replace(&mut child.due, at);
+        if let Some(child) = self.children.get_mut(id).filter(|child| child.detail().due != at) {
+            let due = std::mem::replace(&mut child.detail_mut().due, at);
             self.timers.shift(Timer::Child(id.clone()), due, at);
         }
     }
@@ -185,8 +185,8 @@ impl Node {
     pub(in crate::node) fn set_phase(&mut self, id: &ChildId, phase: Phase, note: &'static str) {
         let wall = self.now.wall;
         let Some(child) = self.children.edit(id) else { return };
-        child.note(wall, note);
-        if let Some(local) = &mut child.local {
+        child.detail_mut().note(wall, note);
+        if let Some(local) = child.local_mut() {
             local.phase = phase;
         }
         self.publisher.report_changed(id);
@@ -195,7 +195,7 @@ impl Node {
     /// Tells the run to stop.
     pub(in crate::node) fn stop(&mut self, id: &ChildId, cause: StopCause) {
         let Some(child) = self.children.get(id) else { return };
-        let Some(local) = &child.local else { return };
+        let Some(local) = child.local() else { return };
         let Some(run) = local.run else {
             return self.bug("told to stop what does not run");
         };
@@ -225,11 +225,11 @@ impl Node {
 
     fn clear_failures(&mut self, id: &ChildId) {
         let Some(child) = self.children.edit(id) else { return };
-        if let Some(local) = &mut child.local {
+        if let Some(local) = child.local_mut() {
             local.failures.clear();
         }
-        if !child.strikes.is_empty() {
-            child.strikes.clear();
+        if !child.detail().strikes.is_empty() {
+            child.detail_mut().strikes.clear();
             self.put_strikes(id);
         }
         self.publisher.report_changed(id);
@@ -238,7 +238,7 @@ impl Node {
     /// Some deadline of the child has come; the plan knows which.
     pub(in crate::node) fn on_child_due(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
-        child.due = None;
+        child.detail_mut().due = None;
         if child.rare().claim_held_by.is_none() && child.rare().not_before.is_none() {
             self.children.revisit(id);
         } else if let Some(child) = self.children.edit(id) {

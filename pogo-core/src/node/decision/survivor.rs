@@ -3,7 +3,7 @@
 //! Read from the two reports, never from the view: both sides of a healed division judge the same
 //! two reports and so name the same survivor. A running best never stops, so one always stays.
 
-use std::cmp::Ordering;
+use std::{borrow::Cow, cmp::Ordering};
 
 use super::scene::Scene;
 use crate::{
@@ -33,13 +33,13 @@ pub(super) fn yields_to<'a>(
     child: &'a Child,
     local: &Local,
     scene: &Scene<'_>,
-) -> Option<&'a Seen> {
-    let mine = Rank { version: local.version, claim: child.claim.is_some(), by: scene.me };
-    child.reports.iter().find(|seen| {
+) -> Option<Cow<'a, Seen>> {
+    let mine = Rank { version: local.version, claim: child.detail().claim.is_some(), by: scene.me };
+    child.reports().find(|seen| {
         let theirs =
             Rank { version: seen.report.version, claim: seen.report.token.is_some(), by: seen.by };
-        let better = compare(child.key, theirs, mine, local, scene) == Ordering::Greater;
-        let owns = child.owner == Some(seen.by);
+        let better = compare(theirs, mine, local, scene) == Ordering::Greater;
+        let owns = child.owner() == Some(seen.by);
         let better = if planted("survivor by one's own view") { owns } else { better };
         gives_way(child, local, seen, better, scene)
     })
@@ -57,7 +57,8 @@ fn gives_way(child: &Child, local: &Local, theirs: &Seen, better: bool, scene: &
     }
     // In a start-first move two instances are meant to be: until this one runs it yields to
     // nothing that runs, or a drained holder that placement prefers would never be relieved.
-    let moving_here = local.spec.handover == Handover::StartFirst && child.owner == Some(scene.me);
+    let moving_here =
+        local.spec.handover == Handover::StartFirst && child.owner() == Some(scene.me);
     match &local.phase {
         Phase::Running { .. } if planted("gives way to what only starts") => better,
         Phase::Running { .. } => theirs.is_running() && better,
@@ -90,7 +91,7 @@ fn stands_in_the_way(local: &Local, theirs: &Seen) -> bool {
         && (local.spec.restart != Restart::Temporary || theirs.report.version >= local.version)
 }
 
-fn compare(key: ChildKey, a: Rank, b: Rank, local: &Local, scene: &Scene<'_>) -> Ordering {
+fn compare(a: Rank, b: Rank, local: &Local, scene: &Scene<'_>) -> Ordering {
     let start_first = local.spec.handover == Handover::StartFirst;
     let pays_no_heed = !start_first || planted("drained holder ranks as before");
     let stays = |boot| pays_no_heed || !is_draining(boot, scene.members);
@@ -98,7 +99,9 @@ fn compare(key: ChildKey, a: Rank, b: Rank, local: &Local, scene: &Scene<'_>) ->
         .cmp(&b.version)
         .then(a.claim.cmp(&b.claim))
         .then_with(|| stays(a.by).cmp(&stays(b.by)))
-        .then_with(|| by_placement(key, a.by, b.by, scene.members))
+        .then_with(|| {
+            by_placement(ChildKey::new(local.spec.id.as_str()), a.by, b.by, scene.members)
+        })
         .then(a.by.cmp(&b.by))
 }
 

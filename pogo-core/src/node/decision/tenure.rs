@@ -324,7 +324,7 @@ impl Node {
             .children
             .local()
             .filter(|(_, child)| {
-                child.local.as_ref().is_some_and(|it| {
+                child.local().is_some_and(|it| {
                     matches!(it.phase, Phase::Starting { .. } | Phase::Running { .. })
                         && is_over(&it.spec)
                 })

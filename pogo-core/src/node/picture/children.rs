@@ -1,23 +1,22 @@
 //! All children that a node knows, and the indexes that keep work proportional to what changed.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::Bound,
 };
 
-use indexmap::IndexMap;
-use rustc_hash::FxBuildHasher;
-
 use super::{
-    child::{Child, Desired},
-    columns::Columns,
+    child::Child,
+    desired::Desired,
+    detail::Detail,
     members::Members,
-    pools::Pools,
+    pools::{PoolId, Pools},
+    table::Table,
 };
 use crate::{
     id::{BootId, ChildId, Kind},
     node::wire::Report,
-    placement::MemberKey,
+    placement::{ChildKey, MemberKey},
     time::Timestamp,
 };
 
@@ -27,11 +26,10 @@ type Queue = VecDeque<(usize, ChildId)>;
 /// Children by id, with what must be looked at again.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Children {
-    /// In an order that follows from what happened, never from hashes. What is acted on is sorted by id first.
-    by_id: IndexMap<ChildId, Child, FxBuildHasher>,
+    /// What is acted on is sorted by id first.
+    table: Table,
     /// Where the child is that was worked on last: one step looks it up many times.
     at_hand: usize,
-    columns: Columns,
     pub(in crate::node) pools: Pools,
     /// Children with something of them here.
     local: BTreeSet<ChildId>,
@@ -47,8 +45,8 @@ pub(in crate::node) struct Children {
 
 impl Children {
     fn place_of(&self, id: &ChildId) -> Option<usize> {
-        let is_at_hand = self.by_id.get_index(self.at_hand).is_some_and(|(it, _)| it == id);
-        if is_at_hand { Some(self.at_hand) } else { self.by_id.get_index_of(id) }
+        let is_at_hand = self.table.rows.get(self.at_hand).is_some_and(|(it, _)| it == id);
+        if is_at_hand { Some(self.at_hand) } else { self.table.place_of(id) }
     }
 
     /// The place of a child that is worked on from now on.
@@ -58,14 +56,14 @@ impl Children {
     }
 
     pub(in crate::node) fn get(&self, id: &ChildId) -> Option<&Child> {
-        self.by_id.get_index(self.place_of(id)?).map(|(_, child)| child)
+        self.table.rows.get(self.place_of(id)?).map(|(_, child)| child)
     }
 
     /// For changes that bear on nothing but the child; it is reconciled and told to observers.
     pub(in crate::node) fn edit(&mut self, id: &ChildId) -> Option<&mut Child> {
         let place = self.take_up(id)?;
-        let (_, child) = self.by_id.get_index_mut(place)?;
-        self.columns.set_troubled(place, true);
+        let (_, child) = self.table.rows.get_mut(place)?;
+        self.table.columns.set_troubled(place, true);
         mark(&mut child.queued.dirty, &mut self.dirty, place, id);
         mark(&mut child.queued.changed, &mut self.changed, place, id);
         Some(child)
@@ -74,28 +72,27 @@ impl Children {
     /// As [`Children::edit`], but without any consequence.
     pub(in crate::node) fn get_mut(&mut self, id: &ChildId) -> Option<&mut Child> {
         let place = self.take_up(id)?;
-        self.by_id.get_index_mut(place).map(|(_, child)| child)
+        self.table.rows.get_mut(place).map(|(_, child)| child)
+    }
+
+    /// Takes something out of a child's detail, without any consequence but that its room may go.
+    pub(super) fn clear_detail(&mut self, id: &ChildId, clear: impl FnOnce(&mut Detail)) {
+        let Some(child) = self.get_mut(id) else { return };
+        if let Some(detail) = child.detail_if_any() {
+            clear(detail);
+            child.tidy();
+        }
     }
 
     /// As [`Children::edit`], the child being made where it is not known.
-    pub(super) fn entry(&mut self, id: &ChildId) -> &mut Child {
-        let entry = self.by_id.entry(id.clone());
-        let place = entry.index();
-        let child = entry.or_insert_with(|| {
-            let child = Child::new(id);
-            self.columns.push(child.key);
-            child
-        });
-        self.at_hand = place;
-        self.columns.set_troubled(place, true);
-        mark(&mut child.queued.dirty, &mut self.dirty, place, id);
-        mark(&mut child.queued.changed, &mut self.changed, place, id);
-        child
+    pub(super) fn entry(&mut self, id: &ChildId) -> Option<&mut Child> {
+        self.at_hand = self.place_of(id).unwrap_or_else(|| self.table.push(id.clone()));
+        self.edit(id)
     }
 
     /// All, in no order that means anything.
     pub(in crate::node) fn iter(&self) -> impl Iterator<Item = (&ChildId, &Child)> {
-        self.by_id.iter()
+        self.table.rows.iter().map(|(id, child)| (id, child))
     }
 
     /// All, by id.
@@ -111,15 +108,26 @@ impl Children {
         places: impl IntoIterator<Item = usize>,
         is_meant: impl Fn(&Child) -> bool,
     ) -> Vec<ChildId> {
-        let children = places.into_iter().filter_map(|place| self.by_id.get_index(place));
-        let mut ids: Vec<_> =
-            children.filter(|(_, child)| is_meant(child)).map(|(id, _)| id.clone()).collect();
-        ids.sort();
-        ids
+        self.placed_among(places, is_meant).into_iter().map(|(id, _)| id).collect()
+    }
+
+    /// The same with their places.
+    fn placed_among(
+        &self,
+        places: impl IntoIterator<Item = usize>,
+        is_meant: impl Fn(&Child) -> bool,
+    ) -> Vec<(ChildId, usize)> {
+        let meant = places.into_iter().filter_map(|place| {
+            let (id, child) = self.table.rows.get(place)?;
+            is_meant(child).then(|| (id.clone(), place))
+        });
+        let mut meant: Vec<_> = meant.collect();
+        meant.sort();
+        meant
     }
 
     pub(in crate::node) fn len(&self) -> usize {
-        self.by_id.len()
+        self.table.rows.len()
     }
 
     pub(in crate::node) fn ids(&self) -> Vec<ChildId> {
@@ -145,12 +153,30 @@ impl Children {
     }
 
     pub(in crate::node) fn owned_by(&self, owner: BootId) -> Vec<ChildId> {
-        self.among(self.columns.owned_by(owner), |child| child.owner == Some(owner))
+        self.among(self.table.columns.owned_by(owner), |child| child.owner() == Some(owner))
+    }
+
+    /// Those that a member reports, by id; reads every child that several report.
+    pub(super) fn reported_by(&self, member: BootId) -> Vec<ChildId> {
+        let places = self.table.columns.reported_by(member);
+        self.among(places, |child| child.reporters().any(|by| by == member))
+    }
+
+    /// The same for all members, in one pass.
+    pub(in crate::node) fn by_reporter(&self) -> BTreeMap<BootId, Vec<ChildId>> {
+        let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (id, child) in self.iter() {
+            child.reporters().for_each(|by| all.entry(by).or_default().push(id.clone()));
+        }
+        for ids in all.values_mut() {
+            ids.sort();
+        }
+        all
     }
 
     /// Those that the death of this process counts against.
     pub(super) fn struck_by(&self, boot: BootId) -> Vec<ChildId> {
-        self.among(self.columns.troubled(), |child| child.strikes.names(boot))
+        self.among(self.table.columns.troubled(), |child| child.detail().strikes.names(boot))
     }
 
     /// Sets the spec record and places the child anew.
@@ -160,8 +186,8 @@ impl Children {
         desired: Option<Desired>,
         members: &Members,
     ) {
-        let child = self.entry(id);
-        child.desired = desired;
+        let Some(child) = self.entry(id) else { return };
+        child.set_desired(desired);
         // A new spec is a new start: who died or held on under the old one bears on it no more.
         child.change_rare(|it| it.claim_held_by = None);
         let spec = child.wanted().map(|(spec, _)| std::sync::Arc::clone(spec));
@@ -174,26 +200,27 @@ impl Children {
 
     /// Takes the local instance's coming and going.
     pub(in crate::node) fn index_local(&mut self, id: &ChildId) {
-        if self.get(id).is_some_and(|child| child.local.is_some()) {
+        if self.get(id).is_some_and(|child| child.local().is_some()) {
             self.local.insert(id.clone());
         } else {
             self.local.remove(id);
         }
     }
 
-    /// Sets or removes a member's report; answers whether it had one before.
+    /// Sets or removes a member's report.
     pub(super) fn set_report(
         &mut self,
         id: &ChildId,
         by: BootId,
         report: Option<Report>,
         now: Timestamp,
-    ) -> bool {
-        let child = if report.is_some() { Some(self.entry(id)) } else { self.edit(id) };
-        let Some(child) = child else { return false };
-        let had_one = child.report_by(by).is_some();
+    ) {
+        let child = if report.is_some() { self.entry(id) } else { self.edit(id) };
+        let Some(child) = child else { return };
         child.set_report(by, report, now);
-        had_one
+        if let Some((_, child)) = self.table.rows.get(self.at_hand) {
+            self.table.columns.set_reporters(self.at_hand, child.reporters());
+        }
     }
 
     /// Places anew what a changed member lost or gained.
@@ -217,7 +244,7 @@ impl Children {
     /// member names values that none did before.
     fn regroup(&mut self, kinds: &BTreeSet<Kind>, members: &Members) {
         let mut moved = Vec::new();
-        for (id, child) in &mut self.by_id {
+        for (id, child) in &mut self.table.rows {
             let Some(spec) = child.wanted().map(|(spec, _)| spec) else { continue };
             if !kinds.contains(&spec.kind) {
                 continue;
@@ -235,38 +262,50 @@ impl Children {
 
     /// One pass over all children with the newcomer alone.
     fn offer(&mut self, boot: BootId, key: MemberKey, times: u16) {
-        let taken = self.among(self.columns.contested(key, times), |child| {
-            child.owner != Some(boot)
-                && child
-                    .pool
-                    .is_some_and(|pool| self.pools.takes(pool, child.key, boot, child.owner))
-        });
-        for id in taken {
-            self.set_owner(&id, Some(boot));
+        let contested = self.table.columns.contested(key, times);
+        for (id, place) in self.placed_among(contested, |child| child.pool.is_some()) {
+            let Some((_, child)) = self.table.rows.get(place) else { continue };
+            let (key, score) = (self.table.columns.key(place), self.table.columns.score(place));
+            let owner = child.owner().map(|owner| (owner, score));
+            if child.pool.is_some_and(|pool| self.pools.takes(pool, key, boot, owner)) {
+                self.at_hand = place;
+                self.set_owner(&id, |_, _, _| Some(boot));
+            }
         }
     }
 
     fn place(&mut self, id: &ChildId) {
-        self.take_up(id);
-        let Some(child) = self.get(id) else { return };
-        let owner = child.pool.and_then(|pool| self.pools.owner(pool, child.key));
-        self.set_owner(id, owner);
+        self.set_owner(id, Pools::owner);
     }
 
-    fn set_owner(&mut self, id: &ChildId, owner: Option<BootId>) {
+    fn set_owner(
+        &mut self,
+        id: &ChildId,
+        choose: impl Fn(&Pools, PoolId, ChildKey) -> Option<BootId>,
+    ) {
         let Some(place) = self.take_up(id) else { return };
-        let Some((_, child)) = self.by_id.get_index(place) else { return };
-        let score = child.pool.map_or(u32::MAX, |pool| self.pools.score(pool, child.key, owner));
-        self.columns.set_owner(place, owner, score);
-        if let Some(child) = self.edit(id) {
-            child.owner = owner;
+        let (pool, key) =
+            (self.get(id).and_then(|child| child.pool), self.table.columns.key(place));
+        let seat =
+            pool.and_then(|pool| self.pools.seat(pool, key, choose(&self.pools, pool, key)?));
+        let (owner, score) = seat.unzip();
+        // Any newcomer takes what has no owner, and none what is not wanted.
+        let score = pool.map_or(u32::MAX, |_| score.unwrap_or(0));
+        self.table.columns.set_owner(place, owner.as_deref().copied(), score);
+        let Some(child) = self.get_mut(id) else { return };
+        child.set_owner(owner);
+        // Observers hear of an owner only as what a child waits for.
+        if child.is_pending() {
+            self.edit(id);
+        } else {
+            self.revisit(id);
         }
     }
 
     /// To be reconciled.
     pub(in crate::node) fn revisit(&mut self, id: &ChildId) {
         if let Some(place) = self.take_up(id)
-            && let Some((_, child)) = self.by_id.get_index_mut(place)
+            && let Some((_, child)) = self.table.rows.get_mut(place)
         {
             mark(&mut child.queued.dirty, &mut self.dirty, place, id);
         }
@@ -288,6 +327,7 @@ impl Children {
         self.at_hand = place;
         if let Some(child) = self.get_mut(&id) {
             child.queued.dirty = false;
+            child.tidy();
         }
         Some(id)
     }
@@ -295,8 +335,10 @@ impl Children {
     /// What children that nobody holds wait for has changed: they are told to observers.
     pub(in crate::node) fn tell_pending(&mut self) {
         let is_untold = |child: &Child| !child.queued.changed && child.is_pending();
-        for id in self.among(self.columns.troubled(), is_untold) {
-            if let Some((place, _, child)) = self.by_id.get_full_mut(&id) {
+        for id in self.among(self.table.columns.troubled(), is_untold) {
+            if let Some(place) = self.place_of(&id)
+                && let Some((_, child)) = self.table.rows.get_mut(place)
+            {
                 mark(&mut child.queued.changed, &mut self.changed, place, &id);
             }
         }
@@ -306,10 +348,13 @@ impl Children {
         let (place, id) = pop(&mut self.changed)?;
         self.at_hand = place;
         if let Some(place) = self.take_up(&id)
-            && let Some((_, child)) = self.by_id.get_index_mut(place)
+            && let Some((_, child)) = self.table.rows.get_mut(place)
         {
             child.queued.changed = false;
-            self.columns.set_troubled(place, child.is_pending() || !child.strikes.is_empty());
+            child.tidy();
+            self.table
+                .columns
+                .set_troubled(place, child.is_pending() || !child.detail().strikes.is_empty());
         }
         Some(id)
     }
@@ -320,7 +365,7 @@ impl Children {
         count: usize,
         is_off: impl Fn(&ChildId, &Child) -> bool,
     ) -> (Vec<ChildId>, usize) {
-        let slice = self.iter().skip(self.sweep_from).take(count);
+        let slice = self.table.rows.iter().skip(self.sweep_from).take(count);
         let mut off: Vec<_> =
             slice.filter(|(id, child)| is_off(id, child)).map(|(id, _)| id.clone()).collect();
         off.sort();
@@ -332,12 +377,12 @@ impl Children {
         self.sweep_from = from;
     }
 
-    /// Drops a child of which nothing is known any more.
+    /// Drops a child of which nothing is known any more; of another, the room that it does not need.
     pub(in crate::node) fn forget_blank(&mut self, id: &ChildId) {
-        if self.get(id).is_some_and(Child::is_blank)
-            && let Some((place, ..)) = self.by_id.swap_remove_full(id)
-        {
-            self.columns.swap_remove(place);
+        let Some(child) = self.get_mut(id) else { return };
+        child.tidy();
+        if child.is_blank() {
+            self.table.swap_remove(self.at_hand);
             self.local.remove(id);
             self.blocked.remove(id);
         }
@@ -354,7 +399,9 @@ fn mark(is_marked: &mut bool, queue: &mut Queue, place: usize, id: &ChildId) {
 /// The first of a queue; an empty one gives back the room that a burst took.
 pub(in crate::node) fn pop<T>(queue: &mut VecDeque<T>) -> Option<T> {
     const USUAL: usize = 4096;
-    if queue.is_empty() && queue.capacity() > USUAL {
+    if queue.is_empty() {
+        // It begins at the front of its room again: a ring would touch all of that in turn.
+        queue.clear();
         queue.shrink_to(USUAL);
     }
     queue.pop_front()

@@ -1,5 +1,5 @@
 //! What a change of the members asks of every child, in dense rows beside the children: a pass over a million reads
-//! megabytes, where one over the children themselves would read a gigabyte.
+//! megabytes, where one over the children themselves would read a hundred megabytes.
 
 use crate::{
     id::BootId,
@@ -8,6 +8,9 @@ use crate::{
 
 /// Values that are passed over together.
 const BLOCK: usize = 64;
+/// In place of a hash.
+const NOBODY: u16 = 0;
+const SEVERAL: u16 = 1;
 
 /// One entry for each child, at the child's place in its table. Each search may name more than it looks for.
 #[derive(Debug, Clone, Default)]
@@ -16,9 +19,13 @@ pub(super) struct Columns {
     /// The score that a newcomer has to reach.
     scores: Vec<u32>,
     /// A hash of the owner.
-    owners: Vec<u32>,
+    owners: Vec<u16>,
+    /// A hash of the other member that reports it.
+    reporters: Vec<u16>,
     /// Whether it may wait for a holder, or have strikes.
     troubled: Vec<bool>,
+    /// Of how many that holds: mostly of none.
+    troubles: usize,
 }
 
 impl Columns {
@@ -26,8 +33,17 @@ impl Columns {
     pub(super) fn push(&mut self, key: ChildKey) {
         self.keys.push(key);
         self.scores.push(u32::MAX);
-        self.owners.push(0);
+        self.owners.push(NOBODY);
+        self.reporters.push(NOBODY);
         self.troubled.push(false);
+    }
+
+    pub(super) fn key(&self, place: usize) -> ChildKey {
+        self.keys.get(place).copied().unwrap_or(ChildKey::from_raw(0))
+    }
+
+    pub(super) fn score(&self, place: usize) -> u32 {
+        self.scores.get(place).copied().unwrap_or(u32::MAX)
     }
 
     /// The last child takes the place of this one.
@@ -35,24 +51,41 @@ impl Columns {
         self.keys.swap_remove(place);
         self.scores.swap_remove(place);
         self.owners.swap_remove(place);
-        self.troubled.swap_remove(place);
+        self.reporters.swap_remove(place);
+        self.troubles -= usize::from(self.troubled.swap_remove(place));
     }
 
     pub(super) fn set_owner(&mut self, place: usize, owner: Option<BootId>, score: u32) {
-        set(&mut self.owners, place, owner.map_or(0, hash));
+        set(&mut self.owners, place, owner.map_or(NOBODY, hash));
         set(&mut self.scores, place, score);
     }
 
+    pub(super) fn set_reporters(&mut self, place: usize, reporters: impl Iterator<Item = BootId>) {
+        set(
+            &mut self.reporters,
+            place,
+            reporters.map(hash).reduce(|_, _| SEVERAL).unwrap_or(NOBODY),
+        );
+    }
+
     pub(super) fn set_troubled(&mut self, place: usize, is_troubled: bool) {
-        set(&mut self.troubled, place, is_troubled);
+        let Some(entry) = self.troubled.get_mut(place) else { return };
+        self.troubles += usize::from(is_troubled);
+        self.troubles -= usize::from(std::mem::replace(entry, is_troubled));
     }
 
     pub(super) fn owned_by(&self, owner: BootId) -> impl Iterator<Item = usize> {
-        places_of(&self.owners, hash(owner))
+        let owner = hash(owner);
+        places_of(&self.owners, move |it| it == owner)
+    }
+
+    pub(super) fn reported_by(&self, member: BootId) -> impl Iterator<Item = usize> {
+        let member = hash(member);
+        places_of(&self.reporters, move |it| it == member || it == SEVERAL)
     }
 
     pub(super) fn troubled(&self) -> impl Iterator<Item = usize> {
-        places_of(&self.troubled, true)
+        places_of(&self.troubled, |it| it).take(self.troubles)
     }
 
     /// Those that a newcomer may take which weighs at most `times` as much as any owner.
@@ -67,18 +100,41 @@ fn set<T>(column: &mut [T], place: usize, value: T) {
     }
 }
 
-fn places_of<T: Copy + Eq>(column: &[T], value: T) -> impl Iterator<Item = usize> {
-    #[expect(
-        clippy::needless_bitwise_bool,
-        reason = "without a branch a block takes a few instructions"
-    )]
-    let has_it = move |block: &[T]| block.iter().fold(false, |has, it| has | (*it == value));
+fn places_of<T: Copy>(
+    column: &[T],
+    is_meant: impl Fn(T) -> bool + Copy,
+) -> impl Iterator<Item = usize> {
+    // Without a branch a block takes a few instructions.
+    let has_it = move |block: &[T]| block.iter().fold(false, |has, it| has | is_meant(*it));
     let blocks = column.chunks(BLOCK).enumerate().filter(move |(_, block)| has_it(block));
     let entries = blocks.flat_map(|(number, block)| (number * BLOCK..).zip(block));
-    entries.filter_map(move |(place, it)| (*it == value).then_some(place))
+    entries.filter_map(move |(place, it)| is_meant(*it).then_some(place))
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "any of its random bits will do")]
-const fn hash(boot: BootId) -> u32 {
-    boot.bits().wrapping_add(boot.bits() >> 64) as u32
+fn hash(boot: BootId) -> u16 {
+    (boot.bits().wrapping_add(boot.bits() >> 64) as u16).max(SEVERAL + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn all_who_are_troubled_are_found_whoever_came_and_went(steps: Vec<(usize, Option<bool>)>) {
+            let mut columns = Columns::default();
+            for (place, is_troubled) in steps {
+                columns.push(ChildKey::from_raw(0));
+                let place = place % columns.keys.len();
+                match is_troubled {
+                    Some(is_troubled) => columns.set_troubled(place, is_troubled),
+                    None => columns.swap_remove(place),
+                }
+                let all = (0..columns.keys.len()).filter(|place| columns.troubled[*place]);
+                assert_eq!(columns.troubles, all.clone().count());
+                assert!(columns.troubled().eq(all));
+            }
+        }
+    }
 }

@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use rustc_hash::FxHashSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::only::{Allowed, http_url, names};
@@ -29,8 +28,6 @@ pub(in crate::node) struct Member {
     pub(super) allowed: Allowed,
     /// What it last told of its own view.
     pub(in crate::node) view: Option<ViewRecord>,
-    /// The children that it reports.
-    pub(super) reports: FxHashSet<ChildId>,
     /// The children that it wants (R7).
     pub(super) wants: BTreeSet<ChildId>,
 }
@@ -38,15 +35,7 @@ pub(in crate::node) struct Member {
 impl Member {
     fn new(info: MemberInfo) -> Self {
         let allowed = Allowed::of(&info.metadata.kinds);
-        let (reports, wants) = (FxHashSet::default(), BTreeSet::new());
-        Self { info, allowed, view: None, reports, wants }
-    }
-
-    /// The children that it reports, by id.
-    pub(super) fn reported(&self) -> Vec<ChildId> {
-        let mut ids: Vec<_> = self.reports.iter().cloned().collect();
-        ids.sort_unstable();
-        ids
+        Self { info, allowed, view: None, wants: BTreeSet::new() }
     }
 
     /// Whether it keeps what it has although others own that: until it is uncordoned or leaves (R23).
@@ -364,7 +353,7 @@ impl Members {
 
     /// Whether there are more members than agree in good time.
     pub(in crate::node) fn are_many(&self) -> bool {
-        self.active().count() > AGREEMENT_MEMBERS
+        self.active().nth(AGREEMENT_MEMBERS).is_some()
     }
 
     fn views_agree(&self) -> bool {

@@ -3,19 +3,25 @@
 mod child;
 mod children;
 mod columns;
+mod desired;
+mod detail;
 mod members;
 mod news;
 mod only;
 mod owned;
 mod pools;
+mod reports;
 mod shared;
 mod strikes;
+mod table;
 
 pub use self::only::Only;
 #[cfg(feature = "runtime")]
 pub(crate) use self::only::http_text;
 pub(in crate::node) use self::{
-    child::{Child, Desired, Seen},
+    child::Child,
     children::{Children, pop},
+    desired::Desired,
     members::{Member, Members},
+    reports::Seen,
 };

@@ -92,10 +92,10 @@ impl Node {
     /// What a member holds may be asked for once it keeps it no longer, and no more once it does. Their
     /// owners stay the same, so nothing else would look at these children (R23).
     fn after_keeping(&mut self, boot: BootId, kept: bool) {
-        let Some(member) = self.members.get(boot).filter(|member| member.keeps() != kept) else {
+        if self.members.get(boot).is_none_or(|member| member.keeps() == kept) {
             return;
-        };
-        for id in &member.reported() {
+        }
+        for id in &self.children.reported_by(boot) {
             self.children.revisit(id);
         }
     }
@@ -108,7 +108,7 @@ impl Node {
         }
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
-        for child in &member.reported() {
+        for child in &self.children.reported_by(boot) {
             self.on_reporter_down(child, &member.info.id, reason);
         }
         for child in &member.wants {

@@ -1,6 +1,8 @@
 //! Owned records of other members: reports, wants and views.
 
-use super::child::Seen;
+use std::borrow::Cow;
+
+use super::reports::Seen;
 use crate::{
     id::{BootId, ChildId, MemberId},
     membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate},
@@ -59,14 +61,7 @@ impl Node {
         if report.is_none() {
             self.on_report_withdrawn(id, by);
         }
-        let Some(member) = self.members.get_mut(by) else { return };
-        let is_withdrawn = report.is_none();
-        let had_one = self.children.set_report(id, by, report, self.now.mono);
-        if is_withdrawn {
-            member.reports.remove(id);
-        } else if !had_one {
-            member.reports.insert(id.clone());
-        }
+        self.children.set_report(id, by, report, self.now.mono);
     }
 
     fn on_report_withdrawn(&mut self, id: &ChildId, by: BootId) {
@@ -80,7 +75,8 @@ impl Node {
     /// time: should it be started here next, the quarantine goes on (R11).
     fn inherit_failures(&mut self, id: &ChildId, by: BootId) {
         let Some(child) = self.children.get(id) else { return };
-        let Some(Seen { report, .. }) = child.report_by(by) else { return };
+        let Some(seen) = child.report_by(by) else { return };
+        let report = &seen.report;
         let waits = match &report.phase {
             // A release may run out, and a member may end before it has published one.
             ReportPhase::Released { .. }
@@ -93,7 +89,7 @@ impl Node {
             | ReportPhase::Stuck
             | ReportPhase::Done => false,
         };
-        if !waits || child.local.is_some() {
+        if !waits || child.local().is_some() {
             return;
         }
         if let Some(former) = Former::reported(report, &self.config.restart, self.now.mono)
@@ -116,7 +112,7 @@ impl Node {
                 && !planted("death strikes nobody")
                 && let Some(child) = self.children.edit(&id)
             {
-                child.strikes.add(report.version, member.boot);
+                child.detail_mut().strikes.add(report.version, member.boot);
             }
         }
         self.note_lost(member, DownReason::Failed);
@@ -130,25 +126,25 @@ impl Node {
         let crashed = reason != DownReason::Left;
         let delay = self.config.failover_delay;
         if let Some(child) = self.children.edit(id) {
-            let report = child.reports.iter().find(|seen| seen.by == boot);
-            match report {
+            let report = child.report_by(boot).map(Cow::into_owned);
+            match &report {
                 Some(Seen { report, since, saw_ready, .. }) if crashed => {
                     let fresh = *saw_ready && now.since(*since) <= JUST_STARTED;
                     let starting =
                         report.may_be_starting() || (fresh && report.phase == ReportPhase::Running);
                     if starting && !planted("death strikes nobody") {
-                        is_behind = !child.strikes.is_recorded();
-                        child.strikes.add(report.version, boot);
+                        is_behind = !child.detail().strikes.is_recorded();
+                        child.detail_mut().strikes.add(report.version, boot);
                         struck = true;
                     }
                 }
                 _ => {}
             }
             if let Some(ReportPhase::Released { lineage: Some(lineage), .. }) =
-                child.report_by(boot).map(|seen| seen.report.phase.clone())
+                report.map(|seen| seen.report.phase)
             {
                 // Its state is in the records, whether or not their feed has come as far.
-                child.state = child.state.max(Some(lineage));
+                child.detail_mut().state = child.detail().state.max(Some(lineage));
             }
             if crashed && !delay.is_zero() {
                 child.change_rare(|it| it.not_before = Some(now + delay));
@@ -171,23 +167,27 @@ impl Node {
         let now = self.now.mono;
         for id in self.children.struck_by(boot) {
             let Some(child) = self.children.edit(&id) else { continue };
-            let was_recorded = child.strikes.absolve(boot);
-            if let Some(local) = &mut child.local
+            let was_recorded = child.detail_mut().strikes.absolve(boot);
+            if let Some(local) = child.local_mut()
                 && let Phase::Quarantined { until } = &mut local.phase
                 && !local.failures.is_excessive(&self.config.restart)
             {
                 *until = now;
             }
-            if was_recorded && child.owner == Some(self.boot) {
+            if was_recorded && child.owner() == Some(self.boot) {
                 self.put_strikes(&id);
             }
         }
     }
 
-    /// Drops what a snapshot no longer names of a live member.
-    pub(in crate::node) fn sweep_owned(&mut self, boot: BootId, gone: &Gone) {
+    /// Drops what a snapshot no longer names of a live member, which has `reports`.
+    pub(in crate::node) fn sweep_owned(
+        &mut self,
+        boot: BootId,
+        reports: Vec<ChildId>,
+        gone: &Gone,
+    ) {
         let Some(member) = self.members.get(boot) else { return };
-        let reports = member.reported();
         let wants: Vec<_> = member.wants.iter().cloned().collect();
         let has_view = member.view.is_some();
         for id in reports {

@@ -4,7 +4,11 @@
 //! its list of eligible members, so that a change of the view costs a pass over demands, not over
 //! children x members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+    sync::Arc,
+};
 
 use super::{members::Members, only::Allowed};
 use crate::{
@@ -15,7 +19,18 @@ use crate::{
 
 /// A demand's place in [`Pools`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::node) struct PoolId(usize);
+pub(in crate::node) struct PoolId(NonZeroU32);
+
+impl PoolId {
+    /// Memory ends long before the numbers do.
+    fn at(place: usize) -> Self {
+        Self(NonZeroU32::MIN.saturating_add(u32::try_from(place).unwrap_or(u32::MAX)))
+    }
+
+    const fn place(self) -> usize {
+        self.0.get() as usize - 1
+    }
+}
 
 /// All demands and who meets them.
 #[derive(Debug, Clone, Default)]
@@ -72,6 +87,8 @@ impl Pool {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Eligible {
+    /// Shared with the children that it owns.
+    boot: Arc<BootId>,
     name: MemberName,
     key: MemberKey,
     weight: u16,
@@ -91,7 +108,7 @@ impl Pools {
         if let Some(id) = self.index.get(&demand) {
             return *id;
         }
-        let id = PoolId(self.all.len());
+        let id = PoolId::at(self.all.len());
         let mut pool =
             Pool { example: spec.clone(), eligible: BTreeMap::new(), ranks: BTreeMap::new() };
         for boot in members.boots() {
@@ -131,7 +148,7 @@ impl Pools {
     /// The owner of a child of this pool.
     pub(in crate::node) fn owner(&self, pool: PoolId, child: ChildKey) -> Option<BootId> {
         let mut first: Option<(BootId, Candidate<'_>)> = None;
-        for (weight, rank) in &self.all.get(pool.0)?.ranks {
+        for (weight, rank) in &self.all.get(pool.place())?.ranks {
             let place = self.lanes.highest(child, &rank.keys)?;
             let (name, boot) = rank.members.get(place)?;
             let candidate = Candidate::with_key(name, *rank.keys.get(place)?, *weight);
@@ -142,25 +159,36 @@ impl Pools {
         first.map(|(boot, _)| boot)
     }
 
-    /// The score of a child on its owner; the lowest where it has none.
-    pub(super) fn score(&self, pool: PoolId, child: ChildKey, owner: Option<BootId>) -> u32 {
-        let owner = owner.and_then(|owner| self.candidate(pool, owner));
-        owner.map_or(0, |owner| score(child, owner.key()))
+    /// A member of this pool as its children hold it, and the score of this one on it.
+    pub(super) fn seat(
+        &self,
+        pool: PoolId,
+        child: ChildKey,
+        owner: BootId,
+    ) -> Option<(Arc<BootId>, u32)> {
+        let owner = self.all.get(pool.place())?.eligible.get(&owner)?;
+        Some((Arc::clone(&owner.boot), score(child, owner.key)))
     }
 
-    /// Whether `boot` takes the child from `owner`.
+    /// Whether `boot` takes the child from `owner`, on which it has that score.
     pub(super) fn takes(
         &self,
         pool: PoolId,
         child: ChildKey,
         boot: BootId,
-        owner: Option<BootId>,
+        owner: Option<(BootId, u32)>,
     ) -> bool {
         let Some(newcomer) = self.candidate(pool, boot) else { return false };
-        match owner.and_then(|owner| Some((owner, self.candidate(pool, owner)?))) {
+        let Some((holder, held)) = owner else { return true };
+        let offered = score(child, newcomer.key());
+        // Among members of one weight the owner need not be looked up.
+        if offered != held && self.all.get(pool.place()).is_some_and(|it| it.ranks.len() == 1) {
+            return offered > held;
+        }
+        match self.candidate(pool, holder) {
             // Two starts of one name are equal to placement; the lower boot id is first, as in `owner`.
-            Some((holder, owner)) if boot < holder => !precedes(child, &owner, &newcomer),
-            Some((_, owner)) => precedes(child, &newcomer, &owner),
+            Some(owner) if boot < holder => !precedes(child, &owner, &newcomer),
+            Some(owner) => precedes(child, &newcomer, &owner),
             None => true,
         }
     }
@@ -175,14 +203,14 @@ impl Pools {
         pool: PoolId,
     ) -> impl Iterator<Item = (BootId, Candidate<'_>)> {
         self.all
-            .get(pool.0)
+            .get(pool.place())
             .into_iter()
             .flat_map(|pool| &pool.eligible)
             .map(|(boot, it)| (*boot, it.candidate()))
     }
 
     fn candidate(&self, pool: PoolId, boot: BootId) -> Option<Candidate<'_>> {
-        self.all.get(pool.0)?.eligible.get(&boot).map(Eligible::candidate)
+        self.all.get(pool.place())?.eligible.get(&boot).map(Eligible::candidate)
     }
 }
 
@@ -201,5 +229,5 @@ fn eligible(spec: &ChildSpec, members: &Members, boot: BootId) -> Option<Eligibl
     }
     let name = member.info.id.name.clone();
     let key = MemberKey::new(name.as_str());
-    Some(Eligible { name, key, weight: member.info.metadata.weight })
+    Some(Eligible { boot: Arc::new(boot), name, key, weight: member.info.metadata.weight })
 }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{child::Desired, strikes::Strikes};
+use super::{child::Child, desired::Desired, strikes::Strikes};
 use crate::{
     id::{ChildId, MemberName},
     membership::Gone,
@@ -43,19 +43,19 @@ impl Node {
     }
 
     fn merge_spec(&mut self, id: &ChildId, record: Record) -> Result<(), Garbage> {
-        let known = self.children.get(id).and_then(|child| child.desired.as_ref());
-        if known.is_some_and(|known| known.stamp >= record.stamp) {
+        let known = self.children.get(id).and_then(Child::desired);
+        if known.is_some_and(|known| known.stamp() >= record.stamp) {
             return Ok(());
         }
         if let Some(known) = known
-            && known.stamp.version == record.stamp.version
-            && known.value.is_some()
+            && known.version == record.stamp.version
+            && known.written_spec().is_some()
         {
             if planted("later stage is not taken") {
                 return Ok(());
             }
             // The same write at a later stage: no need to read it again.
-            let desired = Desired { stamp: record.stamp, ..known.clone() };
+            let desired = known.at(record.stamp.stage);
             self.set_desired(id, desired);
             return Ok(());
         }
@@ -69,8 +69,8 @@ impl Node {
         if value.as_ref().is_some_and(|value| value.spec.id != *id) {
             return Err(Garbage::Json("the spec is another child's".to_owned()));
         }
-        let desired = Desired::new(record.stamp, value, record.value);
-        let twin = known.filter(|known| known.asks_the_same(&desired)).map(|known| known.stamp);
+        let desired = Desired::new(record, value);
+        let twin = known.filter(|known| known.asks_the_same(&desired)).map(Desired::stamp);
         self.tell_overwritten(id, &desired);
         self.set_desired(id, desired);
         if let Some(twin) = twin {
@@ -88,9 +88,9 @@ impl Node {
         }
         let child = self.children.get(id);
         // Whoever ended it lives, which its owner may not.
-        let is_author = desired.stamp.version.author == self.boot;
-        let was_owner = is_author || child.is_some_and(|child| child.owner == Some(self.boot));
-        let former = child.filter(|child| ended && !child.reports.is_empty());
+        let is_author = desired.version.author == self.boot;
+        let was_owner = is_author || child.is_some_and(|child| child.owner() == Some(self.boot));
+        let former = child.filter(|child| ended && child.is_reported());
         let former = former.and_then(|child| child.wanted().map(|(spec, _)| Arc::clone(spec)));
         self.children.set_desired(id, Some(desired), &self.members);
         if let Some(child) = self.children.get_mut(id) {
@@ -98,24 +98,24 @@ impl Node {
                 it.terminated = former.or_else(|| it.terminated.take().filter(|_| ended));
             });
             child.has_run &= !ended;
-            child.was_put_down &= !ended;
         }
         if !ended {
             return;
         }
-        let state = self.children.get_mut(id).and_then(|child| child.state.take());
-        if state.is_some() && was_owner {
+        let Some(detail) = self.children.get_mut(id).and_then(Child::detail_if_any) else { return };
+        detail.was_put_down = false;
+        if detail.state.take().is_some() && was_owner {
             self.put_fact(state_key(id), None);
         }
     }
 
     /// A winner that had not seen the loser overwrote it (R3).
     fn tell_overwritten(&mut self, id: &ChildId, winner: &Desired) {
-        let loser = self.children.get(id).and_then(|child| child.desired.as_ref());
-        let Some(loser) = loser.map(|it| it.stamp.version) else { return };
-        let Some((_, head)) = &winner.value else { return };
-        let unseen = head.over.as_deref().is_none_or(|over| *over < loser);
-        let by = winner.stamp.version.author;
+        let loser = self.children.get(id).and_then(Child::desired);
+        let Some(loser) = loser.map(|it| it.version) else { return };
+        let Some(value) = winner.value() else { return };
+        let unseen = value.over.is_none_or(|over| over < loser);
+        let by = winner.version.author;
         if loser.author == self.boot && by != self.boot && unseen {
             self.tell(Event::Overwritten { id: id.clone(), by: by.to_string() });
         }
@@ -123,9 +123,9 @@ impl Node {
 
     fn merge_state(&mut self, id: &ChildId, record: &Record) -> Result<(), Garbage> {
         let value = record.value.as_ref().map(|bytes| StateRecord::unpack(bytes)).transpose()?;
-        let child = self.children.entry(id);
+        let Some(detail) = self.children.entry(id).map(Child::detail_mut) else { return Ok(()) };
         if let Some(known) =
-            child.state_stamp.as_deref().copied().filter(|known| *known >= record.stamp)
+            detail.state_stamp.as_deref().copied().filter(|known| *known >= record.stamp)
         {
             let tombstone = Version::of(known.version.hlc, known.version.author, None);
             if known > record.stamp && known.version == tombstone {
@@ -133,31 +133,31 @@ impl Node {
                 let record = Record { stamp: known, value: None };
                 self.outbox.put_fact(state_key(id), record);
             } else if known > record.stamp
-                && child.state.is_none()
+                && detail.state.is_none()
                 && self.session.diff.is_rolled_back()
             {
                 // What it has lost was left for an instance, and is not put back. Who never saw that may
                 // stamp the next one below it.
-                child.state_stamp = Some(Box::new(record.stamp));
-                child.is_state_used = true;
+                detail.state_stamp = Some(Box::new(record.stamp));
+                detail.is_state_used = true;
             }
             return Ok(());
         }
         // Who had seen it would have given its own a higher number.
-        let goes_on = child.local.as_ref().is_some_and(|local| local.keeps && local.run.is_some());
-        let unused = child.state.filter(|_| child.has_state_by(self.boot) && !goes_on);
+        let goes_on = detail.local.as_ref().is_some_and(|local| local.keeps && local.run.is_some());
+        let unused = detail.state.filter(|_| detail.has_state_by(self.boot) && !goes_on);
         let is_lost = value.as_ref().is_some_and(|value| Some(value.lineage) <= unused);
-        child.state_stamp = Some(Box::new(record.stamp));
-        child.is_state_used = false;
-        child.is_mark_refused = false;
-        child.state = None;
+        detail.state_stamp = Some(Box::new(record.stamp));
+        detail.is_state_used = false;
+        detail.is_mark_refused = false;
+        detail.state = None;
         let Some(value) = value else { return Ok(()) };
-        child.last_lineage = child.last_lineage.max(value.lineage);
+        detail.last_lineage = detail.last_lineage.max(value.lineage);
         match value.absorb_by {
             Some(by) if by == self.boot => self.absorb(id, record.stamp, value),
             Some(_) => {}
             None => {
-                child.state = Some(value.lineage);
+                detail.state = Some(value.lineage);
                 if is_lost && record.stamp.version.author != self.boot {
                     self.tell_state_overwritten(id);
                 }
@@ -170,12 +170,12 @@ impl Node {
     fn merge_strikes(&mut self, id: &ChildId, record: &Record) -> Result<(), Garbage> {
         let value: Option<StrikesRecord> =
             record.value.as_ref().map(|bytes| from_json(bytes)).transpose()?;
-        let child = self.children.entry(id);
-        child.strikes.merge(record.stamp, value);
+        let Some(child) = self.children.entry(id) else { return Ok(()) };
+        child.detail_mut().strikes.merge(record.stamp, value);
         // Written before its author knew that one of them is there again.
         let members = &self.members;
-        let stale = child.strikes.absolve_all(|boot| members.is_live(boot));
-        if stale && child.owner == Some(self.boot) {
+        let stale = child.detail_mut().strikes.absolve_all(|boot| members.is_live(boot));
+        if stale && child.owner() == Some(self.boot) {
             self.put_strikes(id);
         }
         Ok(())
@@ -204,21 +204,17 @@ impl Node {
     pub(in crate::node) fn drop_shared(&mut self, key: &Key) {
         match SharedKey::parse(key) {
             Ok(SharedKey::Spec(id)) => {
-                if self.children.get(&id).is_some_and(|child| child.desired.is_some()) {
+                if self.children.get(&id).is_some_and(|child| child.desired().is_some()) {
                     self.children.set_desired(&id, None, &self.members);
                 }
             }
-            Ok(SharedKey::State(id)) => {
-                if let Some(child) = self.children.get_mut(&id) {
-                    child.state = None;
-                    child.state_stamp = None;
-                    child.is_mark_refused = false;
-                }
-            }
+            Ok(SharedKey::State(id)) => self.children.clear_detail(&id, |detail| {
+                detail.state = None;
+                detail.state_stamp = None;
+                detail.is_mark_refused = false;
+            }),
             Ok(SharedKey::Strikes(id)) => {
-                if let Some(child) = self.children.get_mut(&id) {
-                    child.strikes = Strikes::default();
-                }
+                self.children.clear_detail(&id, |detail| detail.strikes = Strikes::NONE);
             }
             Ok(SharedKey::Member(name)) => {
                 self.session.member_records.remove(&name);

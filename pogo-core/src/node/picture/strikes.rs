@@ -14,7 +14,7 @@ const MOST: usize = 3;
 const LONGER: u32 = 6;
 
 /// Processes that died while a child started (R11).
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(in crate::node) struct Strikes(Option<Box<Deaths>>);
 
 #[derive(Debug, Clone, Default)]
@@ -29,6 +29,13 @@ struct Deaths {
 }
 
 impl Strikes {
+    pub(super) const NONE: Self = Self(None);
+
+    /// Whether nothing was ever counted or read.
+    pub(super) const fn is_untouched(&self) -> bool {
+        self.0.is_none()
+    }
+
     /// Counts a death that this member saw.
     pub(super) fn add(&mut self, version: Version, boot: BootId) {
         self.of(version).seen.insert(boot);

@@ -10,7 +10,7 @@ use crate::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         picture::{Child, Desired},
         session::{Lookup, Purpose},
-        wire::{SpecRecord, spec_key},
+        wire::{SpecRecord, Spelling, spec_key},
     },
     record::{Record, Stamp, Version},
     spec::{ChildSpec, SpecError},
@@ -106,19 +106,19 @@ impl Node {
         }
         // Who wrote it has it as well, while that process lives. A write of this member that was given up may
         // stand above it, which only writing tells.
-        let is_held = |record: &Record| {
-            let author = record.stamp.version.author;
+        let is_held = |stamp: &Stamp| {
+            let author = stamp.version.author;
             author != self.boot
                 && self.members.is_active(author)
                 && !self.outbox.has_given_up_writes()
         };
-        let known = self.known_record(&open.id.child).filter(|record| !is_held(record));
-        let unshared = known.filter(|record| open.shared < Some(record.stamp));
-        unshared.map_or(next, Next::Repeat)
+        let known = self.known_stamp(&open.id.child).filter(|stamp| !is_held(stamp));
+        let unshared = known.filter(|stamp| open.shared < Some(*stamp));
+        unshared.and_then(|_| self.known_record(&open.id.child)).map_or(next, Next::Repeat)
     }
 
     fn known_stamp(&self, id: &ChildId) -> Option<Stamp> {
-        Some(self.children.get(id)?.desired.as_ref()?.stamp)
+        Some(self.children.get(id)?.desired()?.stamp())
     }
 
     fn repeat(&mut self, id: &ChangeId, record: Record) {
@@ -136,7 +136,7 @@ impl Node {
         let present = child.and_then(|child| self.present(child));
         match (&open.change, present) {
             (Change::Start { spec, mode }, present) => {
-                let known = child.and_then(|child| child.desired.as_ref()).map(|it| it.stamp);
+                let known = child.and_then(Child::desired).map(Desired::stamp);
                 // What a store has lost is a memory, and others may remember better (R3, R15).
                 let is_lost = open.found.is_some_and(|Found(found)| found < known);
                 self.next_of_start(spec, *mode, known.is_some(), present, must_read, is_lost)
@@ -197,7 +197,7 @@ impl Node {
 
     /// The spec of a child that is wanted; a temporary one that has ended is not (R5).
     fn present<'a>(&self, child: &'a Child) -> Option<&'a Arc<ChildSpec>> {
-        let desired = child.desired.as_ref()?;
+        let desired = child.desired()?;
         let spec = desired.spec()?;
         if self.has_ended(child) {
             return None;
@@ -207,9 +207,9 @@ impl Node {
 
     /// Whether a temporary child's one run is over (R5).
     pub(super) fn has_ended(&self, child: &Child) -> bool {
-        let spent_by = child.desired.as_ref().and_then(Desired::spent_by);
+        let spent_by = child.desired().and_then(Desired::spent_by);
         spent_by.is_some_and(|boot| {
-            let instances = child.local.is_some() || !child.reports.is_empty();
+            let instances = child.local().is_some() || child.is_reported();
             !instances && !self.members.is_live(boot)
         })
     }
@@ -222,16 +222,16 @@ impl Node {
         restart: bool,
     ) -> Option<Reply> {
         let child = &id.child;
-        let desired = self.children.get(child).and_then(|child| child.desired.as_ref());
-        let known = desired.map(|it| it.stamp);
-        let head = desired.and_then(|it| it.value.as_ref()).map(|(_, head)| head);
+        let desired = self.children.get(child).and_then(Child::desired);
+        let known = desired.map(Desired::stamp);
+        let head = desired.and_then(Desired::value);
         let value = spec.map(|spec| SpecRecord {
-            generation: head.map(|it| it.generation).unwrap_or_default().next(),
+            generation: head.as_ref().map(|it| it.generation).unwrap_or_default().next(),
             restarts_asked: head.map_or(0, |it| it.restarts_asked) + u64::from(restart),
             over: known.map(|it| it.version),
             spec,
         });
-        let bytes = match value.as_ref().map(SpecRecord::write).transpose() {
+        let bytes = match value.as_ref().map(|it| it.write(Spelling::Short)).transpose() {
             Ok(bytes) => bytes,
             Err(garbage) => {
                 let reason = garbage.to_string();

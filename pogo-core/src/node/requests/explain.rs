@@ -5,7 +5,7 @@ use crate::{
     id::{ChildId, MemberName},
     membership::{Durability, MemberStatus},
     node::{Explanation, LeavePlan, Node, picture::Member, wire::ReportPhase},
-    placement::{owner, ranked},
+    placement::{ChildKey, owner, ranked},
 };
 
 impl Inspect<'_> {
@@ -43,29 +43,29 @@ impl Node {
             .flat_map(|pool| self.children.pools.candidates(pool))
             .map(|(_, candidate)| candidate)
             .collect();
-        let order = ranked(child.key, &candidates);
+        let order = ranked(ChildKey::new(id.as_str()), &candidates);
         let excluded = self.members.iter().filter_map(|member| {
             let exclusion = member.exclusion(spec?)?;
             Some((member.info.id.name.clone(), exclusion))
         });
         let mut reports: Vec<_> = child
-            .reports
-            .iter()
+            .reports()
             .filter_map(|seen| {
                 Some((self.members.name(seen.by)?.clone(), phase_name(&seen.report.phase)))
             })
             .collect();
-        if let (Some(me), Some(local)) = (&self.session.me, &child.local) {
-            let phase = local.to_report(child.claim, None).phase;
+        if let (Some(me), Some(local)) = (&self.session.me, child.local()) {
+            let phase = local.to_report(child.detail().claim, None).phase;
             reports.push((me.name.clone(), phase_name(&phase)));
         }
         Some(Explanation {
             child: info,
-            owner: child.owner.and_then(|owner| self.members.name(owner)).cloned(),
+            owner: child.owner().and_then(|owner| self.members.name(owner)).cloned(),
             order: order.into_iter().map(|candidate| candidate.name().clone()).collect(),
             excluded: excluded.collect(),
             reports,
             history: child
+                .detail()
                 .history
                 .iter()
                 .map(|(wall, what)| format!("{} ms: {what}", wall.as_millis()))
@@ -86,7 +86,7 @@ impl Node {
                 .filter(|(other, _)| *other != boot)
                 .map(|(_, candidate)| candidate)
                 .collect();
-            match owner(child.key, &others) {
+            match owner(ChildKey::new(id.as_str()), &others) {
                 Some(next) => plan.moves.push((id.clone(), next.name().clone())),
                 None => plan.unplaceable.push(id.clone()),
             }

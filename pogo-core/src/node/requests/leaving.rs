@@ -140,7 +140,7 @@ impl Node {
         match self.departure.stage {
             Stage::Draining { .. } => {
                 let is_done = |child: &Child| {
-                    child.local.as_ref().is_none_or(|it| matches!(it.phase, Phase::Done { .. }))
+                    child.local().is_none_or(|it| matches!(it.phase, Phase::Done { .. }))
                 };
                 for (id, _) in self.children.local().filter(|(_, child)| !is_done(child)) {
                     self.departure.note_left_behind(id);
@@ -160,8 +160,7 @@ impl Node {
             Stage::Draining { .. } => {
                 let clear = self.children.local().all(|(_, child)| {
                     child
-                        .local
-                        .as_ref()
+                        .local()
                         .is_none_or(|it| matches!(it.phase, Phase::Done { until: Some(_) }))
                 });
                 let clear = clear || planted("leaves before its children");
@@ -200,9 +199,8 @@ impl Node {
     /// process ends: its member ends as a crashed one, and the others find that out then (R7).
     fn leave(&mut self) {
         self.tell_open_exports();
-        let is_stuck = |child: &Child| {
-            child.local.as_ref().is_some_and(|it| matches!(it.phase, Phase::Stuck { .. }))
-        };
+        let is_stuck =
+            |child: &Child| child.local().is_some_and(|it| matches!(it.phase, Phase::Stuck { .. }));
         if !self.session.is_open() || self.children.local().any(|(_, child)| is_stuck(child)) {
             return self.on_left();
         }
@@ -243,7 +241,7 @@ enum Rest {
 }
 
 fn rest_of(child: &Child) -> Rest {
-    let Some(local) = &child.local else { return Rest::Nothing };
+    let Some(local) = child.local() else { return Rest::Nothing };
     match &local.phase {
         Phase::Exporting { .. } | Phase::Unclaiming { .. } | Phase::Done { until: None } => {
             Rest::Write

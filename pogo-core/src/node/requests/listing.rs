@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::room::list_for;
 use crate::{
     id::{ChildId, MemberId, MemberName},
     membership::Health,
     mutant::planted,
     node::{
         ChildInfo, Ending, Event, Listing, MemberView, Node, PendingReason, Status, View,
-        picture::Child,
+        picture::{Child, Desired},
         runs::Local,
         wire::{Report, ReportPhase},
     },
     record::{Stamp, Version},
+    room::list_for,
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -70,7 +70,7 @@ impl<'a> Inspect<'a> {
                 .0
                 .children
                 .local()
-                .filter(|(_, child)| child.local.as_deref().is_some_and(Local::is_instance))
+                .filter(|(_, child)| child.local().is_some_and(Local::is_instance))
                 .filter_map(|(id, child)| self.0.info_of(id, child))
                 .collect(),
         }
@@ -90,10 +90,7 @@ impl<'a> Inspect<'a> {
     #[cfg(feature = "runtime")]
     pub(crate) fn each(self) -> impl Iterator<Item = (ChildInfo, bool)> {
         self.0.children.iter().filter_map(move |(id, child)| {
-            Some((
-                self.0.info_of(id, child)?,
-                child.local.as_deref().is_some_and(Local::is_instance),
-            ))
+            Some((self.0.info_of(id, child)?, child.local().is_some_and(Local::is_instance)))
         })
     }
 
@@ -110,48 +107,48 @@ impl<'a> Inspect<'a> {
 
     /// The member that placement names for a child.
     pub fn owner(&self, id: &ChildId) -> Option<&'a MemberId> {
-        let owner = self.0.children.get(id)?.owner?;
+        let owner = self.0.children.get(id)?.owner()?;
         self.0.members.id(owner)
     }
 
     /// The place of a child's spec record in R2's order, and whether it is a live, uncompleted
     /// spec.
     pub fn record(&self, id: &ChildId) -> Option<(Stamp, bool)> {
-        let desired = self.0.children.get(id)?.desired.as_ref()?;
-        Some((desired.stamp, desired.spec().is_some()))
+        let desired = self.0.children.get(id)?.desired()?;
+        Some((desired.stamp(), desired.spec().is_some()))
     }
 
     /// When this member decided to run the child, while it has it. Its run may begin much later: it waits
     /// for its report, claim and state.
     pub fn taken(&self, id: &ChildId) -> Option<Timestamp> {
-        Some(self.0.children.get(id)?.local.as_ref()?.taken)
+        Some(self.0.children.get(id)?.local()?.taken)
     }
 
     /// The spec of a child as it is known, where that is not a tombstone.
     pub fn spec(&self, id: &ChildId) -> Option<&'a ChildSpec> {
-        let desired = self.0.children.get(id)?.desired.as_ref()?;
-        desired.value.as_ref().map(|(spec, _)| spec.as_ref())
+        let desired = self.0.children.get(id)?.desired()?;
+        desired.written_spec().map(Arc::as_ref)
     }
 
     /// How a child that is listed no more came to its end; `None` where it is listed or was never
     /// heard of.
     pub fn ending(&self, id: &ChildId) -> Option<Ending> {
         let child = self.0.children.get(id)?;
-        let desired = child.desired.as_ref().filter(|_| !self.0.is_listed(child))?;
-        if desired.value.is_none() {
+        let desired = child.desired().filter(|_| !self.0.is_listed(child))?;
+        if desired.written_spec().is_none() {
             return Some(Ending::Terminated);
         }
         if desired.spent_by().is_some() {
             return Some(Ending::Failed { reason: "the member that ran it is gone".to_owned() });
         }
-        let version = desired.stamp.version;
-        let mine = child.local.as_ref().filter(|it| it.version == version);
-        let theirs = child.reports.iter().filter(|seen| seen.report.version == version);
+        let version = desired.version;
+        let mine = child.local().filter(|it| it.version == version);
+        let theirs = child.reports().filter(|seen| seen.report.version == version);
         let theirs = theirs
             .filter(|seen| seen.report.released_to().is_none())
             .filter(|seen| seen.report.phase != ReportPhase::Starting);
         let mut failures = theirs.filter_map(|seen| seen.report.failure().cloned());
-        let failure = mine.and_then(|it| it.failure.clone()).or_else(|| failures.next());
+        let failure = mine.and_then(|it| it.words().failure.clone()).or_else(|| failures.next());
         Some(failure.map_or(Ending::Completed, |reason| Ending::Failed { reason }))
     }
 
@@ -162,7 +159,7 @@ impl<'a> Inspect<'a> {
 
     /// Since when another instance has run beside that of this member, which gives way to it.
     pub fn beside(&self, id: &ChildId) -> Option<Timestamp> {
-        self.0.children.get(id)?.local.as_ref()?.beside
+        self.0.children.get(id)?.local()?.beside
     }
 
     /// The spec of a child that is wanted.
@@ -185,8 +182,8 @@ impl<'a> Inspect<'a> {
     /// A digest over all spec records, equal on members that agree (L3).
     pub fn specs_digest(&self) -> u64 {
         let specs = self.0.children.iter().filter_map(|(id, child)| {
-            let desired = child.desired.as_ref()?;
-            let Version { hlc, author, hash } = desired.stamp.version;
+            let desired = child.desired()?;
+            let Version { hlc, author, hash } = desired.version;
             let seed = xxh3_64_with_seed(id.as_str().as_bytes(), hash);
             let stands = u128::from(desired.spec().is_some()) << 64 | u128::from(hlc);
             let write = [author.bits().to_le_bytes(), stands.to_le_bytes()];
@@ -206,33 +203,27 @@ impl Node {
         if child.wanted().is_some() {
             return !self.has_ended(child);
         }
-        let local = child.local.as_ref().is_some_and(|it| it.run.is_some());
-        let known = child.desired.as_ref().is_some_and(|it| it.value.is_some());
+        let local = child.local().is_some_and(|it| it.run.is_some());
+        let known = child.desired().and_then(Desired::written_spec).is_some();
         let known = known || child.rare().terminated.is_some();
-        local || (known && child.reports.iter().any(|seen| has_run(&seen.report)))
+        local || (known && child.reports().any(|seen| has_run(&seen.report)))
     }
 
     fn info_of(&self, id: &ChildId, child: &Child) -> Option<ChildInfo> {
         if !self.is_listed(child) {
             return None;
         }
-        let value = child.desired.as_ref().and_then(|it| it.value.as_ref());
-        let spec: Option<&Arc<ChildSpec>> =
-            value.map(|(spec, _)| spec).or_else(|| child.local.as_ref().map(|it| &it.spec));
+        let spec = child.desired().and_then(Desired::written_spec);
+        let spec = spec.or_else(|| child.local().map(|it| &it.spec));
         let spec = spec.or_else(|| child.rare().terminated.as_ref())?;
-        let mine = child.local.as_ref().filter(|it| it.is_instance());
+        let mine = child.local().filter(|it| it.is_instance());
         let mine = mine.map(|local| {
             let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
-            local.to_report(child.claim, to)
+            local.to_report(child.detail().claim, to)
         });
-        let theirs = || {
-            let best = child
-                .reports
-                .iter()
-                .filter(|seen| seen.is_holder())
-                .max_by_key(|seen| (seen.is_running(), seen.report.version, seen.by));
-            best.map(|seen| (self.members.name(seen.by), &seen.report))
-        };
+        let holders = child.reports().filter(|seen| mine.is_none() && seen.is_holder());
+        let best = holders.max_by_key(|seen| (seen.is_running(), seen.report.version, seen.by));
+        let theirs = || best.as_ref().map(|seen| (self.members.name(seen.by), &seen.report));
         let me = self.session.me.as_ref().map(|me| &me.name);
         let reported = mine.as_ref().map(|report| (me, report)).or_else(theirs);
         let status = match &reported {
@@ -248,7 +239,7 @@ impl Node {
             status,
             token: report.and_then(|it| it.token),
             restarts: report.map_or(0, |it| it.restarts),
-            generation: value.map(|(_, head)| head.generation).unwrap_or_default(),
+            generation: child.desired().and_then(Desired::generation).unwrap_or_default(),
             labels: spec.labels.clone(),
             finding: report.and_then(|it| it.more.as_ref()?.finding.clone()),
             waits_for: report
@@ -263,7 +254,7 @@ impl Node {
         if let Some(gate) = scene.takeover_gate {
             return gate;
         }
-        let Some(owner) = child.owner else { return self.unplaceable_reason(spec) };
+        let Some(owner) = child.owner() else { return self.unplaceable_reason(spec) };
         if owner == self.boot {
             if let Some(gate) = scene.tenure_gate(spec).or_else(|| scene.quorum_gate(spec)) {
                 return gate;
@@ -307,18 +298,24 @@ impl Node {
         }
     }
 
-    /// Tells observers of every child that changed while an input was handled, once each.
-    pub(in crate::node) fn tell_observers(&mut self) {
+    /// Where a gate has opened or closed, the children that wait have changed.
+    pub(in crate::node) fn note_gates(&mut self) {
         let gates = self.gates();
         if self.told_gates != gates {
             self.told_gates = gates;
             self.children.tell_pending();
         }
-        while let Some(id) = self.children.pop_changed() {
+    }
+
+    /// The next of the children that changed with the last input, once each. Their events are large and may be many,
+    /// so each is made when it is asked for; the child gives back its spare room then.
+    pub(in crate::node) fn next_change(&mut self) -> Option<Event> {
+        loop {
+            let id = self.children.pop_changed()?;
             match self.child_info(&id) {
-                Some(info) => self.tell(Event::Child(info)),
+                Some(info) => return Some(Event::Child(info)),
                 None if planted("observers miss an end") => {}
-                None => self.tell(Event::ChildGone { id }),
+                None => return Some(Event::ChildGone { id }),
             }
         }
     }

@@ -8,7 +8,6 @@ mod listing;
 mod member_changes;
 mod open;
 mod replies;
-mod room;
 mod window;
 
 pub use self::listing::Inspect;

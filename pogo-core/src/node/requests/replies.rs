@@ -2,10 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::{
-    open::{Change, ChangeId, Failure, Form, Kept, OpenChange, OpenRequest},
-    room::list_for,
-};
+use super::open::{Change, ChangeId, Failure, Form, Kept, OpenChange, OpenRequest};
 use crate::{
     id::{ChildId, RequestId},
     membership::MembershipError,
@@ -14,6 +11,7 @@ use crate::{
         Node, Output, Reply, RequestError, StartChildError, Started, session::Purpose,
         timers::Timer,
     },
+    room::list_for,
 };
 
 impl Node {

@@ -20,19 +20,19 @@ impl Node {
     pub(in crate::node) fn absorb(&mut self, id: &ChildId, left: Stamp, value: StateRecord) {
         let by = left.version.author;
         let Some(child) = self.children.get_mut(id) else { return };
-        let local = child.local.as_ref();
+        let local = child.local();
         let running = local.filter(|local| matches!(local.phase, Phase::Running { .. }));
         let keeps = local.is_some_and(|local| local.keeps);
-        let mut others = child.reports.iter().filter(|seen| seen.is_running() && seen.by != by);
-        let heir = others.next().map(|seen| seen.by);
+        let heir =
+            child.reports().find(|seen| seen.is_running() && seen.by != by).map(|seen| seen.by);
         let is_wanted = child.wanted().is_some();
-        let lineage = child.last_lineage.next();
+        let lineage = child.detail().last_lineage.next();
         let follows =
             |to| StateRecord { lineage, absorb_by: Some(to), ..value.clone() }.pack().ok();
         if let Some(run) = running.and_then(|local| local.run) {
             self.emit(Output::Absorb { child: id.clone(), run, state: value.state });
         } else if let Some(bytes) = heir.filter(|_| is_wanted && !keeps).and_then(follows) {
-            child.last_lineage = lineage;
+            child.detail_mut().last_lineage = lineage;
             self.follow(id, left, bytes);
         } else if is_wanted {
             let reason = "the instance that was to take it over has ended".to_owned();

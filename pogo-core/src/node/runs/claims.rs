@@ -12,7 +12,7 @@ use crate::{
 impl Node {
     /// Whether there is an instance that may run only while the claim is held.
     pub(in crate::node) fn rests_on_its_claim(&self, child: &Child) -> bool {
-        child.local.as_ref().is_some_and(|local| self.is_strict(&local.spec))
+        child.local().is_some_and(|local| self.is_strict(&local.spec))
     }
 
     /// Asks for the claim, unless it is being given back: that has to end first.
@@ -27,7 +27,7 @@ impl Node {
             // It is given back right after, and asked for anew then where it is needed.
             return;
         }
-        let held = self.children.get(id).and_then(|child| child.claim);
+        let held = self.children.get(id).and_then(|child| child.detail().claim);
         match outcome {
             // It came into doubt while this answer was on its way. Another token tells that it was lost.
             ClaimOutcome::Held { token }
@@ -39,18 +39,18 @@ impl Node {
 
     fn on_claim_held(&mut self, id: &ChildId, token: FencingToken) {
         let Some(child) = self.children.edit(id) else { return };
-        child.claim_in_doubt = false;
-        let former = child.claim.replace(token);
+        child.detail_mut().claim_in_doubt = false;
+        let former = child.detail_mut().claim.replace(token);
         if former.is_some_and(|former| former != token) {
             // It was lost and granted anew: the run still holds the former token.
             self.lose_ownership(id);
             if let Some(child) = self.children.edit(id) {
-                child.claim = Some(token);
+                child.detail_mut().claim = Some(token);
             }
             return;
         }
         // A death counts against it only once the others know that it waits no more (R11).
-        let was_refused = child.local.as_ref().is_some_and(|local| local.waits_for.is_some());
+        let was_refused = child.local().is_some_and(|local| local.words().waits_for.is_some());
         self.tell_wait(id, None);
         self.meet(id, |_, needs| {
             needs.claim = false;
@@ -65,15 +65,15 @@ impl Node {
     }
 
     fn tell_wait(&mut self, id: &ChildId, reason: Option<&str>) {
-        let Some(local) = self.children.get(id).and_then(|child| child.local.as_ref()) else {
+        let Some(local) = self.children.get(id).and_then(Child::local) else {
             return;
         };
         let waits = matches!(&local.phase, Phase::Preparing(needs) if needs.claim);
-        if !waits || local.waits_for.as_deref() == reason {
+        if !waits || local.words().waits_for.as_deref() == reason {
             return;
         }
-        if let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut()) {
-            local.waits_for = reason.map(str::to_owned);
+        if let Some(local) = self.children.edit(id).and_then(Child::local_mut) {
+            local.words_mut().waits_for = reason.map(str::to_owned);
             self.publisher.report_changed(id);
         }
     }
@@ -82,10 +82,9 @@ impl Node {
         let Some(child) = self.children.edit(id) else { return };
         child.change_rare(|it| it.claim_held_by = Some(holder.name.clone()));
         // Its holder may hand it over before the feed has told of either (R9).
-        child.was_put_down = true;
-        let had_it = child.claim.is_some();
-        let prepares =
-            child.local.as_ref().is_some_and(|it| matches!(it.phase, Phase::Preparing(_)));
+        child.detail_mut().was_put_down = true;
+        let had_it = child.detail().claim.is_some();
+        let prepares = child.local().is_some_and(|it| matches!(it.phase, Phase::Preparing(_)));
         if had_it {
             self.lose_ownership(id);
         } else if prepares {
@@ -102,8 +101,8 @@ impl Node {
             let Some(child) = self.children.edit(&id) else { continue };
             child.change_rare(|it| it.claim_held_by = None);
             // Late news, or the truth: only asking again tells.
-            if child.claim.is_some() && !child.claim_releasing {
-                child.claim_in_doubt = true;
+            if child.detail().claim.is_some() && !child.detail().claim_releasing {
+                child.detail_mut().claim_in_doubt = true;
                 self.outbox.acquire(id);
             }
         }
@@ -118,19 +117,19 @@ impl Node {
         let is_asked =
             |local: &Local| matches!(local.phase, Phase::Preparing(needs) if needs.claim);
         let held = |child: &Child| {
-            (child.claim.is_some() || child.local.as_deref().is_some_and(is_asked))
-                && !child.claim_releasing
+            (child.detail().claim.is_some() || child.local().is_some_and(is_asked))
+                && !child.detail().claim_releasing
         };
         let ids: Vec<ChildId> =
             self.children.local().filter(|it| held(it.1)).map(|(id, _)| id.clone()).collect();
         for id in ids {
             let Some(child) = self.children.edit(&id) else { continue };
-            child.claim_in_doubt = true;
-            let Some(local) = &mut child.local else { continue };
+            child.detail_mut().claim_in_doubt = true;
+            let Some(local) = child.local_mut() else { continue };
             match &mut local.phase {
                 Phase::Preparing(needs) => {
-                    child.claim = None;
                     needs.claim = true;
+                    child.detail_mut().claim = None;
                     self.outbox.acquire(id);
                 }
                 // One that stops may be followed by the next attempt, here. Whatever the answer, a claim
@@ -151,8 +150,8 @@ impl Node {
     /// The claim, lease or quorum under an instance is gone.
     pub(in crate::node) fn lose_ownership(&mut self, id: &ChildId) {
         let Some(child) = self.children.edit(id) else { return };
-        child.claim = None;
-        let Some(local) = &child.local else { return };
+        child.detail_mut().claim = None;
+        let Some(local) = child.local() else { return };
         match (&local.phase, local.run) {
             (Phase::Starting { .. } | Phase::Running { .. }, _) => {
                 self.stop(id, StopCause::OwnershipLost);
@@ -165,33 +164,36 @@ impl Node {
     /// A claim without an instance that rests on it is given back (R25).
     pub(in crate::node) fn apply_claim(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
-        if child.claim.is_none() || self.rests_on_its_claim(child) || planted("claim is kept") {
+        if child.detail().claim.is_none()
+            || self.rests_on_its_claim(child)
+            || planted("claim is kept")
+        {
             return;
         }
         if let Some(child) = self.children.get_mut(id) {
-            child.claim = None;
+            child.detail_mut().claim = None;
         }
         self.release_claim(id);
     }
 
     pub(super) fn release_claim(&mut self, id: &ChildId) {
         if let Some(child) = self.children.get_mut(id) {
-            child.claim_releasing = true;
+            child.detail_mut().claim_releasing = true;
             self.outbox.release(id.clone());
         }
     }
 
     pub(in crate::node) fn is_claim_releasing(&self, id: &ChildId) -> bool {
-        self.children.get(id).is_some_and(|child| child.claim_releasing)
+        self.children.get(id).is_some_and(|child| child.detail().claim_releasing)
     }
 
     /// Claims were given back.
     pub(in crate::node) fn on_claims_released(&mut self, ids: &[ChildId]) {
         for id in ids {
             let Some(child) = self.children.edit(id) else { continue };
-            child.claim = None;
-            child.claim_releasing = false;
-            let Some(local) = &child.local else { continue };
+            child.detail_mut().claim = None;
+            child.detail_mut().claim_releasing = false;
+            let Some(local) = child.local() else { continue };
             match &local.phase {
                 Phase::Unclaiming { to, lineage } => {
                     let (to, lineage) = (*to, *lineage);

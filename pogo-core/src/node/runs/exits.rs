@@ -9,7 +9,7 @@ use crate::{
     id::{ChildId, RunId},
     membership::{Expect, Put},
     mutant::planted,
-    node::{Event, ExitReason, Node, RunEnd, session::Purpose, wire::spec_key},
+    node::{Event, ExitReason, Node, RunEnd, picture::Child, session::Purpose, wire::spec_key},
     record::Stage,
     spec::{Handover, Restart},
     time::Timestamp,
@@ -25,7 +25,7 @@ const DONE_TOLD: Duration = Duration::from_secs(60);
 
 impl Node {
     pub(in crate::node) fn on_exited(&mut self, id: &ChildId, run: RunId, end: RunEnd) {
-        let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut()) else {
+        let Some(local) = self.children.edit(id).and_then(Child::local_mut) else {
             return;
         };
         if local.run != Some(run) {
@@ -34,7 +34,7 @@ impl Node {
         local.run = None;
         // What it wanted to keep and nobody has taken yet would come after what its successor keeps.
         self.outbox.forget_keeps(id);
-        let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut()) else {
+        let Some(local) = self.children.edit(id).and_then(Child::local_mut) else {
             return;
         };
         let restart = local.spec.restart;
@@ -68,9 +68,9 @@ impl Node {
         let completed = outcome == Outcome::Complete;
         if completed
             && let Some(failure) = failure_of(&end, asked.as_ref())
-            && let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut())
+            && let Some(local) = self.children.edit(id).and_then(Child::local_mut)
         {
-            local.failure = Some(failure.to_string());
+            local.words_mut().failure = Some(failure.to_string());
         }
         let reason = end.reason.clone();
         self.tell(Event::RunExited { id: id.clone(), run, reason, completed });
@@ -85,7 +85,7 @@ impl Node {
 
     /// The run of a transient child ended well a while ago, or something has come between.
     pub(in crate::node) fn conclude(&mut self, id: &ChildId) {
-        let Some(local) = self.children.get(id).and_then(|child| child.local.as_ref()) else {
+        let Some(local) = self.children.get(id).and_then(Child::local) else {
             return;
         };
         let Phase::Ended { run, state, .. } = &local.phase else { return };
@@ -104,7 +104,7 @@ impl Node {
     /// A child whose run ended as its member leaves goes on elsewhere, with the state that it left.
     fn pass_on(&mut self, id: &ChildId, state: Option<Bytes>) {
         let Some(child) = self.children.get(id) else { return };
-        match child.owner {
+        match child.owner() {
             Some(owner) if owner != self.boot => {
                 self.export(id, state, AfterExport::Release { to: owner });
             }
@@ -119,8 +119,8 @@ impl Node {
     /// The child is complete: marks exactly the version that ran, so that a newer spec stands.
     pub(in crate::node) fn complete(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
-        let desired = child.desired.as_ref().map(|it| it.stamp.version);
-        let ran = child.local.as_ref().map(|it| it.version).or(desired);
+        let desired = child.desired().map(|it| it.version);
+        let ran = child.local().map(|it| it.version).or(desired);
         if ran != desired && !planted("completion marks the newest version") {
             return self.drop_local(id, "completed, but another spec version is desired");
         }
@@ -135,7 +135,7 @@ impl Node {
 
     pub(in crate::node) fn on_done_told(&mut self, id: &ChildId) {
         let until = Some(self.now.mono + DONE_TOLD);
-        if let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut())
+        if let Some(local) = self.children.edit(id).and_then(Child::local_mut)
             && let Phase::Done { until: told @ None } = &mut local.phase
         {
             *told = until;
@@ -146,10 +146,10 @@ impl Node {
     fn after_failure(&mut self, id: &ChildId, reason: &ExitReason) {
         let now = self.now.mono;
         let policy = self.config.restart;
-        let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut()) else {
+        let Some(local) = self.children.edit(id).and_then(Child::local_mut) else {
             return;
         };
-        local.endpoint = None;
+        local.set_endpoint(None);
         if local.failures.record(&policy, now, reason) {
             let until = self.quarantine_until();
             self.set_phase(id, Phase::Quarantined { until }, "quarantined");
@@ -162,10 +162,10 @@ impl Node {
     /// What a stop was for decides what becomes of the child and its state.
     fn after_stop(&mut self, id: &ChildId, cause: &StopCause, end: RunEnd) {
         let Some(child) = self.children.get(id) else { return };
-        let Some(local) = &child.local else { return };
+        let Some(local) = child.local() else { return };
         let start_first = local.spec.handover == Handover::StartFirst;
         let same_kind = child.wanted().is_some_and(|(spec, _)| spec.kind == local.spec.kind);
-        let has_owner = child.owner.is_some();
+        let has_owner = child.owner().is_some();
         self.tell_lost_state(id, cause, &end);
         match *cause {
             StopCause::Terminated => self.drop_local(id, "stopped"),
@@ -218,7 +218,7 @@ impl Node {
                 | StopCause::SupervisorStopped
         );
         let broke = matches!(end.reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
-        let local = self.children.get(id).and_then(|child| child.local.as_ref());
+        let local = self.children.get(id).and_then(Child::local);
         let keeps = local.is_some_and(|local| local.keeps);
         if hands_over && broke && end.state.is_none() && !keeps {
             let reason = end.reason.to_string();
@@ -232,7 +232,7 @@ impl Node {
         let now = self.now.mono;
         self.children
             .get_mut(id)
-            .and_then(|child| child.local.as_mut())
+            .and_then(Child::local_mut)
             .map_or(now, |local| now + local.failures.next_delay(&self.config.restart, random))
     }
 

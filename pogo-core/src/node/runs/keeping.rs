@@ -8,6 +8,7 @@ use crate::{
     membership::{Expect, Put},
     node::{
         Node, Output,
+        picture::Child,
         session::Purpose,
         wire::{StateRecord, state_key},
     },
@@ -23,24 +24,24 @@ impl Node {
             return self.tell_kept(id, run, number, Some(refusal));
         }
         let Some(child) = self.children.get_mut(id) else { return };
-        let lineage = child.last_lineage.next();
-        let Some(local) = child.local.as_mut().filter(|local| local.run == Some(run)) else {
+        let lineage = child.detail().last_lineage.next();
+        let Some(local) = child.local_mut().filter(|local| local.run == Some(run)) else {
             return;
         };
         // The next attempt here has it from here, whatever the backend says.
-        local.inherited = Some((lineage, state));
+        local.inherited = Some(Box::new((lineage, state)));
         local.keeps = true;
-        child.last_lineage = lineage;
+        child.detail_mut().last_lineage = lineage;
         self.outbox.forget_keeps(id);
         self.put_kept(id, Purpose::Keep(id.clone(), run, number));
     }
 
     /// Writes what the instance here kept last.
     fn put_kept(&mut self, id: &ChildId, purpose: Purpose) {
-        let Some(local) = self.children.get(id).and_then(|child| child.local.as_ref()) else {
+        let Some(local) = self.children.get(id).and_then(Child::local) else {
             return;
         };
-        let Some((lineage, state)) = local.inherited.clone() else { return };
+        let Some((lineage, state)) = local.inherited.as_deref().cloned() else { return };
         let kind = local.spec.kind.clone();
         let value = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
         let Ok(bytes) = value.pack() else { return self.bug("state that has no bytes") };
@@ -51,7 +52,7 @@ impl Node {
     /// Whether a write is that of a run which has ended: its successor may have gone on by now.
     pub(in crate::node) fn is_void(&self, purpose: &Purpose) -> bool {
         let Purpose::Keep(id, run, _) = purpose else { return false };
-        let local = self.children.get(id).and_then(|child| child.local.as_ref());
+        let local = self.children.get(id).and_then(Child::local);
         local.is_none_or(|local| local.run != Some(*run))
     }
 
@@ -75,13 +76,13 @@ impl Node {
             return self.tell_kept(id, run, number, None);
         }
         let Some(child) = self.children.get_mut(id) else { return };
-        let lineage = child.last_lineage.next();
-        let Some(local) = child.local.as_mut().filter(|local| local.run == Some(run)) else {
+        let lineage = child.detail().last_lineage.next();
+        let Some(local) = child.local_mut().filter(|local| local.run == Some(run)) else {
             return;
         };
-        if let Some((known, _)) = &mut local.inherited {
+        if let Some((known, _)) = local.inherited.as_deref_mut() {
             *known = lineage;
-            child.last_lineage = lineage;
+            child.detail_mut().last_lineage = lineage;
         }
         self.put_kept(id, Purpose::Keep(id.clone(), run, number));
     }
@@ -89,7 +90,7 @@ impl Node {
     /// Writes it anew where the store came back with older data (R15), or has what another instance
     /// handed over.
     pub(in crate::node) fn keep_again(&mut self, id: &ChildId) {
-        let local = self.children.get(id).and_then(|child| child.local.as_ref());
+        let local = self.children.get(id).and_then(Child::local);
         if local.is_some_and(|local| local.keeps) {
             self.put_kept(id, Purpose::Fact);
         }
@@ -108,9 +109,9 @@ impl Node {
     /// An instance gives way: notes since when another has run beside it.
     pub(in crate::node) fn note_beside(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
-        let others = child.reports.iter().filter(|seen| seen.is_running()).map(|seen| seen.since);
+        let others = child.reports().filter(|seen| seen.is_running()).map(|seen| seen.since);
         let Some(other) = others.min() else { return };
-        if let Some(local) = &mut child.local
+        if let Some(local) = child.local_mut()
             && let Phase::Running { since } = local.phase
         {
             local.beside = Some(since.max(other));

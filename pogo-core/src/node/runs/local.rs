@@ -25,15 +25,10 @@ pub(in crate::node) struct Local {
     /// The run that exists, if one does.
     pub(in crate::node) run: Option<RunId>,
     pub(in crate::node) attempt: u32,
-    pub(super) endpoint: Option<String>,
-    /// What the run tells of what it does.
-    pub(super) finding: Option<Finding>,
-    /// What a child that is complete failed of, where it did.
-    pub(in crate::node) failure: Option<String>,
-    /// Why one that starts gets no claim.
-    pub(super) waits_for: Option<String>,
+    /// Made when there is something to say.
+    words: Option<Box<Words>>,
     /// State for every attempt until the first `ready` (R9), or what the child kept last.
-    pub(super) inherited: Option<(Lineage, Bytes)>,
+    pub(super) inherited: Option<Box<(Lineage, Bytes)>>,
     /// State that was handed over and is not read: nothing older is good any more.
     pub(in crate::node) missing: Option<Lineage>,
     /// Whether that is still to be told, should a run begin without it.
@@ -48,6 +43,18 @@ pub(in crate::node) struct Local {
     pub(in crate::node) returns: u64,
     /// When it took the child.
     pub(in crate::node) taken: Timestamp,
+}
+
+/// What is said of an instance beside its phase.
+#[derive(Debug, Clone, Default)]
+pub(in crate::node) struct Words {
+    pub(super) endpoint: Option<String>,
+    /// What the run tells of what it does.
+    pub(super) finding: Option<Finding>,
+    /// What a child that is complete failed of, where it did.
+    pub(in crate::node) failure: Option<String>,
+    /// Why one that starts gets no claim.
+    pub(super) waits_for: Option<String>,
 }
 
 /// What an instance does.
@@ -248,10 +255,7 @@ impl Local {
             phase: Phase::Preparing(Needs::default()),
             run: None,
             attempt: 0,
-            endpoint: None,
-            finding: None,
-            failure: None,
-            waits_for: None,
+            words: None,
             inherited: None,
             missing: None,
             tells_loss: false,
@@ -261,6 +265,29 @@ impl Local {
             failures: Failures::default(),
             returns: 0,
             taken,
+        }
+    }
+
+    pub(in crate::node) fn words(&self) -> &Words {
+        static NONE: Words =
+            Words { endpoint: None, finding: None, failure: None, waits_for: None };
+        self.words.as_deref().unwrap_or(&NONE)
+    }
+
+    pub(super) fn words_mut(&mut self) -> &mut Words {
+        self.words.get_or_insert_default()
+    }
+
+    pub(super) fn set_endpoint(&mut self, endpoint: Option<String>) {
+        if endpoint != self.words().endpoint {
+            self.words_mut().endpoint = endpoint;
+        }
+    }
+
+    /// Takes back what a former run has told.
+    pub(super) fn unsay(&mut self) {
+        if let Some(words) = &mut self.words {
+            (words.endpoint, words.finding) = (None, None);
         }
     }
 
@@ -289,12 +316,13 @@ impl Local {
         };
         // Whoever takes a released one may have to say why it is quarantined.
         let is_charged = matches!(phase, ReportPhase::Released { .. }) && self.failures.told() > 0;
+        let Words { endpoint, finding, failure, waits_for } = self.words();
         let failure = if phase == ReportPhase::Starting {
-            self.waits_for.clone()
+            waits_for.clone()
         } else if is_charged {
             Some(self.failures.last())
         } else {
-            self.failure.clone()
+            failure.clone()
         };
         Report {
             version: self.version,
@@ -302,15 +330,15 @@ impl Local {
             restarts: self.failures.restarts(),
             failures: self.failures.told(),
             token,
-            endpoint: self.endpoint.clone(),
-            more: (self.finding.is_some() || failure.is_some())
-                .then(|| Box::new(More { finding: self.finding.clone(), failure })),
+            endpoint: endpoint.clone(),
+            more: (finding.is_some() || failure.is_some())
+                .then(|| Box::new(More { finding: finding.clone(), failure })),
         }
     }
 
     /// Whether handed-over state of this lineage is what the next attempt should be given.
     pub(super) fn lacks(&self, lineage: Lineage) -> bool {
-        let has = self.inherited.as_ref().map(|(lineage, _)| *lineage);
+        let has = self.inherited.as_deref().map(|(lineage, _)| *lineage);
         !self.was_ready && Some(lineage) > has && Some(lineage) >= self.missing
     }
 

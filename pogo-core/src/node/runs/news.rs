@@ -7,6 +7,7 @@ use crate::{
     mutant::planted,
     node::{
         Event, Node,
+        picture::Child,
         session::Purpose,
         wire::{OwnedKey, state_key},
     },
@@ -18,28 +19,28 @@ impl Node {
         let since = self.now.mono;
         let endpoint = self.short_enough(id, endpoint);
         let Some(child) = self.children.edit(id) else { return };
-        let Some(local) = &mut child.local else { return };
+        let Some(local) = child.local_mut() else { return };
         if local.run != Some(run) {
             return;
         }
         if matches!(local.phase, Phase::Running { .. }) && endpoint.is_some() {
             // A running child tells a new address: one that was ready at its first poll its first.
-            local.endpoint = endpoint;
+            local.set_endpoint(endpoint);
             self.publisher.report_changed(id);
             return;
         }
         if !matches!(local.phase, Phase::Starting { .. }) {
             return;
         }
-        local.endpoint = endpoint;
+        local.set_endpoint(endpoint);
         local.was_ready = true;
         local.missing = None;
         let stays = local.keeps || planted("used state is kept");
         if !local.keeps {
             local.inherited = None;
         }
-        let used = if stays { None } else { child.state.take() };
-        child.is_state_used |= used.is_some();
+        let used = if stays { None } else { child.detail_mut().state.take() };
+        child.detail_mut().is_state_used |= used.is_some();
         child.has_run = true;
         self.set_phase(id, Phase::Running { since }, "ready");
         if used.is_some() {
@@ -53,7 +54,7 @@ impl Node {
     /// The backend refuses the mark that a state was used, as for a clock that is ahead; it is tried again.
     pub(in crate::node) fn on_mark_refused(&mut self, id: &ChildId) {
         if let Some(child) = self.children.get_mut(id) {
-            child.is_mark_refused = child.is_state_used;
+            child.detail_mut().is_mark_refused = child.detail().is_state_used;
         }
     }
 
@@ -72,20 +73,19 @@ impl Node {
     pub(in crate::node) fn on_finding(&mut self, id: &ChildId, run: RunId, finding: Finding) {
         let Some(child) = self.children.get(id) else { return };
         let is_news = child
-            .local
-            .as_ref()
-            .is_some_and(|it| it.run == Some(run) && it.finding.as_ref() != Some(&finding));
+            .local()
+            .is_some_and(|it| it.run == Some(run) && it.words().finding.as_ref() != Some(&finding));
         if !is_news {
             return;
         }
-        if let Some(local) = self.children.edit(id).and_then(|child| child.local.as_mut()) {
-            local.finding = Some(finding);
+        if let Some(local) = self.children.edit(id).and_then(Child::local_mut) {
+            local.words_mut().finding = Some(finding);
         }
         self.publisher.report_changed(id);
     }
 
     pub(in crate::node) fn on_stuck(&mut self, id: &ChildId, run: RunId) {
-        let Some(local) = self.children.get(id).and_then(|child| child.local.as_ref()) else {
+        let Some(local) = self.children.get(id).and_then(Child::local) else {
             return;
         };
         if local.run != Some(run) {

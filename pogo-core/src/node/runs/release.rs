@@ -33,16 +33,16 @@ impl Node {
         let Some(state) = state else {
             // State that no attempt has used yet is still where it was; or what stands there was used, and
             // the one that should have followed it is missing.
-            let unused = child.unused_state();
+            let unused = child.detail().unused_state();
             return self.after_export(id, then, unused);
         };
-        let lineage = child.last_lineage.next();
-        child.last_lineage = lineage;
+        let lineage = child.detail().last_lineage.next();
+        child.detail_mut().last_lineage = lineage;
         let absorb_by = match then {
             AfterExport::Absorb { by } => Some(by),
             AfterExport::Release { .. } | AfterExport::Drop | AfterExport::Restart => None,
         };
-        let Some(local) = &child.local else { return };
+        let Some(local) = child.local() else { return };
         let (kind, is_kept) = (local.spec.kind.clone(), local.keeps && absorb_by.is_none());
         let value = StateRecord { kind, lineage, absorb_by, state, is_kept };
         match value.pack() {
@@ -67,11 +67,11 @@ impl Node {
             self.tell(Event::HandoverLost { id: id.clone(), reason });
         }
         let Some(child) = self.children.get(id) else { return };
-        if matches!(then, AfterExport::Absorb { .. }) || child.has_state_by(self.boot) {
+        if matches!(then, AfterExport::Absorb { .. }) || child.detail().has_state_by(self.boot) {
             return self.after_export(id, then, Some(lineage));
         }
         // Of two instances that hand over at once one can be followed.
-        let (stands, has_next) = (child.state, child.wanted().is_some());
+        let (stands, has_next) = (child.detail().state, child.wanted().is_some());
         if has_next {
             self.tell_state_overwritten(id);
         }
@@ -88,7 +88,7 @@ impl Node {
         self.tell(Event::HandoverLost { id: id.clone(), reason: reason.to_owned() });
         // What this instance was given it has used. Whatever refuses its state (a clock that is ahead)
         // may have refused that mark, too, so its successor is told to take nothing older.
-        let local = self.children.get(id).and_then(|child| child.local.as_ref());
+        let local = self.children.get(id).and_then(Child::local);
         let has_used = local.is_some_and(|local| local.was_ready && !local.keeps);
         self.after_export(id, then, has_used.then_some(lineage));
     }
@@ -107,7 +107,9 @@ impl Node {
     pub(in crate::node) fn export_again(&mut self, id: &ChildId, put: Put) {
         let Some((then, _)) = self.exporting(id) else { return };
         let is_lost = |child: &Child| {
-            child.state.is_some() && !child.has_state_by(self.boot) && child.wanted().is_some()
+            child.detail().state.is_some()
+                && !child.detail().has_state_by(self.boot)
+                && child.wanted().is_some()
         };
         if self.children.get(id).is_some_and(is_lost) {
             // Its author takes what is above its own for that of an instance which was given it.
@@ -122,7 +124,7 @@ impl Node {
     }
 
     fn exporting(&self, id: &ChildId) -> Option<(AfterExport, Lineage)> {
-        match &self.children.get(id)?.local.as_ref()?.phase {
+        match &self.children.get(id)?.local()?.phase {
             Phase::Exporting { then, lineage } => Some((*then, *lineage)),
             Phase::Preparing(_)
             | Phase::Starting { .. }
@@ -150,7 +152,7 @@ impl Node {
             AfterExport::Restart => {
                 if let Some(child) = self.children.get_mut(id) {
                     // It is in the records, whether or not their feed has come as far.
-                    child.state = child.state.max(lineage);
+                    child.detail_mut().state = child.detail().state.max(lineage);
                 }
                 self.restart_here(id);
             }
@@ -161,8 +163,8 @@ impl Node {
     /// be that is told what to read: the report may be gone before the state has arrived (R9).
     fn drop_handed_over(&mut self, id: &ChildId, lineage: Option<Lineage>) {
         let child = self.children.get(id);
-        let lineage = lineage.or_else(|| child.and_then(Child::above_used_state));
-        let owner = child.and_then(|child| child.owner);
+        let lineage = lineage.or_else(|| child.and_then(|child| child.detail().above_used_state()));
+        let owner = child.and_then(Child::owner);
         match owner.filter(|owner| *owner != self.boot && lineage.is_some() && self.is_leaving()) {
             Some(to) => self.begin_release(id, to, lineage),
             None => self.drop_local(id, "stopped"),
@@ -177,8 +179,8 @@ impl Node {
         lineage: Option<Lineage>,
     ) {
         let Some(child) = self.children.get(id) else { return };
-        let lineage = lineage.or_else(|| child.above_used_state());
-        if child.claim.is_none() {
+        let lineage = lineage.or_else(|| child.detail().above_used_state());
+        if child.detail().claim.is_none() {
             return self.release(id, to, lineage);
         }
         self.release_claim(id);
@@ -192,10 +194,10 @@ impl Node {
 
     /// The backend has the release: its time begins.
     pub(in crate::node) fn on_release_told(&mut self, id: &ChildId) {
-        let local = self.children.get(id).and_then(|child| child.local.as_ref());
+        let local = self.children.get(id).and_then(Child::local);
         let Some(local) = local else { return };
         let over = self.now.mono + self.scene().handover_timeout(&local.spec);
-        if let Some(local) = self.children.get_mut(id).and_then(|child| child.local.as_mut())
+        if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut)
             && let Phase::Released { until, .. } = &mut local.phase
         {
             until.get_or_insert(over);

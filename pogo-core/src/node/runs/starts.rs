@@ -39,22 +39,26 @@ impl Node {
         }
         // The feed of a store may bring a state later than the end of its author's report.
         let may_have_state = handed_over(child).is_some()
-            || (child.was_put_down && self.session.has_compare_and_set());
+            || (child.detail().was_put_down && self.session.has_compare_and_set());
         local.missing = released_lineage(child);
         let needs = Needs {
             report: !planted("start before its report is told"),
             spent: child.is_temporary() && !planted("temporary start is not marked first"),
-            claim: self.is_strict(spec) && !child.is_sure_of_its_claim(),
+            claim: self.is_strict(spec) && !child.detail().is_sure_of_its_claim(),
             state: may_have_state && !planted("handed-over state is not read"),
-            strikes: child.strikes.against(version) > 0 && !child.strikes.is_recorded(),
+            strikes: child.detail().strikes.against(version) > 0
+                && !child.detail().strikes.is_recorded(),
         };
-        let struck_out = child.strikes.are_too_many(version);
+        let struck_out = child.detail().strikes.are_too_many(version);
         if struck_out {
-            let why = format!("{} members died while it started", child.strikes.against(version));
+            let why = format!(
+                "{} members died while it started",
+                child.detail().strikes.against(version)
+            );
             local.failures.blame(&self.config.restart, why);
             // Those that started beside the one to blame have its strikes: each is tried at a time of its own.
             let later = (self.config.restart.quarantine_retry / 3)
-                .saturating_mul(child.strikes.turn(version));
+                .saturating_mul(child.detail().strikes.turn(version));
             waits = Some(Phase::Quarantined { until: self.quarantine_until() + later });
         } else if excessive {
             let until = self.now.mono + self.config.restart.quarantine_retry;
@@ -64,9 +68,11 @@ impl Node {
         local.phase = waits.unwrap_or(Phase::Preparing(needs));
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
-            child.note(wall, if begins { "preparing" } else { "held back: it failed before" });
+            child
+                .detail_mut()
+                .note(wall, if begins { "preparing" } else { "held back: it failed before" });
             child.change_rare(|it| (it.not_before, it.claim_held_by) = (None, None));
-            child.local = Some(Box::new(local));
+            child.detail_mut().local = Some(Box::new(local));
         }
         self.children.index_local(id);
         self.publisher.report_changed(id);
@@ -84,7 +90,7 @@ impl Node {
         let decided = self
             .children
             .local()
-            .filter(|(_, child)| child.local.as_deref().is_some_and(Local::is_only_decided));
+            .filter(|(_, child)| child.local().is_some_and(Local::is_only_decided));
         let decided: Vec<ChildId> = decided.map(|(id, _)| id.clone()).collect();
         for id in decided {
             self.drop_local(&id, "decided before its member's stay ended");
@@ -104,18 +110,18 @@ impl Node {
     /// Begins another attempt of a child that is held here.
     pub(in crate::node) fn prepare_again(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
-        let Some(local) = &child.local else { return };
+        let Some(local) = child.local() else { return };
         // One that was handed over since the last attempt is newer than what that was given.
         let newest = handed_over(child).max(local.missing);
         let lineage = newest.filter(|newest| local.lacks(*newest));
         let needs = Needs {
             // Strikes may have held it back before its first attempt (R5).
             spent: child.is_temporary()
-                && child.desired.as_ref().is_some_and(|it| it.spent_by().is_none()),
+                && child.desired().is_some_and(|it| it.spent_by().is_none()),
             // An attempt may kill its member too. During an outage nobody can be told, and the
             // child is not to wait for that.
             report: self.session.is_live() && self.session.health == Health::Healthy,
-            claim: self.is_strict(&local.spec) && !child.is_sure_of_its_claim(),
+            claim: self.is_strict(&local.spec) && !child.detail().is_sure_of_its_claim(),
             state: lineage.is_some(),
             strikes: false,
         };
@@ -155,7 +161,7 @@ impl Node {
         let Some((_, version)) = child.wanted() else { return };
         let is_it =
             |local: &&mut Local| local.version == former.version && !local.takes_its_start();
-        let Some(local) = child.local.as_deref_mut().filter(is_it) else { return };
+        let Some(local) = child.local_mut().filter(is_it) else { return };
         local.version = version;
         self.publisher.report_changed(id);
         if former.stage > Stage::Live
@@ -169,7 +175,7 @@ impl Node {
     /// The record is not what the start was to be taken of: what is there now decides. An instance of
     /// another version waits for an answer of its own.
     pub(in crate::node) fn drop_unspent(&mut self, id: &ChildId, of: Version) {
-        let local = self.children.get(id).and_then(|child| child.local.as_ref());
+        let local = self.children.get(id).and_then(Child::local);
         if local.is_some_and(|it| it.version == of && it.takes_its_start()) {
             self.drop_local(id, "its one start could not be taken");
         }
@@ -192,18 +198,20 @@ impl Node {
     pub(in crate::node) fn on_state_read(&mut self, id: &ChildId, record: Option<Record>) {
         let Some(child) = self.children.get(id) else { return };
         // The release that named it may be gone by now: this member has said that it takes the child.
-        let named = child.local.as_ref().and_then(|local| local.missing);
+        let named = child.local().and_then(|local| local.missing);
         let expected = handed_over(child).max(named);
         // A read may be older than a `ready` here (R9).
-        let value = record.filter(|it| !child.is_past_state(it.stamp)).and_then(|it| it.value);
+        let value =
+            record.filter(|it| !child.detail().is_past_state(it.stamp)).and_then(|it| it.value);
         let found = value.and_then(|bytes| StateRecord::unpack(&bytes).ok());
-        let kind = child.local.as_ref().map(|local| &local.spec.kind);
+        let kind = child.local().map(|local| &local.spec.kind);
         let found = found.filter(|it| Some(&it.kind) == kind);
         let state = found.filter(|it| it.absorb_by.is_none() && Some(it.lineage) >= expected);
         let missing = expected.filter(|_| state.is_none());
         let Some(child) = self.children.edit(id) else { return };
-        child.last_lineage = child.last_lineage.max(expected.unwrap_or_default());
-        let Some(local) = &mut child.local else { return };
+        child.detail_mut().last_lineage =
+            child.detail().last_lineage.max(expected.unwrap_or_default());
+        let Some(local) = child.local_mut() else { return };
         // Where no read is waited for, the answer to an earlier one takes nothing away.
         let is_news = state.as_ref().is_some_and(|it| local.lacks(it.lineage));
         if let Phase::Preparing(needs) = &mut local.phase
@@ -213,7 +221,7 @@ impl Node {
             local.missing = missing;
             local.tells_loss = missing.is_some();
             local.keeps = state.as_ref().is_some_and(|it| it.is_kept);
-            local.inherited = state.map(|it| (it.lineage, it.state));
+            local.inherited = state.map(|it| Box::new((it.lineage, it.state)));
         }
     }
 
@@ -225,7 +233,7 @@ impl Node {
     /// State that comes while its start is prepared is read: the report that names it may be ahead of
     /// it, or gone by now (R9).
     pub(in crate::node) fn read_late_state(&mut self, id: &ChildId, lineage: Lineage) {
-        let local = self.children.get_mut(id).and_then(|child| child.local.as_mut());
+        let local = self.children.get_mut(id).and_then(Child::local_mut);
         if let Some(local) = local.filter(|local| local.lacks(lineage))
             && let Phase::Preparing(needs) = &mut local.phase
             && !needs.state
@@ -238,7 +246,7 @@ impl Node {
     /// Takes note that a preparing instance has one need less.
     pub(super) fn meet(&mut self, id: &ChildId, met: impl FnOnce(Version, &mut Needs)) {
         let Some(child) = self.children.edit(id) else { return };
-        let Some(local) = &mut child.local else { return };
+        let Some(local) = child.local_mut() else { return };
         if let Phase::Preparing(needs) = &mut local.phase {
             met(local.version, needs);
         }
@@ -252,23 +260,19 @@ impl Node {
         let wall = self.now.wall;
         let is_strict = self.children.get(id).is_some_and(|child| self.rests_on_its_claim(child));
         // Observers know that it starts; only what a former attempt had told is taken back.
-        let is_first = self
-            .children
-            .get(id)
-            .and_then(|it| it.local.as_ref())
-            .is_some_and(|it| it.attempt == 0);
+        let is_first =
+            self.children.get(id).and_then(Child::local).is_some_and(|it| it.attempt == 0);
         self.children.revisit(id);
         let child = if is_first { self.children.get_mut(id) } else { self.children.edit(id) };
         let Some(child) = child else { return };
-        child.note(wall, "started");
-        child.was_put_down = false;
+        child.detail_mut().note(wall, "started");
+        child.detail_mut().was_put_down = false;
         // A claim that came late, when the child was not strict any more, is on its way back.
-        let token = child.claim.filter(|_| is_strict && !planted("start bears no token"));
-        let Some(local) = &mut child.local else { return };
+        let token = child.detail().claim.filter(|_| is_strict && !planted("start bears no token"));
+        let Some(local) = child.local_mut() else { return };
         local.run = Some(run);
         local.attempt = local.attempt.saturating_add(1);
-        local.endpoint = None;
-        local.finding = None;
+        local.unsay();
         local.phase = Phase::Starting { since };
         let attempt = local.attempt;
         let is_lost = std::mem::take(&mut local.tells_loss);
@@ -277,7 +281,7 @@ impl Node {
             run,
             spec: Arc::clone(&local.spec),
             attempt,
-            inherited: local.inherited.as_ref().map(|(_, state)| state.clone()),
+            inherited: local.inherited.as_deref().map(|(_, state)| state.clone()),
             token,
         };
         let spec = Arc::clone(&start.spec);
@@ -293,21 +297,19 @@ impl Node {
 /// The report that gives this version to `me`, or else one that gave it to another member in vain.
 fn last_release(child: &Child, version: Version, me: BootId) -> Option<&Report> {
     child
-        .reports
-        .iter()
-        .map(|seen| &seen.report)
-        .filter(|report| report.version == version && report.released_to().is_some())
+        .releases()
+        .filter(|report| report.version == version)
         .max_by_key(|report| (report.released_to() == Some(me), lineage_of(report)))
 }
 
 /// The newest state that waits for an instance. A release names it whomever it is to: that member
 /// may be gone, and reports come ahead of the records.
 fn handed_over(child: &Child) -> Option<Lineage> {
-    released_lineage(child).max(child.state)
+    released_lineage(child).max(child.detail().state)
 }
 
 fn released_lineage(child: &Child) -> Option<Lineage> {
-    child.reports.iter().filter_map(|seen| lineage_of(&seen.report)).max()
+    child.releases().filter_map(lineage_of).max()
 }
 
 const fn lineage_of(report: &Report) -> Option<Lineage> {

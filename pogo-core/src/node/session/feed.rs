@@ -151,13 +151,14 @@ impl Node {
     }
 
     fn on_synced(&mut self, gone: &Gone) {
+        let mut reports = self.children.by_reporter();
         for boot in self.members.boots() {
             if boot != self.boot && gone.member(boot) {
                 if let Some(id) = self.members.id(boot).cloned() {
                     self.on_member_down(&id, DownReason::Failed);
                 }
             } else if boot != self.boot {
-                self.sweep_owned(boot, gone);
+                self.sweep_owned(boot, reports.remove(&boot).unwrap_or_default(), gone);
             }
         }
         self.note_loss();
@@ -197,7 +198,7 @@ impl Node {
         let over: Vec<ChildId> = self
             .children
             .local()
-            .filter(|(_, child)| child.local.as_ref().is_some_and(|it| is_over(&it.spec)))
+            .filter(|(_, child)| child.local().is_some_and(|it| is_over(&it.spec)))
             .map(|(id, _)| id.clone())
             .collect();
         for id in over {
@@ -216,7 +217,7 @@ impl Node {
             return;
         }
         let strict_run = self.children.local().any(|(_, child)| {
-            child.local.as_ref().is_some_and(|it| {
+            child.local().is_some_and(|it| {
                 it.run.is_some()
                     && !matches!(it.phase, Phase::Stuck { .. })
                     && self.is_strict(&it.spec)

@@ -125,19 +125,19 @@ impl Node {
         match key {
             OwnedKey::Report(id) => {
                 let child = self.children.get(id)?;
-                let local = child.local.as_ref()?;
+                let local = child.local()?;
                 let stops = matches!(local.phase, Phase::Stopping { .. });
                 if stops && planted("report retracted before the stop ended") {
                     return None;
                 }
                 let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
-                local.to_report(child.claim, to).pack().ok()
+                local.to_report(child.detail().claim, to).pack().ok()
             }
             OwnedKey::View => to_packed(&self.members.view(self.session.cordons)).ok(),
             OwnedKey::Want(id) => self
                 .children
                 .get(id)
-                .filter(|child| child.wanted_here)
+                .filter(|child| child.detail().wanted_here)
                 .map(|_| Bytes::from_static(&[1])),
         }
     }
@@ -155,7 +155,7 @@ impl Node {
 
     fn on_report_told(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
-        let Some(local) = &mut child.local else { return };
+        let Some(local) = child.local_mut() else { return };
         if let Phase::Preparing(needs) = &mut local.phase
             && needs.report
         {

@@ -24,9 +24,8 @@ impl Node {
 
     /// A later stage of the write that is known.
     pub(in crate::node) fn staged_record(&self, id: &ChildId, stage: Stage) -> Option<Record> {
-        let desired = self.children.get(id)?.desired.as_ref()?;
-        let stamp = Stamp { version: desired.stamp.version, stage };
-        Some(Record { stamp, value: desired.bytes.clone() })
+        let Record { stamp, value } = self.known_record(id)?;
+        Some(Record { stamp: Stamp { stage, ..stamp }, value })
     }
 
     /// Writes `value` whatever stands there, unless that is newer.
@@ -38,7 +37,7 @@ impl Node {
     /// Writes the strikes known here (R11).
     pub(in crate::node) fn put_strikes(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
-        let bytes = child.strikes.to_record().and_then(|value| to_json(&value).ok());
+        let bytes = child.detail().strikes.to_record().and_then(|value| to_json(&value).ok());
         let record = self.new_record(bytes);
         let put = Put { key: strikes_key(id), record, expect: Expect::Newer };
         self.outbox.put(put, Purpose::Strikes(id.clone()));
@@ -56,8 +55,7 @@ impl Node {
 
     /// A spec record as it is known here.
     pub(in crate::node) fn known_record(&self, id: &ChildId) -> Option<Record> {
-        let desired = self.children.get(id)?.desired.as_ref()?;
-        Some(Record { stamp: desired.stamp, value: desired.bytes.clone() })
+        self.children.get(id)?.desired()?.to_record()
     }
 
     /// Puts back what was asked of members, where the store lost it (R15): a cordon holds until it is

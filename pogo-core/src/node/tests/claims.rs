@@ -156,7 +156,10 @@ fn death_of_a_member_strikes_no_child_that_it_got_no_claim_for() {
         told.more = waits_for.map(more).map(Box::new);
         solo.owned("b", &OwnedKey::Report(id("x")), Some(told.pack().unwrap()));
         solo.down("b", DownReason::Failed);
-        assert_eq!(solo.node.children.get(&id("x")).unwrap().strikes.against(version), strikes);
+        assert_eq!(
+            solo.node.children.get(&id("x")).unwrap().detail().strikes.against(version),
+            strikes
+        );
     }
 }
 

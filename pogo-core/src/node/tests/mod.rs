@@ -11,6 +11,7 @@ mod moving;
 mod names;
 mod pace;
 mod requests;
+mod room;
 mod starting;
 mod stranded;
 mod tenure;

@@ -182,5 +182,5 @@ fn member_whose_name_is_taken_takes_up_no_release() {
     assert_eq!(solo.published(&child), Some(ReportPhase::Starting));
     solo.event(membership::Event::Evicted);
     solo.input(Input::NameTaken);
-    assert!(solo.node.children.get(&id(&child)).unwrap().local.is_none());
+    assert!(solo.node.children.get(&id(&child)).unwrap().local().is_none());
 }

@@ -494,7 +494,7 @@ fn failing_child_stays_in_quarantine_when_its_member_comes_back_into_its_quorum(
     }
     assert!(matches!(solo.status(&child), Some(Status::Quarantined { .. })));
     let restarts = |solo: &Solo| {
-        solo.node.children.get(&id(&child)).unwrap().local.as_ref().map(|it| it.failures.restarts())
+        solo.node.children.get(&id(&child)).unwrap().local().map(|it| it.failures.restarts())
     };
     assert_eq!(restarts(&solo), Some(6));
     // Out of the quorum and in again: others may have taken it meanwhile.
@@ -538,9 +538,12 @@ fn claim_of_a_start_that_an_eviction_undid_is_relied_on_no_more() {
     solo.answers_publish = false;
     solo.start(strict("x")).unwrap();
     solo.advance(Duration::ZERO);
-    assert!(solo.node.children.get(&id("x")).unwrap().claim.is_some() && solo.started.is_empty());
+    assert!(
+        solo.node.children.get(&id("x")).unwrap().detail().claim.is_some()
+            && solo.started.is_empty()
+    );
     solo.event(membership::Event::Evicted);
-    assert_eq!(solo.node.children.get(&id("x")).unwrap().claim, None);
+    assert_eq!(solo.node.children.get(&id("x")).unwrap().detail().claim, None);
 }
 
 #[test]

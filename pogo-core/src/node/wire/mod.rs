@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub(super) use self::spec_record::SpecRecord;
+pub(super) use self::spec_record::{SpecRecord, Spelling};
 use crate::{
     id::{BootId, ChildId, FencingToken, IdError, Kind, Lineage, MemberName},
     record::{Key, Version},
@@ -418,6 +418,15 @@ mod tests {
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
         let refusal = FindingError::TooDeep { depth: 101, max: limits::FINDING_DEPTH };
         assert_eq!(Finding::new(&nested(101)), Err(refusal));
+    }
+
+    #[test]
+    fn finding_that_would_make_its_report_unreadable_is_refused() {
+        const RESERVED: &str = "$serde_json::private::RawValue";
+        let finding = Finding::new(&std::collections::BTreeMap::from([(RESERVED, "{")]));
+        assert!(matches!(finding, Err(FindingError::NotJson { .. })), "{finding:?}");
+        let more = More { finding: Some(Finding::new(RESERVED).unwrap()), failure: None };
+        assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
     }
 
     #[test]

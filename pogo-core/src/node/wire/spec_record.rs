@@ -1,9 +1,9 @@
 //! The record of what is desired of a child.
 //!
-//! Every member reads every one, and in most ten of thirteen fields say what they always say. Those parts are compared
-//! as bytes, and only the rest is read and written as JSON.
+//! Every member reads and holds every one, so what has its default is left out. Of most, only id, kind and arguments
+//! differ: the rest is compared as bytes, not read and written as JSON.
 
-use std::sync::Arc;
+use std::{str::FromStr, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,13 +12,49 @@ use super::{Garbage, from_json, to_json};
 use crate::{
     id::{ChildId, Generation, Kind},
     record::Version,
-    spec::{Args, ChildSpec},
+    spec::{
+        Args, ChildSpec, Exclusivity, Handover, Labels, PlacementRules, Restart, Shutdown,
+        may_be_misread,
+    },
 };
 
-/// How the record of a new child begins.
-const NEW: &[u8] = br#"{"generation":1,"restarts-asked":0,"over":null,"spec":"#;
-/// How a spec ends that sets nothing beside its [`Head`].
-const PLAIN: &[u8] = br#","restart":"permanent","shutdown":{"grace":{"secs":5,"nanos":0}},"handover":"stop-first","placement":{}}"#;
+/// What stands before the id, the kind and the arguments of a spec.
+const ID: &str = r#"{"id":""#;
+const KIND: &str = r#"","kind":""#;
+const ARGS: &str = r#"","args":"#;
+/// Up to so many bytes of arguments are read as quickly as the rest of a spec.
+const SHORT_ARGS: usize = 64;
+
+/// The ways in which releases write a record. Each reads both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Spelling {
+    /// Without what has its default, as this one writes. So the defaults are part of the format.
+    Short,
+    /// As 617b2b3 writes.
+    Full,
+}
+
+impl Spelling {
+    const ALL: [Self; 2] = [Self::Short, Self::Full];
+
+    /// How the record of a new child begins.
+    const fn head(self) -> &'static str {
+        match self {
+            Self::Short => r#"{"generation":1,"restarts-asked":0,"spec":"#,
+            Self::Full => r#"{"generation":1,"restarts-asked":0,"over":null,"spec":"#,
+        }
+    }
+
+    /// How a spec ends that sets nothing after its arguments.
+    const fn tail(self) -> &'static str {
+        match self {
+            Self::Short => "}",
+            Self::Full => {
+                r#","restart":"permanent","shutdown":{"grace":{"secs":5,"nanos":0}},"handover":"stop-first","placement":{}}"#
+            }
+        }
+    }
+}
 
 /// The value of `spec/<id>`; a tombstone has none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,72 +70,174 @@ pub(in crate::node) struct SpecRecord {
     pub(in crate::node) spec: Arc<ChildSpec>,
 }
 
-/// How a spec begins.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Head {
-    id: ChildId,
-    kind: Kind,
-    args: Args,
-}
-
-impl Head {
-    fn into_spec(self) -> ChildSpec {
-        ChildSpec::of_kind(self.id, self.kind, self.args)
-    }
-}
-
 impl SpecRecord {
-    fn of_a_new_child(spec: Arc<ChildSpec>) -> Self {
-        Self { generation: Generation::new(1), restarts_asked: 0, over: None, spec }
+    pub(in crate::node) const FIRST: Generation = Generation::new(1);
+
+    pub(in crate::node) const fn of_a_new_child(spec: Arc<ChildSpec>) -> Self {
+        Self { generation: Self::FIRST, restarts_asked: 0, over: None, spec }
     }
 
-    /// Whether it is the same once it was written and read: `serde_json` gives keys of its own a meaning.
+    /// Whether it is as [`SpecRecord::of_a_new_child`] makes them.
+    pub(in crate::node) fn is_new(&self) -> bool {
+        let Self { generation, restarts_asked, over, spec: _ } = *self;
+        (generation, restarts_asked, over) == (Self::FIRST, 0, None)
+    }
+
+    /// Whether it is the same once it was written and read.
     pub(in crate::node) fn is_read_as_it_is(&self) -> bool {
-        !self.spec.args.as_json().contains("$serde_json::")
+        !may_be_misread(self.spec.args.as_json())
     }
 
     /// Its JSON.
-    pub(in crate::node) fn write(&self) -> Result<Bytes, Garbage> {
-        let ChildSpec { id, kind, args, .. } = &*self.spec;
-        let head = || Head { id: id.clone(), kind: kind.clone(), args: args.clone() };
-        let is_new = *self == Self::of_a_new_child(Arc::clone(&self.spec));
-        if !is_new || *self.spec != head().into_spec() {
-            return to_json(self);
+    pub(in crate::node) fn write(&self, spelling: Spelling) -> Result<Bytes, Garbage> {
+        let parts = self.plain_parts(spelling);
+        parts.map_or_else(|| self.write_whole(spelling), |parts| Ok(parts.concat().into()))
+    }
+
+    fn write_whole(&self, spelling: Spelling) -> Result<Bytes, Garbage> {
+        match spelling {
+            Spelling::Short => to_json(&Short::of(self)),
+            Spelling::Full => to_json(self),
         }
-        let head = to_json(&head())?;
-        Ok([NEW, head.strip_suffix(b"}").unwrap_or_default(), PLAIN, b"}"].concat().into())
+    }
+
+    /// The spelling in which that is these bytes.
+    pub(in crate::node) fn spelling_of(&self, bytes: &[u8]) -> Option<Spelling> {
+        Spelling::ALL.into_iter().find(|spelling| {
+            let Some(parts) = self.plain_parts(*spelling) else {
+                return self.write_whole(*spelling).is_ok_and(|json| json == bytes);
+            };
+            let rest =
+                parts.iter().try_fold(bytes, |rest, part| rest.strip_prefix(part.as_bytes()));
+            rest.is_some_and(<[u8]>::is_empty)
+        })
+    }
+
+    /// Its JSON, where that can be put together of texts that are at hand.
+    fn plain_parts(&self, spelling: Spelling) -> Option<[&str; 9]> {
+        let ChildSpec { id, kind, args, .. } = &*self.spec;
+        let is_plain = self.is_new()
+            && *self.spec == ChildSpec::of_kind(id.clone(), kind.clone(), args.clone())
+            && is_verbatim(id.as_str())
+            && is_verbatim(kind.as_str())
+            && self.is_read_as_it_is();
+        let (head, tail) = (spelling.head(), spelling.tail());
+        is_plain
+            .then(|| [head, ID, id.as_str(), KIND, kind.as_str(), ARGS, args.as_json(), tail, "}"])
     }
 
     pub(in crate::node) fn read(bytes: &[u8]) -> Result<Self, Garbage> {
-        spec_of_a_new_child(bytes)
-            .map_or_else(|| from_json(bytes), |spec| Ok(Self::of_a_new_child(spec.into())))
+        let new = Spelling::ALL.into_iter().find_map(|it| spec_of_a_new_child(bytes, it));
+        new.map_or_else(|| from_json(bytes), |spec| Ok(Self::of_a_new_child(spec.into())))
     }
 }
 
+/// A record in its short spelling.
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct Short<'a> {
+    generation: Generation,
+    restarts_asked: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    over: Option<Version>,
+    spec: ShortSpec<'a>,
+}
+
+#[derive(Serialize)]
+struct ShortSpec<'a> {
+    id: &'a ChildId,
+    kind: &'a Kind,
+    args: &'a Args,
+    #[serde(skip_serializing_if = "is_default::<Restart>")]
+    restart: &'a Restart,
+    #[serde(skip_serializing_if = "is_default::<Shutdown>")]
+    shutdown: &'a Shutdown,
+    #[serde(skip_serializing_if = "is_default::<Handover>")]
+    handover: &'a Handover,
+    #[serde(skip_serializing_if = "is_default::<PlacementRules>")]
+    placement: &'a PlacementRules,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exclusivity: Option<Exclusivity>,
+    #[serde(skip_serializing_if = "Labels::is_empty")]
+    labels: &'a Labels,
+}
+
+impl<'a> Short<'a> {
+    fn of(record: &'a SpecRecord) -> Self {
+        let SpecRecord { generation, restarts_asked, over, ref spec } = *record;
+        let ChildSpec {
+            id,
+            kind,
+            args,
+            restart,
+            shutdown,
+            handover,
+            placement,
+            exclusivity,
+            labels,
+        } = &**spec;
+        let exclusivity = *exclusivity;
+        let spec = ShortSpec {
+            id,
+            kind,
+            args,
+            restart,
+            shutdown,
+            handover,
+            placement,
+            exclusivity,
+            labels,
+        };
+        Self { generation, restarts_asked, over, spec }
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 /// None where the record has to be read whole, be it only to say what is wrong with it.
-fn spec_of_a_new_child(record: &[u8]) -> Option<ChildSpec> {
-    let spec = record.strip_prefix(NEW)?.strip_suffix(b"}")?;
-    let head = spec.strip_suffix(PLAIN).and_then(|head| from_json(&[head, b"}"].concat()).ok());
-    let spec = head.map(Head::into_spec).or_else(|| from_json(spec).ok())?;
+fn spec_of_a_new_child(record: &[u8], spelling: Spelling) -> Option<ChildSpec> {
+    let spec = record.strip_prefix(spelling.head().as_bytes())?.strip_suffix(b"}")?;
+    let spec = str::from_utf8(spec).ok()?;
+    let spec = plain_spec(spec, spelling).or_else(|| serde_json::from_str(spec).ok())?;
     // Without the level around it more can be read than other releases read.
     spec.args.excessive_depth().is_none().then_some(spec)
+}
+
+fn plain_spec(json: &str, spelling: Spelling) -> Option<ChildSpec> {
+    let (id, rest) = name(json.strip_suffix(spelling.tail())?.strip_prefix(ID)?)?;
+    let (kind, rest) = name(rest.strip_prefix(KIND)?)?;
+    // Without a tail other fields may follow them, and then they are read again: worth a try where they are few.
+    let is_worth_it = |args: &&str| spelling == Spelling::Full || args.len() <= SHORT_ARGS;
+    let args = rest.strip_prefix(ARGS).filter(is_worth_it)?;
+    Some(ChildSpec::of_kind(id, kind, serde_json::from_str(args).ok()?))
+}
+
+/// The name that ends at the next quotation mark, and the rest from there.
+fn name<T: FromStr>(json: &str) -> Option<(T, &str)> {
+    let (name, rest) = json.split_at_checked(json.bytes().position(|byte| byte == b'"')?)?;
+    Some((name.parse().ok().filter(|_| is_verbatim(name))?, rest))
+}
+
+/// Whether JSON has a name as it is. None has a control character.
+fn is_verbatim(name: &str) -> bool {
+    !name.bytes().any(|byte| matches!(byte, b'"' | b'\\'))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        id::BootId,
-        node::wire::tests::nested,
-        spec::{Exclusivity, Handover, Restart, Shutdown, limits},
-    };
+    use crate::{id::BootId, node::wire::tests::nested, spec::limits};
 
     fn spec_records() -> Vec<SpecRecord> {
-        let args = Args::from_value(&serde_json::json!({"a": [str::from_utf8(PLAIN).unwrap()]}));
-        let plain = ChildSpec::of_kind(ChildId::new("a\"").unwrap(), Kind::new("k").unwrap(), args);
+        let args =
+            Args::from_value(&serde_json::json!({"a": [r#"},"restart":"#, 0.1, 1e300, "\u{1}ü"]}));
+        let plain = ChildSpec::of_kind(ChildId::new("ä/").unwrap(), Kind::new("k").unwrap(), args);
         let specs = [
             plain.clone(),
+            ChildSpec { id: ChildId::new("a\"").unwrap(), ..plain.clone() },
+            ChildSpec { kind: Kind::new("\\n").unwrap(), ..plain.clone() },
             plain.clone().restart(Restart::Temporary),
             plain.clone().shutdown(Shutdown::Immediate),
             plain.clone().handover(Handover::StartFirst),
@@ -121,26 +259,48 @@ mod tests {
         records.collect()
     }
 
+    fn in_each_spelling() -> impl Iterator<Item = (SpecRecord, Spelling)> {
+        spec_records().into_iter().flat_map(|record| Spelling::ALL.map(|it| (record.clone(), it)))
+    }
+
     #[test]
     fn spec_records_are_written_as_a_plain_writer_of_json_writes_them() {
-        for record in spec_records() {
-            assert_eq!(record.write(), to_json(&record));
+        for (record, spelling) in in_each_spelling() {
+            assert_eq!(record.write(spelling), record.write_whole(spelling));
         }
-        let usual = to_json(&spec_records()[0]).unwrap();
-        assert!(usual.ends_with(&[PLAIN, b"}"].concat()) && spec_of_a_new_child(&usual).is_some());
+        for (usual, spelling) in in_each_spelling().take(Spelling::ALL.len()) {
+            let [_, spec @ .., _] = usual.plain_parts(spelling).unwrap();
+            assert_eq!(plain_spec(&spec.concat(), spelling).as_ref(), Some(&*usual.spec));
+        }
+    }
+
+    /// With other defaults, members of two releases would read one record differently.
+    #[test]
+    fn what_is_left_out_means_what_it_does_to_617b2b3() {
+        let short = r#"{"generation":1,"restarts-asked":0,"spec":{"id":"a","kind":"k","args":1}}"#;
+        let full = r#"{"generation":1,"restarts-asked":0,"over":null,"spec":{"id":"a","kind":"k","args":1,"restart":"permanent","shutdown":{"grace":{"secs":5,"nanos":0}},"handover":"stop-first","placement":{}}}"#;
+        let record: SpecRecord = from_json(full.as_bytes()).unwrap();
+        assert_eq!(record.write(Spelling::Short).unwrap(), short);
+        assert_eq!(from_json(short.as_bytes()), Ok(record));
     }
 
     #[test]
     fn spec_records_whole_or_damaged_are_read_as_a_plain_reader_of_json_reads_them() {
-        let more = [r#""restart":"transient","#, r#""later":1,"#, r#"},"later":{"#, "\"", " "];
-        for record in spec_records() {
-            let bytes = to_json(&record).unwrap();
+        let more =
+            [r#""restart":"transient","#, r#""later":1,"#, r#"},"later":{"#, "\"", " ", "\\", "\n"];
+        for (record, spelling) in in_each_spelling() {
+            let bytes = record.write_whole(spelling).unwrap();
             assert_eq!(SpecRecord::read(&bytes), Ok(record));
             for at in 0..bytes.len() {
                 let (before, after) = bytes.split_at(at);
                 let longer = more.map(|more| [before, more.as_bytes(), after].concat());
                 for bytes in longer.into_iter().chain([[before, &after[1..]].concat()]) {
-                    assert_eq!(SpecRecord::read(&bytes), from_json(&bytes));
+                    let read = SpecRecord::read(&bytes);
+                    assert_eq!(read, from_json(&bytes));
+                    if let Ok(read) = read {
+                        let is_it = |it: &Spelling| read.write_whole(*it).unwrap() == bytes;
+                        assert_eq!(read.spelling_of(&bytes), Spelling::ALL.into_iter().find(is_it));
+                    }
                 }
             }
         }
@@ -154,7 +314,7 @@ mod tests {
             let generation = Generation::new(1);
             let record =
                 SpecRecord { generation, restarts_asked: 0, over: None, spec: spec.into() };
-            let read = SpecRecord::read(&to_json(&record).unwrap());
+            let read = SpecRecord::read(&record.write(Spelling::Short).unwrap());
             assert_eq!(record.spec.validate().is_ok(), read.is_ok(), "{depth}");
             assert_eq!(read.is_ok(), depth == limits::ARGS_DEPTH);
         }

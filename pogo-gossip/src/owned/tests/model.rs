@@ -180,7 +180,7 @@ impl World {
 }
 
 fn state(store: &OwnedStore, owner: usize) -> State {
-    store.state(peer(owner)).map(|(key, value)| (key.clone(), value.clone())).collect()
+    store.state(peer(owner)).collect()
 }
 
 fn link(from: usize, to: usize) -> LinkId {

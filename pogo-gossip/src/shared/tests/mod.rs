@@ -135,9 +135,9 @@ fn check(store: &SharedStore) {
     }
     assert_eq!((store.root(), store.len()), (again.root(), again.len()));
     assert_eq!(store.tombstones, again.tombstones);
-    assert_eq!(store.leaves.len(), again.leaves.len());
     for (key, _) in contents(store) {
         let leaf = super::tree::Place::of(&key).leaf();
         assert_eq!(store.in_leaf(leaf), again.in_leaf(leaf));
+        assert_eq!(store.tree().below(3, leaf >> 4), again.tree().below(3, leaf >> 4));
     }
 }

@@ -3,8 +3,10 @@
 //!
 //! Only changes are kept, the last ones of the whole cluster: a calm child costs nothing.
 
+mod ring;
+
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque, hash_map::Entry},
+    collections::{BTreeMap, BTreeSet, hash_map::Entry},
     hash::BuildHasher,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant, SystemTime},
@@ -18,6 +20,7 @@ use pogo_core::{
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde::Serialize;
 
+use self::ring::{Change, Number, Ring};
 use super::{
     Interface,
     children::absent,
@@ -28,6 +31,8 @@ use super::{
 
 /// Changes that are kept, of all children together.
 const KEPT: usize = 50_000;
+/// Among so many children that are gone those are forgotten of which no change is kept.
+const ENDED: usize = KEPT + KEPT / 10;
 /// Changes of one child that are told.
 const TOLD: usize = 100;
 /// States that are remembered to be shared, at most.
@@ -39,9 +44,11 @@ pub(super) struct History(Mutex<Known>);
 #[derive(Debug)]
 struct Known {
     since: SystemTime,
-    changes: VecDeque<Change>,
+    changes: Ring,
     /// How each child that is listed was last seen, to tell a change from a repetition.
-    last: FxHashMap<ChildId, Arc<Seen>>,
+    last: FxHashMap<ChildId, Last>,
+    /// The last changes of children that are gone; some are kept no more.
+    ended: FxHashMap<ChildId, Number>,
     /// What was seen lately: many children change alike, and share it. By a hash of status and member.
     recent: FxHashMap<u64, Arc<Seen>>,
     /// What all share that are gone.
@@ -52,13 +59,9 @@ struct Known {
 }
 
 #[derive(Debug)]
-struct Change {
-    child: ChildId,
-    at: SystemTime,
-    instant: Instant,
-    to: Arc<Seen>,
-    /// Whether it ran until then.
-    ran: bool,
+struct Last {
+    seen: Arc<Seen>,
+    change: Option<Number>,
 }
 
 #[derive(Debug, Default)]
@@ -122,8 +125,9 @@ impl Default for History {
     fn default() -> Self {
         Self(Mutex::new(Known {
             since: SystemTime::now(),
-            changes: VecDeque::new(),
+            changes: Ring::default(),
             last: FxHashMap::default(),
+            ended: FxHashMap::default(),
             recent: FxHashMap::default(),
             gone: Arc::default(),
             beside: BTreeMap::new(),
@@ -144,10 +148,11 @@ impl History {
 
     fn tell(&self, id: &ChildId) -> Told {
         let known = self.lock();
-        let of_child: Vec<&Change> = known.changes.iter().filter(|it| it.child == *id).collect();
+        let last = known.last.get(id).map_or_else(|| known.ended.get(id).copied(), |it| it.change);
+        let of_child = last.map(|last| known.changes.up_to(last)).unwrap_or_default();
         let skipped = of_child.len().saturating_sub(TOLD);
         let transitions = of_child.iter().skip(skipped).map(|change| Transition {
-            at: rfc3339(change.at),
+            at: rfc3339(change.at.wall),
             state: change.to.state(),
             member: change.to.member.clone(),
             why: change.to.why.clone(),
@@ -189,10 +194,10 @@ impl Known {
     fn compare(&mut self, children: &[ChildInfo]) {
         if self.last.is_empty() {
             // What was so before anybody watched is no change.
-            self.last = children
-                .iter()
-                .map(|child| (child.id.clone(), share(&mut self.recent, child)))
-                .collect();
+            self.last.extend(children.iter().map(|child| {
+                let (seen, change) = (share(&mut self.recent, child), self.ended.remove(&child.id));
+                (child.id.clone(), Last { seen, change })
+            }));
             return;
         }
         // Their ends may be among what was missed.
@@ -209,9 +214,11 @@ impl Known {
     }
 
     fn part_from(&mut self, id: &ChildId) {
-        if self.last.remove(id).is_some() {
-            self.add(id, Arc::clone(&self.gone), false);
+        let Some(last) = self.last.remove(id) else { return };
+        if self.ended.len() >= ENDED {
+            self.ended.retain(|_, change| self.changes.has(*change));
         }
+        self.ended.insert(id.clone(), self.changes.add(last.change, Arc::clone(&self.gone), false));
     }
 
     fn on_event(&mut self, event: &Event) {
@@ -233,25 +240,18 @@ impl Known {
 
     fn see(&mut self, child: &ChildInfo) {
         let entry = self.last.entry(child.id.clone());
-        let mut ran = false;
-        if let Entry::Occupied(last) = &entry {
-            let last = last.get();
-            if last.state() == child.status.name() && last.member == child.member {
+        let (former, ran) = if let Entry::Occupied(last) = &entry {
+            let Last { seen, change } = last.get();
+            if seen.state() == child.status.name() && seen.member == child.member {
                 return;
             }
-            ran = last.status == Some(Status::Running);
-        }
-        let now = share(&mut self.recent, child);
-        entry.insert_entry(Arc::clone(&now));
-        self.add(&child.id, now, ran);
-    }
-
-    fn add(&mut self, child: &ChildId, to: Arc<Seen>, ran: bool) {
-        if self.changes.len() == KEPT {
-            self.changes.pop_front();
-        }
-        let (at, instant, child) = (SystemTime::now(), Instant::now(), child.clone());
-        self.changes.push_back(Change { child, at, instant, to, ran });
+            (*change, seen.status == Some(Status::Running))
+        } else {
+            (self.ended.remove(&child.id), false)
+        };
+        let seen = share(&mut self.recent, child);
+        let change = Some(self.changes.add(former, Arc::clone(&seen), ran));
+        entry.insert_entry(Last { seen, change });
     }
 }
 
@@ -261,13 +261,13 @@ fn gaps(changes: &[&Change]) -> Spans {
     for change in changes {
         if change.to.state() == "running" {
             if let Some(since) = away.take() {
-                gaps.take(change.instant.saturating_duration_since(since));
+                gaps.take(change.at.instant.saturating_duration_since(since));
             }
         } else if change.to.status.is_none() {
             // Whoever starts it under the same id begins anew.
             away = None;
         } else if change.ran && away.is_none() {
-            away = Some(change.instant);
+            away = Some(change.at.instant);
         }
     }
     gaps
@@ -290,12 +290,46 @@ mod tests {
 
     use super::*;
 
-    fn came(history: &History, member: &str, status: &Value) {
+    fn child(member: &str, status: &Value) -> ChildInfo {
         let child = serde_json::from_value(json!({
             "id": "a", "kind": "idle", "member": member, "endpoint": null, "status": status,
             "token": null, "restarts": 0, "generation": 1, "labels": {}
         }));
-        history.note(&Event::Child(child.unwrap()));
+        child.unwrap()
+    }
+
+    fn came(history: &History, member: &str, status: &Value) {
+        history.note(&Event::Child(child(member, status)));
+    }
+
+    #[test]
+    fn changes_outlast_their_child_until_those_of_others_take_their_room() {
+        let (history, id) = (History::default(), ChildId::new("a").unwrap());
+        let states = || history.tell(&id).transitions.iter().map(|it| it.state).collect::<Vec<_>>();
+        let running = child("m", &json!({"state": "running"}));
+        let come_and_go = |numbers: std::ops::Range<usize>| {
+            for number in numbers {
+                let mut other = running.clone();
+                other.id = ChildId::new(number.to_string()).unwrap();
+                history.note(&Event::Child(other.clone()));
+                history.note(&Event::ChildGone { id: other.id });
+            }
+        };
+        history.note(&Event::Child(running.clone()));
+        history.note(&Event::ChildGone { id: id.clone() });
+        assert_eq!(states(), ["running", "gone"]);
+        come_and_go(0..10);
+        came(&history, "m", &json!({"state": "starting"}));
+        assert_eq!(states(), ["running", "gone", "starting"]);
+        come_and_go(10..KEPT / 2 - 1);
+        assert_eq!(states(), ["gone", "starting"]);
+
+        come_and_go(KEPT..2 * KEPT);
+        history.note(&Event::Child(running.clone()));
+        assert_eq!(states(), ["running"]);
+        assert!(history.lock().ended.len() <= ENDED);
+        let oldest = ChildId::new((KEPT + KEPT / 2).to_string()).unwrap();
+        assert_eq!(history.tell(&oldest).transitions.len(), 1);
     }
 
     #[test]

@@ -1,0 +1,268 @@
+//! What other members report of a child.
+//!
+//! Usually there is one report: its owner's, that the version which is desired starts or runs, and no more. That
+//! one is held as its phase and its time, and is written out when something else is to be said.
+
+use std::borrow::Cow;
+
+use super::child::Child;
+use crate::{
+    id::BootId,
+    node::wire::{Report, ReportPhase},
+    time::Timestamp,
+};
+
+/// Another member's report, and since when it says so.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::node) struct Seen {
+    pub(in crate::node) by: BootId,
+    pub(in crate::node) report: Report,
+    /// Since when its phase is this one, here.
+    pub(in crate::node) since: Timestamp,
+    /// Whether this member saw it become ready: a report learnt anew is not a young run (R11).
+    pub(super) saw_ready: bool,
+}
+
+impl Seen {
+    /// Whether it names an instance, as against a release or a completion.
+    pub(in crate::node) const fn is_holder(&self) -> bool {
+        !matches!(self.report.phase, ReportPhase::Released { .. } | ReportPhase::Done)
+    }
+
+    /// Whether it names an instance that was told to stop.
+    pub(in crate::node) const fn is_ending(&self) -> bool {
+        matches!(self.report.phase, ReportPhase::Stopping | ReportPhase::Moving { .. })
+    }
+
+    /// Whether it names an instance that was aborted and does not end.
+    pub(in crate::node) const fn is_stuck(&self) -> bool {
+        matches!(self.report.phase, ReportPhase::Stuck)
+    }
+
+    pub(in crate::node) const fn is_running(&self) -> bool {
+        matches!(self.report.phase, ReportPhase::Running)
+    }
+}
+
+/// What the usual report says.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Usual {
+    Starting,
+    Running { saw_ready: bool },
+}
+
+impl Child {
+    /// Who else reports it, by boot id.
+    pub(in crate::node) fn reports(&self) -> impl Iterator<Item = Cow<'_, Seen>> {
+        let others = self.detail().reports.iter().map(Cow::Borrowed);
+        self.usual_report().map(Cow::Owned).into_iter().chain(others)
+    }
+
+    pub(in crate::node) fn report_by(&self, boot: BootId) -> Option<Cow<'_, Seen>> {
+        self.reports().find(|seen| seen.by == boot)
+    }
+
+    /// The members of its reports.
+    pub(super) fn reporters(&self) -> impl Iterator<Item = BootId> {
+        let others = self.detail().reports.iter().map(|seen| seen.by);
+        self.usual.and_then(|_| self.owner()).into_iter().chain(others)
+    }
+
+    pub(in crate::node) fn is_reported(&self) -> bool {
+        self.usual.is_some() || !self.detail().reports.is_empty()
+    }
+
+    /// Whether another member reports an instance.
+    pub(in crate::node) fn is_held_elsewhere(&self) -> bool {
+        self.usual.is_some() || self.detail().reports.iter().any(Seen::is_holder)
+    }
+
+    /// The reports that release it.
+    pub(in crate::node) fn releases(&self) -> impl Iterator<Item = &Report> {
+        let reports = self.detail().reports.iter().map(|seen| &seen.report);
+        reports.filter(|report| report.released_to().is_some())
+    }
+
+    fn usual_report(&self) -> Option<Seen> {
+        self.written_out(self.usual?, self.since)
+    }
+
+    fn written_out(&self, usual: Usual, since: Timestamp) -> Option<Seen> {
+        let (phase, saw_ready) = match usual {
+            Usual::Starting => (ReportPhase::Starting, false),
+            Usual::Running { saw_ready } => (ReportPhase::Running, saw_ready),
+        };
+        let version = self.desired()?.version;
+        let (restarts, failures, token, endpoint, more) = (0, 0, None, None, None);
+        let report = Report { version, phase, restarts, failures, token, endpoint, more };
+        Some(Seen { by: self.owner()?, report, since, saw_ready })
+    }
+
+    /// Holds `seen` as the usual report, where it is that; answers whether it is.
+    fn fold(&mut self, seen: &Seen) -> bool {
+        let saw_ready = seen.saw_ready;
+        let usual = if seen.is_running() { Usual::Running { saw_ready } } else { Usual::Starting };
+        let is_usual = self.written_out(usual, seen.since).as_ref() == Some(seen);
+        if is_usual {
+            (self.usual, self.since) = (Some(usual), seen.since);
+        }
+        is_usual
+    }
+
+    /// Folds the list, where the usual report is all that it has.
+    fn fold_list(&mut self) {
+        let is_alone = |list: &&mut Vec<Seen>| list.len() == 1;
+        let list = self.detail_if_any().map(|it| &mut it.reports).filter(is_alone);
+        if let Some(list) = list.map(std::mem::take)
+            && !list.first().is_some_and(|seen| self.fold(seen))
+        {
+            self.detail_mut().reports = list;
+        }
+    }
+
+    /// Changes its owner or what is desired; the reports say what they said.
+    pub(super) fn keeping_reports(&mut self, change: impl FnOnce(&mut Self)) {
+        let usual = self.usual_report();
+        self.usual = None;
+        change(self);
+        match usual {
+            Some(seen) => self.add_report(seen),
+            None => self.fold_list(),
+        }
+    }
+
+    /// There must be none by its member.
+    fn add_report(&mut self, seen: Seen) {
+        if !self.is_reported() && self.fold(&seen) {
+            return;
+        }
+        let usual = self.usual_report();
+        self.usual = None;
+        let list = &mut self.detail_mut().reports;
+        list.reserve_exact(1 + usize::from(usual.is_some()));
+        list.extend(usual.into_iter().chain([seen]));
+        list.sort_unstable_by_key(|seen| seen.by);
+    }
+
+    fn take_report(&mut self, by: BootId) -> Option<Seen> {
+        if self.usual.is_some() {
+            return self.usual_report().filter(|seen| seen.by == by).inspect(|_| self.usual = None);
+        }
+        let list = &mut self.detail_if_any()?.reports;
+        Some(list.remove(list.iter().position(|seen| seen.by == by)?))
+    }
+
+    /// A member says no more of it, and has not crashed.
+    pub(super) fn note_put_down(&mut self, by: BootId) {
+        // Another version may have been terminated, and its state with it.
+        let wanted = self.wanted().map(|(_, version)| version);
+        let held_it = |seen: Cow<'_, Seen>| {
+            let is_unheard = |to| self.report_by(to).is_none();
+            (seen.is_holder() || seen.report.released_to().is_some_and(is_unheard))
+                && Some(seen.report.version) == wanted
+        };
+        if self.local().is_none() && self.report_by(by).is_some_and(held_it) {
+            self.detail_mut().was_put_down = true;
+        }
+    }
+
+    /// Sets or removes another member's report.
+    pub(super) fn set_report(&mut self, by: BootId, report: Option<Report>, now: Timestamp) {
+        let former = self.take_report(by);
+        if let Some(detail) = self.detail_if_any() {
+            detail.was_put_down &= report.is_none();
+        }
+        self.has_run |= report.as_ref().is_some_and(|it| it.phase == ReportPhase::Running);
+        if let Some(to) = former.as_ref().and_then(|seen| seen.report.released_to())
+            && report.as_ref().and_then(Report::released_to) != Some(to)
+            && to != by
+            && self.report_by(to).is_none()
+        {
+            self.change_rare(|it| it.passed_on = Some((to, now)));
+        } else if report.is_some() && self.rare().passed_on.is_some_and(|it| it.0 == by) {
+            self.change_rare(|it| it.passed_on = None);
+        }
+        let Some(report) = report else {
+            self.fold_list();
+            if !self.is_reported() {
+                self.change_rare(|it| it.terminated = None);
+            }
+            return;
+        };
+        let (since, saw_ready) = former.map_or((now, false), |former| {
+            let was = &former.report;
+            if was.phase == report.phase && was.version == report.version {
+                return (former.since, former.saw_ready);
+            }
+            (now, was.phase == ReportPhase::Starting && report.phase == ReportPhase::Running)
+        });
+        self.add_report(Seen { by, report, since, saw_ready });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{collections::BTreeMap, sync::Arc};
+
+    use proptest::{collection::vec, option};
+
+    use super::*;
+    use crate::{
+        node::picture::Desired,
+        record::{Record, Stage, Stamp, Version},
+    };
+
+    fn version(number: u32) -> Version {
+        Version::of(number.into(), BootId::from_random(9), None)
+    }
+
+    fn report(phase: u32, number: u32, restarts: u32) -> Report {
+        let phases = [ReportPhase::Starting, ReportPhase::Running, ReportPhase::Stopping];
+        let (version, phase) = (version(number), phases[phase as usize].clone());
+        Report { version, phase, restarts, failures: 0, token: None, endpoint: None, more: None }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn reports_are_those_of_a_plain_list_and_the_usual_one_takes_no_room(
+            steps in vec((0..4, 0..2_u32, option::weighted(0.7, (0..3_u32, 0..2_u32, 0..4_u32))), 0..40),
+        ) {
+            let (mut child, mut plain) = (Child::default(), BTreeMap::<BootId, Seen>::new());
+            for (now, (what, number, said)) in (0..).map(Timestamp::from_nanos).zip(steps) {
+                let by = BootId::from_random(number.into());
+                match (what, said) {
+                    (0, _) => child.set_owner(said.map(|_| Arc::new(by))),
+                    (1, _) => {
+                        let stamp = Stamp { version: version(number), stage: Stage::Live };
+                        child.set_desired(said.map(|_| Desired::new(Record { stamp, value: None }, None)));
+                    }
+                    (_, None) => {
+                        child.set_report(by, None, now);
+                        plain.remove(&by);
+                    }
+                    (_, Some((phase, number, restarts))) => {
+                        let report = report(phase, number, restarts / 3);
+                        child.set_report(by, Some(report.clone()), now);
+                        let new = Seen { by, report: report.clone(), since: now, saw_ready: false };
+                        let seen = plain.entry(by).or_insert(new);
+                        if (&seen.report.phase, seen.report.version) != (&report.phase, report.version) {
+                            seen.since = now;
+                            seen.saw_ready = seen.report.phase == ReportPhase::Starting && phase == 1;
+                        }
+                        seen.report = report;
+                    }
+                }
+                assert!(child.reports().eq(plain.values().map(Cow::Borrowed)));
+                assert!(child.reporters().eq(plain.keys().copied()));
+                let is_usual = |seen: &Seen| {
+                    (Some(seen.by), Some(seen.report.version)) == (child.owner(), child.desired().map(|it| it.version))
+                        && seen.report.restarts == 0
+                        && !seen.is_ending()
+                };
+                let takes_no_room = plain.len() <= 1 && plain.values().all(is_usual);
+                child.tidy();
+                assert_eq!(child.detail_if_any().is_none(), takes_no_room);
+            }
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Children by place and by id.
+//!
+//! The index holds places alone, and its hashes are the keys that placement needs anyway: a map that stores a hash and
+//! a word for each would take as much again as a calm child does beside its spec.
+
+use hashbrown::HashTable;
+
+use super::{child::Child, columns::Columns};
+use crate::{id::ChildId, placement::ChildKey};
+
+/// Children in an order that follows from what happened, never from hashes; fewer than 2^32 of them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Table {
+    pub(super) rows: Vec<(ChildId, Child)>,
+    pub(super) columns: Columns,
+    index: HashTable<u32>,
+}
+
+impl Table {
+    pub(super) fn place_of(&self, id: &ChildId) -> Option<usize> {
+        let is_it = |place: &u32| self.rows.get(*place as usize).is_some_and(|(it, _)| it == id);
+        self.index.find(ChildKey::new(id.as_str()).raw(), is_it).map(|place| *place as usize)
+    }
+
+    /// Adds a child that is not there; answers its place.
+    pub(super) fn push(&mut self, id: ChildId) -> usize {
+        let (place, key) = (self.rows.len(), ChildKey::new(id.as_str()));
+        self.rows.push((id, Child::default()));
+        self.columns.push(key);
+        self.index
+            .insert_unique(key.raw(), narrow(place), |it| self.columns.key(*it as usize).raw());
+        place
+    }
+
+    /// The last child takes the place of this one, which must be there.
+    pub(super) fn swap_remove(&mut self, place: usize) {
+        let last = self.rows.len() - 1;
+        let hash = |place| self.columns.key(place).raw();
+        if let Ok(entry) = self.index.find_entry(hash(place), |it| *it == narrow(place)) {
+            entry.remove();
+        }
+        if let Some(entry) = self.index.find_mut(hash(last), |it| *it == narrow(last)) {
+            *entry = narrow(place);
+        }
+        self.rows.swap_remove(place);
+        self.columns.swap_remove(place);
+    }
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "2^32 children would take more than a terabyte"
+)]
+const fn narrow(place: usize) -> u32 {
+    place as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+
+    use super::*;
+
+    proptest::proptest! {
+        #[test]
+        fn each_child_is_found_where_a_search_of_all_finds_it(numbers in vec(0..40, 0..200)) {
+            let id = |number: i32| ChildId::new(number.to_string()).unwrap();
+            let mut table = Table::default();
+            for number in numbers {
+                match table.place_of(&id(number)) {
+                    Some(place) => table.swap_remove(place),
+                    None => assert_eq!(table.push(id(number)) + 1, table.rows.len()),
+                }
+                assert_eq!(table.index.len(), table.rows.len());
+                for id in (0..40).map(id) {
+                    assert_eq!(table.place_of(&id), table.rows.iter().position(|(it, _)| *it == id));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! What a node holds of children, and what it does without.
+
+use super::*;
+use crate::node::picture::{Child, Desired};
+
+fn has_detail(solo: &mut Solo, child: &str) -> bool {
+    solo.node.children.get_mut(&id(child)).unwrap().detail_if_any().is_some()
+}
+
+#[test]
+#[cfg(target_pointer_width = "64")]
+fn child_takes_32_bytes_in_place_beside_its_record() {
+    // With its columns and the index that is 60, where 64 are allowed.
+    assert_eq!(size_of::<Child>() - size_of::<Desired>(), 32);
+}
+
+#[test]
+fn child_of_another_member_takes_no_more_room_once_it_is_calm_again() {
+    let mut solo = Solo::new();
+    solo.join("b");
+    let child = Solo::child_of("b");
+    solo.start(spec(&child)).unwrap();
+    for phase in [ReportPhase::Starting, ReportPhase::Running] {
+        solo.report("b", &child, phase);
+        assert!(!has_detail(&mut solo, &child));
+    }
+    solo.join("c");
+    solo.report("c", &child, ReportPhase::Running);
+    assert!(has_detail(&mut solo, &child));
+    solo.down("c", DownReason::Failed);
+    assert_eq!(solo.status(&child), Some(Status::Running));
+    assert!(!has_detail(&mut solo, &child));
+}
+
+#[test]
+fn room_for_strikes_is_given_back_when_their_record_is_collected() {
+    let mut solo = Solo::new();
+    solo.join("b");
+    let child = Solo::child_of("b");
+    solo.start(spec(&child)).unwrap();
+    solo.report("b", &child, ReportPhase::Running);
+    let (key, record) = (wire::strikes_key(&id(&child)), solo.node.new_record(None));
+    solo.event(membership::Event::Shared(vec![(key.clone(), record)]));
+    assert!(has_detail(&mut solo, &child));
+    solo.event(membership::Event::SharedGone(vec![key]));
+    assert!(!has_detail(&mut solo, &child));
+}
+
+#[test]
+fn one_pass_finds_each_report_of_each_member_in_the_order_of_ids() {
+    let mut solo = Solo::new();
+    for name in ["b", "c"] {
+        solo.join(name);
+    }
+    for (child, names) in [("z", &["b"][..]), ("y", &["b", "c"]), ("x", &[])] {
+        solo.start(spec(child)).unwrap();
+        for name in names {
+            solo.report(name, child, ReportPhase::Running);
+        }
+    }
+    let expected = [(boot("b"), vec![id("y"), id("z")]), (boot("c"), vec![id("y")])];
+    assert_eq!(solo.node.children.by_reporter(), expected.into());
+}
+
+#[test]
+fn new_owner_is_told_to_observers_only_of_a_child_that_waits_for_it() {
+    let mut solo = Solo::new();
+    solo.join("b");
+    let children: Vec<_> = (0..60).map(|number| format!("child/{number}")).collect();
+    for child in &children {
+        solo.start(spec(child)).unwrap();
+    }
+    let is_of = |solo: &Solo, child: &str, name| {
+        solo.node.inspect().owner(&id(child)).is_some_and(|owner| owner.boot == boot(name))
+    };
+    let others: Vec<_> = children.iter().filter(|child| is_of(&solo, child, "b")).collect();
+    let (running, waiting) = others.split_at(others.len() / 2);
+    for child in running {
+        solo.report("b", child, ReportPhase::Running);
+    }
+    solo.events.clear();
+    solo.join("c");
+    for (children, is_told) in [(running, false), (waiting, true)] {
+        let taken = id(children.iter().find(|child| is_of(&solo, child, "c")).unwrap());
+        let now = Event::Child(solo.node.inspect().child(&taken).unwrap());
+        assert_eq!(solo.events.contains(&now), is_told, "{now:?}");
+    }
+}
+
+#[test]
+fn change_that_was_not_asked_for_before_the_next_input_is_told_as_it_was() {
+    let mut solo = Solo::new();
+    solo.start(spec("a")).unwrap();
+    solo.events.clear();
+    let run = solo.run_of("a");
+    let states = ["here", "there"].map(|endpoint| {
+        let endpoint = Some(endpoint.to_owned());
+        solo.node.handle(solo.now, Input::ChildReady { child: id("a"), run, endpoint });
+        Event::Child(solo.node.inspect().child(&id("a")).unwrap())
+    });
+    solo.drain();
+    solo.events.retain(|it| matches!(it, Event::Child(_)));
+    assert_ne!(states[0], states[1]);
+    assert_eq!(solo.events, states);
+}

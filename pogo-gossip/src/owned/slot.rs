@@ -1,0 +1,134 @@
+//! An owned record as a replica holds it. Every peer has one for every child, so the usual one is a single row that
+//! points to nothing of its own.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use pogo_core::{
+    id::{BootId, Scope},
+    record::Key,
+};
+
+use super::{Change, OwnedKey, Proof, log::Sort};
+
+/// The longest value that lies in its row; the report of a calm child has 41 bytes or fewer.
+const SHORT: usize = 46;
+
+/// Whose record it is.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Member {
+    pub(super) scope: Scope,
+    pub(super) boot: BootId,
+}
+
+/// An [`OwnedKey`] that shares its member with others, and is ordered as that is.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct SlotKey {
+    pub(super) member: Arc<Member>,
+    pub(super) key: Option<Key>,
+}
+
+impl SlotKey {
+    pub(super) fn to_key(&self) -> OwnedKey {
+        OwnedKey { scope: self.member.scope.clone(), boot: self.member.boot, key: self.key.clone() }
+    }
+}
+
+/// Makes keys of which those that follow each other share their member.
+#[derive(Debug, Default)]
+pub(super) struct SlotKeys(Option<Arc<Member>>);
+
+impl SlotKeys {
+    pub(super) fn make(&mut self, OwnedKey { scope, boot, key }: OwnedKey) -> SlotKey {
+        let member = Member { scope, boot };
+        self.0.take_if(|last| **last != member);
+        SlotKey { member: Arc::clone(self.0.get_or_insert_with(|| Arc::new(member))), key }
+    }
+}
+
+/// A record or its removal.
+#[derive(Debug)]
+pub(super) struct Slot {
+    /// The number of its last change.
+    pub(super) number: u64,
+    value: Option<Value>,
+    pub(super) proof: Option<Proof>,
+}
+
+#[derive(Debug)]
+enum Value {
+    Short { len: u8, bytes: [u8; SHORT] },
+    Long(Bytes),
+}
+
+impl Value {
+    fn new(value: &Bytes) -> Self {
+        let mut bytes = [0; SHORT];
+        let (Some(room), Ok(len)) = (bytes.get_mut(..value.len()), u8::try_from(value.len()))
+        else {
+            return Self::Long(value.clone());
+        };
+        room.copy_from_slice(value);
+        Self::Short { len, bytes }
+    }
+}
+
+impl Slot {
+    pub(super) fn new(number: u64, value: Option<&Bytes>, proof: Option<Proof>) -> Self {
+        Self { number, value: value.map(Value::new), proof }
+    }
+
+    pub(super) const fn sort(&self) -> Sort {
+        if self.value.is_some() { Sort::Present } else { Sort::Removed }
+    }
+
+    pub(super) fn value(&self) -> Option<&[u8]> {
+        match self.value.as_ref()? {
+            Value::Short { len, bytes } => bytes.get(..usize::from(*len)),
+            Value::Long(bytes) => Some(bytes),
+        }
+    }
+
+    pub(super) fn to_value(&self) -> Option<Bytes> {
+        match self.value.as_ref()? {
+            Value::Short { .. } => self.value().map(Bytes::copy_from_slice),
+            Value::Long(bytes) => Some(bytes.clone()),
+        }
+    }
+
+    pub(super) fn to_change(&self, key: Option<Key>) -> Change {
+        Change { key, number: self.number, value: self.to_value(), proof: self.proof.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn value_of_any_length_comes_back_and_only_a_long_one_is_held_on_to() {
+        for len in 0..600 {
+            let value: Bytes = (1..=255).cycle().take(len).collect();
+            let slot = Slot::new(1, Some(&value), None);
+            assert_eq!(len == 0 || value.is_unique(), len <= SHORT, "{len}");
+            assert_eq!((slot.value(), slot.sort()), (Some(&value[..]), Sort::Present));
+            assert_eq!(slot.to_value(), Some(value));
+        }
+        assert!(size_of::<(SlotKey, Slot)>() <= 96);
+    }
+
+    #[test]
+    fn keys_come_back_in_their_order_and_share_only_an_equal_member() {
+        let keys = [("a", 1, None), ("a", 1, Some("k")), ("a", 2, None), ("b", 2, None)];
+        let keys = keys.map(|(scope, boot, key)| OwnedKey {
+            scope: Scope::new(scope).unwrap(),
+            boot: BootId::from_random(boot),
+            key: key.map(Key::new),
+        });
+        let mut maker = SlotKeys::default();
+        let made = keys.clone().map(|key| maker.make(key));
+        assert_eq!(made.each_ref().map(SlotKey::to_key), keys);
+        assert!(keys.is_sorted() && made.is_sorted());
+        assert!(Arc::ptr_eq(&made[0].member, &made[1].member));
+    }
+}
