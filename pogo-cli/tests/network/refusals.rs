@@ -225,6 +225,33 @@ fn killed_member_is_noticed_at_once() {
     assert!(took < Duration::from_secs(3), "{took:?}");
 }
 
+/// A counter of the system of this thread's machine.
+fn counted(protocol: &str, name: &str) -> u64 {
+    let table = fs::read_to_string("/proc/thread-self/net/snmp").expect("the counters");
+    let mut rows = table.lines().filter(|it| it.starts_with(protocol)).map(str::split_whitespace);
+    let (names, values) = (rows.next().expect("names"), rows.next().expect("values"));
+    let (_, value) = names.zip(values).find(|it| it.0 == name).expect("that counter");
+    value.parse().expect("a number")
+}
+
+/// A machine refuses only a few datagrams in a row, and the next death there is proven by one of those.
+#[test]
+fn seed_and_member_that_are_down_are_dialled_without_a_datagram() {
+    let mut trio = Trio::new(Lan::new(3), PORT, "local");
+    trio.agents[2].process.kill().expect("it runs");
+    trio.runs_all_on(&[0, 1]);
+    let machine = trio.lan.machine(2);
+    let refused = || machine.inside(|| (counted("Tcp:", "OutRsts"), counted("Udp:", "NoPorts")));
+    let mut since = refused();
+    eventually("30 streams in a row are refused, and no datagram", WITHIN, || {
+        let (streams, datagrams) = refused();
+        if datagrams > since.1 {
+            since = (streams, datagrams);
+        }
+        if streams >= since.0 + 30 { Ok(()) } else { Err((streams, datagrams)) }
+    });
+}
+
 /// Something in front of an agent that passes on streams, and no datagrams.
 struct Proxy {
     at: SocketAddr,

@@ -3,6 +3,9 @@
 //! A firewall or a proxy that is down refuses streams for a process that lives. So a port for datagrams
 //! is tried as well: the system of a killed process says within microseconds that nobody listens there
 //! either. An answer, or silence, says that this may be no death.
+//!
+//! A system says that only so often: Linux six times in a row to one machine, then once a second. Each
+//! knock that can prove nothing takes the answer from one that could.
 
 use std::{
     io,

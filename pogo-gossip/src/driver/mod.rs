@@ -105,6 +105,12 @@ pub trait Network: Debug + Sized + 'static {
     /// Makes a link, or says why there is none.
     fn dial(&mut self, target: Target<Self::Address>);
 
+    /// Dials a peer whose death a refusal may prove. A network may spare itself that proof in other
+    /// dials of peers, and then calls none of those refused.
+    fn check_on(&mut self, peer: Self::Address) {
+        self.dial(Target::Peer(peer));
+    }
+
     /// Queues a message; a link that cannot take it closes.
     fn send(&mut self, link: LinkId, message: &Message<Self::Address>);
 

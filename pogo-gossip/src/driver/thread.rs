@@ -31,7 +31,7 @@ use super::{ContactBoard, Network, Opened, Settings, alarm::Alarm, random};
 use crate::{
     LOG,
     data::{FolderError, Keeper, Turn},
-    engine::{CallId, Engine, Input, Output, SessionId},
+    engine::{CallId, Engine, Input, Output, SessionId, Target},
     peer::PeerId,
     shared::SharedStore,
 };
@@ -406,6 +406,9 @@ impl<N: Network> Driver<N> {
     fn carry_out(&mut self, output: Output<N::Address>) {
         match output {
             Output::Datagram { to, packet } => self.network.send_datagram(to, &packet),
+            Output::Dial(Target::Peer(addr)) if self.engine.heeds_refusal_at(&addr) => {
+                self.network.check_on(addr);
+            }
             Output::Dial(target) => self.network.dial(target),
             Output::Send { link, message } => self.network.send(link, &message),
             Output::Close(link) => self.network.close(link),

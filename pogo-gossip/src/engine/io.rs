@@ -67,8 +67,8 @@ pub enum Target<A = SocketAddr> {
 /// Why a dial made no link.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {
-    /// Nobody listens there, neither for streams nor for datagrams: where a link has just closed
-    /// and nobody else hears that peer, the proof of its death.
+    /// Nobody listens there. Of a peer's address this is said only where it holds for datagrams as for
+    /// streams: where a link has just closed and nobody else hears that peer, it proves its death.
     #[error("nobody listens there")]
     Refused,
     /// There is a link to everybody who may be found there.

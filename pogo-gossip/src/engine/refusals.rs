@@ -53,16 +53,26 @@ impl<A: Address> Engine<A> {
         };
     }
 
+    /// Whether a refusal at this address may prove a death.
+    pub fn heeds_refusal_at(&self, addr: &A) -> bool {
+        self.unlinked_at(addr).any(|peer| self.dies_of_refusal(peer))
+    }
+
+    /// Who is held to live at this address, and has no link.
+    fn unlinked_at(&self, addr: &A) -> impl Iterator<Item = PeerId> {
+        let living = self.swim.peers().filter(move |it| it.addr == *addr && it.life < Life::Dead);
+        living.map(|it| it.peer).filter(|peer| self.links.to(*peer).is_none())
+    }
+
+    fn dies_of_refusal(&self, peer: PeerId) -> bool {
+        self.config.timing.refusal_is_death && !self.refusals.fronted.contains(&peer)
+    }
+
     /// A dial of this address made no link.
     pub(super) fn on_missed(&mut self, addr: &A, refused: bool) {
-        let living = self.swim.peers().filter(|it| it.addr == *addr && it.life < Life::Dead);
-        let living = living.map(|it| it.peer).filter(|peer| self.links.to(*peer).is_none());
-        let living: Vec<PeerId> = living.collect();
+        let living: Vec<PeerId> = self.unlinked_at(addr).collect();
         for peer in living {
-            let is_deserted = refused
-                && self.config.timing.refusal_is_death
-                && !self.refusals.fronted.contains(&peer);
-            if is_deserted {
+            if refused && self.dies_of_refusal(peer) {
                 self.on_refused(peer);
             } else {
                 self.refusals.refused.remove(&peer);

@@ -160,6 +160,23 @@ fn worse(one: Option<DialError>, other: DialError) -> DialError {
     }
 }
 
+/// Makes a stream to a peer. That is refused only where it `knocks`, and nobody takes datagrams either.
+pub(super) async fn dial_peer(
+    to: SocketAddr,
+    realm: &Realm,
+    patience: Patience,
+    knocks: bool,
+) -> Result<Proved, DialError> {
+    match dial(to, realm, patience).await {
+        Err(DialError::Refused) => {}
+        dialled => return dialled,
+    }
+    if knocks && within(patience.connect, is_deserted(to, realm)).await.unwrap_or(false) {
+        return Err(DialError::Refused);
+    }
+    Err(DialError::Unreachable(format!("{to}: streams are refused")))
+}
+
 /// Makes a stream to one address.
 pub(super) async fn dial(
     to: SocketAddr,
@@ -171,12 +188,7 @@ pub(super) async fn dial(
         Ok(tcp) if is_oneself(&tcp) => return Err(DialError::Refused),
         Ok(tcp) => tcp,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            let is_deserted = within(patience.connect, is_deserted(to, realm)).await;
-            return Err(if is_deserted.unwrap_or(false) {
-                DialError::Refused
-            } else {
-                unreachable(error.to_string())
-            });
+            return Err(DialError::Refused);
         }
         Err(error) => return Err(unreachable(error.to_string())),
     };

@@ -21,7 +21,7 @@ use tokio::{
 };
 
 use super::{
-    accept::{Call, Door, dial},
+    accept::{Call, Door, dial_peer},
     bind::{Bound, SECOND_NAME_SERVER},
     moves::Whereabouts,
     open::{Gauges, open},
@@ -173,20 +173,8 @@ impl Network for Sockets {
     }
 
     fn dial(&mut self, target: Target) {
-        while self.calls.try_join_next().is_some() {}
         match target {
-            Target::Peer(addr) => {
-                let (realm, patience) = (Arc::clone(&self.realm), self.patience);
-                let arrivals = self.shared.arrivals.clone();
-                self.calls.spawn(async move {
-                    let arrival = match dial(addr, &realm, patience).await {
-                        Ok(stream) => Arrival::made(target, stream),
-                        Err(error) => Arrival::DialFailed { target, error },
-                    };
-                    // Nobody listens any more where that fails.
-                    drop(arrivals.send(arrival));
-                });
-            }
+            Target::Peer(addr) => self.dial_peer(addr, false),
             Target::Seed(seed) => {
                 if let Err(why) = self.dial_seed(seed) {
                     let error = DialError::Unreachable(why.to_owned());
@@ -194,6 +182,10 @@ impl Network for Sockets {
                 }
             }
         }
+    }
+
+    fn check_on(&mut self, peer: SocketAddr) {
+        self.dial_peer(peer, true);
     }
 
     fn send(&mut self, link: LinkId, message: &Message) {
@@ -346,6 +338,24 @@ impl Sockets {
         }
     }
 
+    fn spawn_call(&mut self, call: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+        while self.calls.try_join_next().is_some() {}
+        self.calls.spawn(call)
+    }
+
+    fn dial_peer(&mut self, addr: SocketAddr, knocks: bool) {
+        let (realm, patience) = (Arc::clone(&self.realm), self.patience);
+        let (target, arrivals) = (Target::Peer(addr), self.shared.arrivals.clone());
+        self.spawn_call(async move {
+            let arrival = match dial_peer(addr, &realm, patience, knocks).await {
+                Ok(stream) => Arrival::made(target, stream),
+                Err(error) => Arrival::DialFailed { target, error },
+            };
+            // Nobody listens any more where that fails.
+            drop(arrivals.send(arrival));
+        });
+    }
+
     /// Dials everybody whom a seed's name stands for. Whoever answers before the last does so as a
     /// peer at its address. A look-up that takes long is told as a failure, and goes on.
     fn dial_seed(&mut self, seed: usize) -> Result<(), &'static str> {
@@ -360,7 +370,7 @@ impl Sockets {
         let (target, arrivals) = (Target::Seed(seed), self.shared.arrivals.clone());
         // Nobody listens any more where that fails.
         let tell = move |arrival| drop(arrivals.send(arrival));
-        let handle = self.calls.spawn(async move {
+        let handle = self.spawn_call(async move {
             let answered = |addr, stream, is_last| {
                 let dialled = if is_last { target } else { Target::Peer(addr) };
                 tell(Arrival::made(dialled, stream));

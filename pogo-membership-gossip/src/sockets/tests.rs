@@ -106,7 +106,7 @@ impl Peer {
     }
 
     async fn dial_error(&mut self, to: SocketAddr) -> DialError {
-        self.network.dial(Target::Peer(to));
+        self.network.check_on(to);
         let input = self.next().await;
         let Input::DialFailed { target, error } = input else { panic!("no error: {input:?}") };
         assert_eq!(target, Target::Peer(to));
@@ -263,6 +263,19 @@ async fn end_of_a_peer_is_one_link_down_and_a_refused_dial() {
     assert_eq!(one.dial_error(addr).await, DialError::Refused);
     one.network.send(here, &put(1));
     assert!(one.network.poll().is_none(), "a link goes down once");
+}
+
+/// The peer may have come to life for the engine while it was dialled.
+#[tokio::test]
+async fn refused_stream_without_a_knock_proves_nothing() {
+    let mut one = peer().await;
+    let closed = TcpListener::bind(loopback(0)).await.unwrap().local_addr().unwrap();
+    one.network.dial(Target::Peer(closed));
+    let input = one.next().await;
+    assert!(
+        matches!(input, Input::DialFailed { error: DialError::Unreachable(_), .. }),
+        "{input:?}"
+    );
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use pogo_core::membership::{Stream, Switchboard};
 use pogo_net::stream::Sealed;
 
-use super::{accept::dial, network::Patience};
+use super::{accept::dial_peer, network::Patience};
 use crate::{driver, wire::Realm};
 
 /// The way to other members, and from them.
@@ -22,7 +22,7 @@ impl driver::Ways<SocketAddr> for Ways {
     fn open(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Stream>> {
         let (realm, patience) = (self.realm.clone(), self.patience);
         async move {
-            let proved = dial(to, &realm, patience).await.map_err(io::Error::other)?;
+            let proved = dial_peer(to, &realm, patience, false).await.map_err(io::Error::other)?;
             Ok(Box::new(Sealed::new(proved)) as Stream)
         }
         .boxed()
