@@ -40,6 +40,7 @@ the last six need nothing else. 'network' needs Linux and iproute2, iptables, op
 where the kernel keeps users from making namespaces. 'stores' and 'containers' need Linux and a Docker daemon that
 answers to you; with POGO_ETCD=process the servers of 'stores' are processes of this machine: etcd, etcdctl and Redis
 are needed instead. 'browser' needs Chromium, 'api' Python, 'counts' valgrind.
+A program of tests that runs for longer than POGO_TEST_LIMIT (20m) is ended and fails, where the system has timeout(1).
 No stage is ever skipped: to do without one, name the others.
 TEXT
 }
@@ -287,27 +288,41 @@ stage_pure() {
     echo "figures: pogo-core builds without its runtime"
 }
 
-# Adds up the closing lines of the test binaries in the log of stage $1; no test at all is a failure.
+# Runs a `cargo test`. A program of tests that hangs is ended and fails, and the others go on.
+run_tests() {
+    local host
+    if command -v timeout >/dev/null; then
+        host=$(rustc --print host-tuple | tr 'a-z.-' 'A-Z__')
+        local -x "CARGO_TARGET_${host}_RUNNER=timeout --foreground --verbose --signal=KILL ${POGO_TEST_LIMIT:-20m}"
+    fi
+    # A pipe only for who watches: its reader waits for every process that a test has left behind.
+    if [[ $verbose -eq 1 ]]; then "$@" 2>&1 | tee -a "$results"; else "$@" >>"$results" 2>&1; fi || broken_run=1
+}
+
+# Adds up the closing lines of the programs that `run_tests` has run in this stage; no test at all is a failure.
 count_tests() {
     local passed=0 failed=0 p f
+    if [[ $verbose -eq 0 ]]; then cat "$results"; fi
+    # Once more at the end, which is shown of a stage that fails.
+    if grep -ao 'timeout: sending signal.*' "$results"; then grep -ao 'test [^ ]* has been running.*' "$results" || true; fi
     while read -r p f; do
         passed=$((passed + p))
         failed=$((failed + f))
-    done < <(sed -nE 's/^test result: .* ([0-9]+) passed; ([0-9]+) failed.*/\1 \2/p' "$logs/$1.cargo")
+    done < <(sed -nE 's/^test result: .* ([0-9]+) passed; ([0-9]+) failed.*/\1 \2/p' "$results")
     echo "figures: $passed passed, $failed failed"
-    [[ $passed -gt 0 && $failed -eq 0 ]]
+    [[ $passed -gt 0 && $failed -eq 0 && -z ${broken_run:-} ]]
 }
 
 stage_test() {
     # Tests run the examples as programs; `cargo test --examples` would build them as tests.
     cargo build --locked --quiet --workspace --examples
-    cargo test --locked --quiet --workspace --no-fail-fast --lib --bins --tests 2>&1 | tee "$logs/test.cargo" || broken_run=1
-    count_tests test && [[ -z ${broken_run:-} ]]
+    run_tests cargo test --locked --quiet --workspace --no-fail-fast --lib --bins --tests
+    count_tests
 }
 
 stage_doctest() {
-    cargo test --locked --quiet --workspace --no-fail-fast --doc 2>&1 | tee "$logs/doctest.cargo" || broken_run=1
-    count_tests doctest && [[ -z ${broken_run:-} ]]
+    run_tests cargo test --locked --quiet --workspace --no-fail-fast --doc
+    count_tests
 }
 
 stage_doc() {
@@ -401,11 +416,9 @@ stage_network() {
     cargo test --locked --quiet --workspace --test network --no-run
     cargo build --locked --quiet --workspace --example counting_member --features pogo-cli/full
     # They wait most of their time, so all at once; but the 500 programs need the machine for themselves.
-    as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture --test-threads=8 --skip compose --skip scripts:: 2>&1 |
-        tee "$logs/network.cargo" || broken_run=1
-    as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture scripts:: 2>&1 |
-        tee -a "$logs/network.cargo" || broken_run=1
-    count_tests network && [[ -z ${broken_run:-} ]]
+    run_tests as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture --test-threads=8 --skip compose --skip scripts::
+    run_tests as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture scripts::
+    count_tests
 }
 
 stage_stores() {
@@ -421,9 +434,8 @@ stage_stores() {
     fi
     # Some of them run the examples as programs, and the program with every backend.
     cargo build --locked --quiet --workspace --examples --bin pogo --features pogo-cli/full
-    cargo test --locked --quiet --workspace --test stores -- --nocapture --test-threads=4 "${left_out[@]}" 2>&1 |
-        tee "$logs/stores.cargo" || broken_run=1
-    count_tests stores && [[ -z ${broken_run:-} ]]
+    run_tests cargo test --locked --quiet --workspace --test stores -- --nocapture --test-threads=4 "${left_out[@]}"
+    count_tests
 }
 
 stage_containers() {
@@ -431,9 +443,8 @@ stage_containers() {
     scripts/image.sh
     echo "the image took $((SECONDS - began))s"
     debian_package_runs
-    cargo test --locked --quiet --workspace --test network -- --nocapture compose 2>&1 |
-        tee "$logs/containers.cargo" || broken_run=1
-    count_tests containers && [[ -z ${broken_run:-} ]]
+    run_tests cargo test --locked --quiet --workspace --test network -- --nocapture compose
+    count_tests
 }
 
 # The program that is in the image, as systems of this family install it.
@@ -448,9 +459,8 @@ debian_package_runs() {
 }
 
 stage_browser() {
-    cargo test --locked --quiet --workspace --test browser -- --nocapture --test-threads=1 2>&1 |
-        tee "$logs/browser.cargo" || broken_run=1
-    count_tests browser && [[ -z ${broken_run:-} ]]
+    run_tests cargo test --locked --quiet --workspace --test browser -- --nocapture --test-threads=1
+    count_tests
 }
 
 # Asks an agent of its own, which must live on and never answer that the fault is its own.
@@ -494,7 +504,8 @@ number_in() {
 
 # A plain call in a subshell: inside `if` or `||` bash would ignore the stage's errors but the last.
 run_stage() {
-    local stage=$1 log="$logs/$1.log" began=$SECONDS status
+    local stage=$1 log="$logs/$1.log" results="$logs/$1.cargo" began=$SECONDS status
+    rm -f "$results"
     printf '%-11s ' "$stage"
     set +e
     if [[ $verbose -eq 1 ]]; then

@@ -106,14 +106,22 @@ impl Agent {
         Answer { status, body: body.to_owned() }
     }
 
-    /// The server-sent events of a path.
+    /// The server-sent events of a path. It waits for the first, so all that is done from then on is told as it happens.
     pub(crate) fn open(&self, path: &str) -> impl Iterator<Item = Value> + use<> {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(WITHIN)).unwrap();
         let head = format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.address);
         stream.write_all(head.as_bytes()).unwrap();
         let lines = BufReader::new(stream).lines().map_while(Result::ok);
-        lines.filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok())
+        let mut last = Instant::now();
+        let mut events = lines.filter_map(move |line| {
+            // Signs of life keep a read from ever timing out.
+            assert!(last.elapsed() < 2 * WITHIN, "no event comes");
+            let event = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
+            last = Instant::now();
+            Some(event)
+        });
+        std::iter::once(events.next().unwrap()).chain(events)
     }
 
     /// Starts a child with the rest of its spec, and waits until it runs.

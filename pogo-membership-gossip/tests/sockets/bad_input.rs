@@ -92,7 +92,7 @@ async fn garbage_is_counted_and_the_cluster_works_on() {
 #[tokio::test]
 async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     let mut one = Member::join(keyed(), "one").await;
-    let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let tcp = TcpListener::bind(free_address()).await.unwrap();
     let addr = tcp.local_addr().unwrap();
     let udp = UdpSocket::bind(addr).await.unwrap();
     // The others reach it through the proxy alone.

@@ -59,7 +59,7 @@ impl Relays {
     /// A relay for a member: the address to listen on, and the one to advertise.
     pub(super) async fn add(&self, member: &MemberName) -> io::Result<(SocketAddr, SocketAddr)> {
         let bound = free_address();
-        let streams = TcpListener::bind("127.0.0.1:0").await?;
+        let streams = TcpListener::bind(free_address()).await?;
         let advertised = streams.local_addr()?;
         let datagrams = Arc::new(UdpSocket::bind(advertised).await?);
         let place = Place { member: member.clone(), bound, datagrams };
@@ -218,7 +218,8 @@ fn encoded(addr: SocketAddr) -> Vec<u8> {
     bytes
 }
 
-/// An address that nobody listens on, below those which the system hands out by itself.
+/// An address that nobody listens on, below those which the system hands out by itself. One that it hands out for
+/// streams may be taken for datagrams.
 pub(super) fn free_address() -> SocketAddr {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let offset = u16::try_from(std::process::id() % 10_000).unwrap();
