@@ -63,6 +63,7 @@ pub(super) async fn open(
     let Settings { config, cluster } = settings;
     let key = hold_key(&config).await.map_err(|error| misconfigured(error.to_string()))?;
     let me = Identity::of(&key.keypair).map_err(|error| misconfigured(error.to_string()))?;
+    gather_entropy();
     let counters = Arc::new(Counters::default());
     let mut swarm = swarm(&key, &config, &counters)?;
     for addr in &config.listen {
@@ -87,6 +88,13 @@ pub(super) async fn open(
     let (told, ways) = (network.places.told.subscribe(), Arc::clone(&network.ways));
     network.spawn(Arc::clone(&ways).keep());
     Ok(Opened { network, engine, gauges: Gauges { identity: me, told, counters, ways } })
+}
+
+/// The first random number of TLS takes tens of milliseconds of a processor, which a busy machine stretches
+/// to seconds. Left to the first dial over QUIC, it would silence this peer just when it looks for others.
+fn gather_entropy() {
+    // Where that fails, so does the dial, and says why.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().secure_random.fill(&mut [0]);
 }
 
 async fn hold_key(config: &Libp2pConfig) -> Result<PeerKey, PeerKeyError> {
