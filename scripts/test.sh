@@ -304,6 +304,7 @@ count_tests() {
     local passed=0 failed=0 p f
     if [[ $verbose -eq 0 ]]; then cat "$results"; fi
     # Once more at the end, which is shown of a stage that fails.
+    grep -a -m 8 -A 12 'panicked at' "$results" | cut -c -400 || true
     if grep -ao 'timeout: sending signal.*' "$results"; then grep -ao 'test [^ ]* has been running.*' "$results" || true; fi
     while read -r p f; do
         passed=$((passed + p))
@@ -415,8 +416,9 @@ stage_network() {
     # The whole workspace, here and below: a package alone would be built again with other features.
     cargo test --locked --quiet --workspace --test network --no-run
     cargo build --locked --quiet --workspace --example counting_member --features pogo-cli/full
-    # They wait most of their time, so all at once; but the 500 programs need the machine for themselves.
-    run_tests as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture --test-threads=8 --skip compose --skip scripts::
+    # They wait most of their time, so many at once; but divisions are held to times, and the 500 programs need the machine.
+    run_tests as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture --test-threads=8 --skip compose --skip netsplit:: --skip scripts::
+    run_tests as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture --test-threads=3 netsplit::
     run_tests as_root_of_a_network cargo test --locked --quiet --workspace --test network -- --nocapture scripts::
     count_tests
 }

@@ -21,7 +21,7 @@ const WITHIN: Duration = Duration::from_secs(60);
 #[test]
 fn each_due_time_is_run_once_however_many_agents_die() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut cluster = Cluster::new(folder.path());
+    let mut cluster = Cluster::new(folder.path(), "local");
     cluster.meet();
     let log = folder.path().join("rounds");
     let env = json!({"LOG": log});

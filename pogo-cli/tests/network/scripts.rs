@@ -42,7 +42,7 @@ const SCRIPT: &str = r#"
 exec 2> /dev/null
 tell() { read now rest < /proc/uptime; echo "$now $$ $*" >> "$LOG"; }
 exec 9>> "$LOG.lock"
-flock -n 9 || tell twice
+flock -n 9 || tell twice "(flock: $?)"
 tell begin
 trap 'tell end; exit 0' TERM
 sleep 600 &
@@ -53,6 +53,7 @@ while :; do sleep 10 & wait $!; tell alive; done
 pub(crate) struct Cluster {
     machine: Namespace,
     folder: PathBuf,
+    preset: &'static str,
     pub(crate) agents: BTreeMap<u16, Agent>,
 }
 
@@ -61,10 +62,14 @@ fn interface(at: u16) -> Interface {
 }
 
 impl Cluster {
-    pub(crate) fn new(folder: &Path) -> Self {
+    pub(crate) fn new(folder: &Path, preset: &'static str) -> Self {
         fs::write(folder.join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n").expect("a file");
-        let mut cluster =
-            Self { machine: Namespace::new(), folder: folder.to_owned(), agents: BTreeMap::new() };
+        let mut cluster = Self {
+            machine: Namespace::new(),
+            folder: folder.to_owned(),
+            preset,
+            agents: BTreeMap::new(),
+        };
         (0..AGENTS).for_each(|at| cluster.start(at));
         cluster
     }
@@ -72,7 +77,12 @@ impl Cluster {
     pub(crate) fn start(&mut self, at: u16) {
         let port = |at| 7946 + at;
         let seeds: Vec<_> = (0..AGENTS).map(|at| format!("127.0.0.1:{}", port(at))).collect();
-        let url = format!("gossip://127.0.0.1:{}?seeds={}&preset=local", port(at), seeds.join(","));
+        let url = format!(
+            "gossip://127.0.0.1:{}?seeds={}&preset={}",
+            port(at),
+            seeds.join(","),
+            self.preset
+        );
         let config = self.folder.join("pogo.toml").display().to_string();
         let http = interface(at).address.to_string();
         let (name, args) = (format!("m{at}"), ["--config", &config, "--http", &http]);
@@ -175,7 +185,9 @@ fn holders(folder: &Path) -> Vec<String> {
 #[test]
 fn scripts_of_killed_agents_run_once_each_and_nothing_of_them_is_left() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut cluster = Cluster::new(folder.path());
+    // Hundreds of programs that begin at once keep an agent from its processor. One that is held to be dead for
+    // that has its children run twice, as in any division; a killed one is noticed at once with every preset.
+    let mut cluster = Cluster::new(folder.path(), "lan");
     cluster.meet();
     let spec = |script| {
         let env = json!({"LOG": cluster.log(script)});
