@@ -155,7 +155,8 @@ impl Node {
             call.others = [tcp, quic, relayed].into_iter().filter(|it| !it.is_empty()).collect();
         }
         // It may have been quicker.
-        let begun = self.connections.iter().find(|(_, it)| it.is_new && it.peer == peer);
+        let begun =
+            self.connections.iter().find(|(_, it)| it.is_new && !it.is_stalled && it.peer == peer);
         if let Some(connection) = begun.map(|(connection, _)| *connection) {
             self.calls.wait_for(number, connection);
         }
@@ -262,6 +263,20 @@ impl Node {
             call.miss(DialError::Unreachable(format!("no answer within {within} ms")));
         }
         self.go_on(number);
+    }
+
+    /// A division may have cut a greeting short. The peer is dialled anew, or it would stay away for as long
+    /// as a greeting may take; one that still ends makes a link, too.
+    pub(super) fn on_stalled(&mut self, connection: ConnectionId) {
+        let Some(there) = self.connections.get_mut(&connection).filter(|it| it.is_new) else {
+            return;
+        };
+        there.is_stalled = true;
+        let call = self.calls.by_connection.get(&connection).and_then(|it| self.calls.all.get(it));
+        if call.is_some_and(|it| matches!(it.target, Some(Target::Peer(_)))) {
+            let why = format!("{}: the greeting does not end", there.addr);
+            self.on_no_link(connection, DialError::Unreachable(why));
+        }
     }
 
     /// Tries what is left to try, or tells the engine what came of it.

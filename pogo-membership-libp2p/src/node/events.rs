@@ -97,7 +97,9 @@ impl Node {
         if let Some(ip) = addr.ip_addr().filter(|_| !is_relayed) {
             self.book.met_at(peer, ip);
         }
-        self.connections.insert(connection, Connection { peer, is_new: true, addr, is_relayed });
+        let there = Connection { peer, is_new: true, is_stalled: false, addr, is_relayed };
+        self.connections.insert(connection, there);
+        self.later(self.patience * 2, Arrival::Stalled(connection));
         self.later(GREETING * 2, Arrival::Overdue(connection));
     }
 

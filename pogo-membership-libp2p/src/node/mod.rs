@@ -75,6 +75,8 @@ pub(crate) enum Arrival {
     Late(u64),
     /// Whether nobody is left where a dialled peer was.
     Home { number: u64, is_deserted: bool },
+    /// A connection has had the time that a greeting takes where nothing is lost.
+    Stalled(ConnectionId),
     /// A connection has not said in time that it belongs here.
     Overdue(ConnectionId),
     /// There was time enough for a direct link to take the place of this one.
@@ -139,6 +141,8 @@ struct Connection {
     peer: Identity,
     /// Whether it may still become a link.
     is_new: bool,
+    /// Whether its greeting takes so long that no dial of its peer waits for it.
+    is_stalled: bool,
     /// Where the other end is, without its id.
     addr: Multiaddr,
     is_relayed: bool,
@@ -298,6 +302,7 @@ impl Node {
             Arrival::Hurry(number) => self.on_hurry(number),
             Arrival::Late(number) => self.on_late(number),
             Arrival::Home { number, is_deserted } => self.on_home(number, is_deserted),
+            Arrival::Stalled(connection) => self.on_stalled(connection),
             Arrival::Overdue(connection) => self.on_overdue(connection),
             Arrival::Replaced(link) => self.on_replaced(link),
             Arrival::Alone(number) => self.on_alone(number),

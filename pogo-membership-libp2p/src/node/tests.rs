@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::StreamExt;
 use pogo_core::{
     id::{BootId, ClusterName, MemberName, Scope},
     membership::{Join, MemberMetadata, Membership, NameChoice, Session},
@@ -53,7 +54,10 @@ struct Rogue {
 
 impl Rogue {
     async fn new(seed: &Libp2pMembership) -> Self {
-        let config = loopback().bootstrap(&seed.endpoints()[0].addresses).unwrap();
+        Self::open(loopback().bootstrap(&seed.endpoints()[0].addresses).unwrap()).await
+    }
+
+    async fn open(config: Libp2pConfig) -> Self {
         let settings = Settings { config, cluster: ClusterName::new("pogo").unwrap() };
         let Opened { network, engine, gauges } =
             Node::open(settings, PeerId::from_random(7)).await.unwrap();
@@ -117,4 +121,27 @@ async fn forged_records_cost_the_forger_its_link_and_harm_nobody() {
     assert!(traffic(&one).links >= 1, "the link to the other member stands");
     let addresses = session.presence.addresses().await;
     assert!(addresses.iter().any(|(_, it)| *it == victim.to_string()), "{addresses:?}");
+}
+
+#[tokio::test]
+async fn dials_of_a_peer_do_not_wait_out_a_greeting_that_was_cut_short() {
+    let Rogue { network: mute, me: peer, .. } = Rogue::open(loopback()).await;
+    let ways = mute.swarm.listeners().cloned().collect();
+    // It keeps each stream, and says nothing on it.
+    tokio::spawn(mute.swarm.collect::<Vec<_>>());
+    let mut caller = Rogue::open(loopback()).await;
+    let number = caller.network.calls.begin(None);
+    caller.network.try_peer(number, peer, ways);
+    while caller.network.connections.is_empty() {
+        timeout(LONG, caller.network.ready()).await.unwrap();
+    }
+    // Nobody else waits for that connection.
+    caller.network.calls = super::Calls::default();
+
+    for _ in 0..2 {
+        caller.network.dial(Target::Peer(peer));
+        caller.hears(|input| matches!(input, Input::DialFailed { .. }).then_some(())).await;
+        assert_eq!(caller.network.shared.counters.read().late_handshakes, 0);
+        assert_eq!(caller.network.connections.len(), 1, "the greeting may still end");
+    }
 }
