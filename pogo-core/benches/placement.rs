@@ -6,7 +6,7 @@ use criterion::{BenchmarkId, Criterion, Throughput};
 
 use pogo_core::{
     id::{IdError, MemberName},
-    placement::{Candidate, ChildKey, Lanes, MemberKey, owner, precedes, score},
+    placement::{Candidate, ChildKey, Keys, Lanes, MemberKey, RoughScore, owner, precedes, score},
 };
 
 const JOIN_CHILDREN: u64 = 1_000_000;
@@ -71,12 +71,13 @@ fn join_of_one_member(criterion: &mut Criterion) -> Result<(), IdError> {
 /// The same among 1,000 members as a node does it, with each set of instructions that this processor has.
 fn in_bulk(criterion: &mut Criterion) -> Result<(), IdError> {
     let mut group = criterion.benchmark_group("bulk");
-    let members: Vec<_> = candidates(&names(1_000)?, 1).iter().map(Candidate::key).collect();
+    let listed: Vec<_> = candidates(&names(1_000)?, 1).iter().map(Candidate::key).collect();
+    let members: Keys<_> = listed.iter().copied().collect();
     let keys = children(JOIN_CHILDREN);
-    let best = |key: &ChildKey| {
-        Some(score(*key, *members.get(Lanes::default().highest(*key, &members)?)?))
-    };
-    let scores: Vec<_> = keys.iter().filter_map(best).collect();
+    let best =
+        |key: &ChildKey| Some(score(*key, *listed.get(Lanes::default().highest(*key, &members)?)?));
+    let scores: Vec<_> = keys.iter().filter_map(best).map(RoughScore::of).collect();
+    let all: Keys<_> = keys.iter().copied().collect();
     for lanes in Lanes::all() {
         let mut each = keys.iter().copied().cycle();
         group.bench_function(BenchmarkId::new("owner", lanes.name()), |bencher| {
@@ -84,7 +85,7 @@ fn in_bulk(criterion: &mut Criterion) -> Result<(), IdError> {
         });
         group.bench_function(BenchmarkId::new("join", lanes.name()), |bencher| {
             bencher
-                .iter(|| lanes.contested(MemberKey::new("newcomer"), black_box(1), &keys, &scores));
+                .iter(|| lanes.contested(MemberKey::new("newcomer"), black_box(1), &all, &scores));
         });
     }
     group.finish();

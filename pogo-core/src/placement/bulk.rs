@@ -3,7 +3,10 @@
 //! Each loop is written once, in safe code, and compiled for several kinds of processors. So they cannot differ in
 //! their answers, and all that is unsafe is to call one that the processor does not have.
 
-use super::{ChildKey, MemberKey, score};
+use super::{
+    ChildKey, Keys, MemberKey, RoughScore,
+    score::{halves, score_of_halves},
+};
 
 /// Scores that are taken without a branch between them.
 const BLOCK: usize = 64;
@@ -53,20 +56,22 @@ impl Lanes {
     }
 
     /// The place of the member with the highest score for `child`; of equal ones the first.
-    pub fn highest(self, child: ChildKey, members: &[MemberKey]) -> Option<usize> {
+    pub fn highest(self, child: ChildKey, members: &Keys<MemberKey>) -> Option<usize> {
+        let child = halves(child.raw());
+        let score = move |(low, high): (&u32, &u32)| score_of_halves(child, (*low, *high));
         self.run(
             members.len(),
             #[inline(always)]
             || {
-                let mut best: Option<(u32, usize, &[MemberKey])> = None;
-                for (number, block) in members.chunks(BLOCK).enumerate() {
-                    let top = block.iter().fold(0, |top, member| score(child, *member).max(top));
-                    if best.is_none_or(|(best, ..)| top > best) {
-                        best = Some((top, number * BLOCK, block));
+                let mut best = None;
+                for (number, (low, high)) in members.blocks(BLOCK).enumerate() {
+                    let top = low.iter().zip(high).fold(0, |top, member| score(member).max(top));
+                    if best.is_none_or(|(best, _, _, _)| top > best) {
+                        best = Some((top, number * BLOCK, low, high));
                     }
                 }
-                let (top, first, block) = best?;
-                Some(first + block.iter().position(|member| score(child, *member) == top)?)
+                let (top, first, low, high) = best?;
+                Some(first + low.iter().zip(high).position(|member| score(member) == top)?)
             },
         )
     }
@@ -77,23 +82,26 @@ impl Lanes {
         self,
         newcomer: MemberKey,
         times: u16,
-        children: &[ChildKey],
-        scores: &[u32],
+        children: &Keys<ChildKey>,
+        scores: &[RoughScore],
     ) -> Vec<usize> {
         // As fractions it needs a score above s^times, which is at least 1 - times (1 - s). Twice that distance
         // leaves room for the roundings of the logarithm.
         let shift = if times > 1 { (times - 1).ilog2() + 2 } else { 0 };
-        let is_contested =
-            move |(child, owners): (&ChildKey, &u32)| !score(*child, newcomer) >> shift <= !owners;
+        let newcomer = halves(newcomer.0);
+        let is_contested = move |((low, high), owners): ((&u32, &u32), &RoughScore)| {
+            let offered = RoughScore::of(score_of_halves((*low, *high), newcomer));
+            u32::from(!offered.0) >> shift <= u32::from(!owners.0)
+        };
         self.run(
             children.len(),
             #[inline(always)]
             || {
                 let mut places = Vec::new();
-                let blocks = children.chunks(BLOCK).zip(scores.chunks(BLOCK));
-                for (number, (children, scores)) in blocks.enumerate() {
+                let blocks = children.blocks(BLOCK).zip(scores.chunks(BLOCK));
+                for (number, ((low, high), scores)) in blocks.enumerate() {
                     let mut marks = [false; BLOCK];
-                    for (mark, child) in marks.iter_mut().zip(children.iter().zip(scores)) {
+                    for (mark, child) in marks.iter_mut().zip(low.iter().zip(high).zip(scores)) {
                         *mark = is_contested(child);
                     }
                     if marks != [false; BLOCK] {
@@ -141,7 +149,7 @@ mod tests {
     use super::*;
     use crate::{
         id::MemberName,
-        placement::{Candidate, precedes},
+        placement::{Candidate, precedes, score},
     };
 
     proptest::proptest! {
@@ -151,7 +159,7 @@ mod tests {
             let members: Vec<_> = (0..count).map(|n| MemberKey::new(&format!("m{}", n % names))).collect();
             let first = (0..count).min_by_key(|place| Reverse(score(child, members[*place])));
             for lanes in Lanes::all() {
-                assert_eq!(lanes.highest(child, &members), first, "{}", lanes.name());
+                assert_eq!(lanes.highest(child, &members.iter().copied().collect()), first, "{}", lanes.name());
             }
         }
 
@@ -159,17 +167,19 @@ mod tests {
         fn every_width_finds_all_that_a_newcomer_takes(
             seed: u32,
             count in 0..1000_usize,
-            weights in (1..20_u16, 1..5_u16),
+            weights in (proptest::prop_oneof![4 => 1..20_u16, 1 => 1_u16..], 1..5_u16),
         ) {
             let names = ["new", "old"].map(|name| MemberName::new(name).unwrap());
             let (new, old) = (Candidate::new(&names[0], weights.0), Candidate::new(&names[1], weights.1));
             let children: Vec<_> = (0..count).map(|n| ChildKey::new(&format!("{seed}/{n}"))).collect();
-            let scores: Vec<_> = children.iter().map(|child| score(*child, old.key())).collect();
+            let on = |member| children.iter().map(|child| RoughScore::of(score(*child, member))).collect::<Vec<_>>();
+            let (scores, offered) = (on(old.key()), on(new.key()));
             let taken: Vec<_> = (0..count).filter(|at| precedes(children[*at], &new, &old)).collect();
+            let children = children.into_iter().collect();
             let times = weights.0.div_ceil(weights.1);
             let plain = Lanes(Set::Plain).contested(new.key(), times, &children, &scores);
             assert!(taken.iter().all(|place| plain.binary_search(place).is_ok()));
-            assert!(weights.0 != weights.1 || plain == taken);
+            assert!(times > 1 || plain.iter().all(|place| offered[*place] >= scores[*place]));
             for lanes in Lanes::all() {
                 assert_eq!(lanes.contested(new.key(), times, &children, &scores), plain);
             }

@@ -20,6 +20,7 @@
 //! ```
 
 mod bulk;
+mod keys;
 mod score;
 mod weight;
 
@@ -29,7 +30,8 @@ use crate::id::MemberName;
 
 pub use self::{
     bulk::Lanes,
-    score::{ChildKey, MemberKey, score},
+    keys::Keys,
+    score::{ChildKey, MemberKey, RoughScore, score},
     weight::cost,
 };
 

@@ -34,7 +34,7 @@ impl ChildKey {
 /// The hash of a member's stable name: the incarnation has no part in it, so a restarted member gets
 /// its children back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MemberKey(u64);
+pub struct MemberKey(pub(super) u64);
 
 impl MemberKey {
     /// Hashes the member's name.
@@ -45,11 +45,33 @@ impl MemberKey {
 
 /// The score of `child` on `member`: the higher, the rather the child belongs there. Any `u32` can come out,
 /// 0 too.
-#[expect(clippy::cast_possible_truncation, reason = "the two halves of the 64 bits are meant")]
 #[inline]
 pub const fn score(child: ChildKey, member: MemberKey) -> u32 {
-    let difference = child.0 ^ member.0;
-    let (low, high) = (difference as u32, (difference >> 32) as u32);
+    score_of_halves(halves(child.0), halves(member.0))
+}
+
+/// The upper half of a [`score`]. Two that differ are ordered as their scores are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RoughScore(pub(super) u16);
+
+impl RoughScore {
+    /// That of `score`.
+    #[inline]
+    pub const fn of(score: u32) -> Self {
+        Self((score >> 16) as u16)
+    }
+}
+
+/// The low half of a key, and the high one.
+#[expect(clippy::cast_possible_truncation, reason = "the two halves of the 64 bits are meant")]
+#[inline]
+pub(super) const fn halves(key: u64) -> (u32, u32) {
+    (key as u32, (key >> 32) as u32)
+}
+
+#[inline]
+pub(super) const fn score_of_halves(child: (u32, u32), member: (u32, u32)) -> u32 {
+    let (low, high) = (child.0 ^ member.0, child.1 ^ member.1);
     let mut mixed = low.wrapping_mul(0x85EB_CA6B);
     mixed ^= mixed >> 15;
     mixed = mixed.wrapping_add(high).wrapping_mul(0xC2B2_AE35);

@@ -7,6 +7,7 @@ use std::{
 
 use super::{
     child::Child,
+    columns::{UNOWNED, UNWANTED},
     desired::Desired,
     detail::Detail,
     members::Members,
@@ -53,6 +54,11 @@ impl Children {
     fn take_up(&mut self, id: &ChildId) -> Option<usize> {
         self.at_hand = self.place_of(id)?;
         Some(self.at_hand)
+    }
+
+    /// Spares the search for the child that is worked on next, if it is still at this place.
+    pub(super) const fn turn_to(&mut self, place: usize) {
+        self.at_hand = place;
     }
 
     pub(in crate::node) fn get(&self, id: &ChildId) -> Option<&Child> {
@@ -117,11 +123,12 @@ impl Children {
         places: impl IntoIterator<Item = usize>,
         is_meant: impl Fn(&Child) -> bool,
     ) -> Vec<(ChildId, usize)> {
-        let meant = places.into_iter().filter_map(|place| {
-            let (id, child) = self.table.rows.get(place)?;
-            is_meant(child).then(|| (id.clone(), place))
-        });
-        let mut meant: Vec<_> = meant.collect();
+        // In a loop that does nothing else the processor waits for several rows at once.
+        let mut places = Vec::from_iter(places);
+        places.retain(|place| self.table.rows.get(*place).is_some_and(|(_, it)| is_meant(it)));
+        let with_id = |place: usize| Some((self.table.rows.get(place)?.0.clone(), place));
+        let mut meant = Vec::with_capacity(places.len());
+        meant.extend(places.into_iter().filter_map(with_id));
         meant.sort();
         meant
     }
@@ -152,17 +159,18 @@ impl Children {
         self.local.iter().cloned().collect()
     }
 
-    pub(in crate::node) fn owned_by(&self, owner: BootId) -> Vec<ChildId> {
-        self.among(self.table.columns.owned_by(owner), |child| child.owner() == Some(owner))
+    /// Those that a member owns, by id, with their places.
+    pub(in crate::node) fn owned_by(&self, owner: BootId) -> Vec<(ChildId, usize)> {
+        self.placed_among(self.table.columns.owned_by(owner), |child| child.owner() == Some(owner))
     }
 
-    /// Those that a member reports, by id; reads every child that several report.
-    pub(super) fn reported_by(&self, member: BootId) -> Vec<ChildId> {
+    /// Those that a member reports, likewise; reads every child that several report.
+    pub(super) fn reported_by(&self, member: BootId) -> Vec<(ChildId, usize)> {
         let places = self.table.columns.reported_by(member);
-        self.among(places, |child| child.reporters().any(|by| by == member))
+        self.placed_among(places, |child| child.reporters().any(|by| by == member))
     }
 
-    /// The same for all members, in one pass.
+    /// Those that each member reports, by id, in one pass.
     pub(in crate::node) fn by_reporter(&self) -> BTreeMap<BootId, Vec<ChildId>> {
         let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (id, child) in self.iter() {
@@ -231,7 +239,8 @@ impl Children {
         }
         let shift = self.pools.update(boot, members);
         if shift.lost {
-            for id in self.owned_by(boot) {
+            for (id, place) in self.owned_by(boot) {
+                self.turn_to(place);
                 self.place(&id);
             }
         }
@@ -268,7 +277,7 @@ impl Children {
             let (key, score) = (self.table.columns.key(place), self.table.columns.score(place));
             let owner = child.owner().map(|owner| (owner, score));
             if child.pool.is_some_and(|pool| self.pools.takes(pool, key, boot, owner)) {
-                self.at_hand = place;
+                self.turn_to(place);
                 self.set_owner(&id, |_, _, _| Some(boot));
             }
         }
@@ -289,8 +298,7 @@ impl Children {
         let seat =
             pool.and_then(|pool| self.pools.seat(pool, key, choose(&self.pools, pool, key)?));
         let (owner, score) = seat.unzip();
-        // Any newcomer takes what has no owner, and none what is not wanted.
-        let score = pool.map_or(u32::MAX, |_| score.unwrap_or(0));
+        let score = pool.map_or(UNWANTED, |_| score.unwrap_or(UNOWNED));
         self.table.columns.set_owner(place, owner.as_deref().copied(), score);
         let Some(child) = self.get_mut(id) else { return };
         child.set_owner(owner);
@@ -324,7 +332,7 @@ impl Children {
 
     pub(in crate::node) fn pop_dirty(&mut self) -> Option<ChildId> {
         let (place, id) = pop(&mut self.dirty)?;
-        self.at_hand = place;
+        self.turn_to(place);
         if let Some(child) = self.get_mut(&id) {
             child.queued.dirty = false;
             child.tidy();
@@ -335,10 +343,8 @@ impl Children {
     /// What children that nobody holds wait for has changed: they are told to observers.
     pub(in crate::node) fn tell_pending(&mut self) {
         let is_untold = |child: &Child| !child.queued.changed && child.is_pending();
-        for id in self.among(self.table.columns.troubled(), is_untold) {
-            if let Some(place) = self.place_of(&id)
-                && let Some((_, child)) = self.table.rows.get_mut(place)
-            {
+        for (id, place) in self.placed_among(self.table.columns.troubled(), is_untold) {
+            if let Some((_, child)) = self.table.rows.get_mut(place) {
                 mark(&mut child.queued.changed, &mut self.changed, place, &id);
             }
         }
@@ -346,7 +352,7 @@ impl Children {
 
     pub(in crate::node) fn pop_changed(&mut self) -> Option<ChildId> {
         let (place, id) = pop(&mut self.changed)?;
-        self.at_hand = place;
+        self.turn_to(place);
         if let Some(place) = self.take_up(&id)
             && let Some((_, child)) = self.table.rows.get_mut(place)
         {

@@ -3,7 +3,7 @@
 
 use crate::{
     id::BootId,
-    placement::{ChildKey, Lanes, MemberKey},
+    placement::{ChildKey, Keys, Lanes, MemberKey, RoughScore},
 };
 
 /// Values that are passed over together.
@@ -11,13 +11,16 @@ const BLOCK: usize = 64;
 /// In place of a hash.
 const NOBODY: u16 = 0;
 const SEVERAL: u16 = 1;
+/// In place of an owner's score: any newcomer reaches the first, and hardly one the second.
+pub(super) const UNOWNED: RoughScore = RoughScore::of(0);
+pub(super) const UNWANTED: RoughScore = RoughScore::of(u32::MAX);
 
 /// One entry for each child, at the child's place in its table. Each search may name more than it looks for.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Columns {
-    keys: Vec<ChildKey>,
+    keys: Keys<ChildKey>,
     /// The score that a newcomer has to reach.
-    scores: Vec<u32>,
+    scores: Vec<RoughScore>,
     /// A hash of the owner.
     owners: Vec<u16>,
     /// A hash of the other member that reports it.
@@ -32,18 +35,18 @@ impl Columns {
     /// Adds a child that is not wanted.
     pub(super) fn push(&mut self, key: ChildKey) {
         self.keys.push(key);
-        self.scores.push(u32::MAX);
+        self.scores.push(UNWANTED);
         self.owners.push(NOBODY);
         self.reporters.push(NOBODY);
         self.troubled.push(false);
     }
 
     pub(super) fn key(&self, place: usize) -> ChildKey {
-        self.keys.get(place).copied().unwrap_or(ChildKey::from_raw(0))
+        self.keys.get(place).unwrap_or(ChildKey::from_raw(0))
     }
 
-    pub(super) fn score(&self, place: usize) -> u32 {
-        self.scores.get(place).copied().unwrap_or(u32::MAX)
+    pub(super) fn score(&self, place: usize) -> RoughScore {
+        self.scores.get(place).copied().unwrap_or(UNWANTED)
     }
 
     /// The last child takes the place of this one.
@@ -55,7 +58,7 @@ impl Columns {
         self.troubles -= usize::from(self.troubled.swap_remove(place));
     }
 
-    pub(super) fn set_owner(&mut self, place: usize, owner: Option<BootId>, score: u32) {
+    pub(super) fn set_owner(&mut self, place: usize, owner: Option<BootId>, score: RoughScore) {
         set(&mut self.owners, place, owner.map_or(NOBODY, hash));
         set(&mut self.scores, place, score);
     }

@@ -95,7 +95,8 @@ impl Node {
         if self.members.get(boot).is_none_or(|member| member.keeps() == kept) {
             return;
         }
-        for id in &self.children.reported_by(boot) {
+        for (id, place) in &self.children.reported_by(boot) {
+            self.children.turn_to(*place);
             self.children.revisit(id);
         }
     }
@@ -108,7 +109,8 @@ impl Node {
         }
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
-        for child in &self.children.reported_by(boot) {
+        for (child, place) in &self.children.reported_by(boot) {
+            self.children.turn_to(*place);
             self.on_reporter_down(child, &member.info.id, reason);
         }
         for child in &member.wants {

@@ -13,7 +13,7 @@ use std::{
 use super::{members::Members, only::Allowed};
 use crate::{
     id::{BootId, Kind, MemberName},
-    placement::{Candidate, ChildKey, Lanes, MemberKey, precedes, score},
+    placement::{Candidate, ChildKey, Keys, Lanes, MemberKey, RoughScore, precedes, score},
     spec::{ChildSpec, Labels},
 };
 
@@ -58,7 +58,7 @@ struct Pool {
 #[derive(Debug, Clone, Default)]
 struct Rank {
     members: Vec<(MemberName, BootId)>,
-    keys: Vec<MemberKey>,
+    keys: Keys<MemberKey>,
 }
 
 impl Pool {
@@ -80,7 +80,7 @@ impl Pool {
             rank.members.remove(place);
             rank.keys.remove(place);
         }
-        self.ranks.retain(|_, rank| !rank.keys.is_empty());
+        self.ranks.retain(|_, rank| !rank.members.is_empty());
         true
     }
 }
@@ -151,7 +151,7 @@ impl Pools {
         for (weight, rank) in &self.all.get(pool.place())?.ranks {
             let place = self.lanes.highest(child, &rank.keys)?;
             let (name, boot) = rank.members.get(place)?;
-            let candidate = Candidate::with_key(name, *rank.keys.get(place)?, *weight);
+            let candidate = Candidate::with_key(name, rank.keys.get(place)?, *weight);
             if first.is_none_or(|(_, first)| precedes(child, &candidate, &first)) {
                 first = Some((*boot, candidate));
             }
@@ -165,9 +165,9 @@ impl Pools {
         pool: PoolId,
         child: ChildKey,
         owner: BootId,
-    ) -> Option<(Arc<BootId>, u32)> {
+    ) -> Option<(Arc<BootId>, RoughScore)> {
         let owner = self.all.get(pool.place())?.eligible.get(&owner)?;
-        Some((Arc::clone(&owner.boot), score(child, owner.key)))
+        Some((Arc::clone(&owner.boot), RoughScore::of(score(child, owner.key))))
     }
 
     /// Whether `boot` takes the child from `owner`, on which it has that score.
@@ -176,11 +176,11 @@ impl Pools {
         pool: PoolId,
         child: ChildKey,
         boot: BootId,
-        owner: Option<(BootId, u32)>,
+        owner: Option<(BootId, RoughScore)>,
     ) -> bool {
         let Some(newcomer) = self.candidate(pool, boot) else { return false };
         let Some((holder, held)) = owner else { return true };
-        let offered = score(child, newcomer.key());
+        let offered = RoughScore::of(score(child, newcomer.key()));
         // Among members of one weight the owner need not be looked up.
         if offered != held && self.all.get(pool.place()).is_some_and(|it| it.ranks.len() == 1) {
             return offered > held;
