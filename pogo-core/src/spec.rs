@@ -400,6 +400,30 @@ pub struct ChildSpec {
     pub labels: Labels,
 }
 
+/// See [`ChildSpec::without_defaults`].
+#[derive(Serialize)]
+struct ShortSpec<'a> {
+    id: &'a ChildId,
+    kind: &'a Kind,
+    args: &'a Args,
+    #[serde(skip_serializing_if = "is_default::<Restart>")]
+    restart: &'a Restart,
+    #[serde(skip_serializing_if = "is_default::<Shutdown>")]
+    shutdown: &'a Shutdown,
+    #[serde(skip_serializing_if = "is_default::<Handover>")]
+    handover: &'a Handover,
+    #[serde(skip_serializing_if = "is_default::<PlacementRules>")]
+    placement: &'a PlacementRules,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    exclusivity: Option<Exclusivity>,
+    #[serde(skip_serializing_if = "Labels::is_empty")]
+    labels: &'a Labels,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
 impl ChildSpec {
     /// A permanent child of `kind` with default settings.
     pub fn of_kind(id: ChildId, kind: Kind, args: Args) -> Self {
@@ -414,6 +438,15 @@ impl ChildSpec {
             exclusivity: None,
             labels: Labels::new(),
         }
+    }
+
+    /// The spec, to be written without the fields that have their default: a third of the bytes, for a plain one.
+    /// From JSON, and other formats that name their fields, it is read as the same spec.
+    pub fn without_defaults(&self) -> impl Serialize {
+        let Self { id, kind, args, restart, shutdown, handover, placement, exclusivity, labels } =
+            self;
+        let exclusivity = *exclusivity;
+        ShortSpec { id, kind, args, restart, shutdown, handover, placement, exclusivity, labels }
     }
 
     /// Sets when the child is started again.

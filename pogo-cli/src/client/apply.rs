@@ -130,8 +130,8 @@ async fn send(
     if ids.is_empty() {
         return Ok(Vec::new());
     }
-    let specs = ids.iter().filter_map(|id| wanted.get(id)).map(serde_json::to_value);
-    let specs = specs.collect::<Result<Vec<_>, _>>().map_err(std::io::Error::from)?;
+    let specs = ids.iter().filter_map(|id| wanted.get(id)).map(ChildSpec::without_defaults);
+    let specs: Vec<_> = specs.collect();
     let mut outcomes = Vec::new();
     for body in text::in_bodies(&specs, false).map_err(std::io::Error::other)? {
         let path = format!("/v1/children?{query}");

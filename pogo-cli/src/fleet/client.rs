@@ -58,7 +58,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`], also where they are refused.
     pub async fn start_children(&self, specs: &[ChildSpec]) -> Result<(), ClientError> {
-        let body = serde_json::to_vec(specs).map_err(std::io::Error::from)?;
+        let specs: Vec<_> = specs.iter().map(ChildSpec::without_defaults).collect();
+        let body = serde_json::to_vec(&specs).map_err(std::io::Error::from)?;
         let path = "/v1/children?all_or_nothing=true";
         let outcomes: Vec<Outcome> = self.connection().ask_for_each(path, body.into()).await?;
         match outcomes.into_iter().find_map(|it| it.error.zip(it.code)) {

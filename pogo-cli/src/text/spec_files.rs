@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use serde::Serialize;
 use serde_json::Value;
 
 use super::{BODY_BYTES, BODY_SPECS, advice, limits, read};
@@ -47,11 +48,15 @@ pub(super) fn specs_of(text: &str) -> Result<Vec<Value>, String> {
 ///
 /// # Errors
 /// That it does not, with both numbers.
-pub fn in_bodies(specs: &[Value], together: bool) -> Result<Vec<Bytes>, String> {
+pub fn in_bodies(specs: &[impl Serialize], together: bool) -> Result<Vec<Bytes>, String> {
     in_bodies_of(BODY_BYTES, specs, together)
 }
 
-fn in_bodies_of(most: usize, specs: &[Value], together: bool) -> Result<Vec<Bytes>, String> {
+fn in_bodies_of(
+    most: usize,
+    specs: &[impl Serialize],
+    together: bool,
+) -> Result<Vec<Bytes>, String> {
     let (mut bodies, mut body, mut count) = (Vec::new(), vec![b'['], 0);
     for spec in specs {
         let spec = serde_json::to_vec(spec).map_err(|error| error.to_string())?;

@@ -10,12 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Garbage, from_json, to_json};
 use crate::{
-    id::{ChildId, Generation, Kind},
+    id::Generation,
     record::Version,
-    spec::{
-        Args, ChildSpec, Exclusivity, Handover, Labels, PlacementRules, Restart, Shutdown,
-        may_be_misread,
-    },
+    spec::{ChildSpec, may_be_misread},
 };
 
 /// What stands before the id, the kind and the arguments of a spec.
@@ -95,8 +92,11 @@ impl SpecRecord {
     }
 
     fn write_whole(&self, spelling: Spelling) -> Result<Bytes, Garbage> {
+        let Self { generation, restarts_asked, over, ref spec } = *self;
         match spelling {
-            Spelling::Short => to_json(&Short::of(self)),
+            Spelling::Short => {
+                to_json(&Short { generation, restarts_asked, over, spec: spec.without_defaults() })
+            }
             Spelling::Full => to_json(self),
         }
     }
@@ -135,65 +135,12 @@ impl SpecRecord {
 /// A record in its short spelling.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
-struct Short<'a> {
+struct Short<S> {
     generation: Generation,
     restarts_asked: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     over: Option<Version>,
-    spec: ShortSpec<'a>,
-}
-
-#[derive(Serialize)]
-struct ShortSpec<'a> {
-    id: &'a ChildId,
-    kind: &'a Kind,
-    args: &'a Args,
-    #[serde(skip_serializing_if = "is_default::<Restart>")]
-    restart: &'a Restart,
-    #[serde(skip_serializing_if = "is_default::<Shutdown>")]
-    shutdown: &'a Shutdown,
-    #[serde(skip_serializing_if = "is_default::<Handover>")]
-    handover: &'a Handover,
-    #[serde(skip_serializing_if = "is_default::<PlacementRules>")]
-    placement: &'a PlacementRules,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    exclusivity: Option<Exclusivity>,
-    #[serde(skip_serializing_if = "Labels::is_empty")]
-    labels: &'a Labels,
-}
-
-impl<'a> Short<'a> {
-    fn of(record: &'a SpecRecord) -> Self {
-        let SpecRecord { generation, restarts_asked, over, ref spec } = *record;
-        let ChildSpec {
-            id,
-            kind,
-            args,
-            restart,
-            shutdown,
-            handover,
-            placement,
-            exclusivity,
-            labels,
-        } = &**spec;
-        let exclusivity = *exclusivity;
-        let spec = ShortSpec {
-            id,
-            kind,
-            args,
-            restart,
-            shutdown,
-            handover,
-            placement,
-            exclusivity,
-            labels,
-        };
-        Self { generation, restarts_asked, over, spec }
-    }
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
+    spec: S,
 }
 
 /// None where the record has to be read whole, be it only to say what is wrong with it.
@@ -228,7 +175,11 @@ fn is_verbatim(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{id::BootId, node::wire::tests::nested, spec::limits};
+    use crate::{
+        id::{BootId, ChildId, Kind},
+        node::wire::tests::nested,
+        spec::{Args, Exclusivity, Handover, Restart, Shutdown, limits},
+    };
 
     fn spec_records() -> Vec<SpecRecord> {
         let args =
