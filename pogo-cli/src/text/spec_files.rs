@@ -120,7 +120,7 @@ mod tests {
     fn specs_are_sent_in_as_many_parts_as_needed() {
         let specs: Vec<Value> = (0..10).map(|n| json!({"id": n})).collect();
         assert_eq!(in_bodies(&specs, true).unwrap().len(), 1);
-        assert_eq!(in_bodies(&[], false).unwrap(), [Bytes::from("[]")]);
+        assert_eq!(in_bodies(&specs[..0], false).unwrap(), [Bytes::from("[]")]);
         let bodies = in_bodies_of(32, &specs, false).unwrap();
         assert!(bodies.len() > 1 && bodies.iter().all(|body| body.len() <= 32));
         let sent =

@@ -537,3 +537,20 @@ fn read_that_nobody_waits_for_takes_no_state_away() {
     let given = restarted_beside_a_late_read(&mut heir(), None);
     assert_eq!(given.as_deref(), Some(&b"old"[..]));
 }
+
+#[test]
+fn whole_score_decides_where_rough_ones_are_equal() {
+    use crate::placement::{ChildKey, MemberKey, RoughScore, score};
+    for (winner, loser) in [("a", "b"), ("b", "a")] {
+        let child = (0..5_000_000).map(|n| format!("c{n}")).find(|it| {
+            let [high, low] =
+                [winner, loser].map(|name| score(ChildKey::new(it), MemberKey::new(name)));
+            high > low && RoughScore::of(high) == RoughScore::of(low)
+        });
+        let child = child.unwrap();
+        let mut solo = Solo::new();
+        solo.running(&child);
+        solo.join("b");
+        assert_eq!(solo.node.children.get(&id(&child)).unwrap().owner(), Some(boot(winner)));
+    }
+}

@@ -10,7 +10,7 @@ fn has_detail(solo: &mut Solo, child: &str) -> bool {
 #[test]
 #[cfg(target_pointer_width = "64")]
 fn child_takes_32_bytes_in_place_beside_its_record() {
-    // With its columns and the index that is 60, where 64 are allowed.
+    // With its columns and the index that is 58, where 64 are allowed.
     assert_eq!(size_of::<Child>() - size_of::<Desired>(), 32);
 }
 
