@@ -262,6 +262,8 @@ stage_rules() {
     none_match 'no path of one machine' '(^|[^[:alnum:]_.~/-])/(root|work|home)(/|[^[:alnum:]_/-]|$)' . ':!Cargo.lock'
     none_match 'a module is named after its idea' \
         '^[[:space:]]*(pub(\([a-z]+\))? )?mod (utils?|managers?|helpers?|common|misc)\b' '*.rs'
+    none_match 'a port that is let go may be given to another socket: take pogo_conformance::free_address' \
+        '::bind\(.*\.local_addr\(' '*.rs' ':!pogo/benches/ractor'
 
     # Under a paused clock nothing waits.
     if source_files | grep -vE '/(paused|fencing)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then

@@ -8,6 +8,7 @@ use std::{
     process::{Child, ChildStdout, Command, Output, Stdio},
 };
 
+use pogo_conformance::free_address;
 use serde_json::Value;
 
 use crate::{
@@ -139,9 +140,7 @@ fn no_agent_outlives_its_demo_however_that_ends() {
 fn services_of_a_file_are_watched() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap();
-    let closed_address = closed.local_addr().unwrap();
-    drop(closed);
+    let closed_address = free_address().unwrap();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("services.toml");
     let text = format!(

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod address;
 mod case;
 mod cases;
 mod failure;
@@ -11,6 +12,7 @@ mod truth;
 mod world;
 
 pub use self::{
+    address::free_address,
     case::{Case, Need, cases},
     harness::{Cluster, Harness, HarnessError, Means, Process, Time},
     run::{Report, Verdict, check, check_skips, run, run_case},

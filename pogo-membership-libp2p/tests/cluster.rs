@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use pogo_conformance::free_address;
 use pogo_core::{
     membership::{DownReason, Event, Membership, OwnedUpdate},
     record::Key,
@@ -9,9 +10,7 @@ use pogo_core::{
 use pogo_membership_libp2p::{Libp2pConfig, Libp2pMembership, Timing};
 use tokio::time::Instant;
 
-use super::members::{
-    Member, WITHIN, assert_works, eventually, free_port, joining, loopback, pair,
-};
+use super::members::{Member, WITHIN, assert_works, eventually, joining, loopback, pair};
 
 /// Members of the large cluster, the children of each, and the changes of the burst.
 const MANY: usize = 30;
@@ -67,17 +66,12 @@ async fn member_keeps_its_identity_and_its_port_over_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let (mut one, two) = pair(loopback()).await;
     drop(two);
-    let config = one.seeds(loopback().key_file(folder.path().join("two.key")));
+    let config = Libp2pConfig::new(&free_address().unwrap().to_string()).unwrap();
+    let config = one.seeds(config.key_file(folder.path().join("two.key")));
     let two = Member::join(config.clone(), "two").await;
     let (identity, addr) = (two.endpoint().identity, two.addr());
     let first = two.session.me.clone();
     drop(two);
-    let port = addr.rsplit('/').next().unwrap().to_owned();
-    let config = one.seeds(
-        Libp2pConfig::new(&format!("127.0.0.1:{port}"))
-            .unwrap()
-            .key_file(folder.path().join("two.key")),
-    );
     let two = Member::join(config, "two").await;
     assert_eq!((two.endpoint().identity, two.addr()), (identity, addr));
     one.sees_up(&two.session.me).await;
@@ -88,7 +82,7 @@ async fn member_keeps_its_identity_and_its_port_over_a_restart() {
 #[tokio::test]
 async fn member_whose_only_seed_is_itself_forms_a_cluster_at_once() {
     let folder = tempfile::tempdir().unwrap();
-    let port = free_port();
+    let port = free_address().unwrap().port();
     let config = Libp2pConfig::new(&format!("127.0.0.1:{port}"))
         .unwrap()
         .key_file(folder.path().join("one.key"))

@@ -8,7 +8,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use pogo_conformance::{Cluster, Harness, HarnessError, Means, Process, conformance_tests};
+use pogo_conformance::{
+    Cluster, Harness, HarnessError, Means, Process, conformance_tests, free_address,
+};
 use pogo_core::{
     id::{ClusterName, Scope},
     membership::{Capabilities, Membership},
@@ -16,7 +18,7 @@ use pogo_core::{
 use pogo_gossip::key::Key;
 use pogo_membership_libp2p::{Form, Libp2pConfig, Libp2pMembership};
 
-use super::members::{free_port, loopback};
+use super::members::loopback;
 
 #[derive(Debug)]
 struct Libp2p;
@@ -67,7 +69,7 @@ impl Cluster for Processes {
         if let Some(member) = self.members.lock().unwrap().get(process) {
             return Ok(Arc::new(member.clone()));
         }
-        let port = free_port();
+        let port = free_address()?.port();
         let mut config = Libp2pConfig::new(&format!("127.0.0.1:{port}"))?;
         if let Some(key) = &self.key {
             config = config.pre_shared_key(key.clone());

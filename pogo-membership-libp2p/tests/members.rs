@@ -4,7 +4,7 @@ use std::{
     collections::BTreeSet,
     sync::{
         Arc,
-        atomic::{AtomicU16, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -35,20 +35,6 @@ pub(crate) struct Member {
 
 pub(crate) fn loopback() -> Libp2pConfig {
     Libp2pConfig::new("127.0.0.1:0").unwrap()
-}
-
-/// A port that nobody has, below those which the system hands out by itself.
-pub(crate) fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let offset = u16::try_from(std::process::id() % 10_000).unwrap();
-    loop {
-        let nth = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = 12_000 + (offset + nth) % 20_000;
-        let is_free = std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if is_free && std::net::UdpSocket::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
 }
 
 pub(crate) fn joining(cluster: &str, name: &str) -> Join {

@@ -9,6 +9,7 @@ use std::{
     process::Stdio,
 };
 
+use pogo_conformance::free_address;
 use serde_json::{Value, json};
 
 use super::process::{Agent, pogo, wait_for};
@@ -136,7 +137,7 @@ fn specs_are_read_back_and_replace_changes_only_what_is_named() {
 
 #[test]
 fn start_waits_for_an_agent_that_begins() {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = free_address().unwrap().to_string();
     let start = ["start", "x", "--kind", "idle", "--wait", "20s", "--http", &free];
     let started = pogo(&start).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let agent = Agent::spawn(

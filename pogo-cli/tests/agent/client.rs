@@ -1,7 +1,8 @@
 //! The commands that ask an agent.
 
-use std::{fs, net::TcpListener};
+use std::fs;
 
+use pogo_conformance::free_address;
 use serde_json::json;
 
 use super::process::{Agent, pogo};
@@ -71,7 +72,7 @@ fn refusals_say_what_to_do() {
     let (code, said) = refused(&agent, &["cordon", "nobody"]);
     assert_eq!((code, said.contains("nobody")), (1, true), "{said}");
 
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let closed = free_address().unwrap().to_string();
     let (code, said) = refused(&agent, &["members", "--http", &closed]);
     assert_eq!(code, 1);
     assert!(said.contains(&closed) && said.contains("is it running"), "{said}");

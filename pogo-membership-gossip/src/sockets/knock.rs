@@ -37,7 +37,7 @@ mod tests {
 
     #[tokio::test]
     async fn port_that_nobody_has_is_deserted() {
-        let free = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let free = pogo_conformance::free_address().unwrap();
         assert!(is_deserted(free, &realm()).await.unwrap());
     }
 

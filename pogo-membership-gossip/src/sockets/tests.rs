@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use pogo_conformance::free_address;
 use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::MembershipError,
@@ -225,7 +226,7 @@ async fn all_who_share_a_name_are_dialled_whoever_of_them_is_silent() {
 #[tokio::test]
 async fn refused_is_only_who_is_refused_everywhere() {
     let other = peer_of(realm("pogo", Some(8)), LONG, Vec::new()).await;
-    let closed = TcpListener::bind(loopback(0)).await.unwrap().local_addr().unwrap();
+    let closed = free_address().unwrap();
     assert_eq!(dialled(call(&[closed], &[])).await.1, Err(DialError::Refused));
     let (_, ended) = dialled(call(&[other.addr, closed], &[])).await;
     assert!(matches!(ended, Err(DialError::Rejected(_))), "{ended:?}");
@@ -269,7 +270,7 @@ async fn end_of_a_peer_is_one_link_down_and_a_refused_dial() {
 #[tokio::test]
 async fn refused_stream_without_a_knock_proves_nothing() {
     let mut one = peer().await;
-    let closed = TcpListener::bind(loopback(0)).await.unwrap().local_addr().unwrap();
+    let closed = free_address().unwrap();
     one.network.dial(Target::Peer(closed));
     let input = one.next().await;
     assert!(

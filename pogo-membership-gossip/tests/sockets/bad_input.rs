@@ -3,6 +3,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
+use pogo_conformance::free_address;
 use pogo_core::{
     id::ClusterName,
     membership::{Event, Membership, MembershipError},
@@ -18,8 +19,7 @@ use tokio::{
 };
 
 use super::{
-    Member, assert_works, eventually, joining, key, keyed, loopback, pair, proxy::Proxy,
-    relay::free_address, seeded,
+    Member, assert_works, eventually, joining, key, keyed, loopback, pair, proxy::Proxy, seeded,
 };
 
 #[tokio::test]
@@ -92,11 +92,11 @@ async fn garbage_is_counted_and_the_cluster_works_on() {
 #[tokio::test]
 async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     let mut one = Member::join(keyed(), "one").await;
-    let tcp = TcpListener::bind(free_address()).await.unwrap();
+    let tcp = TcpListener::bind(free_address().unwrap()).await.unwrap();
     let addr = tcp.local_addr().unwrap();
     let udp = UdpSocket::bind(addr).await.unwrap();
     // The others reach it through the proxy alone.
-    let bound = free_address();
+    let bound = free_address().unwrap();
     let config = GossipConfig::new(bound).key(key(7)).advertise(&addr.to_string()).unwrap();
     let proxy = Proxy::to(bound, tcp, udp);
     let mut two = Member::join(seeded(config, one.addr()), "member-two").await;

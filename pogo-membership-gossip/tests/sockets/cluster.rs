@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use pogo_conformance::free_address;
 use pogo_core::{
     membership::{DownReason, Event, Membership, MembershipError, OwnedUpdate},
     record::Key as RecordKey,
@@ -100,10 +101,14 @@ async fn one_backend_gives_all_its_sessions_one_endpoint() {
 
 #[tokio::test]
 async fn backend_that_joins_again_gets_its_port_again_at_once() {
-    let (one, _two) = pair(keyed()).await;
-    let addr = one.addr();
+    let addr = free_address().unwrap();
+    let config = GossipConfig::new(addr).key(super::key(7));
+    let mut one = Member::join(config.clone(), "one").await;
+    let mut two = Member::join(seeded(keyed(), addr), "member-two").await;
+    one.sees_up(&two).await;
+    two.sees_up(&one).await;
     drop(one);
-    let fixed = GossipMembership::isolated(GossipConfig::new(addr).key(super::key(7))).unwrap();
+    let fixed = GossipMembership::isolated(config).unwrap();
     timeout(WITHIN, async { while Member::join_by(fixed.clone(), "one").await.is_err() {} })
         .await
         .expect("the port is free");
@@ -115,19 +120,9 @@ async fn backend_that_joins_again_gets_its_port_again_at_once() {
 
 #[tokio::test]
 async fn one_address_serves_one_cluster_with_one_set_of_settings() {
-    let one = Member::join(keyed(), "one").await;
-    let fixed = GossipConfig::new(one.addr()).key(super::key(7));
-    drop(one);
+    let fixed = GossipConfig::new(free_address().unwrap()).key(super::key(7));
     let shared = |config: &GossipConfig| GossipMembership::new(config.clone()).unwrap();
-    let held = timeout(WITHIN, async {
-        loop {
-            if let Ok(session) = shared(&fixed).join(joining("pogo", "one")).await {
-                return session;
-            }
-        }
-    })
-    .await
-    .expect("the port is free");
+    let held = shared(&fixed).join(joining("pogo", "one")).await.unwrap();
 
     let other_timing = fixed.clone().timing(Timing::WAN);
     let error = shared(&other_timing).join(joining("pogo", "two")).await.unwrap_err();

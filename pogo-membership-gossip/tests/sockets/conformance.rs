@@ -8,17 +8,16 @@ use std::{
 };
 
 use async_trait::async_trait;
-use pogo_conformance::{Cluster, Harness, HarnessError, Means, Process, conformance_tests};
+use pogo_conformance::{
+    Cluster, Harness, HarnessError, Means, Process, conformance_tests, free_address,
+};
 use pogo_core::{
     id::{ClusterName, MemberName, Scope},
     membership::{Capabilities, Membership},
 };
 use pogo_membership_gossip::{GossipConfig, GossipMembership, engine::Form, key::Key};
 
-use super::{
-    key, loopback,
-    relay::{Relays, free_address},
-};
+use super::{key, loopback, relay::Relays};
 
 #[derive(Debug)]
 struct Gossip;
@@ -78,7 +77,7 @@ impl Cluster for Processes {
             }
             // A relay cannot read what is sealed.
             Some(key) => {
-                let addr = free_address();
+                let addr = free_address()?;
                 (GossipConfig::new(addr).key(key.clone()), addr)
             }
         };

@@ -14,7 +14,9 @@ use std::{
 };
 
 use async_trait::async_trait;
-use pogo_conformance::{Cluster, Harness, HarnessError, Means, Process, conformance_tests};
+use pogo_conformance::{
+    Cluster, Harness, HarnessError, Means, Process, conformance_tests, free_address,
+};
 use pogo_core::{
     id::{BootId, ClusterName, Scope},
     membership::{
@@ -25,7 +27,7 @@ use pogo_core::{
 use pogo_membership_gossip::{GossipConfig, GossipMembership, engine::Form};
 use tempfile::TempDir;
 
-use super::{Member, eventually, joining, keyed, loopback, relay::free_address, seeded, wall};
+use super::{Member, eventually, joining, keyed, loopback, seeded, wall};
 
 /// Waits until the process that uses a folder has ended.
 async fn becomes_free(folder: &Path) {
@@ -184,7 +186,7 @@ impl Cluster for Processes {
         }
         self.forget_the_gone().await;
         let mut state = self.state.lock().unwrap();
-        let (addr, number) = (free_address(), state.members.len());
+        let (addr, number) = (free_address()?, state.members.len());
         let seeds = state.seeds.entry(process.cluster.clone()).or_default();
         let form = if seeds.is_empty() { Form::Alone } else { Form::Never };
         let config = GossipConfig::new(addr).seeds(seeds.iter().map(ToString::to_string))?;

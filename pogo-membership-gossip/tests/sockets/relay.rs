@@ -8,12 +8,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     net::SocketAddr,
-    sync::{
-        Arc, Mutex, MutexGuard,
-        atomic::{AtomicU16, Ordering},
-    },
+    sync::{Arc, Mutex, MutexGuard},
 };
 
+use pogo_conformance::free_address;
 use pogo_core::id::MemberName;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -58,8 +56,8 @@ impl Relays {
 
     /// A relay for a member: the address to listen on, and the one to advertise.
     pub(super) async fn add(&self, member: &MemberName) -> io::Result<(SocketAddr, SocketAddr)> {
-        let bound = free_address();
-        let streams = TcpListener::bind(free_address()).await?;
+        let bound = free_address()?;
+        let streams = TcpListener::bind(free_address()?).await?;
         let advertised = streams.local_addr()?;
         let datagrams = Arc::new(UdpSocket::bind(advertised).await?);
         let place = Place { member: member.clone(), bound, datagrams };
@@ -216,22 +214,6 @@ fn encoded(addr: SocketAddr) -> Vec<u8> {
     }
     bytes.push(port.to_le_bytes()[0]);
     bytes
-}
-
-/// An address that nobody listens on, below those which the system hands out by itself. One that it hands out for
-/// streams may be taken for datagrams.
-pub(super) fn free_address() -> SocketAddr {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let offset = u16::try_from(std::process::id() % 10_000).unwrap();
-    loop {
-        let nth = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = 12_000 + (offset + nth) % 20_000;
-        let addr = SocketAddr::from(([127, 0, 0, 1], port));
-        let is_free = std::net::TcpListener::bind(addr).is_ok();
-        if is_free && std::net::UdpSocket::bind(addr).is_ok() {
-            return addr;
-        }
-    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -138,7 +138,7 @@ async fn strangers_are_turned_away_and_the_door_stays_open() {
 
 #[tokio::test]
 async fn port_is_free_once_its_last_member_has_gone_and_shared_until_then() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = pogo_conformance::free_address().unwrap();
     let config = CallsConfig::new(free, None).unwrap();
     for _ in 0..20 {
         let (one, other) = (Calls::new("store"), Calls::new("store"));

@@ -1,12 +1,10 @@
 //! What the members of a cluster share: the process, or gossip over real sockets on loopback.
 
-use std::{
-    net::{TcpListener, UdpSocket},
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use pogo::{AllBackends, Backends, Membership, MembershipError};
+use pogo_conformance::free_address;
 use pogo_core::{
     membership::{Capabilities, Join, Session},
     memory::MemoryBackend,
@@ -81,13 +79,10 @@ struct Loopback {
 impl Loopback {
     /// Takes an address that is free now, and names the seeds.
     fn choose(&self) -> (String, String) {
-        let tcp = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = tcp.local_addr().expect("its address").to_string();
-        let udp = UdpSocket::bind(&address);
+        let address = free_address().expect("a free port").to_string();
         let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
         let seeds = addresses.join(",");
         addresses.push(address.clone());
-        drop((tcp, udp));
         (address, seeds)
     }
 

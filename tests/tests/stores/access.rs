@@ -1,7 +1,8 @@
 //! Who gets in, and what those are told who do not: each message says what to do, and none holds a password.
 
-use std::{net::TcpListener, sync::Arc};
+use std::sync::Arc;
 
+use pogo_conformance::free_address;
 use pogo_core::membership::MembershipError;
 use pogo_membership_etcd::{EtcdConfig, EtcdMembership, Tls};
 
@@ -181,7 +182,7 @@ async fn encryption_on_one_side_alone_is_named() {
 
 #[tokio::test]
 async fn host_that_nobody_answers_at_is_named() {
-    let nobody = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
+    let nobody = free_address().expect("a free port");
     let reason = absence(refused(config(&[nobody.to_string()])).await);
     assert!(reason.contains(&nobody.to_string()) && reason.contains("etcd running"), "{reason}");
 }

@@ -1,9 +1,10 @@
 //! What members are told when the servers of etcd fail under them.
 
-use std::{net::TcpListener, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use pogo::{Batch, ChildId, Health, Supervisor};
+use pogo_conformance::free_address;
 use pogo_core::{membership::ClaimOutcome, record::Key};
 
 use crate::{
@@ -179,7 +180,7 @@ async fn restart_of_the_only_server_takes_no_member() {
 #[tokio::test]
 async fn dead_endpoint_in_the_list_is_passed_over() {
     let server = EtcdServer::start().await;
-    let nobody = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
+    let nobody = free_address().expect("a free port");
     let route = server.route().await;
     let endpoints = [vec![nobody.to_string()], route.endpoints()].concat();
     let store = process(&endpoints);

@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pogo_conformance::free_address;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
@@ -217,12 +218,9 @@ async fn frozen_writer_is_refused_and_dropped_when_it_wakes() {
 #[tokio::test]
 async fn service_monitor_runs_over_every_backend_by_its_url_alone() {
     let (server, other) = (EtcdServer::start().await, RedisServer::start().await);
-    let ports = [0; 3].map(|_port| {
-        let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-        socket.local_addr().expect("an address").port()
-    });
     let [gossip, libp2p] = ["gossip", "libp2p"].map(|scheme| {
-        ports.map(|port| format!("{scheme}://127.0.0.1:{port}?seeds=127.0.0.1:{}", ports[0]))
+        let all @ [seed, ..] = [(); 3].map(|()| free_address().expect("a free port"));
+        all.map(|address| format!("{scheme}://{address}?seeds={seed}"))
     });
     let etcd = [format!("etcd://{}/monitors", server.endpoint())];
     let redis = [format!("redis://{}/monitors", other.endpoint())];

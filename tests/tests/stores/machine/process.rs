@@ -1,18 +1,16 @@
 //! Servers as processes of this machine, for who has no Docker.
 
 use std::{
-    fs, iter,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    fs,
+    net::SocketAddr,
     os::unix::process::ExitStatusExt,
     path::Path,
-    process::{self, Child, Command, Stdio},
-    sync::{
-        Mutex,
-        atomic::{AtomicU16, Ordering},
-    },
+    process::{Child, Command, Stdio},
+    sync::Mutex,
 };
 
 use async_trait::async_trait;
+use pogo_conformance::free_address;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -35,7 +33,7 @@ pub(super) struct LocalProcess {
 
 impl LocalProcess {
     pub(super) fn new(engine: &'static Engine) -> Self {
-        let [client, metrics, peer] = [(); 3].map(|()| free_address());
+        let [client, metrics, peer] = [(); 3].map(|()| free_address().expect("a free port"));
         Self { engine, folder: folder(), client, metrics, peer, child: Mutex::default() }
     }
 
@@ -122,17 +120,4 @@ impl Drop for LocalProcess {
         drop(child.kill());
         drop(child.wait());
     }
-}
-
-/// One that no connection is given as its own end while its server does not run: those come from 32768 on.
-fn free_address() -> SocketAddr {
-    static TRIED: AtomicU16 = AtomicU16::new(0);
-    // Runs that begin together do not try the same.
-    let first = u16::try_from(process::id().wrapping_mul(1_009) % 10_000).expect("it is small");
-    let mut ports = iter::repeat_with(|| {
-        20_000 + (first + TRIED.fetch_add(1, Ordering::Relaxed) % 10_000) % 10_000
-    });
-    let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let free = ports.by_ref().take(10_000).map(address).find(|it| TcpListener::bind(it).is_ok());
-    free.expect("a free port")
 }

@@ -1,7 +1,6 @@
 //! Who gets in, and what those are told who do not: each message says what to do, and none holds a password.
 
-use std::net::TcpListener;
-
+use pogo_conformance::free_address;
 use pogo_membership_redis::{RedisConfig, RedisMembership, Servers, Tls};
 
 use super::{PASSWORD, RedisServer, Settings, USER, config, process};
@@ -96,7 +95,7 @@ async fn replica_and_node_of_a_cluster_are_told_from_a_primary() {
 
 #[tokio::test]
 async fn unreachable_host_is_named() {
-    let closed = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("one");
+    let closed = free_address().expect("a free port");
     let text = refused(config(&[closed.to_string()])).await;
     assert!(
         text.contains(&closed.to_string()) && text.contains("is Redis running there"),
