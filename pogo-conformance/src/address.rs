@@ -21,7 +21,7 @@ const PORTS: Range<u16> = 12_000..20_000;
 /// What the system said of the last port, where none can be had.
 pub fn free_address() -> io::Result<SocketAddr> {
     static TRIED: AtomicUsize = AtomicUsize::new(0);
-    let first = process::id() as usize % PORTS.len() * 1_009;
+    let first = process::id() as usize % PORTS.len() * 3_057;
     let next = |_try| {
         let tried = TRIED.fetch_add(1, Ordering::Relaxed);
         PORTS.clone().nth(first.wrapping_add(tried) % PORTS.len())

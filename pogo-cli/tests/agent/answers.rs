@@ -80,7 +80,7 @@ fn what_a_monitor_finds_is_told_by_every_member() {
     let dir = tempfile::tempdir().unwrap();
     let a = member(dir.path(), "a", None);
     let b = member(dir.path(), "b", Some(&a));
-    let service = TcpListener::bind("127.0.0.1:0").unwrap();
+    let service = TcpListener::bind(free_address().unwrap()).unwrap();
     let address = service.local_addr().unwrap().to_string();
     let args = json!({"name": "db", "tcp": address, "interval": "50ms", "timeout": "1s"});
     let spec = json!({"kind": "service_monitor", "args": args});

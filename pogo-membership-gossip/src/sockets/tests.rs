@@ -53,7 +53,7 @@ fn realm(cluster: &str, key: Option<u8>) -> Realm {
 }
 
 async fn peer_of(realm: Realm, patience: Duration, seeds: Vec<HostPort>) -> Peer {
-    let Bound { udp, tcp, addr } = bind(loopback(0)).await.unwrap();
+    let Bound { udp, tcp, addr } = bind(free_address().unwrap()).await.unwrap();
     udp.writable().await.unwrap();
     let bound = Bound { udp, tcp, addr };
     let counters = Arc::new(Counters::default());

@@ -79,9 +79,16 @@ async fn one_backend_gives_all_its_sessions_one_endpoint() {
     assert_eq!(backend.endpoints().len(), 1);
     one.sees_up(&two).await;
     assert_works(&one, &two).await;
+    drop((one, two));
+    assert_eq!(backend.endpoints(), []);
+}
 
-    // A part of a session keeps it alive, and the last of all parts closes the sockets.
-    let addr = one.addr();
+#[tokio::test]
+async fn last_part_of_all_sessions_closes_the_sockets() {
+    let addr = free_address().unwrap();
+    let backend = GossipMembership::isolated(GossipConfig::new(addr)).unwrap();
+    let one = Member::join_by(backend.clone(), "one").await.unwrap();
+    let two = Member::join_by(backend.clone(), "member-two").await.unwrap();
     let records = Arc::clone(&two.session.records);
     drop((one, two));
     assert_eq!(backend.endpoints().len(), 1);
