@@ -39,6 +39,8 @@ fn start_tells_when_all_ran_and_when_all_saw_it() {
         assert!(figure(trial, "all_running_ms") > 0.0, "{trial}");
         assert!(figure(trial, "all_visible_ms") > 0.0, "{trial}");
         assert!(figure(trial, "list_ms") > 0.0, "{trial}");
+        let list = trial["list_ms"].to_string();
+        assert!(list.split('.').nth(1).is_none_or(|digits| digits.len() <= 3), "{trial}");
         assert_eq!(trial.get("moved"), None, "it does not apply");
     }
 }

@@ -337,7 +337,8 @@ async fn list_ms(member: &Member) -> Result<f64, BenchError> {
         times.push(member.client.count().await?.list_ms);
     }
     times.sort_unstable_by(f64::total_cmp);
-    Ok(times.get(LISTS / 2).copied().unwrap_or_default())
+    let middle = times.get(LISTS / 2).copied().unwrap_or_default();
+    Ok(ms(Duration::try_from_secs_f64(middle / 1e3).unwrap_or_default()))
 }
 
 fn specs(children: u32) -> Result<Vec<ChildSpec>, SpecError> {
