@@ -404,11 +404,11 @@ fn mark(is_marked: &mut bool, queue: &mut Queue, place: usize, id: &ChildId) {
 
 /// The first of a queue; an empty one gives back the room that a burst took.
 pub(in crate::node) fn pop<T>(queue: &mut VecDeque<T>) -> Option<T> {
-    const USUAL: usize = 4096;
+    const USUAL_BYTES: usize = 128 * 1024;
     if queue.is_empty() {
         // It begins at the front of its room again: a ring would touch all of that in turn.
         queue.clear();
-        queue.shrink_to(USUAL);
+        queue.shrink_to(USUAL_BYTES / size_of::<T>().max(1));
     }
     queue.pop_front()
 }

@@ -19,11 +19,14 @@ use crate::{
 const BYTES: usize = 2 * 1024 * 1024;
 /// What a change counts for at least.
 const LEAST_BYTES: usize = 1024;
+/// So many batches under way keep everybody busy. More take room that the allocator keeps long after.
+const BATCHES: usize = 4;
 
 /// What is under way, and who waits for room.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Window {
     bytes: usize,
+    changes: usize,
     /// Requests with changes that have not begun; some may be answered by now.
     line: VecDeque<RequestId>,
     /// When a change last came to its end, other than by a time-out.
@@ -34,11 +37,13 @@ impl Window {
     /// A change is under way.
     pub(super) fn take(&mut self, change: &Change) {
         self.bytes += bytes_of(change);
+        self.changes += 1;
     }
 
     /// A change is under way no more.
     pub(super) fn free(&mut self, change: &Change) {
         self.bytes = self.bytes.saturating_sub(bytes_of(change));
+        self.changes = self.changes.saturating_sub(1);
     }
 }
 
@@ -50,15 +55,19 @@ fn bytes_of(change: &Change) -> usize {
 }
 
 impl Node {
+    fn window_has_room(&self) -> bool {
+        let window = &self.requests.window;
+        window.bytes < BYTES && window.changes < BATCHES * self.batch_size()
+    }
+
     /// Begins a change, or puts it in line.
     pub(super) fn enqueue(&mut self, id: ChangeId, change: Change) {
-        let window = &mut self.requests.window;
-        if window.line.is_empty() && window.bytes < BYTES {
+        if self.requests.window.line.is_empty() && self.window_has_room() {
             return self.begin_change(id, change);
         }
         let Some(open) = self.requests.open.get_mut(&id.request) else { return };
         if open.waiting.is_empty() {
-            window.line.push_back(id.request);
+            self.requests.window.line.push_back(id.request);
         }
         open.is_timed_by_progress = true;
         open.waiting.push_back((id.slot, change));
@@ -67,7 +76,7 @@ impl Node {
     /// Begins what there is room for.
     pub(in crate::node) fn fill_window(&mut self) {
         while let Some(&request) = self.requests.window.line.front()
-            && self.requests.window.bytes < BYTES
+            && self.window_has_room()
         {
             if let Some((id, change)) = self.next_in_line(request) {
                 self.begin_change(id, change);

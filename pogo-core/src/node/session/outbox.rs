@@ -282,12 +282,17 @@ impl Node {
         self.emit(Output::Membership(id, request));
     }
 
+    /// The most records in one request.
+    pub(in crate::node) fn batch_size(&self) -> usize {
+        (BATCH_A_MEMBER * self.members.len()).clamp(BATCH, LARGEST_BATCH)
+    }
+
     /// Sends what has gathered while an input was handled.
     pub(in crate::node) fn flush(&mut self) {
         if !self.session.is_live() {
             return;
         }
-        let size = (BATCH_A_MEMBER * self.members.len()).clamp(BATCH, LARGEST_BATCH);
+        let size = self.batch_size();
         // Without compare-and-set the mark of a start waits for more members, and nothing is to wait with it (R5).
         let is_apart = !self.session.has_compare_and_set();
         let is_mark = |(_, purpose): &mut (Put, Purpose)| matches!(purpose, Purpose::Spent(_));

@@ -33,6 +33,14 @@ fn child_of_another_member_takes_no_more_room_once_it_is_calm_again() {
 }
 
 #[test]
+fn room_for_the_outputs_of_a_burst_is_given_back() {
+    let mut solo = Solo::new();
+    let specs = (0..1_000).map(|number| spec(&format!("child/{number}"))).collect();
+    solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
+    assert!(solo.node.outputs.capacity() * size_of::<Output>() <= 128 * 1024);
+}
+
+#[test]
 fn room_for_strikes_is_given_back_when_their_record_is_collected() {
     let mut solo = Solo::new();
     solo.join("b");

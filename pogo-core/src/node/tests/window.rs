@@ -59,7 +59,7 @@ fn many() -> Vec<ChildSpec> {
 fn request_that_makes_progress_outlasts_its_time_and_fills_no_queue() {
     let mut slow = Slow::asked_for(many(), true);
     while slow.writes(4) {
-        assert!(slow.under_way() <= 2_048);
+        assert!(slow.under_way() <= 1_024);
     }
     assert!(slow.solo.now.mono >= Timestamp::ZERO + Duration::from_secs(40));
     assert_eq!(slow.results().iter().filter(|it| it.is_ok()).count(), MANY);
@@ -152,18 +152,18 @@ fn all_that_is_undone_is_sent_though_the_backend_hangs() {
 #[test]
 fn request_that_has_filled_the_window_keeps_its_whole_time() {
     let start = |from: usize| {
-        let specs = many().into_iter().skip(from).take(1_024).collect();
+        let specs = many().into_iter().skip(from).take(512).collect();
         let request = Request::Start { specs, mode: StartMode::Start, all_or_nothing: false };
         Input::Client(RequestId::new(from as u64), request)
     };
-    let mut slow = Slow::asked_for(many().into_iter().take(1_024).collect(), false);
+    let mut slow = Slow::asked_for(many().into_iter().take(512).collect(), false);
     slow.after(2, start(2_000));
     slow.after(1, start(4_000));
-    slow.open.drain(..4);
+    slow.open.drain(..2);
     slow.after(2, Input::Timeout);
     assert_eq!(slow.solo.replies.len(), 1, "the first has made room for the third");
     // A time-out makes room again, when more than half of the third's time is over.
-    slow.open.drain(..4);
+    slow.open.drain(..2);
     slow.after(2, Input::Timeout);
     while slow.writes(0) {}
     let Some((_, Reply::Started(results))) = slow.solo.replies.get(2) else { panic!("no reply") };
@@ -185,7 +185,7 @@ fn all_or_nothing_begins_no_more_once_one_is_refused() {
 
 #[test]
 fn more_members_get_fewer_and_larger_batches() {
-    for (members, size) in [(3, 256), (10, 640), (30, 1_000)] {
+    for (members, size, window) in [(3, 256, 1_024), (10, 640, 2_048), (30, 1_000, 2_048)] {
         let config = Config { min_members: 100.try_into().unwrap(), ..Config::default() };
         let mut slow = Slow { solo: Solo::with(&config), open: VecDeque::new() };
         for other in 1..members {
@@ -194,6 +194,6 @@ fn more_members_get_fewer_and_larger_batches() {
         }
         let start = Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: false };
         slow.after(0, Input::Client(RequestId::new(1), start));
-        assert_eq!(slow.open[0].1.len(), size, "{members} members");
+        assert_eq!((slow.open[0].1.len(), slow.under_way()), (size, window), "{members} members");
     }
 }
