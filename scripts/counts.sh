@@ -8,7 +8,7 @@ CHILDREN=3000
 UNITS=("messages" "allocations a child" "instructions a child" "more bytes a child at the peak")
 # Each step follows those above it. The bounds leave a fifth for other compilers and processors.
 BOUNDS=(
-    "start 30 40 490000 3950"
+    "start 30 40 490000 3480"
     "failover 8 4 75000 100"
     "join 325 22 452000 100"
 )
