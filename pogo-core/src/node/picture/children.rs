@@ -12,7 +12,7 @@ use super::{
     detail::Detail,
     members::Members,
     pools::{PoolId, Pools},
-    table::Table,
+    table::{AHEAD, Table},
 };
 use crate::{
     id::{BootId, ChildId, Kind},
@@ -59,6 +59,16 @@ impl Children {
     /// Spares the search for the child that is worked on next, if it is still at this place.
     pub(super) const fn turn_to(&mut self, place: usize) {
         self.at_hand = place;
+    }
+
+    /// Places to turn to for the children that are worked on next, which are at hand then: see [`Table::fetch`].
+    pub(super) fn fetch<'a>(&self, ids: impl Iterator<Item = &'a str>) -> [usize; AHEAD] {
+        self.table.fetch(ids)
+    }
+
+    /// So many records are about to be read.
+    pub(in crate::node) fn make_room(&mut self, records: usize) {
+        self.table.make_room(records);
     }
 
     pub(in crate::node) fn get(&self, id: &ChildId) -> Option<&Child> {

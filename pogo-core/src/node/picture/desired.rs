@@ -47,7 +47,9 @@ impl Desired {
     pub(super) fn new(record: Record, value: Option<SpecRecord>) -> Self {
         let Stamp { version, stage } = record.stamp;
         let value = value.zip(record.value).map(|(value, bytes)| {
-            let spelt = value.spelling_of(&bytes).map_or(Spelt::As(bytes), Spelt::In);
+            // A copy: what the feed brings may be part of something larger.
+            let kept = || Spelt::As(Bytes::copy_from_slice(&bytes));
+            let spelt = value.spelling_of(&bytes).map_or_else(kept, Spelt::In);
             (value, spelt)
         });
         let write = match (stage, value) {
@@ -168,6 +170,7 @@ mod tests {
             for (stage, text) in stages.flat_map(|stage| [(stage, NEW), (stage, SHORT)]) {
                 let (mut record, desired) = held(Some(&text.replacen(from, to, 1)), stage);
                 assert_eq!(desired.to_record().as_ref(), Some(&record), "{to}");
+                assert!(record.value.as_ref().is_some_and(Bytes::is_unique), "{to}");
                 let is_kept = matches!(desired.spelt(), Some((_, Spelt::As(_))));
                 assert_eq!(is_kept, others.contains(&(from, to)), "{to}");
                 record.stamp.stage = Stage::Spent(BootId::from_random(2));

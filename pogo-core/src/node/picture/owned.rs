@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::reports::Seen;
+use super::{reports::Seen, table::AHEAD};
 use crate::{
     id::{BootId, ChildId, MemberId},
     membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate},
@@ -19,14 +19,20 @@ const JUST_STARTED: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl Node {
     /// Takes a batch whole before anything is decided: what it says together is true together.
-    pub(in crate::node) fn on_owned(&mut self, member: &MemberId, updates: Vec<OwnedUpdate>) {
+    pub(in crate::node) fn on_owned(&mut self, member: &MemberId, updates: &[OwnedUpdate]) {
         if member.boot == self.boot || !self.members.is_live(member.boot) {
             return;
         }
-        // Where a member is asked for its children is for who asks.
-        for update in updates.into_iter().filter(|it| it.key.as_str() != CALLS_ADDRESS) {
-            if let Err(garbage) = self.on_owned_update(member.boot, &update) {
-                self.drop_garbage(&update.key, &garbage);
+        for updates in updates.chunks(AHEAD) {
+            let places = self.children.fetch(updates.iter().map(|it| OwnedKey::child_in(&it.key)));
+            for (update, place) in updates.iter().zip(places) {
+                self.children.turn_to(place);
+                // Where a member is asked for its children is for who asks.
+                if update.key.as_str() != CALLS_ADDRESS
+                    && let Err(garbage) = self.on_owned_update(member.boot, update)
+                {
+                    self.drop_garbage(&update.key, &garbage);
+                }
             }
         }
     }

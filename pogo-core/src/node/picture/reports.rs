@@ -8,7 +8,10 @@ use std::borrow::Cow;
 use super::child::Child;
 use crate::{
     id::BootId,
-    node::wire::{Report, ReportPhase},
+    node::{
+        Status,
+        wire::{Report, ReportPhase},
+    },
     time::Timestamp,
 };
 
@@ -81,6 +84,19 @@ impl Child {
     pub(in crate::node) fn releases(&self) -> impl Iterator<Item = &Report> {
         let reports = self.detail().reports.iter().map(|seen| &seen.report);
         reports.filter(|report| report.released_to().is_some())
+    }
+
+    /// The status that the usual report gives it, where it has that: its owner says no more than this.
+    pub(in crate::node) fn usual_status(&self) -> Option<Status> {
+        self.usual.map(|usual| match usual {
+            Usual::Starting => Status::Starting,
+            Usual::Running { .. } => Status::Running,
+        })
+    }
+
+    /// Its reports, where it has not the usual one.
+    pub(in crate::node) fn unusual_reports(&self) -> &[Seen] {
+        &self.detail().reports
     }
 
     fn usual_report(&self) -> Option<Seen> {
@@ -260,6 +276,8 @@ mod tests {
                         && !seen.is_ending()
                 };
                 let takes_no_room = plain.len() <= 1 && plain.values().all(is_usual);
+                let status = |it: &Seen| if it.is_running() { Status::Running } else { Status::Starting };
+                assert_eq!(child.usual_status(), plain.values().next().filter(|_| takes_no_room).map(status));
                 child.tidy();
                 assert_eq!(child.detail_if_any().is_none(), takes_no_room);
             }

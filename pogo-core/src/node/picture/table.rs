@@ -3,10 +3,15 @@
 //! The index holds places alone, and its hashes are the keys that placement needs anyway: a map that stores a hash and
 //! a word for each would take as much again as a calm child does beside its spec.
 
+use std::hint::black_box;
+
 use hashbrown::HashTable;
 
 use super::{child::Child, columns::Columns};
-use crate::{id::ChildId, placement::ChildKey};
+use crate::{id::ChildId, placement::ChildKey, room};
+
+/// So many children are fetched together.
+pub(super) const AHEAD: usize = 32;
 
 /// Children in an order that follows from what happened, never from hashes; fewer than 2^32 of them.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +25,31 @@ impl Table {
     pub(super) fn place_of(&self, id: &ChildId) -> Option<usize> {
         let is_it = |place: &u32| self.rows.get(*place as usize).is_some_and(|(it, _)| it == id);
         self.index.find(ChildKey::new(id.as_str()).raw(), is_it).map(|place| *place as usize)
+    }
+
+    /// Where these children probably are, of [`AHEAD`] at most. Each is three reads of memory away from its spec, and
+    /// mostly none is in a cache: in loops that do nothing else the processor waits for those of all at once.
+    pub(super) fn fetch<'a>(&self, ids: impl Iterator<Item = &'a str>) -> [usize; AHEAD] {
+        let mut places = [usize::MAX; AHEAD];
+        for (place, id) in places.iter_mut().zip(ids) {
+            let found = self.index.find(ChildKey::new(id).raw(), |_| true);
+            *place = found.map_or(usize::MAX, |it| *it as usize);
+        }
+        let rows = || places.iter().filter_map(|place| self.rows.get(*place));
+        for (id, child) in rows() {
+            black_box((id.as_str().len(), child.since, child.has_run));
+        }
+        for spec in rows().filter_map(|(_, child)| child.desired()?.written_spec()) {
+            black_box((spec.kind.as_str().len(), spec.labels.len(), spec.restart));
+        }
+        places
+    }
+
+    /// So many records are about to be read.
+    pub(super) fn make_room(&mut self, records: usize) {
+        let more = room::before_batch(self.rows.len(), records);
+        self.rows.reserve(more);
+        self.index.reserve(more, |it| self.columns.key(*it as usize).raw());
     }
 
     /// Adds a child that is not there; answers its place.
@@ -60,6 +90,17 @@ mod tests {
     use proptest::collection::vec;
 
     use super::*;
+
+    #[test]
+    fn children_are_fetched_from_their_places() {
+        let (mut table, ids) = (Table::default(), ["a", "b", "c"]);
+        for id in ids {
+            table.push(ChildId::new(id).unwrap());
+        }
+        table.make_room(1_000);
+        assert!(table.rows.capacity().min(table.index.capacity()) >= 1_000);
+        assert_eq!(table.fetch(["c", "x", "a"].into_iter())[..4], [2, usize::MAX, 0, usize::MAX]);
+    }
 
     proptest::proptest! {
         #[test]

@@ -217,24 +217,10 @@ impl Node {
         let spec = spec.or_else(|| child.local().map(|it| &it.spec));
         let spec = spec.or_else(|| child.rare().terminated.as_ref())?;
         let mine = child.local().filter(|it| it.is_instance());
-        let mine = mine.map(|local| {
-            let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
-            local.to_report(child.detail().claim, to)
-        });
-        let holders = child.reports().filter(|seen| mine.is_none() && seen.is_holder());
-        let best = holders.max_by_key(|seen| (seen.is_running(), seen.report.version, seen.by));
-        let theirs = || best.as_ref().map(|seen| (self.members.name(seen.by), &seen.report));
-        let me = self.session.me.as_ref().map(|me| &me.name);
-        let reported = mine.as_ref().map(|report| (me, report)).or_else(theirs);
-        let status = match &reported {
-            Some((_, report)) => status_of(report),
-            None => Status::Pending { why: self.pending_reason(child, spec) },
-        };
-        let (member, report) = reported.unzip();
-        Some(ChildInfo {
+        let info = |member: Option<&MemberName>, status, report: Option<&Report>| ChildInfo {
             id: id.clone(),
             kind: spec.kind.clone(),
-            member: member.flatten().cloned(),
+            member: member.cloned(),
             endpoint: report.and_then(|it| it.endpoint.clone()),
             status,
             token: report.and_then(|it| it.token),
@@ -245,7 +231,26 @@ impl Node {
             waits_for: report
                 .filter(|it| it.phase == ReportPhase::Starting)
                 .and_then(|it| it.failure().cloned()),
-        })
+        };
+        if let Some(local) = mine {
+            let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
+            let report = local.to_report(child.detail().claim, to);
+            let me = self.session.me.as_ref().map(|me| &me.name);
+            return Some(info(me, status_of(&report), Some(&report)));
+        }
+        if let Some(status) = child.usual_status() {
+            return Some(info(child.owner().and_then(|it| self.members.name(it)), status, None));
+        }
+        let holders = child.unusual_reports().iter().filter(|seen| seen.is_holder());
+        let Some(best) = holders.max_by_key(|it| (it.is_running(), it.report.version, it.by))
+        else {
+            return Some(info(
+                None,
+                Status::Pending { why: self.pending_reason(child, spec) },
+                None,
+            ));
+        };
+        Some(info(self.members.name(best.by), status_of(&best.report), Some(&best.report)))
     }
 
     /// What a child that nobody runs waits for.

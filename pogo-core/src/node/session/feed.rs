@@ -132,6 +132,7 @@ impl Node {
             membership::Event::MemberUp(info) => self.on_member_info(info),
             membership::Event::MemberDown(member, reason) => self.on_member_down(&member, reason),
             membership::Event::Shared(records) => {
+                self.children.make_room(records.len());
                 for (key, record) in records {
                     self.merge_shared(&key, record);
                 }
@@ -141,7 +142,7 @@ impl Node {
                     self.drop_shared(&key);
                 }
             }
-            membership::Event::Owned(member, updates) => self.on_owned(&member, updates),
+            membership::Event::Owned(member, updates) => self.on_owned(&member, &updates),
             membership::Event::ClaimFree(keys) => self.on_claims_free(&keys),
             membership::Event::StrangerLost => self.losses.miss_a_stranger(),
             membership::Event::Evicted => self.on_evicted(),

@@ -109,6 +109,11 @@ impl OwnedKey {
         }
     }
 
+    /// The id in the key of a report or a want, unchecked; of another key, any text.
+    pub(super) fn child_in(key: &Key) -> &str {
+        key.as_str().get("r/".len()..).unwrap_or_default()
+    }
+
     pub(super) fn to_key(&self) -> Key {
         match self {
             Self::Report(id) => Key::joined("r/", id.as_str()),
