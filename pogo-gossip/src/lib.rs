@@ -12,6 +12,7 @@
 //! A *peer* is one engine as the others see it; a *member* is one supervisor, which lives at a
 //! peer. A peer that dies takes its members with it.
 
+mod blocks;
 #[cfg(feature = "runtime")]
 pub mod data;
 #[cfg(feature = "runtime")]

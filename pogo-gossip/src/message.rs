@@ -38,6 +38,7 @@ pub enum Message<A = SocketAddr> {
         /// Names the batch, at its sender.
         batch: u64,
         /// The records.
+        #[serde(deserialize_with = "crate::blocks::records")]
         records: Vec<(ScopedKey, Record)>,
         /// Another part of the same batch follows.
         more: bool,

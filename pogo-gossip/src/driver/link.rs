@@ -204,7 +204,7 @@ impl<E: Encoder> Link<E> {
     /// # Errors
     /// [`SendError`]; the message is not sent, and the link is to be closed.
     pub fn send(&mut self, message: &E::Message) -> Result<(), SendError> {
-        self.append(E::is_part(message), |encoder, out| encoder.encode(message, out))
+        self.send_by(message, |encoder, out| encoder.encode(message, out))
     }
 
     /// Queues what `encode` appends, whole frames or nothing.
@@ -216,6 +216,18 @@ impl<E: Encoder> Link<E> {
         encode: impl FnOnce(&mut E, &mut Vec<u8>) -> Result<(), Refusal>,
     ) -> Result<(), SendError> {
         self.append(false, encode)
+    }
+
+    /// As [`Link::send`], where `encode` has a quicker way to the frame of `message`.
+    ///
+    /// # Errors
+    /// [`SendError`]; the message is not sent, and the link is to be closed.
+    pub fn send_by(
+        &mut self,
+        message: &E::Message,
+        encode: impl FnOnce(&mut E, &mut Vec<u8>) -> Result<(), Refusal>,
+    ) -> Result<(), SendError> {
+        self.append(E::is_part(message), encode)
     }
 
     fn append(
@@ -377,6 +389,10 @@ where
         let mut buffer = BytesMut::with_capacity(BLOCK_BYTES);
         loop {
             let missing = self.take_in(&mut buffer).await?;
+            if buffer.is_empty() {
+                // From the front again: to go on would touch all its room in turn, of each link.
+                let _ = buffer.try_reclaim(buffer.capacity() + 1);
+            }
             buffer.reserve(missing.clamp(BLOCK_BYTES / 16, BLOCK_BYTES));
             let read = self.read.read_buf(&mut buffer).await.map_err(|_error| None)?;
             if read == 0 {
@@ -488,7 +504,7 @@ mod tests {
         (link, arrivals, writer)
     }
 
-    fn messages(news: LinkNews<Vec<u8>>) -> Vec<Vec<u8>> {
+    fn messages<M>(news: LinkNews<M>) -> Vec<M> {
         match news {
             LinkNews::Messages(delivery) => delivery.messages,
             LinkNews::Closed(_) => panic!("the link has closed"),
@@ -514,6 +530,43 @@ mod tests {
             }
         };
         assert_eq!(timeout(LONG, noticed).await.unwrap(), [b"alive".to_vec()]);
+    }
+
+    /// Tells where each frame lay.
+    struct Places;
+
+    impl Decoder for Places {
+        type Message = Option<usize>;
+
+        fn length(&self, header: [u8; FRAME_HEADER]) -> Result<usize, Refusal> {
+            Plain.length(header)
+        }
+
+        fn decode(&mut self, frame: &mut [u8]) -> Result<Option<usize>, Refusal> {
+            Ok(Some(frame.as_ptr().addr()))
+        }
+
+        fn sign_of_life(&self) -> Option<usize> {
+            None
+        }
+    }
+
+    #[tokio::test]
+    async fn frames_that_come_one_by_one_are_read_into_the_same_memory() {
+        let ((stream, mut other), (sender, mut arrivals)) =
+            (duplex(1024), mpsc::unbounded_channel());
+        let shared = Shared::<LinkNews<Option<usize>>>::new(sender, Arc::default());
+        let (_link, reader, _writer) =
+            Link::open(LinkId(1), split(stream), (Plain, Places), &shared);
+        tokio::spawn(reader);
+        let mut places = Vec::new();
+        for sent in 1..=3 {
+            other.write_all(&[1, 0, 0, 0, 7]).await.unwrap();
+            while places.len() < sent {
+                places.extend(messages(arrivals.recv().await.unwrap()).into_iter().flatten());
+            }
+        }
+        assert_eq!(places, [places[0]; 3]);
     }
 
     #[tokio::test]

@@ -114,6 +114,13 @@ pub trait Network: Debug + Sized + 'static {
     /// Queues a message; a link that cannot take it closes.
     fn send(&mut self, link: LinkId, message: &Message<Self::Address>);
 
+    /// The same for each of `links`. A network may encode the message once for all.
+    fn send_to_all(&mut self, links: &[LinkId], message: &Message<Self::Address>) {
+        for link in links {
+            self.send(*link, message);
+        }
+    }
+
     /// Closes a link once what was sent is out.
     fn close(&mut self, link: LinkId);
 

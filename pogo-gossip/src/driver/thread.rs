@@ -31,7 +31,7 @@ use super::{ContactBoard, Network, Opened, Settings, alarm::Alarm, random};
 use crate::{
     LOG,
     data::{FolderError, Keeper, Turn},
-    engine::{CallId, Engine, Input, Output, SessionId, Target},
+    engine::{CallId, Effect, Engine, Input, Output, SessionId, Target},
     peer::PeerId,
     shared::SharedStore,
 };
@@ -391,13 +391,16 @@ impl<N: Network> Driver<N> {
         if let Some(keeper) = &mut self.keeper {
             keeper.gather(&mut self.engine, write);
         }
-        while let Some(output) = self.engine.poll_output() {
-            let output = match &mut self.keeper {
-                Some(keeper) => keeper.hold(output),
-                None => Some(output),
-            };
-            if let Some(output) = output {
-                self.carry_out(output);
+        while let Some(effect) = self.engine.poll_effect() {
+            match (effect, &mut self.keeper) {
+                // News alone goes to all, and only acknowledgements wait for the disk.
+                (Effect::ToAll(links, message), _) => self.network.send_to_all(&links, &message),
+                (Effect::One(output), None) => self.carry_out(output),
+                (Effect::One(output), Some(keeper)) => {
+                    if let Some(output) = keeper.hold(output) {
+                        self.carry_out(output);
+                    }
+                }
             }
         }
     }

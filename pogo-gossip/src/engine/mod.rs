@@ -12,6 +12,7 @@ mod io;
 mod kept;
 mod links;
 mod naming;
+mod outputs;
 mod questions;
 mod quiet;
 mod records;
@@ -24,10 +25,7 @@ mod strangers;
 mod trust;
 mod writes;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    net::SocketAddr,
-};
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use pogo_core::{
     membership::MembershipError,
@@ -37,6 +35,7 @@ use pogo_core::{
 };
 
 pub use io::{CallId, Config, DialError, Form, Input, LinkId, Output, SessionId, Target};
+pub(crate) use outputs::Effect;
 pub use trust::Trust;
 
 use self::{
@@ -45,6 +44,7 @@ use self::{
     dials::Dials,
     forming::Forming,
     links::Links,
+    outputs::Outputs,
     questions::Questions,
     refusals::Refusals,
     seeds::Seeds,
@@ -88,7 +88,7 @@ pub struct Engine<A = SocketAddr> {
     /// With each counter of a peer that was alive, the least number of owned records with which
     /// it is shown.
     required: BTreeMap<PeerId, (u64, u64)>,
-    outputs: VecDeque<Output<A>>,
+    outputs: Outputs<A>,
 }
 
 impl<A: Address> Engine<A> {
@@ -118,7 +118,7 @@ impl<A: Address> Engine<A> {
             skew: Skew::new(now),
             doubted: BTreeMap::new(),
             required: BTreeMap::new(),
-            outputs: VecDeque::new(),
+            outputs: Outputs::new(),
             rng: Rng::new(seed),
             config,
             now,
@@ -162,7 +162,13 @@ impl<A: Address> Engine<A> {
 
     /// The next effect; all are to be taken after each input.
     pub fn poll_output(&mut self) -> Option<Output<A>> {
-        self.outputs.pop_front()
+        self.outputs.pop()
+    }
+
+    /// The same for who sends one message over many links at once.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn poll_effect(&mut self) -> Option<Effect<A>> {
+        self.outputs.pop_effect()
     }
 
     /// When to come back with [`Input::Timeout`] at the latest.
@@ -321,12 +327,31 @@ impl<A: Address> Engine<A> {
     }
 
     fn emit(&mut self, output: Output<A>) {
-        self.outputs.push_back(output);
+        self.outputs.push(Effect::One(output));
     }
 
     fn send(&mut self, link: LinkId, message: Message<A>) {
         self.links.speak(link, &message);
         self.emit(Output::Send { link, message });
+    }
+
+    fn send_to_all(&mut self, links: Vec<LinkId>, message: Message<A>) {
+        debug_assert!(
+            !matches!(message, Message::PutAck(_)),
+            "it would not wait for the disk (R3)"
+        );
+        for link in &links {
+            self.links.speak(*link, &message);
+        }
+        if !links.is_empty() {
+            self.outputs.push(Effect::ToAll(links, message));
+        }
+    }
+
+    /// The links over which news goes out: one to each peer of which `is_meant` holds.
+    fn audience(&self, is_meant: impl Fn(PeerId, LinkId) -> bool) -> Vec<LinkId> {
+        let told = self.links.all_told().into_iter();
+        told.filter_map(|(peer, link)| is_meant(peer, link).then_some(link)).collect()
     }
 }
 

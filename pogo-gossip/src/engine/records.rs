@@ -104,34 +104,29 @@ impl<A: Address> Engine<A> {
         if self.is_mesh() {
             return;
         }
-        let deltas = self.owned.delta_since(owner, before);
-        for (peer, link) in self.links.all_told() {
-            if link != came_over && peer != owner {
-                for delta in &deltas {
-                    self.send(link, Message::Owned(delta.clone()));
-                }
-            }
+        for delta in self.owned.delta_since(owner, before) {
+            let links = self.audience(|peer, link| link != came_over && peer != owner);
+            self.send_to_all(links, Message::Owned(delta));
         }
     }
 
     /// Merges records, tells the sessions of those that are new, and passes them on, once, where
     /// not everybody has a link to everybody. Who made a mark that comes second is told what stands
     /// here, ahead of the acknowledgement.
-    fn merge_and_forward(&mut self, came_over: LinkId, records: Vec<(ScopedKey, Record)>) {
-        let (mut applied, mut outranking) = (Vec::with_capacity(records.len()), Vec::new());
-        for (key, record) in records.into_iter().filter(|(key, record)| is_legal(key, record)) {
-            match self.shared.merge_copy(&key, &record) {
-                Merged::Applied => applied.push((key, record)),
-                Merged::Stale => {
-                    let current = self.shared.get(&key).filter(|it| is_outranked(&record, it));
-                    outranking.extend(current.cloned().map(|current| (key, current)));
-                }
-                Merged::Known => {}
+    fn merge_and_forward(&mut self, came_over: LinkId, mut records: Vec<(ScopedKey, Record)>) {
+        let mut outranking = Vec::new();
+        self.shared.make_room(records.len());
+        records.retain(|(key, record)| {
+            let merged = is_legal(key, record).then(|| self.shared.merge_copy(key, record));
+            if merged == Some(Merged::Stale) {
+                let current = self.shared.get(key).filter(|it| is_outranked(record, it));
+                outranking.extend(current.map(|current| (key.clone(), current.clone())));
             }
-        }
-        let onward = self.onward(&applied);
-        self.tell_shared(applied, None);
-        self.forward(came_over, &onward);
+            merged == Some(Merged::Applied)
+        });
+        let onward = self.onward(&records);
+        self.tell_shared(records, None);
+        self.forward(came_over, onward);
         for records in parts(outranking).into_iter().filter(|part| !part.is_empty()) {
             self.send(came_over, Message::Sync(SyncMessage::Records { records, last: false }));
         }
@@ -142,17 +137,10 @@ impl<A: Address> Engine<A> {
         if self.is_mesh() { Vec::new() } else { records.to_vec() }
     }
 
-    fn forward(&mut self, came_over: LinkId, records: &[(ScopedKey, Record)]) {
-        if records.is_empty() {
-            return;
-        }
-        for (_, link) in self.links.all_told() {
-            if link != came_over {
-                self.send(
-                    link,
-                    Message::Sync(SyncMessage::Records { records: records.to_vec(), last: false }),
-                );
-            }
+    fn forward(&mut self, came_over: LinkId, records: Vec<(ScopedKey, Record)>) {
+        if !records.is_empty() {
+            let links = self.audience(|_, link| link != came_over);
+            self.send_to_all(links, Message::Sync(SyncMessage::Records { records, last: false }));
         }
     }
 
@@ -165,7 +153,7 @@ impl<A: Address> Engine<A> {
         let onward = self.onward(&applied);
         self.tell_shared(applied, None);
         self.tell_gone(gone);
-        self.forward(link, &onward);
+        self.forward(link, onward);
         if is_page && finished {
             self.on_copied(link);
         } else if finished && self.forming.is_done() {

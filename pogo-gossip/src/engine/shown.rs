@@ -184,6 +184,16 @@ impl<A: Address> Engine<A> {
     /// Tells the sessions of changes to the records of a peer that is shown, this one included.
     pub(super) fn announce(&mut self, peer: PeerId, mut updates: Vec<(OwnedKey, Option<Bytes>)>) {
         updates.sort_by(|(a, _), (b, _)| a.cmp(b));
+        // Mostly all are records of one member, and stay in the room that they came in.
+        if let Some(((first, _), (last, _))) = updates.first().zip(updates.last())
+            && first.key.is_some()
+            && (&first.scope, first.boot) == (&last.scope, last.boot)
+        {
+            let (scope, boot) = (first.scope.clone(), first.boot);
+            let batch = updates.into_iter();
+            let batch = batch.filter_map(|(it, value)| Some(OwnedUpdate { key: it.key?, value }));
+            return self.announce_records(peer, &scope, boot, batch.collect());
+        }
         // A status comes behind the reports that it has come with: who hears that a member drains starts what
         // that one does not report (R23).
         let is_status = |(key, value): &mut (OwnedKey, Option<Bytes>)| {

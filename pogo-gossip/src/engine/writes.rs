@@ -10,7 +10,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    iter, mem,
+    mem,
     time::Duration,
 };
 
@@ -164,12 +164,8 @@ impl<A: Address> Engine<A> {
         if at != before {
             self.swim.set_owned(at);
             self.announce(self.config.me, news);
-            let deltas = self.owned.delta_since(self.config.me, before);
-            let links = self.links.all_told();
-            for (deltas, (_, link)) in iter::repeat_n(deltas, links.len()).zip(links) {
-                for delta in deltas {
-                    self.send(link, Message::Owned(delta));
-                }
+            for delta in self.owned.delta_since(self.config.me, before) {
+                self.send_to_all(self.audience(|_, _| true), Message::Owned(delta));
             }
         }
         self.await_acks(waiter, What::Owned(at));
@@ -180,6 +176,7 @@ impl<A: Address> Engine<A> {
         if let Some(error) = size.or_else(|| self.skew.check_jump(self.now).err()) {
             return self.refuse(call, error);
         }
+        self.shared.make_room(puts.len());
         let mut written = Vec::with_capacity(puts.len());
         let mut outcomes = Vec::with_capacity(puts.len());
         for Put { key, record, .. } in puts {
@@ -196,18 +193,15 @@ impl<A: Address> Engine<A> {
         let what = What::Shared { records: written.clone(), outcomes };
         let write = self.await_acks(Waiter::Call(call), what);
         if let Some(write) = write {
-            let links = self.links.all_told();
-            for (records, (_, link)) in iter::repeat_n(written, links.len()).zip(links) {
-                self.send_batch(link, write, records);
-            }
+            self.send_batch(&self.audience(|_, _| true), write, written);
         }
     }
 
-    fn send_batch(&mut self, link: LinkId, batch: u64, records: Vec<(ScopedKey, Record)>) {
+    fn send_batch(&mut self, links: &[LinkId], batch: u64, records: Vec<(ScopedKey, Record)>) {
         let mut parts = parts(records).into_iter().peekable();
         while let Some(records) = parts.next() {
             let more = parts.peek().is_some();
-            self.send(link, Message::Put { batch, records, more });
+            self.send_to_all(links.to_vec(), Message::Put { batch, records, more });
         }
     }
 
@@ -227,10 +221,14 @@ impl<A: Address> Engine<A> {
         author: Option<BootId>,
     ) {
         records.sort_by(|(one, _), (other, _)| one.scope.cmp(&other.scope));
-        let mut records = records.into_iter();
-        while let Some(scope) = records.as_slice().first().map(|(key, _)| key.scope.clone()) {
-            let count = records.as_slice().partition_point(|(key, _)| key.scope == scope);
-            let told = records.by_ref().take(count).map(|(key, record)| (key.key, record));
+        while let Some(scope) = records.last().map(|(key, _)| key.scope.clone()) {
+            // Mostly all are of one scope, and stay in the room that they came in.
+            let mut told = match records.partition_point(|(key, _)| key.scope < scope) {
+                0 => mem::take(&mut records),
+                first => records.split_off(first),
+            };
+            told.shrink_to(2 * told.len());
+            let told = told.into_iter().map(|(key, record)| (key.key, record));
             self.tell(&scope, author, Event::Shared(told.collect()));
         }
     }
@@ -348,11 +346,8 @@ impl<A: Address> Engine<A> {
         // Own records have gone to whoever has a link.
         let What::Shared { records, .. } = &write.what else { return };
         let records = records.clone();
-        for peer in missing {
-            if let Some(link) = self.links.told(peer) {
-                self.send_batch(link, id, records.clone());
-            }
-        }
+        let links: Vec<_> = missing.into_iter().filter_map(|peer| self.links.told(peer)).collect();
+        self.send_batch(&links, id, records);
     }
 
     pub(super) fn check_write(&mut self, id: u64) {
@@ -467,7 +462,7 @@ impl<A: Address> Engine<A> {
             })
             .collect();
         for (batch, records) in batches {
-            self.send_batch(link, batch, records);
+            self.send_batch(&[link], batch, records);
         }
         self.ask_again(peer, link);
     }

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 #[cfg(feature = "runtime")]
 pub(crate) use parts::DELTA_BYTES;
 pub use proof::{Proof, Signer, Written};
+pub(crate) use slot::SHORT;
 pub use store::{Applied, OwnedStore};
 
 use crate::peer::PeerId;
@@ -78,6 +79,7 @@ pub struct MemberChanges {
     /// Who it is.
     pub boot: BootId,
     /// The records that changed.
+    #[serde(deserialize_with = "crate::blocks::changes")]
     pub changes: Vec<Change>,
 }
 

@@ -1,16 +1,17 @@
 //! The records of one peer at one number, with the numbers that lead other replicas there.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use indexmap::{IndexMap, map::Entry};
+use pogo_core::room;
 use rustc_hash::FxBuildHasher;
 
 use super::{
     Change, MemberChanges, OwnedKey,
     log::{Log, Sort},
     proof::{PROVED_TOGETHER, Proof, Signer, Written},
-    slot::{Slot, SlotKey, SlotKeys},
+    slot::{Member, Slot, SlotKey, SlotKeys},
 };
 use crate::peer::PeerId;
 
@@ -133,14 +134,16 @@ impl Replica {
     ) -> Vec<(OwnedKey, Option<Bytes>)> {
         let mut arrivals = Vec::new();
         for MemberChanges { scope, boot, changes } in members {
+            let member = self.keys.share(Member { scope, boot });
             arrivals.extend(changes.into_iter().map(|Change { key, number, value, proof }| {
-                let key = self.keys.make(OwnedKey { scope: scope.clone(), boot, key });
+                let key = SlotKey { member: Arc::clone(member), key };
                 Arrival { key, number, value, proof }
             }));
         }
         let mut updates = if from == 0 { self.replace(&arrivals, to) } else { Vec::new() };
         let dropped = updates.len();
         updates.reserve(arrivals.len());
+        self.slots.reserve(room::before_batch(self.slots.len(), arrivals.len()));
         // So each goes to the end of the log.
         arrivals.sort_by_key(|it| it.number);
         for Arrival { key, number, value, proof } in arrivals {
@@ -156,6 +159,8 @@ impl Replica {
             put(&mut self.log, entry, slot);
         }
         updates.split_at_mut(dropped).1.sort_by(|(one, _), (other, _)| one.cmp(other));
+        // They may wait in a feed, in this room.
+        updates.shrink_to(2 * updates.len());
         (self.at, self.proof) = (to, proof);
         self.forget_removals();
         updates

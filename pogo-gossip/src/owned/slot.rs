@@ -12,7 +12,7 @@ use pogo_core::{
 use super::{Change, OwnedKey, Proof, log::Sort};
 
 /// The longest value that lies in its row; the report of a calm child has 41 bytes or fewer.
-const SHORT: usize = 46;
+pub(crate) const SHORT: usize = 46;
 
 /// Whose record it is.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,9 +40,12 @@ pub(super) struct SlotKeys(Option<Arc<Member>>);
 
 impl SlotKeys {
     pub(super) fn make(&mut self, OwnedKey { scope, boot, key }: OwnedKey) -> SlotKey {
-        let member = Member { scope, boot };
+        SlotKey { member: Arc::clone(self.share(Member { scope, boot })), key }
+    }
+
+    pub(super) fn share(&mut self, member: Member) -> &Arc<Member> {
         self.0.take_if(|last| **last != member);
-        SlotKey { member: Arc::clone(self.0.get_or_insert_with(|| Arc::new(member))), key }
+        self.0.get_or_insert_with(|| Arc::new(member))
     }
 }
 

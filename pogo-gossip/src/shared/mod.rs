@@ -26,6 +26,7 @@ pub use graves::Grave;
 pub use history::{Change, Page};
 pub(crate) use limits::is_legal;
 pub use limits::{KEY_MAX, VALUE_MAX, record_bytes};
+pub(crate) use store::SHORT;
 pub use store::{Merged, SharedStore};
 pub use sync::Step;
 pub use tree::Hashes;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use pogo_core::{
     id::Scope,
     record::{Key, Record, Stamp},
+    room,
 };
 use slab::Slab;
 
@@ -25,7 +26,7 @@ use crate::peer::PeerId;
 /// So many keys are sorted in a few milliseconds.
 const QUICKLY_SORTED: usize = 20_000;
 /// Values of up to so many bytes are copied as quickly as they are shared.
-const SHORT: usize = 256;
+pub(crate) const SHORT: usize = 256;
 
 /// What became of a record that was to be merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,6 +126,11 @@ impl SharedStore {
             key.clone(),
             Record { stamp: record.stamp, value: record.value.as_ref().map(copy) },
         )
+    }
+
+    /// So many records are about to be merged.
+    pub(crate) fn make_room(&mut self, records: usize) {
+        self.entries.reserve(room::before_batch(self.len(), records));
     }
 
     /// Takes in a record of a key that is new here, or the tombstone that a newer one left behind.

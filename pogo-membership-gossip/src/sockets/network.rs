@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use pogo_core::membership::MembershipError;
+use pogo_core::{codec, membership::MembershipError};
 use pogo_net::stream::Proved;
 use tokio::{
     net::UdpSocket,
@@ -33,7 +33,7 @@ use crate::{
     config::{GossipConfig, NAME},
     driver::{
         self, Counters, Network, Opened, Settings,
-        link::{Link, LinkNews, Shared},
+        link::{Link, LinkNews, SendError, Shared},
         random,
     },
     engine::{DialError, Input, LinkId, Target},
@@ -189,11 +189,18 @@ impl Network for Sockets {
     }
 
     fn send(&mut self, link: LinkId, message: &Message) {
-        let Some(open) = self.links.get_mut(&link) else { return };
-        if let Err(error) = open.send(message) {
-            tracing::warn!(target: LOG, link = link.0, %error, "closed a link to a peer");
-            self.shared.counters.note(|it| it.overflows += 1);
-            self.broke(link);
+        self.over(link, |open| open.send(message));
+    }
+
+    fn send_to_all(&mut self, links: &[LinkId], message: &Message) {
+        let mut bytes = Vec::new();
+        let encoded = codec::encode(message, &mut bytes);
+        // Each link has a key of its own.
+        let seal = |Encoder(sealer): &mut Encoder, out: &mut Vec<u8>| {
+            encoded.and_then(|()| sealer.seal_bytes(&bytes, out))
+        };
+        for link in links {
+            self.over(*link, |open| open.send_by(message, seal));
         }
     }
 
@@ -290,6 +297,19 @@ impl Sockets {
             }
             Arrival::Link(LinkNews::Closed(link)) => self.broke(link),
             Arrival::Moved(addr) => self.inputs.push_back(Input::Moved(addr)),
+        }
+    }
+
+    /// Sends over a link, which closes where that fails.
+    fn over(
+        &mut self,
+        link: LinkId,
+        send: impl FnOnce(&mut Link<Encoder>) -> Result<(), SendError>,
+    ) {
+        if let Some(Err(error)) = self.links.get_mut(&link).map(send) {
+            tracing::warn!(target: LOG, link = link.0, %error, "closed a link to a peer");
+            self.shared.counters.note(|it| it.overflows += 1);
+            self.broke(link);
         }
     }
 

@@ -61,6 +61,7 @@ impl Sealer {
     /// [`Refusal::Oversized`]; nothing was appended and the stream may go on.
     pub fn seal_bytes(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Refusal> {
         let start = out.len();
+        out.reserve(FRAME_HEADER + bytes.len() + TAG);
         out.extend_from_slice(&[0; FRAME_HEADER]);
         out.extend_from_slice(bytes);
         let closed = self.close(out, start);

@@ -12,6 +12,10 @@ use super::{
     net::{Net, boot, publish, put, record},
     records,
 };
+use crate::{
+    engine::{CallId, Effect, Input},
+    shared::ScopedKey,
+};
 
 fn is_applied(answer: &Answer) -> bool {
     matches!(answer, Answer::Put(outcomes) if outcomes[..] == [PutOutcome::Applied])
@@ -27,6 +31,33 @@ fn write_is_accepted_when_every_live_peer_has_it() {
         assert_eq!(records(&net, host), ["spec/a"], "told before the writer had its answer");
     }
     assert!(records(&net, 0).is_empty(), "the writer needs no telling");
+}
+
+#[test]
+fn write_is_one_message_for_all_links() {
+    let mut net = Net::formed(5);
+    let session = net.session(0);
+    let engine = net.hosts[0].engine.as_mut().unwrap();
+    for request in [put("spec/a", record(1, "v")), publish("report/a", Some("v"))] {
+        engine.handle(engine.now, Input::Request { session, call: CallId(0), request });
+        let effects: Vec<_> = std::iter::from_fn(|| engine.outputs.pop_effect()).collect();
+        assert!(
+            matches!(&effects[..], [Effect::ToAll(links, _)] if links.len() == 4),
+            "{effects:?}"
+        );
+    }
+}
+
+#[test]
+fn session_hears_of_the_records_of_its_scope_among_those_of_others() {
+    let mut net = Net::formed(1);
+    let keys = [("s", "b"), ("z", "x"), ("a", "y"), ("s", "a")];
+    let keys =
+        keys.map(|(scope, key)| ScopedKey { scope: scope.parse().unwrap(), key: Key::new(key) });
+    let engine = net.hosts[0].engine.as_mut().unwrap();
+    engine.tell_shared(keys.map(|key| (key, record(1, "v"))).into(), None);
+    net.handle(0, Input::Timeout);
+    assert_eq!(records(&net, 0), ["b", "a"]);
 }
 
 #[test]

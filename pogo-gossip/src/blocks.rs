@@ -1,0 +1,223 @@
+//! Reading the many records of one message, so that their short values lie side by side in a few blocks.
+//!
+//! They are made on gossip's thread, and read once and dropped on that of a supervisor. An allocation for each would
+//! scatter them, and hand each back to another thread's heap. Replicas copy what is short, so none keeps a block alive.
+
+use std::{borrow::Cow, fmt, marker::PhantomData};
+
+use bytes::{Bytes, BytesMut};
+use pogo_core::record::{Key, Record, Stamp};
+use serde::{
+    Deserialize, Deserializer,
+    de::{DeserializeOwned, SeqAccess, Visitor},
+};
+
+use crate::{
+    owned::{self, Change},
+    shared::{self, ScopedKey},
+};
+
+/// The largest block: what one value keeps alive where a reader of the feed holds on to it.
+const BLOCK_BYTES: usize = 2048;
+/// For so many items room is made before they are read: their number is the sender's word.
+const AHEAD: usize = 1024;
+
+/// Reads changes as their own `Deserialize` does.
+pub(crate) fn changes<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Change>, D::Error> {
+    list::<LentChange<'de>, D>(from)
+}
+
+/// Reads shared records likewise.
+pub(crate) fn records<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Vec<(ScopedKey, Record)>, D::Error> {
+    list::<(ScopedKey, LentRecord<'de>), D>(from)
+}
+
+fn list<'de, T: Lent + Deserialize<'de>, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Vec<T::Owned>, D::Error> {
+    // A text has no bytes to lend.
+    if from.is_human_readable() {
+        return Vec::deserialize(from);
+    }
+    from.deserialize_seq(List::<T>(PhantomData))
+}
+
+/// An item whose value still lies in the frame.
+trait Lent {
+    type Owned: DeserializeOwned;
+
+    fn into_owned(self, block: &mut Block) -> Self::Owned;
+}
+
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct Value<'a>(#[serde(borrow)] Cow<'a, [u8]>);
+
+#[derive(Deserialize)]
+struct LentChange<'a> {
+    key: Option<Key>,
+    number: u64,
+    #[serde(borrow)]
+    value: Option<Value<'a>>,
+}
+
+impl Lent for LentChange<'_> {
+    type Owned = Change;
+
+    fn into_owned(self, block: &mut Block) -> Change {
+        let value = self.value.map(|value| block.hold(&value.0, owned::SHORT));
+        Change { key: self.key, number: self.number, value, proof: None }
+    }
+}
+
+#[derive(Deserialize)]
+struct LentRecord<'a> {
+    stamp: Stamp,
+    #[serde(borrow)]
+    value: Option<Value<'a>>,
+}
+
+impl Lent for (ScopedKey, LentRecord<'_>) {
+    type Owned = (ScopedKey, Record);
+
+    fn into_owned(self, block: &mut Block) -> Self::Owned {
+        let (key, LentRecord { stamp, value }) = self;
+        (key, Record { stamp, value: value.map(|value| block.hold(&value.0, shared::SHORT)) })
+    }
+}
+
+#[derive(Default)]
+struct Block {
+    room: BytesMut,
+    /// How many items are expected after this one.
+    further: usize,
+}
+
+impl Block {
+    /// A copy of a value: by itself where it has more than `short` bytes.
+    fn hold(&mut self, value: &[u8], short: usize) -> Bytes {
+        let fits = value.len() <= self.room.capacity();
+        if value.len() > short || (!fits && self.further == 0) {
+            return Bytes::copy_from_slice(value);
+        }
+        if !fits {
+            self.room = BytesMut::with_capacity(((1 + self.further) * short).min(BLOCK_BYTES));
+        }
+        self.room.extend_from_slice(value);
+        self.room.split().freeze()
+    }
+}
+
+struct List<T>(PhantomData<T>);
+
+impl<'de, T: Lent + Deserialize<'de>> Visitor<'de> for List<T> {
+    type Value = Vec<T::Owned>;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a sequence of records")
+    }
+
+    fn visit_seq<S: SeqAccess<'de>>(self, mut seq: S) -> Result<Self::Value, S::Error> {
+        let expected = |seq: &S| seq.size_hint().unwrap_or_default().min(AHEAD);
+        let (mut all, mut block) = (Vec::with_capacity(expected(&seq)), Block::default());
+        while let Some(item) = seq.next_element::<T>()? {
+            block.further = expected(&seq);
+            all.push(item.into_owned(&mut block));
+        }
+        Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pogo_core::{
+        codec,
+        id::{BootId, Scope},
+        record::{Stage, Version},
+    };
+    use proptest::{collection::vec, option, prelude::any, prop_oneof};
+
+    use super::*;
+    use crate::{
+        engine::LinkId,
+        message::Message,
+        owned::{Applied, Delta, MemberChanges, OwnedStore},
+        peer::PeerId,
+        shared::{Merged, SharedStore},
+    };
+
+    /// The values as shared records, and as owned ones.
+    fn messages(values: &[Option<Vec<u8>>]) -> [Message; 2] {
+        let (scope, boot) = (Scope::new("s").unwrap(), BootId::from_random(1));
+        let stamp = Stamp { version: Version::of(1, boot, None), stage: Stage::Spent(boot) };
+        let (mut records, mut changes) = (Vec::new(), Vec::new());
+        for (number, value) in values.iter().enumerate() {
+            let (key, value) = (Key::new(number.to_string()), value.clone().map(Bytes::from));
+            changes.push(Change {
+                key: Some(key.clone()),
+                number: 1,
+                value: value.clone(),
+                proof: None,
+            });
+            records.push((ScopedKey { scope: scope.clone(), key }, Record { stamp, value }));
+        }
+        let (owner, members) =
+            (PeerId::from_random(1), vec![MemberChanges { scope, boot, changes }]);
+        let delta = Delta { owner, from: 0, to: 1, part: 0, more: false, members, proof: None };
+        [Message::Put { batch: 1, records, more: false }, Message::Owned(delta)]
+    }
+
+    fn received(count: usize, len: usize) -> (Vec<(ScopedKey, Record)>, Delta) {
+        let sent = messages(&vec![Some(vec![7; len]); count]);
+        let received: [Message; 2] = codec::decode(&postcard::to_allocvec(&sent).unwrap()).unwrap();
+        let [Message::Put { records, .. }, Message::Owned(delta)] = received else { panic!() };
+        (records, delta)
+    }
+
+    /// Each allocation has one value that is dropped last.
+    fn allocations(values: impl Iterator<Item = Option<Bytes>>) -> usize {
+        values.flatten().filter(Bytes::is_unique).count()
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn message_is_read_as_it_was_written_and_not_where_it_is_cut_short(
+            values in vec(option::of(prop_oneof![vec(any::<u8>(), 0..50), vec(any::<u8>(), 250..260)]), 0..40),
+            cut: usize,
+        ) {
+            for message in messages(&values) {
+                let bytes = postcard::to_allocvec(&message).unwrap();
+                assert_eq!(codec::decode(&bytes).as_ref(), Ok(&message));
+                assert_eq!(codec::decode::<Message>(&bytes[..cut % bytes.len()]), Err(codec::Refusal::Malformed));
+                let json = serde_json::to_string(&message).unwrap();
+                assert_eq!(serde_json::from_str::<Message>(&json).unwrap(), message);
+            }
+        }
+    }
+
+    #[test]
+    fn thousand_short_values_take_twenty_allocations() {
+        let (records, delta) = received(1_000, 40);
+        assert_eq!(allocations(records.into_iter().map(|(_, it)| it.value)), 20);
+        let changes = delta.members.into_iter().flat_map(|it| it.changes);
+        assert_eq!(allocations(changes.map(|it| it.value)), 20);
+    }
+
+    #[test]
+    fn replicas_keep_no_block_alive() {
+        for len in 1..300 {
+            let (records, mut delta) = received(2, len);
+            let firsts = [records[0].1.value.clone(), delta.members[0].changes[0].value.clone()];
+            let (mut shared, mut owned) =
+                (SharedStore::default(), OwnedStore::new(PeerId::from_random(2)));
+            // Each is given the second alone, so nothing but a block would hold the first.
+            assert_eq!(shared.merge_copy(&records[1].0, &records[1].1), Merged::Applied);
+            drop(records);
+            delta.members[0].changes.remove(0);
+            assert!(matches!(owned.apply(LinkId(1), delta), Applied::Changes { .. }));
+            assert_eq!(allocations(firsts.into_iter()), 2, "{len}");
+        }
+    }
+}

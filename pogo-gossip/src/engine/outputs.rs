@@ -1,0 +1,62 @@
+//! Effects that wait to be taken. A message for many links waits once, so a driver may encode it once.
+
+use std::collections::VecDeque;
+
+use super::{LinkId, Output};
+use crate::message::Message;
+
+/// One or several outputs.
+#[derive(Debug)]
+pub(crate) enum Effect<A> {
+    One(Output<A>),
+    /// An [`Output::Send`] for each of the links, in their order.
+    ToAll(Vec<LinkId>, Message<A>),
+}
+
+#[derive(Debug)]
+pub(super) struct Outputs<A>(VecDeque<Effect<A>>);
+
+impl<A: Clone> Outputs<A> {
+    pub(super) const fn new() -> Self {
+        Self(VecDeque::new())
+    }
+
+    pub(super) fn push(&mut self, effect: Effect<A>) {
+        self.0.push_back(effect);
+    }
+
+    pub(super) fn pop_effect(&mut self) -> Option<Effect<A>> {
+        self.0.pop_front()
+    }
+
+    /// The next single output.
+    pub(super) fn pop(&mut self) -> Option<Output<A>> {
+        loop {
+            let (links, message) = match self.pop_effect()? {
+                Effect::One(output) => return Some(output),
+                Effect::ToAll(links, message) => (links, message),
+            };
+            for (message, link) in std::iter::repeat_n(message, links.len()).zip(links).rev() {
+                self.0.push_front(Effect::One(Output::Send { link, message }));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_for_many_is_sent_to_each_in_its_turn() {
+        let mut outputs = Outputs::<()>::new();
+        outputs.push(Effect::ToAll(vec![LinkId(2), LinkId(1)], Message::Ask(1)));
+        outputs.push(Effect::ToAll(Vec::new(), Message::Ask(2)));
+        outputs.push(Effect::One(Output::Send { link: LinkId(2), message: Message::Ask(3) }));
+        let sent = std::iter::from_fn(|| outputs.pop()).map(|output| {
+            let Output::Send { link, message } = output else { panic!("{output:?}") };
+            (link.0, message)
+        });
+        assert!(sent.eq([(2, Message::Ask(1)), (1, Message::Ask(1)), (2, Message::Ask(3))]));
+    }
+}
