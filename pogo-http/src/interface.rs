@@ -174,9 +174,11 @@ impl Interface {
     async fn follow(self, mut events: pogo_core::runtime::Events) {
         let mut closing = self.inner.closing.subscribe();
         loop {
-            let about_members = events.find(|event| {
-                self.inner.history.note(event);
-                matches!(event, Event::Member(_) | Event::MemberGone { .. })
+            let about_members = events.pick(|events| {
+                let is_it = |it: &Event| matches!(it, Event::Member(_) | Event::MemberGone { .. });
+                let place = events.iter().position(is_it);
+                self.inner.history.note(events.split_at(place.unwrap_or(events.len())).0);
+                place
             });
             let item = tokio::select! {
                 item = about_members => item,

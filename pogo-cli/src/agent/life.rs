@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use pogo::{DrainOutcome, Drained, Event, EventItem, MemberStatus, MemberView, Supervisor};
+use pogo::{DrainOutcome, Drained, Event, EventItem, Events, MemberStatus, MemberView, Supervisor};
+use tokio::task::JoinSet;
 
 use super::calls::Calls;
 
@@ -53,10 +54,13 @@ impl Life {
 
     /// Waits for the end.
     pub(super) async fn until_end(&self) -> End {
+        // A task, so that it is woken together with the other readers of events; the set ends it with this future.
+        let mut watch = JoinSet::new();
+        watch.spawn(drain_begins(self.supervisor.events()));
         tokio::select! {
             () = self.calls.first() => self.leave().await,
             // Whoever ordered the drain is told what becomes of the children.
-            () = drain_begins(&self.supervisor) => match self.leave().await {
+            _ = watch.join_next() => match self.leave().await {
                 End::Drained { children, .. } => End::Drained { children, forgotten: 0 },
                 end @ (End::Stopped | End::Cut) => end,
             }
@@ -95,8 +99,7 @@ impl Life {
 }
 
 /// Resolves when this member drains by an operator's order, or has stopped.
-async fn drain_begins(supervisor: &Supervisor) {
-    let mut events = supervisor.events();
+async fn drain_begins(mut events: Events) {
     let drains = |member: &MemberView| member.is_me && member.status == MemberStatus::Draining;
     let tells_it = |event: &Event| matches!(event, Event::Member(member) if drains(member));
     while let Some(item) = events.find(tells_it).await {

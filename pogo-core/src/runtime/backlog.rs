@@ -85,18 +85,20 @@ impl Writer {
 }
 
 impl Reader {
-    /// The next event of which `is_meant` holds; `None` after the last of a writer that is gone. Cancel safe.
-    pub(super) async fn find(
+    /// The next event whose place `pick` names among those that it is shown; `None` after the last of a writer that is
+    /// gone. Cancel safe.
+    pub(super) async fn pick(
         &mut self,
-        mut is_meant: impl FnMut(&Event) -> bool,
+        mut pick: impl FnMut(&[Event]) -> Option<usize>,
     ) -> Result<Option<Event>, Missed> {
         loop {
             consume_budget().await;
-            while let Some(event) = self.batch.get(self.taken) {
-                self.taken += 1;
-                if is_meant(event) {
-                    return Ok(Some(event.clone()));
-                }
+            if let Some(rest @ [_, ..]) = self.batch.get(self.taken..)
+                && let Some(place) = pick(rest)
+                && let Some(event) = rest.get(place)
+            {
+                self.taken += place + 1;
+                return Ok(Some(event.clone()));
             }
             (self.batch, self.taken) = (self.take()?, 0);
             if self.batch.is_empty() && self.sent.changed().await.is_err() {
@@ -146,9 +148,9 @@ mod tests {
         for (events, children) in [(KEPT, 0), (10_000, 10_000)] {
             let mut reader = reader_behind(events, children);
             for number in 0..events {
-                assert_eq!(reader.find(|_| true).await, Ok(Some(event(number))));
+                assert_eq!(reader.pick(|_| Some(0)).await, Ok(Some(event(number))));
             }
-            assert_eq!(reader.find(|_| true).await, Ok(None));
+            assert_eq!(reader.pick(|_| Some(0)).await, Ok(None));
         }
     }
 
@@ -156,9 +158,8 @@ mod tests {
     async fn reader_is_shown_each_event_once_and_given_those_that_it_means() {
         let (mut reader, mut shown) = (reader_behind(1_000, 0), 0);
         for meant in [Some(event(300)), Some(event(301)), None] {
-            let found = reader.find(|it| {
-                shown += 1;
-                Some(it) == meant.as_ref()
+            let found = reader.pick(|events| {
+                events.iter().inspect(|_| shown += 1).position(|it| Some(it) == meant.as_ref())
             });
             assert_eq!(found.await, Ok(meant));
         }
@@ -166,9 +167,15 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn place_beyond_what_is_shown_passes_over_that() {
+        let (mut reader, mut places) = (reader_behind(1_000, 0), [usize::MAX, 1].into_iter());
+        assert_eq!(reader.pick(|_| places.next()).await, Ok(Some(event(BATCH + 1))));
+    }
+
+    #[tokio::test]
     async fn reader_beyond_the_bound_holds_nothing_and_is_told_the_count() {
         let mut reader = reader_behind(5_000, 10);
         assert!(lock(&reader.backlog).batches.is_empty());
-        assert_eq!(reader.find(|_| true).await, Err(Missed(5_000)));
+        assert_eq!(reader.pick(|_| Some(0)).await, Err(Missed(5_000)));
     }
 }

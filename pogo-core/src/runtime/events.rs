@@ -88,6 +88,19 @@ impl Events {
     /// # Cancel safety
     /// Dropping the future loses nothing that was meant.
     pub async fn find(&mut self, mut is_meant: impl FnMut(&Event) -> bool) -> Option<EventItem> {
+        self.pick(|events| events.iter().position(&mut is_meant)).await
+    }
+
+    /// As [`find`](Self::find), for who works on many events at once: `pick` is shown some that follow each other, and
+    /// names the place of the first that is meant. Those behind it are shown again at the next call. With `None`, or a
+    /// place where there is none, all are passed over.
+    ///
+    /// # Cancel safety
+    /// Dropping the future loses nothing that was meant.
+    pub async fn pick(
+        &mut self,
+        mut pick: impl FnMut(&[Event]) -> Option<usize>,
+    ) -> Option<EventItem> {
         loop {
             match &mut self.state {
                 State::Idle => {
@@ -100,7 +113,7 @@ impl Events {
                     self.state = State::Live(events);
                     return Some(EventItem::Snapshot(snapshot));
                 }
-                State::Live(events) => match events.find(&mut is_meant).await {
+                State::Live(events) => match events.pick(&mut pick).await {
                     Ok(event) => return event.map(EventItem::Event),
                     Err(Missed(missed)) => {
                         self.state = State::Idle;

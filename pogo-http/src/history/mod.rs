@@ -137,8 +137,9 @@ impl Default for History {
 }
 
 impl History {
-    pub(super) fn note(&self, event: &Event) {
-        self.lock().on_event(event);
+    /// Takes events that came together.
+    pub(super) fn note(&self, events: &[Event]) {
+        self.lock().on_events(events);
     }
 
     /// Takes all as it is: the first time, or where events were missed.
@@ -192,6 +193,7 @@ fn share(recent: &mut FxHashMap<u64, Arc<Seen>>, child: &ChildInfo) -> Arc<Seen>
 
 impl Known {
     fn compare(&mut self, children: &[ChildInfo]) {
+        self.changes.next_moment();
         if self.last.is_empty() {
             // What was so before anybody watched is no change.
             self.last.extend(children.iter().map(|child| {
@@ -219,6 +221,17 @@ impl Known {
             self.ended.retain(|_, change| self.changes.has(*change));
         }
         self.ended.insert(id.clone(), self.changes.add(last.change, Arc::clone(&self.gone), false));
+    }
+
+    fn on_events(&mut self, events: &[Event]) {
+        self.changes.next_moment();
+        // In a loop that does nothing else the processor waits for the entries of several at once.
+        let is_new =
+            |it: &&Event| matches!(it, Event::Child(it) if !self.last.contains_key(&it.id));
+        self.last.reserve(events.iter().filter(is_new).count());
+        for event in events {
+            self.on_event(event);
+        }
     }
 
     fn on_event(&mut self, event: &Event) {
@@ -299,7 +312,7 @@ mod tests {
     }
 
     fn came(history: &History, member: &str, status: &Value) {
-        history.note(&Event::Child(child(member, status)));
+        history.note(&[Event::Child(child(member, status))]);
     }
 
     #[test]
@@ -311,12 +324,12 @@ mod tests {
             for number in numbers {
                 let mut other = running.clone();
                 other.id = ChildId::new(number.to_string()).unwrap();
-                history.note(&Event::Child(other.clone()));
-                history.note(&Event::ChildGone { id: other.id });
+                history.note(&[Event::Child(other.clone())]);
+                history.note(&[Event::ChildGone { id: other.id }]);
             }
         };
-        history.note(&Event::Child(running.clone()));
-        history.note(&Event::ChildGone { id: id.clone() });
+        history.note(&[Event::Child(running.clone())]);
+        history.note(&[Event::ChildGone { id: id.clone() }]);
         assert_eq!(states(), ["running", "gone"]);
         come_and_go(0..10);
         came(&history, "m", &json!({"state": "starting"}));
@@ -325,7 +338,7 @@ mod tests {
         assert_eq!(states(), ["gone", "starting"]);
 
         come_and_go(KEPT..2 * KEPT);
-        history.note(&Event::Child(running.clone()));
+        history.note(&[Event::Child(running.clone())]);
         assert_eq!(states(), ["running"]);
         assert!(history.lock().ended.len() <= ENDED);
         let oldest = ChildId::new((KEPT + KEPT / 2).to_string()).unwrap();
@@ -359,6 +372,21 @@ mod tests {
     }
 
     #[test]
+    fn changes_share_their_moment_only_where_they_came_together() {
+        let history = History::default();
+        let on = |member| child(member, &json!({"state": "running"}));
+        history.note(&[on("k"), on("l")].map(Event::Child));
+        history.note(&[Event::Child(on("m"))]);
+        history.compare(&[on("n")]);
+        let known = history.lock();
+        let changes = known.changes.up_to(Number::new(4).unwrap());
+        let shared: Vec<_> =
+            changes.windows(2).map(|two| Arc::ptr_eq(&two[0].at, &two[1].at)).collect();
+        drop(known);
+        assert_eq!(shared, [true, false, false]);
+    }
+
+    #[test]
     fn children_that_change_alike_keep_their_own_reasons() {
         let history = History::default();
         let reasons = [("a", None), ("b", Some("no claim")), ("c", None)];
@@ -367,7 +395,7 @@ mod tests {
                 "id": id, "kind": "idle", "member": "m", "status": {"state": "starting"},
                 "restarts": 0, "generation": 1, "labels": {}, "waits_for": why
             }));
-            history.note(&Event::Child(child.unwrap()));
+            history.note(&[Event::Child(child.unwrap())]);
         }
         for (id, why) in reasons {
             let told = history.tell(&ChildId::new(id).unwrap());
@@ -379,12 +407,12 @@ mod tests {
     fn overlap_lasts_until_the_instance_that_gives_way_has_ended() {
         let (history, id) = (History::default(), ChildId::new("a").unwrap());
         let by = MemberName::new("n").unwrap();
-        history.note(&Event::Superseded { id: id.clone(), by });
+        history.note(&[Event::Superseded { id: id.clone(), by }]);
         assert_eq!(history.tell(&id).overlaps.count, 0);
         let reason = pogo_core::node::ExitReason::Normal;
         let run = pogo_core::id::RunId::new(1);
         let exited = Event::RunExited { id: id.clone(), run, reason, completed: false };
-        history.note(&exited);
+        history.note(std::slice::from_ref(&exited));
         assert_eq!(history.tell(&id).overlaps.count, 1);
     }
 }

@@ -5,13 +5,10 @@ use std::{
     collections::VecDeque,
     num::{NonZeroU32, NonZeroU64},
     sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    time::{Instant, SystemTime},
 };
 
 use super::{KEPT, Seen};
-
-/// Changes within this time share their moment; times are told in milliseconds.
-const AT_ONCE: Duration = Duration::from_micros(250);
 
 /// Counts all changes that there were.
 pub(super) type Number = NonZeroU64;
@@ -37,12 +34,14 @@ pub(super) struct Ring {
     changes: VecDeque<Change>,
     /// That of the oldest.
     first: Number,
+    /// That of the changes that came together last, once there is one.
+    moment: Option<Arc<Moment>>,
 }
 
 impl Default for Ring {
     fn default() -> Self {
         // Room takes no memory until it is used; to grow would leave used room behind.
-        Self { changes: VecDeque::with_capacity(KEPT), first: Number::MIN }
+        Self { changes: VecDeque::with_capacity(KEPT), first: Number::MIN, moment: None }
     }
 }
 
@@ -55,19 +54,15 @@ impl Ring {
         }
         let number = self.first.saturating_add(self.changes.len() as u64);
         let back = former.and_then(|former| u32::try_from(number.get() - former.get()).ok());
-        let at = self.now();
+        let now = || Arc::new(Moment { wall: SystemTime::now(), instant: Instant::now() });
+        let at = Arc::clone(self.moment.get_or_insert_with(now));
         self.changes.push_back(Change { at, to, ran, back: back.and_then(NonZeroU32::new) });
         number
     }
 
-    fn now(&self) -> Arc<Moment> {
-        let instant = Instant::now();
-        match self.changes.back() {
-            Some(Change { at, .. }) if instant.duration_since(at.instant) < AT_ONCE => {
-                Arc::clone(at)
-            }
-            Some(_) | None => Arc::new(Moment { wall: SystemTime::now(), instant }),
-        }
+    /// The changes that follow came together, and later than those before.
+    pub(super) fn next_moment(&mut self) {
+        self.moment = None;
     }
 
     pub(super) fn has(&self, number: Number) -> bool {
