@@ -17,7 +17,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use pogo_core::node::Event;
 use pogo_core::{
     membership::MemberStatus,
-    runtime::{EventItem, Stopped, Supervisor},
+    runtime::{EventItem, Sieve, Snapshot, Stopped, Supervisor},
 };
 use tokio::{net::TcpListener, sync::watch};
 
@@ -135,7 +135,7 @@ struct Inner {
     guard: Guard,
     missed: Missed,
     gone: Gone,
-    history: History,
+    history: Arc<History>,
     settings: Settings,
     /// Who is told of all children before the events that follow.
     snapshots: Turns,
@@ -143,6 +143,24 @@ struct Inner {
     streams: Turns,
     /// Becomes true when no new request is taken.
     closing: watch::Sender<bool>,
+}
+
+/// Writes down what becomes of children, and passes on what is about members.
+#[derive(Debug)]
+struct Scribe(Arc<History>);
+
+impl Sieve for Scribe {
+    fn begin(&mut self, snapshot: &Snapshot) {
+        self.0.compare(&snapshot.children);
+    }
+
+    fn see(&mut self, events: &[Event]) {
+        self.0.note(events);
+    }
+
+    fn passes(&mut self, event: &Event) -> bool {
+        matches!(event, Event::Member(_) | Event::MemberGone { .. })
+    }
 }
 
 impl Interface {
@@ -153,7 +171,7 @@ impl Interface {
             guard: Guard::new(address, settings.tokens.clone()),
             missed: Missed::default(),
             gone: Gone::default(),
-            history: History::default(),
+            history: Arc::default(),
             settings,
             snapshots: Turns::new(limits::LISTS),
             streams: Turns::new(limits::EVENT_STREAMS),
@@ -165,7 +183,7 @@ impl Interface {
     /// Answers from `supervisor` from now on, and follows what happens until that has stopped. To be
     /// called on a tokio runtime, once.
     pub fn open(&self, supervisor: Supervisor<()>) {
-        let events = supervisor.events();
+        let events = supervisor.events().through(Scribe(Arc::clone(&self.inner.history)));
         if self.inner.supervisor.set(supervisor).is_ok() {
             tokio::spawn(self.clone().follow(events));
         }
@@ -174,23 +192,14 @@ impl Interface {
     async fn follow(self, mut events: pogo_core::runtime::Events) {
         let mut closing = self.inner.closing.subscribe();
         loop {
-            let about_members = events.pick(|events| {
-                let is_it = |it: &Event| matches!(it, Event::Member(_) | Event::MemberGone { .. });
-                let place = events.iter().position(is_it);
-                self.inner.history.note(events.split_at(place.unwrap_or(events.len())).0);
-                place
-            });
             let item = tokio::select! {
-                item = about_members => item,
+                item = events.next() => item,
                 // It holds the member as long as it follows it.
                 () = closed(&mut closing) => None,
             };
             let Some(item) = item else { return };
             self.inner.missed.note(&item);
             self.inner.gone.note(&item);
-            if let EventItem::Snapshot(snapshot) = &item {
-                self.inner.history.compare(&snapshot.children);
-            }
             let is_new =
                 matches!(item, EventItem::Snapshot(_) | EventItem::Event(Event::Member(_)));
             if is_new && let Some(supervisor) = self.inner.supervisor.get() {
@@ -271,7 +280,7 @@ impl Interface {
         &self.inner.missed
     }
 
-    pub(super) fn history(&self) -> &History {
+    pub(super) fn history(&self) -> &Arc<History> {
         &self.inner.history
     }
 

@@ -14,7 +14,7 @@ use pogo::{
 };
 use tokio::time::{Instant, sleep_until};
 
-use super::log::TARGET;
+use super::{log::TARGET, troubles::Troubles};
 
 /// Facts of one sort that are told one by one within [`SPELL`].
 const EACH: usize = 10;
@@ -28,12 +28,13 @@ const RECOVERED: Duration = Duration::from_secs(60);
 const REASON: usize = 500;
 
 /// Tells the log what happens, until the supervisor has stopped.
-pub(super) async fn follow(mut events: Events) {
+pub(super) async fn follow(events: Events) {
+    let mut events = events.through(Troubles::default());
     let mut chronicle = Chronicle::default();
     loop {
         let due = chronicle.failures.due().into_iter().chain(chronicle.quarantines.due()).min();
         let item = tokio::select! {
-            item = events.find(|event| !chronicle.is_calm(event)) => item,
+            item = events.next() => item,
             () = until(due) => {
                 chronicle.sum_up(false);
                 continue;
@@ -88,13 +89,6 @@ impl Default for Chronicle {
 }
 
 impl Chronicle {
-    /// Whether it is about a child that does not fail, as most are.
-    fn is_calm(&self, event: &Event) -> bool {
-        let Event::Child(child) = event else { return false };
-        !matches!(child.status, Status::Backoff { .. } | Status::Quarantined { .. })
-            && !self.quarantined.contains_key(&child.id)
-    }
-
     fn note(&mut self, item: &EventItem) {
         if let EventItem::Event(event) = item {
             self.on_event(event);
@@ -106,6 +100,12 @@ impl Chronicle {
                 self.on_member_gone(&name, "it is gone");
             }
             snapshot.members.iter().for_each(|member| self.on_member(member));
+            // Of no others would the sieve pass the end.
+            self.quarantined.retain(|id, _| {
+                let place = snapshot.children.binary_search_by(|child| child.id.cmp(id));
+                let child = place.ok().and_then(|place| snapshot.children.get(place));
+                child.is_some_and(|child| matches!(child.status, Status::Quarantined { .. }))
+            });
             snapshot.children.iter().for_each(|child| self.on_child(child));
         }
     }

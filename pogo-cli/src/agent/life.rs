@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use pogo::{DrainOutcome, Drained, Event, EventItem, Events, MemberStatus, MemberView, Supervisor};
-use tokio::task::JoinSet;
+use pogo::{DrainOutcome, Drained, Event, EventItem, MemberStatus, MemberView, Supervisor};
+use pogo_core::runtime::Sieve;
 
 use super::calls::Calls;
 
@@ -54,13 +54,10 @@ impl Life {
 
     /// Waits for the end.
     pub(super) async fn until_end(&self) -> End {
-        // A task, so that it is woken together with the other readers of events; the set ends it with this future.
-        let mut watch = JoinSet::new();
-        watch.spawn(drain_begins(self.supervisor.events()));
         tokio::select! {
             () = self.calls.first() => self.leave().await,
             // Whoever ordered the drain is told what becomes of the children.
-            _ = watch.join_next() => match self.leave().await {
+            () = drain_begins(&self.supervisor) => match self.leave().await {
                 End::Drained { children, .. } => End::Drained { children, forgotten: 0 },
                 end @ (End::Stopped | End::Cut) => end,
             }
@@ -98,11 +95,24 @@ impl Life {
     }
 }
 
+fn drains(member: &MemberView) -> bool {
+    member.is_me && member.status == MemberStatus::Draining
+}
+
+/// Passes the event that tells of this member's drain.
+#[derive(Debug)]
+struct Drain;
+
+impl Sieve for Drain {
+    fn passes(&mut self, event: &Event) -> bool {
+        matches!(event, Event::Member(member) if drains(member))
+    }
+}
+
 /// Resolves when this member drains by an operator's order, or has stopped.
-async fn drain_begins(mut events: Events) {
-    let drains = |member: &MemberView| member.is_me && member.status == MemberStatus::Draining;
-    let tells_it = |event: &Event| matches!(event, Event::Member(member) if drains(member));
-    while let Some(item) = events.find(tells_it).await {
+async fn drain_begins(supervisor: &Supervisor) {
+    let mut events = supervisor.events().through(Drain);
+    while let Some(item) = events.next().await {
         let is_shown = matches!(&item, EventItem::Snapshot(it) if it.members.iter().any(drains));
         if is_shown || matches!(item, EventItem::Event(_)) {
             return;

@@ -15,6 +15,7 @@ mod options;
 mod otlp;
 mod reload;
 mod settings;
+mod troubles;
 
 use std::{
     io::{self, Write},

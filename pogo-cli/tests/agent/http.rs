@@ -38,6 +38,8 @@ fn child_is_started_listed_explained_replaced_and_stopped() {
     wait_for("the child is gone", || {
         (agent.get("/v1/children/web%2F1").status == 404).then_some(())
     });
+    let history = agent.get("/v1/children/web%2F1/history").json();
+    assert_eq!(history["transitions"].as_array().unwrap().last().unwrap()["state"], "gone");
     let answer = agent.ask("DELETE", "/v1/children/web%2F1", None);
     assert_eq!(answer.refusal(), (404, "not_found".to_owned()));
 }

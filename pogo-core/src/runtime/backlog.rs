@@ -8,6 +8,7 @@ use std::{
 
 use tokio::{sync::watch, task::coop::consume_budget};
 
+use super::sieve::SharedSieve;
 use crate::node::Event;
 
 /// Events that are kept for a reader at least.
@@ -28,7 +29,14 @@ struct Backlog {
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     unsent: Vec<Event>,
-    readers: Vec<Weak<Mutex<Backlog>>>,
+    readers: Vec<Tap>,
+}
+
+/// What the driver has of one reader.
+#[derive(Debug)]
+struct Tap {
+    backlog: Weak<Mutex<Backlog>>,
+    sieve: Option<SharedSieve>,
     sent: watch::Sender<()>,
 }
 
@@ -47,16 +55,16 @@ pub(super) struct Missed(pub(super) u64);
 
 impl Writer {
     /// A reader of what is not sent yet, and of all that follows.
-    pub(super) fn reader(&mut self) -> Reader {
-        let backlog = Arc::default();
-        self.readers.retain(|reader| reader.strong_count() > 0);
-        self.readers.push(Arc::downgrade(&backlog));
-        Reader { batch: Arc::default(), taken: 0, backlog, sent: self.sent.subscribe() }
+    pub(super) fn reader(&mut self, sieve: Option<SharedSieve>) -> Reader {
+        let (backlog, (sender, sent)) = (Arc::default(), watch::channel(()));
+        self.readers.retain(Tap::is_read);
+        self.readers.push(Tap { backlog: Arc::downgrade(&backlog), sieve, sent: sender });
+        Reader { batch: Arc::default(), taken: 0, backlog, sent }
     }
 
     /// Adds an event; answers whether a batch is full.
     pub(super) fn push(&mut self, event: Event) -> bool {
-        if self.sent.receiver_count() > 0 {
+        if !self.readers.is_empty() {
             self.unsent.push(event);
         }
         self.unsent.len() >= BATCH
@@ -68,37 +76,59 @@ impl Writer {
         if self.unsent.is_empty() {
             return;
         }
-        let room = Vec::with_capacity(self.unsent.len());
-        let batch = Arc::new(std::mem::replace(&mut self.unsent, room));
-        for reader in self.readers.iter().filter_map(Weak::upgrade) {
-            let mut backlog = lock(&reader);
-            backlog.events = backlog.events.saturating_add(batch.len());
-            backlog.is_dropped |= backlog.events > KEPT.max(children);
-            if backlog.is_dropped {
-                backlog.batches = VecDeque::new();
-            } else {
-                backlog.batches.push_back(Arc::clone(&batch));
+        self.readers.retain(Tap::is_read);
+        for reader in &self.readers {
+            let Some(mut sieve) = reader.sieve.as_deref().map(lock) else { continue };
+            sieve.see(&self.unsent);
+            let passed: Vec<_> =
+                self.unsent.iter().filter(|it| sieve.passes(it)).cloned().collect();
+            if !passed.is_empty() {
+                reader.send(Arc::new(passed), children);
             }
         }
+        let mut of_all = self.readers.iter().filter(|reader| reader.sieve.is_none()).peekable();
+        if of_all.peek().is_none() {
+            return self.unsent.clear();
+        }
+        let room = Vec::with_capacity(self.unsent.len());
+        let batch = Arc::new(std::mem::replace(&mut self.unsent, room));
+        of_all.for_each(|reader| reader.send(Arc::clone(&batch), children));
+    }
+}
+
+impl Tap {
+    fn is_read(&self) -> bool {
+        self.backlog.strong_count() > 0
+    }
+
+    fn send(&self, batch: Arc<Vec<Event>>, children: usize) {
+        let Some(backlog) = self.backlog.upgrade() else { return };
+        let mut backlog = lock(&backlog);
+        backlog.events = backlog.events.saturating_add(batch.len());
+        backlog.is_dropped |= backlog.events > KEPT.max(children);
+        if backlog.is_dropped {
+            backlog.batches = VecDeque::new();
+        } else {
+            backlog.batches.push_back(batch);
+        }
+        drop(backlog);
         self.sent.send_replace(());
     }
 }
 
 impl Reader {
-    /// The next event whose place `pick` names among those that it is shown; `None` after the last of a writer that is
-    /// gone. Cancel safe.
-    pub(super) async fn pick(
+    /// The next event of which `is_meant` holds; `None` after the last of a writer that is gone. Cancel safe.
+    pub(super) async fn find(
         &mut self,
-        mut pick: impl FnMut(&[Event]) -> Option<usize>,
+        mut is_meant: impl FnMut(&Event) -> bool,
     ) -> Result<Option<Event>, Missed> {
         loop {
             consume_budget().await;
-            if let Some(rest @ [_, ..]) = self.batch.get(self.taken..)
-                && let Some(place) = pick(rest)
-                && let Some(event) = rest.get(place)
-            {
-                self.taken += place + 1;
-                return Ok(Some(event.clone()));
+            while let Some(event) = self.batch.get(self.taken) {
+                self.taken += 1;
+                if is_meant(event) {
+                    return Ok(Some(event.clone()));
+                }
             }
             (self.batch, self.taken) = (self.take()?, 0);
             if self.batch.is_empty() && self.sent.changed().await.is_err() {
@@ -119,13 +149,14 @@ impl Reader {
 }
 
 /// Nothing panics under it.
-fn lock(backlog: &Mutex<Backlog>) -> MutexGuard<'_, Backlog> {
-    backlog.lock().unwrap_or_else(PoisonError::into_inner)
+pub(super) fn lock<T: ?Sized>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::Sieve;
 
     fn event(number: usize) -> Event {
         Event::Bug { what: number.to_string() }
@@ -133,7 +164,7 @@ mod tests {
 
     fn reader_behind(events: usize, children: usize) -> Reader {
         let mut writer = Writer::default();
-        let reader = writer.reader();
+        let reader = writer.reader(None);
         for number in 0..events {
             if writer.push(event(number)) {
                 writer.send(children);
@@ -148,9 +179,9 @@ mod tests {
         for (events, children) in [(KEPT, 0), (10_000, 10_000)] {
             let mut reader = reader_behind(events, children);
             for number in 0..events {
-                assert_eq!(reader.pick(|_| Some(0)).await, Ok(Some(event(number))));
+                assert_eq!(reader.find(|_| true).await, Ok(Some(event(number))));
             }
-            assert_eq!(reader.pick(|_| Some(0)).await, Ok(None));
+            assert_eq!(reader.find(|_| true).await, Ok(None));
         }
     }
 
@@ -158,24 +189,57 @@ mod tests {
     async fn reader_is_shown_each_event_once_and_given_those_that_it_means() {
         let (mut reader, mut shown) = (reader_behind(1_000, 0), 0);
         for meant in [Some(event(300)), Some(event(301)), None] {
-            let found = reader.pick(|events| {
-                events.iter().inspect(|_| shown += 1).position(|it| Some(it) == meant.as_ref())
+            let found = reader.find(|it| {
+                shown += 1;
+                Some(it) == meant.as_ref()
             });
             assert_eq!(found.await, Ok(meant));
         }
         assert_eq!(shown, 1_000);
     }
 
+    /// Counts what it sees.
+    #[derive(Debug)]
+    struct Only(Event, usize);
+
+    impl Sieve for Only {
+        fn see(&mut self, events: &[Event]) {
+            self.1 += events.len();
+        }
+
+        fn passes(&mut self, event: &Event) -> bool {
+            *event == self.0
+        }
+    }
+
     #[tokio::test]
-    async fn place_beyond_what_is_shown_passes_over_that() {
-        let (mut reader, mut places) = (reader_behind(1_000, 0), [usize::MAX, 1].into_iter());
-        assert_eq!(reader.pick(|_| places.next()).await, Ok(Some(event(BATCH + 1))));
+    async fn what_a_sieve_holds_back_neither_wakes_its_reader_nor_is_taken_from_others() {
+        let (mut writer, last) = (Writer::default(), 2 * KEPT);
+        let sieve = Arc::new(Mutex::new(Only(event(last), 0)));
+        let mut whole = writer.reader(None);
+        let mut sifted = writer.reader(Some(Arc::<Mutex<Only>>::clone(&sieve)));
+        for number in 0..=last {
+            writer.push(event(number));
+            writer.send(0);
+            assert_eq!(sifted.sent.has_changed().unwrap(), number == last);
+            assert_eq!(whole.find(|_| true).await, Ok(Some(event(number))));
+        }
+        assert_eq!(sifted.find(|_| true).await, Ok(Some(event(last))));
+
+        drop(sifted);
+        writer.push(event(0));
+        writer.send(0);
+        assert_eq!(
+            Arc::into_inner(sieve).map(|it| lock(&it).1),
+            Some(last + 1),
+            "it goes with its reader"
+        );
     }
 
     #[tokio::test]
     async fn reader_beyond_the_bound_holds_nothing_and_is_told_the_count() {
         let mut reader = reader_behind(5_000, 10);
         assert!(lock(&reader.backlog).batches.is_empty());
-        assert_eq!(reader.pick(|_| Some(0)).await, Err(Missed(5_000)));
+        assert_eq!(reader.find(|_| true).await, Err(Missed(5_000)));
     }
 }

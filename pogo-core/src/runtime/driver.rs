@@ -22,6 +22,7 @@ use super::{
     run::Notice,
     runs::Runs,
     session::{FromSession, Line},
+    sieve::SharedSieve,
 };
 use crate::{
     LOG,
@@ -54,7 +55,7 @@ pub(super) enum Command {
     /// paused them, they jump.
     Wake(Duration, oneshot::Sender<()>),
     /// A snapshot and the events after it.
-    Subscribe(oneshot::Sender<Subscription>),
+    Subscribe(Option<SharedSieve>, oneshot::Sender<Subscription>),
     /// The latest value of a child.
     Watch(ChildId, oneshot::Sender<watch::Receiver<Option<ChildInfo>>>),
     /// The way to another member, where there is one of that name.
@@ -235,8 +236,8 @@ impl Driver {
             }
             Command::Wake(after, reply) => drop(tokio::spawn(wake(after, reply))),
             Command::Way(member, reply) => drop(reply.send(self.way(&member))),
-            Command::Subscribe(reply) => {
-                drop(reply.send(self.observers.subscribe(self.node.inspect())));
+            Command::Subscribe(sieve, reply) => {
+                drop(reply.send(self.observers.subscribe(sieve, self.node.inspect())));
             }
             Command::Watch(id, reply) => {
                 drop(reply.send(self.observers.watch(id, self.node.inspect())));

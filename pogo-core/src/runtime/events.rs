@@ -3,7 +3,10 @@
 //! The stream begins with a snapshot taken between two inputs of the node, and a reader that lags
 //! is told so and gets a new one: folding it always gives what `inspect` shows (law L8).
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
 
 use futures_core::Stream;
 use futures_util::stream;
@@ -11,8 +14,9 @@ use serde::Serialize;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
-    backlog::{Missed, Reader, Writer},
+    backlog::{Missed, Reader, Writer, lock},
     driver::Command,
+    sieve::{SharedSieve, Sieve},
 };
 use crate::{
     id::ChildId,
@@ -59,6 +63,7 @@ pub(super) struct Subscription {
 #[derive(Debug)]
 pub struct Events {
     commands: mpsc::WeakUnboundedSender<Command>,
+    sieve: Option<SharedSieve>,
     state: State,
 }
 
@@ -71,7 +76,15 @@ enum State {
 
 impl Events {
     pub(super) const fn new(commands: mpsc::WeakUnboundedSender<Command>) -> Self {
-        Self { commands, state: State::Idle }
+        Self { commands, sieve: None, state: State::Idle }
+    }
+
+    /// A stream that begins anew, with those events alone that pass `sieve`. Others do not wake its reader, nor make it
+    /// lag.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn through(self, sieve: impl Sieve) -> Self {
+        Self { sieve: Some(Arc::new(Mutex::new(sieve))), ..Self::new(self.commands) }
     }
 
     /// The next item; `None` when the supervisor has stopped.
@@ -88,24 +101,14 @@ impl Events {
     /// # Cancel safety
     /// Dropping the future loses nothing that was meant.
     pub async fn find(&mut self, mut is_meant: impl FnMut(&Event) -> bool) -> Option<EventItem> {
-        self.pick(|events| events.iter().position(&mut is_meant)).await
-    }
-
-    /// As [`find`](Self::find), for who works on many events at once: `pick` is shown some that follow each other, and
-    /// names the place of the first that is meant. Those behind it are shown again at the next call. With `None`, or a
-    /// place where there is none, all are passed over.
-    ///
-    /// # Cancel safety
-    /// Dropping the future loses nothing that was meant.
-    pub async fn pick(
-        &mut self,
-        mut pick: impl FnMut(&[Event]) -> Option<usize>,
-    ) -> Option<EventItem> {
         loop {
             match &mut self.state {
                 State::Idle => {
                     let (reply, asked) = oneshot::channel();
-                    self.commands.upgrade()?.send(Command::Subscribe(reply)).ok()?;
+                    self.commands
+                        .upgrade()?
+                        .send(Command::Subscribe(self.sieve.clone(), reply))
+                        .ok()?;
                     self.state = State::Asked(asked);
                 }
                 State::Asked(asked) => {
@@ -113,7 +116,7 @@ impl Events {
                     self.state = State::Live(events);
                     return Some(EventItem::Snapshot(snapshot));
                 }
-                State::Live(events) => match events.pick(&mut pick).await {
+                State::Live(events) => match events.find(&mut is_meant).await {
                     Ok(event) => return event.map(EventItem::Event),
                     Err(Missed(missed)) => {
                         self.state = State::Idle;
@@ -200,14 +203,21 @@ impl Observers {
         self.events.send(node.known());
     }
 
-    pub(super) fn subscribe(&mut self, node: Inspect<'_>) -> Subscription {
+    pub(super) fn subscribe(
+        &mut self,
+        sieve: Option<SharedSieve>,
+        node: Inspect<'_>,
+    ) -> Subscription {
         self.flush(node);
         let snapshot = Snapshot {
             members: node.members(),
             children: node.children(Listing::Global),
             health: node.health().clone(),
         };
-        Subscription { snapshot, events: self.events.reader() }
+        if let Some(sieve) = &sieve {
+            lock(sieve).begin(&snapshot);
+        }
+        Subscription { snapshot, events: self.events.reader(sieve) }
     }
 
     pub(super) fn watch(

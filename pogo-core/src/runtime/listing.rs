@@ -213,6 +213,22 @@ impl<B> Supervisor<B> {
         }
     }
 
+    /// Looks at what a [`Sieve`](super::Sieve) has gathered, on its thread and under its rules: a lock that is held on
+    /// another could make the driver wait (R24).
+    ///
+    /// # Errors
+    /// [`Stopped`]; `look` has not run.
+    ///
+    /// # Cancel safety
+    /// It may run all the same.
+    #[doc(hidden)]
+    pub async fn beside_sieves<T: Send + 'static>(
+        &self,
+        look: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Stopped> {
+        self.read(|_| look()).await
+    }
+
     async fn read<T: Send + 'static>(
         &self,
         look: impl FnOnce(Inspect<'_>) -> T + Send + 'static,

@@ -34,11 +34,14 @@ mod metrics;
 mod run;
 mod runs;
 mod session;
+mod sieve;
 mod supervisor;
 #[cfg(test)]
 mod tests;
 
 pub use self::calls::laws;
+#[doc(hidden)]
+pub use self::sieve::Sieve;
 /// What a [`Builder`] opens its backend by.
 pub use crate::backend::{
     Backend, BackendError, BackendUrl, Backends, MemoryOnly, Naming, percent_decode,

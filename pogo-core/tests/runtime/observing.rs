@@ -6,10 +6,10 @@ use futures_util::FutureExt;
 use pogo_core::{
     id::{ChildId, Kind},
     node::{ChildInfo, Event, Listing, PendingReason, Status},
-    runtime::{Batch, ChildContext, EventItem, Events, Stopped, WaitError},
+    runtime::{Batch, ChildContext, EventItem, Events, Sieve, Snapshot, Stopped, WaitError},
     spec::{Exclusivity, Labels},
 };
-use tokio::task::coop;
+use tokio::{sync::mpsc, task::coop};
 
 use crate::cluster::{Builder, Supervisor, WITHIN, alone, child, eventually, id, ready};
 
@@ -78,6 +78,45 @@ async fn lagging_reader_is_told_and_gets_a_new_snapshot() {
     let EventItem::Snapshot(snapshot) = next(&mut events).await else { panic!("no snapshot") };
     assert_eq!(snapshot.children.len(), 4_000);
     assert!(snapshot.children.iter().all(|child| child.status == Status::Running));
+}
+
+/// Tells all that it is shown, and passes the events that carry a child.
+#[derive(Debug)]
+struct Telling(mpsc::UnboundedSender<EventItem>);
+
+impl Sieve for Telling {
+    fn begin(&mut self, snapshot: &Snapshot) {
+        self.0.send(EventItem::Snapshot(snapshot.clone())).unwrap();
+    }
+
+    fn passes(&mut self, event: &Event) -> bool {
+        self.0.send(EventItem::Event(event.clone())).unwrap();
+        matches!(event, Event::Child(_))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sieve_is_shown_everything_once_while_its_reader_lags_and_then_the_new_snapshot() {
+    let (supervisor, (sender, mut shown)) = (ready(idle(alone())).await, mpsc::unbounded_channel());
+    let mut events = supervisor.events().through(Telling(sender));
+    assert!(matches!(next(&mut events).await, EventItem::Snapshot(_)));
+    assert!(matches!(shown.try_recv(), Ok(EventItem::Snapshot(_))));
+    let specs = (0..4_000).map(|n| child("idle", &format!("c{n}"), &()));
+    supervisor.start_children(specs, Batch::EachAlone).await;
+    all_running(&supervisor, 4_000).await;
+    let (mut fold, mut runs) = (Fold::default(), 0);
+    while let Ok(item) = shown.try_recv() {
+        runs += usize::from(matches!(item, EventItem::Event(Event::RunStarted { .. })));
+        fold.take(item);
+    }
+    assert_eq!(runs, 4_000);
+
+    assert!(matches!(next(&mut events).await, EventItem::Lagged { .. }));
+    let EventItem::Snapshot(snapshot) = next(&mut events).await else { panic!("no snapshot") };
+    assert!(fold.0.values().eq(&snapshot.children));
+    let mut rest = std::iter::from_fn(|| shown.try_recv().ok());
+    assert!(rest.any(|it| matches!(it, EventItem::Snapshot(it) if it == snapshot)));
+    supervisor.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -38,6 +38,7 @@ const TOLD: usize = 100;
 /// States that are remembered to be shared, at most.
 const RECENT: usize = 1024;
 
+/// Written and read on the driver's thread for as long as that runs, so its lock makes nobody wait.
 #[derive(Debug)]
 pub(super) struct History(Mutex<Known>);
 
@@ -290,8 +291,10 @@ pub(super) async fn show(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
 ) -> Result<Json<Told>, ApiError> {
-    let told = api.history().tell(&id);
-    if told.transitions.is_empty() && api.supervisor()?.lookup(&id).await?.is_none() {
+    let (supervisor, history, child) = (api.supervisor()?, Arc::clone(api.history()), id.clone());
+    let told = supervisor.beside_sieves(move || history.tell(&child)).await;
+    let told = told.unwrap_or_else(|_stopped| api.history().tell(&id));
+    if told.transitions.is_empty() && supervisor.lookup(&id).await?.is_none() {
         return Err(absent(&id));
     }
     Ok(Json(told))

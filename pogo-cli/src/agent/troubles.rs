@@ -1,0 +1,82 @@
+//! Which events the chronicle is woken for: none of a child that starts and runs as it should.
+
+use std::collections::BTreeMap;
+
+use pogo::{ChildId, ChildInfo, Event, MemberName, Status};
+use pogo_core::runtime::{Sieve, Snapshot};
+
+#[derive(Debug, Default)]
+pub(super) struct Troubles {
+    /// Children that were quarantined on the member that still has them: all news of these passes.
+    quarantined: BTreeMap<ChildId, Option<MemberName>>,
+}
+
+impl Troubles {
+    /// Takes a child as it is now; whether that is of interest.
+    fn take(&mut self, child: &ChildInfo) -> bool {
+        if let Status::Quarantined { .. } = child.status {
+            self.quarantined.insert(child.id.clone(), child.member.clone());
+        }
+        let Some(member) = self.quarantined.get(&child.id) else {
+            return matches!(child.status, Status::Backoff { .. });
+        };
+        if *member != child.member {
+            self.quarantined.remove(&child.id);
+        }
+        true
+    }
+}
+
+impl Sieve for Troubles {
+    fn begin(&mut self, snapshot: &Snapshot) {
+        self.quarantined.clear();
+        for child in &snapshot.children {
+            self.take(child);
+        }
+    }
+
+    fn passes(&mut self, event: &Event) -> bool {
+        if let Event::Child(child) = event {
+            self.take(child)
+        } else if let Event::ChildGone { id } = event {
+            self.quarantined.remove(id).is_some()
+        } else if let Event::RunStarted { id, .. } = event {
+            self.quarantined.contains_key(id)
+        } else {
+            true
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pogo::RunId;
+    use serde_json::json;
+
+    use super::*;
+
+    fn child(member: &str, state: &str) -> Event {
+        let child = serde_json::from_value(json!({
+            "id": "a", "kind": "idle", "member": member, "status": {"state": state, "last": "no route"},
+            "restarts": 0, "generation": 1, "labels": {}
+        }));
+        Event::Child(child.unwrap())
+    }
+
+    #[test]
+    fn calm_news_of_a_child_passes_only_from_its_quarantine_until_it_has_moved_or_is_gone() {
+        let id = ChildId::new("a").unwrap();
+        let calm = [
+            Event::RunStarted { id: id.clone(), run: RunId::new(1), attempt: 1 },
+            child("m", "running"),
+        ];
+        let mut sieve = Troubles::default();
+        for end in [child("n", "starting"), Event::ChildGone { id }] {
+            assert!(sieve.passes(&child("m", "backoff")));
+            assert!(!calm.iter().any(|it| sieve.passes(it)));
+            assert!(sieve.passes(&child("m", "quarantined")));
+            assert!(calm.iter().all(|it| sieve.passes(it)));
+            assert_eq!([sieve.passes(&end), sieve.passes(&end)], [true, false]);
+        }
+    }
+}
