@@ -214,7 +214,7 @@ impl<B> Supervisor<B> {
     }
 
     /// Looks at what a [`Sieve`](super::Sieve) has gathered, on its thread and under its rules: a lock that is held on
-    /// another could make the driver wait (R24).
+    /// another could make the driver wait.
     ///
     /// # Errors
     /// [`Stopped`]; `look` has not run.
