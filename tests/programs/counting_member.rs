@@ -2,9 +2,9 @@
 //! of several.
 //!
 //! Its arguments are a backend's URL, the member's name and the mode of its children (`strict` or the size of a
-//! quorum). With a folder, the number of members that ask and a number of seconds, it also starts 100 counters, asks
-//! them for so long, and puts into the folder what came of it. Once all have, it compares that with what the children have. It
-//! prints `takes part`, `has begun to ask`, `has asked`, and `counted:` with the figures, or ends with an error that says what is wrong.
+//! quorum). With a folder and the number of members that ask, it also starts 100 counters, asks
+//! them until the file `stop` appears in the folder, and puts into the folder what came of it. Once all have, it compares that with what the children have. It
+//! prints `takes part`, `has begun to ask`, and `counted:` with the figures, or ends with an error that says what is wrong.
 #![expect(clippy::print_stdout, reason = "the test reads what it prints")]
 
 use std::{
@@ -137,12 +137,12 @@ impl Report {
     }
 }
 
-/// Asks one child after the other until the time is over.
+/// Asks one child after the other until `stop_file` exists.
 async fn ask(
     member: Supervisor,
     ids: Arc<Vec<ChildId>>,
     first: usize,
-    until: Instant,
+    stop_file: PathBuf,
 ) -> Result<Report, Failure> {
     let mut report = Report::default();
     let mut pace = interval(EACH);
@@ -150,7 +150,7 @@ async fn ask(
     for id in ids.iter().cycle().skip(first) {
         pace.tick().await;
         let began = Instant::now();
-        if began >= until {
+        if stop_file.exists() {
             break;
         }
         let outcome = member.call::<Counter>(id, &1).within(PATIENCE).await;
@@ -168,7 +168,7 @@ async fn ask(
     Ok(report)
 }
 
-async fn ask_all(member: &Supervisor, lasts: Duration) -> Result<Report, Failure> {
+async fn ask_all(member: &Supervisor, stop_file: &Path) -> Result<Report, Failure> {
     let spec = |n| Ok::<_, Failure>(ChildSpec::new::<Counter>(n, &())?.shutdown(GRACE));
     let specs = (0..COUNTERS).map(spec).collect::<Result<Vec<_>, _>>()?;
     let ids: Arc<Vec<_>> = Arc::new(specs.iter().map(|spec| spec.id.clone()).collect());
@@ -179,11 +179,10 @@ async fn ask_all(member: &Supervisor, lasts: Duration) -> Result<Report, Failure
         member.wait_running(id, WITHIN).await?;
     }
     println!("has begun to ask");
-    let until = Instant::now() + lasts;
     let mut callers = JoinSet::new();
     for caller in 0..CALLERS {
         let first = usize::try_from(caller * COUNTERS / CALLERS)?;
-        callers.spawn(ask(member.clone(), Arc::clone(&ids), first, until));
+        callers.spawn(ask(member.clone(), Arc::clone(&ids), first, stop_file.to_owned()));
     }
     let mut all = Report::default();
     while let Some(report) = callers.join_next().await {
@@ -275,14 +274,13 @@ async fn main() -> Result<(), Failure> {
     let member = member.exclusivity(exclusivity).accept_best_effort_claims().start().await?;
     member.ready().await?;
     println!("takes part");
-    if let [folder, askers, seconds] = asks {
+    if let [folder, askers] = asks {
         let folder = Path::new(folder);
-        let report = ask_all(&member, Duration::from_secs(seconds.parse()?)).await?;
+        let report = ask_all(&member, &folder.join("stop")).await?;
         // Under its name it is there whole.
         let draft = folder.join(name);
         fs::write(&draft, report.to_json().to_string())?;
         fs::rename(&draft, draft.with_extension("report"))?;
-        println!("has asked");
         let reports = reports(folder, askers.parse()?).await?;
         println!("{}", judge(&member, &reports).await?);
     }

@@ -6,6 +6,7 @@ use pogo::{
     ChildContext, ChildId, ChildInfo, ChildSpec, DrainOutcome, Event, EventItem, ExitReason,
     Restart, StartChildError, Started, Status, Supervisor, Terminated,
 };
+use pogo_test_support::record_latency;
 use tokio::time::timeout;
 
 use crate::cluster::{
@@ -289,7 +290,7 @@ async fn d8_drain_hands_every_child_over_and_loses_none(on: On) {
     cluster.ledger.assert_no_overlap();
     let gap = cluster.ledger.longest_gap(begun);
     println!("drain of {moved} children: {took:?}, longest gap {gap:?}");
-    assert!(gap < Duration::from_secs(1), "without a tick there is no such gap: {gap:?}");
+    record_latency("downtime of a moved child", gap, Duration::from_secs(1));
     assert_eq!(cluster.ledger.all().len() - ids.len(), moved, "each moved once, no other did");
 }
 
@@ -305,7 +306,7 @@ async fn d8_children_of_a_member_that_shuts_down_run_elsewhere_at_once(on: On) {
     cluster.settled(&[&a], &ids).await;
     let gap = cluster.ledger.longest_gap(begun);
     println!("shutdown of a member with a half of 96 children: longest gap {gap:?}");
-    assert!(gap < Duration::from_secs(1), "without a tick there is no such gap: {gap:?}");
+    record_latency("downtime of a moved child", gap, Duration::from_secs(1));
     cluster.ledger.assert_no_overlap();
     // And each was told to stop rather than torn down.
     let mut exits = 0;
@@ -343,6 +344,6 @@ async fn d8_joins_in_quick_succession_leave_no_child_waiting(on: On) {
         cluster.settled(&[&a, &b, &c, &d], &ids).await;
         cluster.ledger.assert_no_overlap();
         let gap = cluster.ledger.longest_gap(begun);
-        assert!(gap < Duration::from_secs(1), "{gap:?}");
+        record_latency("downtime of a moved child", gap, Duration::from_secs(1));
     }
 }

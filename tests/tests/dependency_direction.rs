@@ -34,10 +34,11 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-gossip", &[CORE]),
     ("pogo-net", &[CORE]),
     ("pogo-core", &[]),
+    ("pogo-test-support", &[]),
 ];
 
 /// Test code of a lower crate may also use the suites made for it; nothing that ships does.
-const TEST_ONLY: &[&str] = &["pogo-sim", "pogo-conformance"];
+const TEST_ONLY: &[&str] = &["pogo-sim", "pogo-conformance", "pogo-test-support"];
 
 /// What the core without `runtime` must not reach: async runtimes, clocks, sources of randomness.
 const IMPURE: &[&str] = &[

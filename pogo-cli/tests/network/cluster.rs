@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// How long anything may take on a busy machine; what works needs a small part of it.
-pub(crate) const WITHIN: Duration = Duration::from_secs(20);
+pub(crate) const WITHIN: Duration = Duration::from_secs(60);
 
 const PORT: u16 = 7946;
 

@@ -1,4 +1,4 @@
-//! Members are killed, drained and cut off for a minute, and their children are asked all the while: what was
+//! Members are killed, drained and cut off, and their children are asked all the while: what was
 //! acknowledged is counted once, every error is of its kind, and no call hangs.
 
 use std::{
@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use pogo_test_support::by_tier;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -25,8 +26,6 @@ const MORTALS: [usize; 2] = [3, 4];
 const MEMBERS: usize = 6;
 /// More than half of them, where one is away.
 const QUORUM: &str = "4";
-/// How long they ask, in seconds.
-const LASTS: &str = "60";
 /// Children that a death follows within a second on their start are held to have caused it.
 const CALM: Duration = Duration::from_millis(2500);
 /// More than a detection window of `preset=local`.
@@ -108,7 +107,7 @@ impl Cluster {
             QUORUM.to_owned(),
         ]);
         if at < ASKERS {
-            program.arg(folder.join("reports")).args([&ASKERS.to_string(), LASTS]);
+            program.arg(folder.join("reports")).arg(ASKERS.to_string());
         }
         let out = folder.join(format!("{at}.out"));
         let file = File::options().create(true).append(true).open(&out).expect("a file");
@@ -134,10 +133,6 @@ impl Cluster {
         self.askers_live(CUT);
         self.lan.heal();
     }
-
-    fn have_asked(&self) -> bool {
-        self.members[..ASKERS].iter().all(|it| it.said().contains("has asked"))
-    }
 }
 
 fn seeds() -> String {
@@ -145,13 +140,13 @@ fn seeds() -> String {
     seeds.join(",")
 }
 
-fn counted_for_a_minute(backend: fn(usize, &Path) -> String) {
+fn count_calls_under_faults(backend: fn(usize, &Path) -> String) {
     let mut cluster = Cluster::over(backend);
     for asker in &cluster.members[..ASKERS] {
         asker.says("has begun to ask", Duration::from_secs(60));
     }
-    let mut rounds = 0;
-    while !cluster.have_asked() {
+    let rounds = by_tier(2, 4);
+    for round in 0..rounds {
         for (mortal, signal) in MORTALS.into_iter().zip([Signal::KILL, Signal::TERM]) {
             cluster.members[mortal].signal(signal);
             cluster.members[mortal].ends();
@@ -165,11 +160,10 @@ fn counted_for_a_minute(backend: fn(usize, &Path) -> String) {
             cluster.askers_live(CALM);
         }
         // One that asks, and one that does not.
-        cluster.cut_off([5, 2][rounds % 2]);
+        cluster.cut_off([5, 2][round % 2]);
         cluster.askers_live(CALM);
-        rounds += 1;
     }
-    assert!(rounds >= 3, "only {rounds} rounds in {LASTS} s");
+    fs::write(cluster.folder.path().join("reports/stop"), "").expect("the stop file");
     for asker in &cluster.members[..ASKERS] {
         asker.says("counted:", WITHIN);
     }
@@ -178,7 +172,7 @@ fn counted_for_a_minute(backend: fn(usize, &Path) -> String) {
 
 #[test]
 fn calls_are_counted_once_while_members_on_gossip_are_killed_drained_and_cut_off() {
-    counted_for_a_minute(|at, key| {
+    count_calls_under_faults(|at, key| {
         let (address, key) = (Lan::address(at), key.display());
         format!("gossip://{address}:7946?seeds={}&key={key}&preset=local", seeds())
     });
@@ -187,7 +181,7 @@ fn calls_are_counted_once_while_members_on_gossip_are_killed_drained_and_cut_off
 #[cfg(feature = "libp2p")]
 #[test]
 fn calls_are_counted_once_while_members_on_libp2p_are_killed_drained_and_cut_off() {
-    counted_for_a_minute(|at, key| {
+    count_calls_under_faults(|at, key| {
         let (address, key) = (Lan::address(at), key.display());
         format!("libp2p://{address}:7946?seeds={}&psk={key}&preset=local", seeds())
     });

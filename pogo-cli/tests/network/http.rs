@@ -10,7 +10,7 @@ use std::{
 use serde_json::{Value, json};
 
 /// Long beside what an answer takes.
-const PATIENCE: Duration = Duration::from_secs(5);
+const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The HTTP interface of an agent.
 #[derive(Debug, Clone)]

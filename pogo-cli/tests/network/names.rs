@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pogo_test_support::record_latency;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -159,7 +160,7 @@ fn come_back_to_a_taken_name(lost: usize, seeds: &[usize]) {
         if open.is_empty() { Ok(()) } else { Err(format!("{open:?}")) }
     });
     let took = hosts.spans.last_change().saturating_sub(healed);
-    assert!(took < DETECTION + SETTLING, "twice for long: {took:?}");
+    record_latency("a replaced member stops its children", took, DETECTION + SETTLING);
     throughout("each child runs once", Duration::from_secs(3), || {
         hosts.spans.read();
         hosts.spans.one_of_each(&hosts.children, &[0, 1, 2, 3]).map(drop)

@@ -16,6 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pogo_test_support::by_tier;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -27,7 +28,6 @@ use crate::{
     wait::eventually,
 };
 
-const STOPS: u64 = 50;
 const AGENTS: u16 = 3;
 
 /// What was asked of a child last, as far as the answer came.
@@ -169,7 +169,8 @@ fn all_killed_at_once_lose_nothing_that_was_accepted_and_revive_nothing() {
     let machine = Namespace::new();
     let (mut fates, mut dice) = (Fates::new(), Dice(0));
     let (mut accepted, mut open, mut times) = (0, 0, Vec::new());
-    for stop in 0..=STOPS {
+    let stops = by_tier(5, 50);
+    for stop in 0..=stops {
         let began = Instant::now();
         let agents = start(&machine, folder.path(), stop);
         let listed =
@@ -186,7 +187,7 @@ fn all_killed_at_once_lose_nothing_that_was_accepted_and_revive_nothing() {
             let is_there = listed.contains(id);
             *fate = if is_there { Fate::Started } else { Fate::Terminated };
         }
-        if stop < STOPS {
+        if stop < stops {
             let written = kill_while_writing(&machine, &agents, stop);
             drop(agents);
             open += written.values().filter(|it| **it == Fate::Open).count();
@@ -201,7 +202,7 @@ fn all_killed_at_once_lose_nothing_that_was_accepted_and_revive_nothing() {
     let (median, worst) = (times[times.len() / 2], times.last().copied().unwrap_or(Duration::ZERO));
     let standing = fates.values().filter(|it| **it == Fate::Started).count();
     println!(
-        "{STOPS} stops of {AGENTS} agents: {accepted} children with an accepted last change, {open} cut short; \
+        "{stops} stops of {AGENTS} agents: {accepted} children with an accepted last change, {open} cut short; \
          none lost, none revived; {standing} run at the end; back after {median:?}, {worst:?} at worst"
     );
 }

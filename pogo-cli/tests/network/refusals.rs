@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use pogo_test_support::{by_tier, record_latency};
 use tempfile::TempDir;
 
 use crate::{
@@ -33,7 +34,7 @@ fn nobody_dies(rules: &[&str]) {
     let (all, before) = (cluster.all(), cluster.settled());
     let began = now();
     let rules: Vec<_> = rules.iter().map(|it| cluster.lan.machine(1).firewall(it)).collect();
-    throughout("nobody is held to be dead", Duration::from_secs(15), || {
+    throughout("nobody is held to be dead", by_tier(5, 15) * DETECTION, || {
         cluster.spans.read();
         let changes = cluster.spans.since(began);
         if changes.is_empty() { cluster.each_sees(&all) } else { Err(format!("{changes:?}")) }
@@ -99,7 +100,7 @@ fn connection_that_a_firewall_has_forgotten_is_made_anew_within_the_detection_wi
     let forgotten = now();
     ask(machine, move |agent| agent.start(&new));
     let took = now().saturating_sub(forgotten);
-    assert!(took < DETECTION + DETECTION / 2, "accepted after {took:?}");
+    record_latency("a start over a dead connection", took, DETECTION + DETECTION / 2);
     let after = cluster.settled();
     assert!(before.iter().all(|(child, run)| after.get(child) == Some(run)), "none has moved");
     drop(rules);
@@ -221,8 +222,7 @@ fn killed_member_is_noticed_at_once() {
     trio.agents[2].process.kill().expect("it runs");
     trio.runs_all_on(&[0, 1]);
     let took = trio.spans.last_change().saturating_sub(killed);
-    println!("the last child ran again after {took:?}");
-    assert!(took < Duration::from_secs(3), "{took:?}");
+    record_latency("failover after a kill", took, Duration::from_secs(3));
 }
 
 /// A counter of the system of this thread's machine.

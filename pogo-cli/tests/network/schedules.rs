@@ -1,11 +1,8 @@
 //! A program that is due every second, on agents that are killed over and over: each due time is run once.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeMap, fs, time::Duration};
 
+use pogo_test_support::by_tier;
 use serde_json::json;
 
 use crate::{
@@ -13,8 +10,6 @@ use crate::{
     wait::{eventually, throughout},
 };
 
-/// How long agents are killed, and how often.
-const LASTS: Duration = Duration::from_secs(120);
 const BETWEEN_KILLS: Duration = Duration::from_secs(5);
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -32,18 +27,20 @@ fn each_due_time_is_run_once_however_many_agents_die() {
     let rounds = || fs::read_to_string(&log).unwrap_or_default();
     eventually("it runs", WITHIN, || if rounds().is_empty() { Err("no round") } else { Ok(()) });
 
-    let end = Instant::now() + LASTS;
-    let mut kills = 0;
-    for victim in (0..AGENTS).cycle().take_while(|_| Instant::now() < end) {
+    let kills = by_tier(6, 24);
+    for victim in (0..AGENTS).cycle().take(kills) {
         drop(cluster.agents.remove(&victim));
         cluster.start(victim);
-        kills += 1;
         throughout("no due time is run twice", BETWEEN_KILLS, || {
             let twice = counts(&rounds()).into_iter().filter(|(_, count)| *count > 1);
             let twice: Vec<_> = twice.collect();
             if twice.is_empty() { Ok(()) } else { Err(twice) }
         });
     }
+    let so_far = rounds().len();
+    eventually("the schedule continues after the last kill", WITHIN, || {
+        if rounds().len() > so_far { Ok(()) } else { Err("no new run") }
+    });
     let counts = counts(&rounds());
     let (first, last) = (counts.keys().min().expect("some"), counts.keys().max().expect("some"));
     let missing: Vec<_> = (*first..=*last).filter(|due| !counts.contains_key(due)).collect();
@@ -52,7 +49,6 @@ fn each_due_time_is_run_once_however_many_agents_die() {
         counts.len(),
         missing.len()
     );
-    assert!(last - first >= LASTS.as_secs() - 10, "it went on to the end");
     // A round that was cut off is not run again: nobody knows how far it came.
     assert!(missing.len() <= kills, "{missing:?}");
     assert!(missing.windows(2).all(|pair| pair[1] > pair[0] + 1), "one at a time: {missing:?}");

@@ -12,6 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pogo_test_support::by_tier;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -24,9 +25,6 @@ use crate::{
 };
 
 pub(crate) const AGENTS: u16 = 3;
-const SCRIPTS: usize = 500;
-/// How long agents are killed, and how often.
-const LASTS: Duration = Duration::from_secs(60);
 const BETWEEN_KILLS: Duration = Duration::from_secs(3);
 /// So many kills do not wait until the scripts of the one before run again. A member that dies while a child starts is held
 /// against the child, and the third such death would have it quarantined (R11).
@@ -55,6 +53,10 @@ pub(crate) struct Cluster {
     folder: PathBuf,
     preset: &'static str,
     pub(crate) agents: BTreeMap<u16, Agent>,
+}
+
+fn script_count() -> usize {
+    by_tier(60, 500)
 }
 
 fn interface(at: u16) -> Interface {
@@ -116,10 +118,10 @@ impl Cluster {
     /// That each script runs, and began a while ago: its last run lives, and an agent lists it.
     fn all_run(&self) -> Result<(), String> {
         let places = self.ask(0, |it| it.places()).map_err(|error| error.to_string())?;
-        if places.len() != SCRIPTS {
+        if places.len() != script_count() {
             return Err(format!("{} are listed", places.len()));
         }
-        for script in 0..SCRIPTS {
+        for script in 0..script_count() {
             let log = fs::read_to_string(self.log(script)).unwrap_or_default();
             let last = log.lines().rfind(|line| line.ends_with("begin")).unwrap_or_default();
             let mut words = last.split(' ');
@@ -133,8 +135,8 @@ impl Cluster {
 
     /// No script has found anything of its former run alive.
     fn none_twice(&self) -> Result<(), Vec<String>> {
-        let logs =
-            (0..SCRIPTS).map(|script| fs::read_to_string(self.log(script)).unwrap_or_default());
+        let logs = (0..script_count())
+            .map(|script| fs::read_to_string(self.log(script)).unwrap_or_default());
         let twice: Vec<_> = logs.filter(|log| log.contains("twice")).collect();
         if twice.is_empty() { Ok(()) } else { Err(twice) }
     }
@@ -194,15 +196,14 @@ fn scripts_of_killed_agents_run_once_each_and_nothing_of_them_is_left() {
         let args = json!({"program": "/bin/sh", "args": ["-c", SCRIPT], "env": env});
         json!({"id": format!("script/{script}"), "kind": "command", "args": args})
     };
-    let specs: Value = (0..SCRIPTS).map(spec).collect();
+    let specs: Value = (0..script_count()).map(spec).collect();
     let began = Instant::now();
     cluster.ask(0, move |it| it.ask("POST", "/v1/children", &specs)).expect("a start");
     eventually("each script runs", WITHIN, || cluster.all_run());
-    println!("{SCRIPTS} scripts run after {:?}", began.elapsed());
+    println!("{} scripts run after {:?}", script_count(), began.elapsed());
 
-    let end = Instant::now() + LASTS;
     let mut kills = 0;
-    for victim in (0..AGENTS).cycle().take_while(|_| Instant::now() < end) {
+    for victim in (0..AGENTS).cycle().take(by_tier(3, 20)) {
         drop(cluster.agents.remove(&victim));
         cluster.start(victim);
         kills += 1;

@@ -2,6 +2,7 @@
 //!
 //! Nothing here is about speed.
 
+use pogo_test_support::by_tier;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -11,10 +12,8 @@ use crate::{
     redis::RedisServer,
 };
 
-const CHILDREN: u64 = 2_000;
-
 /// A trial in which no child was lost or ran twice.
-async fn trial(url: &str, scenario: &str, children: u64) -> Value {
+async fn trial(url: &str, scenario: &str, children: u32) -> Value {
     let children = children.to_string();
     let mut command = Command::new(program("pogo"));
     command.args(["bench", "--json", "--trials", "1", "--for", "3s", "--backend", url]);
@@ -42,15 +41,19 @@ async fn no_child_is_lost_or_doubled_over_redis_whoever_joins_or_is_killed() {
 }
 
 async fn loses_none(server: &str) {
-    let start = trial(server, "start", CHILDREN).await;
+    let children = by_tier(400, 2_000);
+    let start = trial(server, "start", children).await;
     assert!(
         figure(&start, "all_visible_ms") > 0.0,
         "a cluster of its own, empty at first: {start}"
     );
-    let join = trial(server, "join", CHILDREN).await;
-    assert!(join["moved"] == join["moved_minimum"] && figure(&join, "moved") > 400.0, "{join}");
+    let join = trial(server, "join", children).await;
+    assert!(
+        join["moved"] == join["moved_minimum"] && figure(&join, "moved") > f64::from(children / 5),
+        "{join}"
+    );
     for scenario in ["failover", "acknowledged"] {
-        let killed = trial(server, scenario, CHILDREN).await;
+        let killed = trial(server, scenario, children).await;
         assert!(figure(&killed, "all_running_ms") > 0.0, "{killed}");
     }
 }

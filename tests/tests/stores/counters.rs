@@ -1,8 +1,9 @@
-//! Members are killed, drained and cut off from their store for a minute, and their children are asked all the while:
+//! Members are killed, drained and cut off from their store, and their children are asked all the while:
 //! what was acknowledged is counted once, every error is of its kind, and no call hangs.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
+use pogo_test_support::by_tier;
 use rustix::process::Signal;
 use tempfile::TempDir;
 
@@ -20,8 +21,6 @@ const ASKERS: usize = 3;
 /// Those that are killed and drained.
 const MORTALS: [usize; 2] = [3, 4];
 const MEMBERS: usize = 6;
-/// How long they ask, in seconds.
-const LASTS: &str = "60";
 /// Children that a death follows within a second on their start are held to have caused it.
 const CALM: Duration = Duration::from_millis(2500);
 
@@ -40,7 +39,7 @@ impl Cluster {
         let url = format!("{scheme}://{endpoint}/counters?new=yes&ttl={ttl}s&calls=127.0.0.1:0");
         let (name, askers) = (format!("m{at}"), ASKERS.to_string());
         let reports = self.reports.path().to_str().expect("a path in UTF-8");
-        let asks = if at < ASKERS { &[reports, &askers, LASTS][..] } else { &[] };
+        let asks = if at < ASKERS { &[reports, &askers][..] } else { &[] };
         Process::start("counting_member", &[&[url.as_str(), &name, "strict"][..], asks].concat())
     }
 
@@ -56,10 +55,6 @@ impl Cluster {
         .await;
     }
 
-    fn have_asked(&self) -> bool {
-        self.members[..ASKERS].iter().all(|it| it.last("has asked").is_some())
-    }
-
     async fn ends(&mut self, at: usize, signal: Signal) {
         self.members[at].signal(signal);
         let member = std::sync::Mutex::new(&mut self.members[at]);
@@ -70,7 +65,7 @@ impl Cluster {
     }
 }
 
-async fn counted_for_a_minute(scheme: &'static str, routes: Vec<Route>) {
+async fn count_calls_under_faults(scheme: &'static str, routes: Vec<Route>) {
     let reports = tempfile::tempdir().expect("a folder");
     let mut cluster = Cluster { scheme, members: Vec::new(), routes, reports };
     for at in 0..MEMBERS {
@@ -83,8 +78,8 @@ async fn counted_for_a_minute(scheme: &'static str, routes: Vec<Route>) {
         })
         .await;
     }
-    let mut rounds = 0;
-    while !cluster.have_asked() {
+    let rounds = by_tier(2, 4);
+    for round in 0..rounds {
         for (mortal, signal) in MORTALS.into_iter().zip([Signal::KILL, Signal::TERM]) {
             cluster.ends(mortal, signal).await;
             cluster.askers_live(TTL).await;
@@ -96,17 +91,16 @@ async fn counted_for_a_minute(scheme: &'static str, routes: Vec<Route>) {
             cluster.askers_live(CALM).await;
         }
         // One that asks, and one that does not.
-        let cut_off = [5, 2][rounds % 2];
+        let cut_off = [5, 2][round % 2];
         cluster.routes[cut_off].cut_off();
         cluster.askers_live(TTL * 2).await;
         cluster.routes[cut_off].reconnect();
         cluster.askers_live(CALM).await;
-        rounds += 1;
     }
-    assert!(rounds >= 2, "only {rounds} rounds in {LASTS} s");
+    fs::write(cluster.reports.path().join("stop"), "").expect("the stop file");
     let mut counted = Vec::new();
     for asker in &cluster.members[..ASKERS] {
-        let line = eventually("all is counted", WITHIN, || async {
+        let line = eventually("all is counted", WITHIN * 4, || async {
             asker.last("counted:").ok_or_else(|| asker.since(None))
         });
         counted.push(line.await.1);
@@ -122,7 +116,7 @@ async fn calls_are_counted_once_while_members_on_etcd_are_killed_drained_and_cut
     for _ in 0..MEMBERS {
         routes.push(server.route().await);
     }
-    counted_for_a_minute("etcd", routes).await;
+    count_calls_under_faults("etcd", routes).await;
 }
 
 #[tokio::test]
@@ -132,5 +126,5 @@ async fn calls_are_counted_once_while_members_on_redis_are_killed_drained_and_cu
     for _ in 0..MEMBERS {
         routes.push(server.route().await);
     }
-    counted_for_a_minute("redis", routes).await;
+    count_calls_under_faults("redis", routes).await;
 }

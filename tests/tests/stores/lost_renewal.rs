@@ -1,6 +1,7 @@
 //! Single answers that are lost on the way.
 
 use pogo::{Builder, ChildId};
+use pogo_test_support::by_tier;
 
 use crate::{
     etcd::EtcdServer,
@@ -36,7 +37,7 @@ async fn children_run_on(ash: Builder, route: &Route, table: &Table) {
     accepted(&ash, &ids).await;
     eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
     // At another moment between two renewals each time.
-    for _ in 0..5 {
+    for _ in 0..by_tier(3, 5) {
         route.forget_connections();
         throughout("all run on", TTL * 2, || table.runs_on(&ids)).await;
     }

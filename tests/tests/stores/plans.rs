@@ -8,6 +8,7 @@ use std::{env, ops::Range, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use pogo::{Batch, ChildId, Health, Supervisor};
+use pogo_test_support::by_tier;
 use tokio::time::Instant;
 
 use crate::{
@@ -20,8 +21,6 @@ use crate::{
 };
 
 const SEEDS: &str = "POGO_OUTAGE_SEEDS";
-/// In every run.
-const SHARE: Range<u64> = 0..3;
 const FAULTS: usize = 4;
 const CHILDREN: usize = 50;
 const NAMES: [&str; 5] = ["ash", "birch", "cedar", "elm", "fir"];
@@ -227,7 +226,7 @@ async fn run(seed: u64) {
 }
 
 fn seeds() -> Range<u64> {
-    let Ok(chosen) = env::var(SEEDS) else { return SHARE };
+    let Ok(chosen) = env::var(SEEDS) else { return 0..by_tier(1, 3) };
     let range =
         chosen.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
     range.unwrap_or_else(|| panic!("{SEEDS} is {chosen:?}: say FROM..TO"))

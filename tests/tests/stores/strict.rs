@@ -9,6 +9,7 @@ use std::{
 };
 
 use pogo_conformance::free_address;
+use pogo_test_support::by_tier;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
@@ -23,8 +24,6 @@ const SLACK: Duration = Duration::from_millis(100);
 const SETTLED: Duration = Duration::from_millis(1_500);
 /// How often a child may be about to move as its writer is frozen: members that meet late on a busy machine still settle.
 const TRIES: usize = 5;
-const CLUSTERS: usize = 10;
-const BATCHES: usize = 5;
 
 /// A line that a process printed, and when it was read.
 pub(crate) type Line = (Instant, String);
@@ -193,19 +192,20 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     Some(late.unwrap_or_else(|| panic!("another ran {:?} before the deadline", deadline - taken)))
 }
 
-/// Fifty times, in batches side by side (R16, R18).
+/// In batches side by side (R16, R18).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frozen_writer_is_refused_and_dropped_when_it_wakes() {
     let server = EtcdServer::start().await;
+    let (batches, clusters) = by_tier((1, 3), (5, 10));
     let mut late = Vec::new();
-    for batch in 0..BATCHES {
-        let runs = (0..CLUSTERS)
+    for batch in 0..batches {
+        let runs = (0..clusters)
             .map(|run| tokio::spawn(freeze(server.endpoint(), format!("strict-{batch}-{run}"))));
         for run in runs.collect::<Vec<_>>() {
             late.push(run.await.expect("a frozen writer"));
         }
     }
-    assert_eq!(late.len(), BATCHES * CLUSTERS);
+    assert_eq!(late.len(), batches * clusters);
     println!(
         "{} writers frozen; others ran {:?} to {:?} after the deadline",
         late.len(),

@@ -12,7 +12,7 @@ use crate::{readme, wait::eventually};
 
 const SERVICES: [&str; 3] = ["pogo-1", "pogo-2", "pogo-3"];
 /// How long a change may take to be seen, detection included.
-const WITHIN: Duration = Duration::from_secs(15);
+const WITHIN: Duration = Duration::from_secs(60);
 
 fn three_services() -> Project {
     Project::new("docker-compose.yml", &SERVICES)

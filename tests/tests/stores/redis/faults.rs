@@ -7,6 +7,7 @@ use pogo_core::{
     membership::{ClaimOutcome, DownReason, OwnedUpdate, PutOutcome},
     record::Key,
 };
+use pogo_test_support::record_latency;
 use tokio::time::Instant;
 
 use super::{RedisServer, Settings, process};
@@ -189,7 +190,7 @@ async fn keys_of_other_programs_do_not_delay_the_end_of_a_lease() {
     drop(dies);
     lives.sees("its end", |told| told.down.contains(&down)).await;
     let late = dropped.elapsed().saturating_sub(left);
-    assert!(late < Duration::from_secs(1), "it was told {late:?} after its lease had ended");
+    record_latency("Redis reports an expired lease", late, Duration::from_secs(1));
     drop(other);
 }
 

@@ -1,0 +1,31 @@
+//! Lets a test adapt to the way that `scripts/test.sh` runs it.
+
+use std::{env, time::Duration};
+
+/// Chooses a repetition count or a size for the current test tier.
+///
+/// Returns `soak` if `POGO_SOAK` is `1`, as under `scripts/test.sh --soak`, and `default` otherwise.
+pub fn by_tier<T>(default: T, soak: T) -> T {
+    if is_enabled("POGO_SOAK") { soak } else { default }
+}
+
+/// Prints a measurement of real time for the latency benchmark, `scripts/test.sh latency`.
+///
+/// The benchmark runs one test at a time and sets `POGO_LATENCY` to `1`. Other runs do not enforce
+/// the limit, because there the time depends on what else the machine is doing. Add each test that
+/// calls this function to the `latency` profile in `.config/nextest.toml`.
+///
+/// # Panics
+/// Panics in the benchmark if `measured` reaches `limit`.
+#[track_caller]
+#[expect(clippy::print_stdout, reason = "the benchmark collects these lines")]
+pub fn record_latency(what: &str, measured: Duration, limit: Duration) {
+    println!("latency: {what}: {measured:.1?} (limit {limit:?})");
+    if is_enabled("POGO_LATENCY") {
+        assert!(measured < limit, "{what} took {measured:?}; the limit is {limit:?}");
+    }
+}
+
+fn is_enabled(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| value == "1")
+}
