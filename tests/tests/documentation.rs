@@ -217,7 +217,7 @@ fn every_line_of_the_log_stands_under_a_target_that_the_manual_names() {
 fn every_rule_that_the_code_cites_is_explained() {
     let algorithm = page("docs/algorithm.md");
     let explained: BTreeSet<u32> =
-        between(&algorithm, "**R", ' ').filter_map(|it| it.parse().ok()).collect();
+        between(&algorithm, "### R", ' ').filter_map(|it| it.parse().ok()).collect();
     assert_eq!(explained, (1..=29).collect(), "rules that docs/algorithm.md explains");
 
     let mut files = Vec::new();
