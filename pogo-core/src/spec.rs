@@ -1,4 +1,4 @@
-//! What a child is: the plain data that any member can start it from.
+//! Child specs: the data from which any member can start a child.
 
 use std::{collections::BTreeMap, fmt, num::NonZeroU32, sync::Arc, time::Duration};
 
@@ -8,66 +8,67 @@ use serde_json::Value;
 use crate::id::{ChildId, IdError, Kind, check_text};
 use crate::text::Text;
 
-/// The limits of what is given to a member. What is above one is refused where it enters, with
-/// both numbers, and nothing is changed.
+/// Size limits. Input that exceeds a limit is rejected without effect, and the error states both
+/// the size and the limit.
 pub mod limits {
-    /// A child's id, in bytes of UTF-8.
+    /// Maximum length of a child id, in UTF-8 bytes.
     pub const ID_BYTES: usize = 256;
-    /// The name of a kind, in bytes of UTF-8.
+    /// Maximum length of a kind name, in UTF-8 bytes.
     pub const KIND_BYTES: usize = 64;
-    /// A member's name, in bytes of UTF-8.
+    /// Maximum length of a member name, in UTF-8 bytes.
     pub const MEMBER_BYTES: usize = 128;
-    /// The name of a cluster, in bytes of UTF-8.
+    /// Maximum length of a cluster name, in UTF-8 bytes.
     pub const CLUSTER_BYTES: usize = 64;
-    /// The name of a scope, in bytes of UTF-8.
+    /// Maximum length of a scope name, in UTF-8 bytes.
     pub const SCOPE_BYTES: usize = 64;
-    /// The application's version that a member tells, in bytes of UTF-8.
+    /// Maximum length of a member's application version, in UTF-8 bytes.
     pub const VERSION_BYTES: usize = 128;
-    /// Arguments of a child, canonical JSON, in bytes.
+    /// Maximum size of a child's arguments, in bytes of canonical JSON.
     pub const ARGS_BYTES: usize = 64 * 1024;
-    /// Arrays and objects within each other in arguments. Members read JSON to a depth of 127, and a record has two
-    /// levels of its own.
+    /// Maximum nesting depth of arguments. Members parse JSON to a depth of 127, and the enclosing
+    /// record uses two levels.
     pub const ARGS_DEPTH: usize = 125;
-    /// The same in a finding, which answers and events wrap in more.
+    /// Maximum nesting depth of an application-defined status. Responses and events add further
+    /// levels around it.
     pub const FINDING_DEPTH: usize = 100;
-    /// Labels of a child or member.
+    /// Maximum number of labels on a child or member.
     pub const LABELS: usize = 16;
-    /// A label's key or value, in bytes.
+    /// Maximum length of a label key or value, in bytes.
     pub const LABEL_BYTES: usize = 128;
-    /// State handed over, in bytes.
+    /// Maximum size of handed-over state or a checkpoint, in bytes.
     pub const STATE_BYTES: usize = 1024 * 1024;
-    /// What a child tells of what it does, canonical JSON, in bytes: it travels in reports.
+    /// Maximum size of an application-defined status, in bytes of canonical JSON. It is sent to
+    /// every member.
     pub const FINDING_BYTES: usize = 1024;
-    /// Where a child can be reached, in bytes: it travels in reports.
+    /// Maximum length of a child's endpoint, in bytes. It is sent to every member.
     pub const ENDPOINT_BYTES: usize = 2 * 1024;
-    /// A request to a child or its reply, JSON, in bytes.
+    /// Maximum size of a call's request or reply, in bytes of JSON.
     pub const CALL_BYTES: usize = 1024 * 1024;
-    /// Requests that wait for one child; more are told that it is busy.
+    /// Maximum number of queued calls per child. Further calls fail as busy.
     pub const CALLS_WAITING: usize = 1024;
-    /// The same in bytes, as far as other members sent them.
+    /// Maximum total size of queued calls from other members, in bytes per child.
     pub const CALL_BYTES_WAITING: usize = 16 * 1024 * 1024;
-    /// Requests of one member that have no reply yet, to all children of another.
+    /// Maximum number of calls in flight from one member to another.
     pub const CALLS_OPEN: usize = 16 * 1024;
-    /// A child's grace: 584 years, the longest time that a member can count. `Shutdown::Unbounded`
-    /// says what a longer one would mean.
+    /// Maximum grace period: 584 years, the range of a timestamp. Use `Shutdown::Unbounded` to wait
+    /// indefinitely.
     pub const GRACE: std::time::Duration = std::time::Duration::from_nanos(u64::MAX);
 }
 
 /// Labels of a child or a member.
 pub type Labels = BTreeMap<String, String>;
 
-/// A spec that breaks one of the [`limits`], or asks for what does not go together. Nothing was
-/// changed.
+/// A spec exceeds one of the [`limits`] or has conflicting settings. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpecError {
-    /// An id, kind, or label text is not acceptable.
+    /// An id, kind or label is invalid.
     #[error(transparent)]
     Id(#[from] IdError),
     /// The arguments are too long as canonical JSON.
     #[error("args have {len} bytes as JSON, at most {max} are allowed")]
     ArgsTooLong {
-        /// Their length in bytes.
+        /// The size of the arguments in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
@@ -75,7 +76,7 @@ pub enum SpecError {
     /// The arguments are nested too deeply for members to read them.
     #[error("args are nested {depth} deep, at most {max} are allowed")]
     ArgsTooDeep {
-        /// Arrays and objects within each other.
+        /// The nesting depth of the arguments.
         depth: usize,
         /// The limit.
         max: usize,
@@ -83,54 +84,55 @@ pub enum SpecError {
     /// The arguments cannot be written as JSON.
     #[error("args cannot be written as JSON: {reason}")]
     ArgsNotJson {
-        /// What the serialiser said.
+        /// The serializer's error message.
         reason: String,
     },
     /// More labels than allowed.
     #[error("{count} {what}, at most {max} are allowed")]
     TooManyLabels {
-        /// Which set of labels.
+        /// The name of the label set.
         what: &'static str,
-        /// How many there are.
+        /// The number of labels.
         count: usize,
         /// The limit.
         max: usize,
     },
-    /// Handing over start-first would run two instances, which this exclusivity forbids.
+    /// A start-first handover would run two instances, which this exclusivity mode forbids.
     #[error("start-first handover runs two instances for a moment, which {exclusivity} forbids")]
     StartFirstNotAllowed {
         /// The mode that forbids it.
         exclusivity: Exclusivity,
     },
-    /// Others wait for its end before they start it elsewhere, so it needs a bound.
+    /// This mode needs a bounded shutdown, because other members wait out the grace period before
+    /// they take over.
     #[error("an unbounded shutdown has no end that {exclusivity} could wait for; give it a grace")]
     UnboundedNotAllowed {
         /// The mode that forbids it.
         exclusivity: Exclusivity,
     },
-    /// A grace period of zero: `Shutdown::Immediate` says that.
+    /// The grace period is zero. Use `Shutdown::Immediate` instead.
     #[error("a grace of zero is `Immediate`; use that")]
     ZeroGrace,
-    /// A grace period that no member can count.
+    /// The grace period exceeds [`limits::GRACE`].
     #[error("a grace of {} s is above the limit of {} s; `Unbounded` says that", grace.as_secs(), max.as_secs())]
     GraceTooLong {
-        /// The grace.
+        /// The requested grace period.
         grace: Duration,
         /// The limit.
         max: Duration,
     },
 }
 
-/// When a child that ended is started again.
+/// Determines whether a child is restarted after it exits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Restart {
-    /// Whatever the reason of its end.
+    /// Always restart the child.
     #[default]
     Permanent,
-    /// Only after a failure; a normal end is final for the whole cluster.
+    /// Restart the child only after a failure. A normal exit is final for the whole cluster.
     Transient,
-    /// Never: any end is final for the whole cluster.
+    /// Never restart the child. Any exit is final for the whole cluster.
     Temporary,
 }
 
@@ -139,11 +141,11 @@ pub enum Restart {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Shutdown {
-    /// It is told, and aborted after this time.
+    /// Ask the child to stop, and abort it after this grace period.
     Grace(Duration),
-    /// It is aborted at once.
+    /// Abort the child immediately.
     Immediate,
-    /// It is told and waited for as long as it takes.
+    /// Ask the child to stop, and wait indefinitely.
     Unbounded,
 }
 
@@ -165,21 +167,22 @@ pub enum Handover {
     StartFirst,
 }
 
-/// How many instances of one child there may be.
+/// The guarantee against duplicate instances of a child.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Exclusivity {
-    /// One in the cluster; one on each side while the cluster is divided.
+    /// One instance in a connected cluster, and one on each side of a network partition.
     #[default]
     Available,
-    /// One among members of which `size` see each other; elsewhere none. The rest stop theirs before
-    /// others take over.
+    /// One instance, which runs only in a group of at least `size` connected members. A member that
+    /// loses the quorum stops its instance before another takes over.
     Quorum {
-        /// How many members, the holder among them; more than half of all that there are.
+        /// The quorum size, including the member that runs the child. It must be a majority of all
+        /// members.
         size: NonZeroU32,
     },
-    /// At most one, by a claim that carries a fencing token.
+    /// At most one instance, enforced by a lease-backed lock with a fencing token.
     Strict,
 }
 
@@ -193,7 +196,7 @@ impl fmt::Display for Exclusivity {
     }
 }
 
-/// Where a child may run.
+/// Constraints on which members may run a child.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -208,35 +211,35 @@ pub struct PlacementRules {
 pub struct Args(Text);
 
 impl Args {
-    /// Writes `args` as canonical JSON.
+    /// Serializes `args` as canonical JSON.
     ///
     /// # Errors
-    /// [`SpecError::ArgsNotJson`] where they have no JSON form.
+    /// Returns [`SpecError::ArgsNotJson`] if serialization fails.
     pub fn new<A: Serialize + ?Sized>(args: &A) -> Result<Self, SpecError> {
         serde_json::to_value(args)
             .map(|value| Self::from_value(&value))
             .map_err(|e| SpecError::ArgsNotJson { reason: e.to_string() })
     }
 
-    /// Takes `value` as the arguments.
+    /// Creates arguments from a JSON value.
     pub fn from_value(value: &Value) -> Self {
         Self(canonical_json(value).as_str().into())
     }
 
-    /// The canonical JSON text.
+    /// Returns the canonical JSON text.
     pub fn as_json(&self) -> &str {
         &self.0
     }
 
-    /// How deeply they are nested, where that is above [`limits::ARGS_DEPTH`].
+    /// Returns the nesting depth if it exceeds [`limits::ARGS_DEPTH`].
     pub(crate) fn excessive_depth(&self) -> Option<usize> {
         excessive_depth(&self.0, limits::ARGS_DEPTH)
     }
 
-    /// Reads the arguments as an `A`.
+    /// Deserializes the arguments.
     ///
     /// # Errors
-    /// What the deserialiser says; nothing is changed.
+    /// Fails if the JSON does not match `A`.
     pub fn decode<A: DeserializeOwned>(&self) -> Result<A, serde_json::Error> {
         serde_json::from_str(&self.0)
     }
@@ -261,44 +264,44 @@ impl<'de> Deserialize<'de> for Args {
     }
 }
 
-/// What a child tells of what it does, for people and programs that look: any JSON, as text with
+/// An application-defined status published by a child. It can be any JSON value, and is stored with
 /// sorted keys and no white space.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Finding(Arc<str>);
 
-/// A finding that is not told. The former one stands.
+/// An application-defined status was rejected. The previous status is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FindingError {
-    /// It is above [`limits::FINDING_BYTES`].
+    /// The status exceeds [`limits::FINDING_BYTES`].
     #[error("a finding has {len} bytes as JSON, at most {max} are told")]
     TooLong {
-        /// Its length in bytes.
+        /// The size of the status in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
     },
-    /// It is above [`limits::FINDING_DEPTH`].
+    /// The status exceeds [`limits::FINDING_DEPTH`].
     #[error("a finding is nested {depth} deep, at most {max} are told")]
     TooDeep {
-        /// Arrays and objects within each other.
+        /// The nesting depth of the status.
         depth: usize,
         /// The limit.
         max: usize,
     },
-    /// It has no JSON form, or one that members would misread: with a key that `serde_json` reserves.
+    /// The status cannot be serialized as JSON, or contains a key that `serde_json` reserves.
     #[error("a finding cannot be written as JSON: {reason}")]
     NotJson {
-        /// Why.
+        /// A description of the problem.
         reason: String,
     },
 }
 
 impl Finding {
-    /// Writes `finding` as canonical JSON.
+    /// Serializes `finding` as canonical JSON.
     ///
     /// # Errors
-    /// [`FindingError`].
+    /// Returns [`FindingError`] if it exceeds a limit or cannot be serialized.
     pub fn new<F: Serialize + ?Sized>(finding: &F) -> Result<Self, FindingError> {
         let value = serde_json::to_value(finding)
             .map_err(|error| FindingError::NotJson { reason: error.to_string() })?;
@@ -306,7 +309,8 @@ impl Finding {
         if let Some(depth) = excessive_depth(&finding.0, max) {
             return Err(FindingError::TooDeep { depth, max });
         }
-        // Others would drop the whole report, and take the child for an orphan.
+        // Other members would fail to decode the whole report and assume that the child is not
+        // running.
         if may_be_misread(&finding.0) && finding.decode::<Value>().ok() != Some(value) {
             let reason = "it has a key that serde_json reserves".to_owned();
             return Err(FindingError::NotJson { reason });
@@ -314,7 +318,8 @@ impl Finding {
         Ok(finding)
     }
 
-    /// Of any depth: a report that can be read is not dropped for that.
+    /// Checks the size but not the depth, so that a received report is never rejected for depth
+    /// alone.
     fn of(value: &Value) -> Result<Self, FindingError> {
         let text = canonical_json(value);
         if text.len() > limits::FINDING_BYTES {
@@ -323,15 +328,15 @@ impl Finding {
         Ok(Self(text.into()))
     }
 
-    /// The canonical JSON text.
+    /// Returns the canonical JSON text.
     pub fn as_json(&self) -> &str {
         &self.0
     }
 
-    /// Reads it as an `F`.
+    /// Deserializes the status.
     ///
     /// # Errors
-    /// What the deserialiser says.
+    /// Fails if the JSON does not match `F`.
     pub fn decode<F: DeserializeOwned>(&self) -> Result<F, serde_json::Error> {
         serde_json::from_str(&self.0)
     }
@@ -343,7 +348,7 @@ impl fmt::Debug for Finding {
     }
 }
 
-/// A value in JSON, its text where bytes are few.
+/// Serializes as a JSON value in human-readable formats, and as a string in binary formats.
 impl Serialize for Finding {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() {
@@ -368,34 +373,49 @@ impl<'de> Deserialize<'de> for Finding {
 
 /// Everything a member needs to run a child.
 ///
-/// Build one with [`ChildSpec::of_kind`] (or `ChildSpec::new` for a typed child) and the setters; it
-/// is checked against the [`limits`] when it is handed to a supervisor.
+/// Create one with [`ChildSpec::of_kind`], or `ChildSpec::new` for a typed child. The supervisor
+/// checks it against the [`limits`] when it is submitted.
+///
+/// # Examples
+/// ```
+/// use std::time::Duration;
+/// use pogo_core::id::{ChildId, Kind};
+/// use pogo_core::spec::{Args, ChildSpec, Restart, Shutdown};
+///
+/// let args = Args::new("orders.csv")?;
+/// let spec = ChildSpec::of_kind(ChildId::new("import/orders")?, Kind::new("import")?, args)
+///     .restart(Restart::Transient)
+///     .shutdown(Shutdown::Grace(Duration::from_secs(30)))
+///     .require("disk", "ssd");
+/// spec.validate()?;
+/// # Ok::<(), pogo_core::spec::SpecError>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 #[non_exhaustive]
 pub struct ChildSpec {
-    /// Unique in the scope.
+    /// The child's id, unique within the scope.
     pub id: ChildId,
-    /// The code that runs it.
+    /// The name of the registered implementation that runs the child.
     pub kind: Kind,
-    /// What that code is given.
+    /// The arguments passed to the child.
     pub args: Args,
-    /// When it is started again.
+    /// Whether the child is restarted after it exits.
     #[serde(default)]
     pub restart: Restart,
-    /// How long it may take to stop.
+    /// How long the child may take to stop.
     #[serde(default)]
     pub shutdown: Shutdown,
     /// Order of stop and start in a planned move.
     #[serde(default)]
     pub handover: Handover,
-    /// Where it may run.
+    /// Constraints on which members may run the child.
     #[serde(default)]
     pub placement: PlacementRules,
     /// Overrides the scope's exclusivity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exclusivity: Option<Exclusivity>,
-    /// For people and filters.
+    /// Labels for display and filtering. They do not affect placement.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: Labels,
 }
@@ -425,7 +445,7 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl ChildSpec {
-    /// A permanent child of `kind` with default settings.
+    /// Creates a spec for a permanent child of `kind` with default settings.
     pub fn of_kind(id: ChildId, kind: Kind, args: Args) -> Self {
         Self {
             id,
@@ -440,8 +460,8 @@ impl ChildSpec {
         }
     }
 
-    /// The spec, to be written without the fields that have their default: a third of the bytes, for a plain one.
-    /// From JSON, and other formats that name their fields, it is read as the same spec.
+    /// Returns a view that serializes without default-valued fields, which shrinks a simple spec to
+    /// a third. In self-describing formats such as JSON, it deserializes to the same spec.
     pub fn without_defaults(&self) -> impl Serialize {
         let Self { id, kind, args, restart, shutdown, handover, placement, exclusivity, labels } =
             self;
@@ -449,7 +469,7 @@ impl ChildSpec {
         ShortSpec { id, kind, args, restart, shutdown, handover, placement, exclusivity, labels }
     }
 
-    /// Sets when the child is started again.
+    /// Sets whether the child is restarted after it exits.
     #[must_use]
     pub fn restart(mut self, restart: Restart) -> Self {
         self.restart = restart;
@@ -470,7 +490,7 @@ impl ChildSpec {
         self
     }
 
-    /// Demands a label of the member that runs the child.
+    /// Restricts the child to members that have this label.
     #[must_use]
     pub fn require(mut self, label: impl Into<String>, value: impl Into<String>) -> Self {
         self.placement.require.insert(label.into(), value.into());
@@ -484,7 +504,7 @@ impl ChildSpec {
         self
     }
 
-    /// Adds a label for people and filters.
+    /// Adds a label for display and filtering.
     #[must_use]
     pub fn label(mut self, label: impl Into<String>, value: impl Into<String>) -> Self {
         self.labels.insert(label.into(), value.into());
@@ -494,7 +514,7 @@ impl ChildSpec {
     /// Checks the spec against the [`limits`].
     ///
     /// # Errors
-    /// The first limit that it breaks.
+    /// Returns the first violation found.
     pub fn validate(&self) -> Result<(), SpecError> {
         let len = self.args.as_json().len();
         if len > limits::ARGS_BYTES {
@@ -516,10 +536,11 @@ impl ChildSpec {
         self.exclusivity.map_or(Ok(()), |exclusivity| self.fits(exclusivity))
     }
 
-    /// Checks what only some modes forbid, `exclusivity` being the child's own or its scope's.
+    /// Checks that the spec is compatible with `exclusivity`, which is the child's mode or the
+    /// scope's default.
     ///
     /// # Errors
-    /// What the mode forbids.
+    /// Fails if the mode forbids the spec's handover or shutdown setting.
     pub fn fits(&self, exclusivity: Exclusivity) -> Result<(), SpecError> {
         if exclusivity == Exclusivity::Available {
             return Ok(());
@@ -527,7 +548,8 @@ impl ChildSpec {
         if self.handover == Handover::StartFirst {
             return Err(SpecError::StartFirstNotAllowed { exclusivity });
         }
-        // Others count on its end within its grace (R17); of a strict one the lease is the bound.
+        // In quorum mode, a successor waits out the grace period (R17). In strict mode, the lease
+        // is the bound.
         if self.shutdown == Shutdown::Unbounded && exclusivity != Exclusivity::Strict {
             return Err(SpecError::UnboundedNotAllowed { exclusivity });
         }
@@ -535,10 +557,10 @@ impl ChildSpec {
     }
 }
 
-/// Checks labels of a child or member against the [`limits`].
+/// Checks the labels of a child or member against the [`limits`].
 ///
 /// # Errors
-/// The first limit that they break.
+/// Returns the first violation found.
 pub fn check_labels(what: &'static str, labels: &Labels) -> Result<(), SpecError> {
     if labels.len() > limits::LABELS {
         return Err(SpecError::TooManyLabels { what, count: labels.len(), max: limits::LABELS });
@@ -552,12 +574,12 @@ pub fn check_labels(what: &'static str, labels: &Labels) -> Result<(), SpecError
     Ok(())
 }
 
-/// Whether a JSON text may be read as something else, or not at all: `serde_json` gives keys of its own a meaning.
+/// Returns whether the JSON may contain a key that `serde_json` reserves and parses specially.
 pub(crate) fn may_be_misread(json: &str) -> bool {
     json.contains('$') && json.contains("$serde_json::")
 }
 
-/// How deeply a JSON text is nested, where that is above `max`.
+/// Returns the nesting depth of `json` if it exceeds `max`.
 fn excessive_depth(json: &str, max: usize) -> Option<usize> {
     if json.len() <= 2 * max {
         return None;
@@ -579,9 +601,9 @@ fn excessive_depth(json: &str, max: usize) -> Option<usize> {
     (deepest > max).then_some(deepest)
 }
 
-/// `value` with sorted keys and no white space, whatever map type `serde_json` was built with.
+/// Serializes `value` with sorted keys and no white space, regardless of `serde_json` features.
 fn canonical_json(value: &Value) -> String {
-    // Values have a JSON form.
+    // Serializing a `Value` cannot fail.
     serde_json::to_string(&Sorted(value)).unwrap_or_default()
 }
 

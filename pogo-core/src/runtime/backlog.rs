@@ -1,5 +1,7 @@
-//! Events on their way to their readers: in batches that all share, so that a thousand starts wake a reader a few
-//! times, and bounded for each, so that one that does not read holds nothing.
+//! Bounded event queues from the driver to its subscribers.
+//!
+//! Events are sent in shared batches, so a thousand starts wake a reader only a few times. A queue
+//! that overflows is discarded, so a stalled reader does not hold on to memory.
 
 use std::{
     collections::VecDeque,
@@ -11,28 +13,28 @@ use tokio::{sync::watch, task::coop::consume_budget};
 use super::sieve::SharedSieve;
 use crate::node::Event;
 
-/// Events that are kept for a reader at least.
+/// Minimum capacity of a reader's queue, in events.
 const KEPT: usize = 4096;
-/// Events in a batch at most.
+/// Maximum number of events in a batch.
 const BATCH: usize = 256;
 
-/// What one reader has not taken.
+/// The unread events of one reader.
 #[derive(Debug, Default)]
 struct Backlog {
     batches: VecDeque<Arc<Vec<Event>>>,
     events: usize,
-    /// They were too many, and are only counted.
+    /// Whether the queue overflowed. Further events are counted but not stored.
     is_dropped: bool,
 }
 
-/// The driver's end.
+/// The sending half, owned by the driver.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     unsent: Vec<Event>,
     readers: Vec<Tap>,
 }
 
-/// What the driver has of one reader.
+/// The writer's handle to one reader.
 #[derive(Debug)]
 struct Tap {
     backlog: Weak<Mutex<Backlog>>,
@@ -40,7 +42,7 @@ struct Tap {
     sent: watch::Sender<()>,
 }
 
-/// A reader's end.
+/// The receiving half, owned by a subscriber.
 #[derive(Debug)]
 pub(super) struct Reader {
     batch: Arc<Vec<Event>>,
@@ -49,12 +51,12 @@ pub(super) struct Reader {
     sent: watch::Receiver<()>,
 }
 
-/// So many events were dropped; no other comes.
+/// The number of events lost to an overflow. The reader receives no further events.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Missed(pub(super) u64);
 
 impl Writer {
-    /// A reader of what is not sent yet, and of all that follows.
+    /// Creates a reader that receives all unsent and future events.
     pub(super) fn reader(&mut self, sieve: Option<SharedSieve>) -> Reader {
         let (backlog, (sender, sent)) = (Arc::default(), watch::channel(()));
         self.readers.retain(Tap::is_read);
@@ -62,7 +64,7 @@ impl Writer {
         Reader { batch: Arc::default(), taken: 0, backlog, sent }
     }
 
-    /// Adds an event; answers whether a batch is full.
+    /// Buffers an event. Returns `true` if the batch is full.
     pub(super) fn push(&mut self, event: Event) -> bool {
         if !self.readers.is_empty() {
             self.unsent.push(event);
@@ -70,8 +72,8 @@ impl Writer {
         self.unsent.len() >= BATCH
     }
 
-    /// Sends what has gathered. A reader may be behind by as many events as a snapshot has `children`: to drop
-    /// fewer for one would make it slower still.
+    /// Sends the buffered events. The queue capacity grows with the number of `children`, because
+    /// recovering from an overflow requires a snapshot of that size.
     pub(super) fn send(&mut self, children: usize) {
         if self.unsent.is_empty() {
             return;
@@ -117,7 +119,8 @@ impl Tap {
 }
 
 impl Reader {
-    /// The next event of which `is_meant` holds; `None` after the last of a writer that is gone. Cancel safe.
+    /// Waits for the next event that matches the predicate. Returns `None` once the writer is
+    /// dropped and the queue is empty. Cancel safe.
     pub(super) async fn find(
         &mut self,
         mut is_meant: impl FnMut(&Event) -> bool,
@@ -148,7 +151,7 @@ impl Reader {
     }
 }
 
-/// Nothing panics under it.
+/// Locks the mutex, ignoring poisoning. No code panics while holding it.
 pub(super) fn lock<T: ?Sized>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -198,7 +201,7 @@ mod tests {
         assert_eq!(shown, 1_000);
     }
 
-    /// Counts what it sees.
+    /// A filter that passes one specific event and counts all events.
     #[derive(Debug)]
     struct Only(Event, usize);
 

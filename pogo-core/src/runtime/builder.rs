@@ -1,4 +1,4 @@
-//! From settings to a running supervisor: everything is checked before anything runs.
+//! The supervisor builder. It validates all settings before it starts anything.
 
 use std::{fmt, future::Future, marker::PhantomData, num::NonZeroU32, sync::Arc, time::Duration};
 
@@ -23,7 +23,26 @@ use crate::{
     spec::{ChildSpec, Exclusivity, check_labels, limits},
 };
 
-/// The settings of a supervisor; only a scope and a backend are required.
+/// Configures and starts a [`Supervisor`]. Only a scope and a backend are required.
+///
+/// # Examples
+/// ```
+/// use pogo_core::runtime::{ChildContext, MemoryOnly, Supervisor};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let supervisor = Supervisor::<MemoryOnly>::builder("jobs")
+///     .backend("memory://example")
+///     .name("worker-1")
+///     .label("zone", "eu")
+///     .kind_fn("idle", |(): (), cx: ChildContext| async move {
+///         cx.stopping().await;
+///         Ok(())
+///     })
+///     .start()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use]
 pub struct Builder<B> {
     scope: String,
@@ -42,7 +61,7 @@ pub struct Builder<B> {
     backends: PhantomData<fn() -> B>,
 }
 
-/// What was said of restarts, in whatever order.
+/// Restart settings, stored separately so that the order of builder calls does not matter.
 #[derive(Debug, Clone, Copy, Default)]
 struct Restarts {
     intensity: Option<(u32, Duration)>,
@@ -96,62 +115,66 @@ impl<B: Backends> Builder<B> {
         }
     }
 
-    /// The member's stable name; it survives restarts. Defaults to the host's name.
+    /// Sets the member name, which should be stable across restarts. Defaults to the host name.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// The cluster, all that share the backend and its prefix. Defaults to the URL's, else `pogo`.
+    /// Sets the cluster name, which separates clusters that share a backend. Defaults to the name
+    /// in the backend URL, or `pogo` if the URL has none.
     pub fn cluster(mut self, cluster: impl Into<String>) -> Self {
         self.cluster = Some(cluster.into());
         self
     }
 
-    /// The backend by URL, in place of [`membership`](Self::membership).
+    /// Selects the backend by URL. This is an alternative to [`membership`](Self::membership).
     pub fn backend(mut self, url: impl Into<String>) -> Self {
         self.source = Some(Source::Url(url.into()));
         self
     }
 
-    /// The backend itself, in place of [`backend`](Self::backend).
+    /// Uses an existing backend instance. This is an alternative to [`backend`](Self::backend).
     pub fn membership(mut self, membership: Arc<dyn Membership>) -> Self {
         self.source = Some(Source::Membership(membership));
         self
     }
 
-    /// Adds a label of this member, for children that require it.
+    /// Adds a label to this member. A child can require labels of the member that runs it.
     pub fn label(mut self, label: impl Into<String>, value: impl Into<String>) -> Self {
         self.config.metadata.labels.insert(label.into(), value.into());
         self
     }
 
-    /// This member's share of children relative to others (1); 0 makes it an observer.
+    /// Sets this member's share of children, relative to other members. Defaults to 1. A member
+    /// with weight 0 is an observer and runs no children.
     pub const fn weight(mut self, weight: u16) -> Self {
         self.config.metadata.weight = weight;
         self
     }
 
-    /// The application's version, for people.
+    /// Sets the application version shown for this member. It is informational only.
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.config.metadata.version = version.into();
         self
     }
 
-    /// Tells the others where this member answers over HTTP, as in `http://10.0.0.5:7900`: at most 63
-    /// bytes. Whoever asks one member for what only another has is answered from there.
+    /// Advertises the URL of this member's HTTP API, such as `http://10.0.0.5:7900` (at most 63
+    /// bytes). Other members use it to fetch data that only this member has.
     pub fn http(mut self, url: impl Into<String>) -> Self {
         self.http = Some(url.into());
         self
     }
 
-    /// Offers a kind, with what its children need on this member.
+    /// Registers a child kind. `child` holds the resources that all children of this kind share on
+    /// this member.
     pub fn kind<C: Child>(mut self, child: C) -> Self {
         self.kinds.push((C::KIND.to_owned(), Typed::erase(child)));
         self
     }
 
-    /// Offers a kind written as a closure; its children are ready at their first poll.
+    /// Registers a child kind implemented by a closure. Its children become ready when first
+    /// polled.
     pub fn kind_fn<A, S, F, Fut>(mut self, kind: impl Into<String>, code: F) -> Self
     where
         F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
@@ -163,115 +186,129 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Adds children that are started where the cluster has never heard of them; those that were
-    /// terminated or are complete stay so.
+    /// Adds initial children. Each is started only if the cluster has no record of it, so
+    /// terminated and completed children are not started again.
     pub fn children(mut self, specs: impl IntoIterator<Item = ChildSpec>) -> Self {
         self.children.extend(specs);
         self
     }
 
-    /// The exclusivity of children that do not say themselves (`Available`).
+    /// Sets the exclusivity of children whose spec does not set one. Defaults to `Available`.
     pub const fn exclusivity(mut self, exclusivity: Exclusivity) -> Self {
         self.config.exclusivity = exclusivity;
         self
     }
 
-    /// Lets strict children rest on claims that hold only while the store loses no acknowledged
-    /// write.
+    /// Allows strict children on a backend whose claims (lease-backed locks) are exclusive only as
+    /// long as the store loses no acknowledged write.
     pub const fn accept_best_effort_claims(mut self) -> Self {
         self.config.accept_best_effort_claims = true;
         self
     }
 
-    /// Ends the whole process (`SIGABRT` on Unix) where a strict child still runs past its deadline,
-    /// because it blocks its thread: as a crash, which others can tell from a member that is slow.
-    /// Until its deadline, and without this, such a child is `Stuck`.
+    /// Aborts the process (`SIGABRT` on Unix) if a strict child blocks its thread past its lease
+    /// deadline. Other members then see a crash rather than a slow member.
+    ///
+    /// Before the deadline, or without this setting, such a child is reported as `Stuck`.
     pub const fn abort_past_deadline(mut self) -> Self {
         self.abort_past_deadline = true;
         self
     }
 
-    /// Members that must be seen at once, once, before children start (1).
+    /// Delays starting children until this many members have been present at the same time. The
+    /// condition only has to be met once. Defaults to 1.
     pub const fn min_members(mut self, members: u32) -> Self {
         self.min_members = members;
         self
     }
 
-    /// Delay before a failed child is started again: the first one, which doubles up to the longest
-    /// (100 ms, 30 s). A child that ran for a minute since begins with the first again.
+    /// Sets the exponential backoff for restarting a failed child. The delay doubles from `first`
+    /// up to `longest`, and resets after the child has run for a minute. Defaults to 100 ms and 30
+    /// s.
     pub const fn restart_delays(mut self, first: Duration, longest: Duration) -> Self {
         self.restarts.delays = Some((first, longest));
         self
     }
 
-    /// A child that has failed for so long, and never ran for a minute in between, is quarantined:
-    /// tried again that seldom (10 min, 2 min).
+    /// Quarantines a child that keeps failing for the duration `after` without ever running for a
+    /// minute. A quarantined child is retried every `retry`. Defaults to 10 min and 2 min.
     pub const fn quarantine(mut self, after: Duration, retry: Duration) -> Self {
         self.restarts.quarantine = Some((after, retry));
         self
     }
 
-    /// Restarts of one child allowed within `window` before it is quarantined, however short a time it
-    /// has failed. Without this they are not counted. With it, delays grow to 10 s, `window`
-    /// takes the place of the minute that a child has to run, and nothing is quarantined for failing
-    /// long, unless the other two settings say otherwise.
+    /// Quarantines a child that needs more than `restarts` restarts within `window`. By default,
+    /// the number of restarts is not limited.
+    ///
+    /// With this setting:
+    ///
+    /// * The backoff resets after the child has run for `window`, instead of a minute.
+    /// * The longest delay is 10 s, unless [`restart_delays`](Self::restart_delays) is set.
+    /// * Time-based quarantine is disabled, unless [`quarantine`](Self::quarantine) is set.
     pub const fn restart_intensity(mut self, restarts: u32, window: Duration) -> Self {
         self.restarts.intensity = Some((restarts, window));
         self
     }
 
-    /// Planned moves towards this member that may be under way at once (256).
+    /// Limits the number of concurrent planned moves to this member. Defaults to 256.
     pub const fn max_moves(mut self, moves: u32) -> Self {
         self.max_moves = moves;
         self
     }
 
-    /// How long a crashed member is waited for before its children start elsewhere (0).
+    /// Sets how long to wait for a crashed member to return before its children fail over. Defaults
+    /// to zero.
     pub const fn failover_delay(mut self, delay: Duration) -> Self {
         self.config.failover_delay = delay;
         self
     }
 
-    /// Time between slow full passes, the safety net under everything that happens at once (5 s).
+    /// Sets the interval between full reconciliation passes. These are a safety net: changes are
+    /// normally handled immediately. Defaults to 5 s.
     pub const fn sync_interval(mut self, interval: Duration) -> Self {
         self.config.sync_interval = interval;
         self
     }
 
-    /// How long a child may take until it is ready (30 s).
+    /// Sets how long a child may take to become ready. Defaults to 30 s.
     pub const fn start_timeout(mut self, timeout: Duration) -> Self {
         self.config.start_timeout = timeout;
         self
     }
 
-    /// How long a child that one member released in a planned move waits for the next (10 s).
+    /// Sets how long a child released in a planned move waits for its new owner to start it.
+    /// Defaults to 10 s.
     pub const fn handover_timeout(mut self, timeout: Duration) -> Self {
         self.config.handover_timeout = timeout;
         self
     }
 
-    /// How long [`start`](Self::start) tries to join (15 s).
+    /// Sets how long [`start`](Self::start) tries to join the cluster. Defaults to 15 s.
     pub const fn join_timeout(mut self, timeout: Duration) -> Self {
         self.join_timeout = timeout;
         self
     }
 
-    /// How long starts wait at most, once a member was added, until all see the same members; without
-    /// this the backend says. Where news takes longer than that, a child may start twice as members join or are
-    /// uncordoned, and miss the state of the other instance.
+    /// Sets the maximum time that starts wait for membership views to converge after a member is
+    /// added. The default depends on the backend.
+    ///
+    /// If convergence takes longer, a child may start twice when a member joins or is uncordoned,
+    /// and may miss the state of the other instance.
     pub const fn view_settle(mut self, bound: Duration) -> Self {
         self.config.view_settle = Some(bound);
         self
     }
 
-    /// Checks the settings, joins the cluster, and runs; children run on the tokio runtime that
-    /// this is called on. [`Supervisor::ready`] then tells when the member takes part.
+    /// Validates the settings, joins the cluster and starts the supervisor.
+    ///
+    /// Children run on the current tokio runtime. Use [`Supervisor::ready`] to wait until the
+    /// member is active.
     ///
     /// # Errors
-    /// [`StartError`]; nothing is left running.
+    /// Returns [`StartError`] if a setting is invalid or the join fails. Nothing is left running.
     ///
     /// # Cancel safety
-    /// Dropping the future stops what was started.
+    /// Dropping the future stops everything that it started.
     pub async fn start(self) -> Result<Supervisor<B>, StartError> {
         let plan = self.plan()?;
         launch(plan).await.map(|inner| Supervisor::new(Arc::new(inner)))
@@ -346,7 +383,7 @@ impl<B: Backends> Builder<B> {
         Ok(())
     }
 
-    /// Makes the registry, and checks the initial children against it.
+    /// Builds the registry of kinds and validates the initial children against it.
     fn checked_kinds(&mut self) -> Result<Kinds, StartError> {
         let mut kinds = Kinds::default();
         for (kind, code) in std::mem::take(&mut self.kinds) {
@@ -378,7 +415,7 @@ impl<B: Backends> Builder<B> {
         }
     }
 
-    /// The backend gives what the scope and each initial child ask for.
+    /// Checks that the backend supports the exclusivity of the scope and of each initial child.
     fn check_exclusivity(&self, membership: &dyn Membership) -> Result<(), StartError> {
         let claims = membership.capabilities().claims;
         let enough = match claims {
@@ -411,7 +448,7 @@ fn positive(setting: &'static str, value: u32) -> Result<NonZeroU32, StartError>
     NonZeroU32::new(value).ok_or(StartError::Setting { setting, reason: "must not be zero" })
 }
 
-/// Random bytes of the operating system; the driver is where randomness comes from.
+/// Returns random bytes from the operating system. The node itself has no source of randomness.
 fn random<const N: usize>() -> Result<[u8; N], StartError> {
     backend::random().map_err(|source| StartError::System { what: "random bytes", source })
 }

@@ -1,4 +1,4 @@
-//! What users write: a [`Child`], its arguments, its state, and how it ends.
+//! The [`Child`] trait, which applications implement to define supervised work.
 
 use std::{error::Error, fmt::Display, future::Future};
 
@@ -11,47 +11,78 @@ use crate::{
     spec::{Args, ChildSpec, SpecError},
 };
 
-/// Why a child failed: any error that `?` meets, or a text (`Err("no route".into())`).
+/// The error returned by a child. Any error converts to it with `?`, and so does a string:
+/// `Err("no route".into())`.
 pub type ChildError = Box<dyn Error + Send + Sync>;
 
-/// How a child's run ends. `Ok` is a completion unless a stop was asked for before; after an error
-/// it is started again, with a delay that grows from failure to failure.
+/// The result of one run of a child. `Ok` means that the child completed, unless it had been asked
+/// to stop. After `Err`, the child is restarted with exponential backoff, if its restart setting
+/// allows that.
 pub type Exit = Result<(), ChildError>;
 
-/// The code of one kind of child.
+/// The implementation of one kind of child.
 ///
-/// A member that offers the kind holds one value of it, which carries what every child of the kind
-/// needs there; each run borrows it.
+/// Each member that registers the kind holds one value of this type. All runs on that member borrow
+/// it, so it can hold shared resources such as a connection pool.
+///
+/// # Examples
+/// ```
+/// use pogo_core::runtime::{Child, ChildContext, Exit};
+/// use pogo_core::spec::ChildSpec;
+///
+/// struct Greeter;
+///
+/// impl Child for Greeter {
+///     const KIND: &'static str = "greeter";
+///     type Args = String;
+///     type State = ();
+///
+///     async fn run(&self, name: String, cx: ChildContext) -> Exit {
+///         println!("hello {name}, from {}", cx.member());
+///         cx.ready();
+///         cx.stopping().await;
+///         Ok(())
+///     }
+/// }
+///
+/// let spec = ChildSpec::new::<Greeter>("ada", &"Ada".to_owned())?;
+/// assert_eq!(spec.id.as_str(), "greeter/ada");
+/// # Ok::<(), pogo_core::spec::SpecError>(())
+/// ```
 pub trait Child: Send + Sync + 'static {
-    /// The name of the kind, the same on every member that offers it.
+    /// The name of the kind. It must be the same on every member that registers it.
     const KIND: &'static str;
 
-    /// What one child is given. It travels as JSON, so that operators can read it.
+    /// The arguments of one child. They are stored as JSON so that operators can read them.
     type Args: Serialize + DeserializeOwned + Send;
 
-    /// What an instance hands to its successor in a planned move; `()` where there is nothing.
+    /// The state that an instance passes to its successor. Use `()` for a stateless child.
     type State: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Which children of the kind this member runs; all, unless it says otherwise. The others are
-    /// told when it joins, and a child that it does not run goes to one that does (R28).
+    /// Returns an allow-list that restricts which children of this kind run on this member. The
+    /// default, `None`, allows all of them.
+    ///
+    /// The list is published when the member joins, so excluded children are placed on other
+    /// members (R28).
     fn only(&self) -> Option<Only> {
         None
     }
 
-    /// Whether this member can run a child with these arguments. It is asked before each attempt,
-    /// on the member that is to run the child and on no other.
+    /// Checks whether this member can run a child with these arguments. Called before each start
+    /// attempt, and only on the member that makes the attempt.
     ///
     /// # Errors
-    /// Why not; the attempt ends as [`Unstartable`](crate::node::ExitReason::Unstartable), which
-    /// counts against the child on this member alone (R11).
+    /// An error ends the attempt as [`Unstartable`](crate::node::ExitReason::Unstartable). The
+    /// failure counts against the child on this member only (R11).
     fn accepts(&self, _args: &Self::Args) -> Result<(), ChildError> {
         Ok(())
     }
 
-    /// Runs one child until it ends by itself or [`ChildContext::stopping`] resolves.
+    /// Runs one child. It should return when its work is done or [`ChildContext::stopping`]
+    /// resolves.
     ///
     /// # Cancel safety
-    /// The future is dropped at an await point when the child's grace period has run out.
+    /// The future is dropped at an await point if the child's grace period expires.
     fn run(
         &self,
         args: Self::Args,
@@ -60,10 +91,12 @@ pub trait Child: Send + Sync + 'static {
 }
 
 impl ChildSpec {
-    /// A permanent child of kind `C` with default settings; its id is `<kind>/<name>`.
+    /// Creates a spec for a permanent child of kind `C`, with default settings and the id
+    /// `<kind>/<name>`.
     ///
     /// # Errors
-    /// [`SpecError`] where the id breaks one of the [`limits`](crate::spec::limits) or the arguments have no JSON form.
+    /// Returns [`SpecError`] if the id violates the [`limits`](crate::spec::limits) or the
+    /// arguments cannot be serialized as JSON.
     pub fn new<C: Child>(name: impl Display, args: &C::Args) -> Result<Self, SpecError> {
         let id = ChildId::new(format!("{}/{name}", C::KIND))?;
         Ok(Self::of_kind(id, Kind::new(C::KIND)?, Args::new(args)?))

@@ -1,4 +1,4 @@
-//! Runs of real children for a node that is driven by hand, as in a simulated cluster.
+//! Runs real children for a manually driven node, for example in a simulated cluster.
 
 use std::{
     fmt,
@@ -29,24 +29,24 @@ use crate::{
     time::{Clock, Timestamp},
 };
 
-/// The kinds of children that a member offers.
+/// The registry of child kinds that a member can run.
 #[derive(Clone, Default)]
 pub struct ChildKinds(Kinds);
 
 impl ChildKinds {
-    /// Offers a kind; the last one of a name counts.
+    /// Registers a kind, replacing any earlier kind with the same name.
     ///
     /// # Errors
-    /// [`IdError`] where the kind's name is too long or has characters that no name has; nothing was changed.
+    /// Returns [`IdError`] if the name is too long or contains invalid characters.
     pub fn kind<C: Child>(mut self, child: C) -> Result<Self, IdError> {
         self.0.add(Kind::new(C::KIND)?, Typed::erase(child));
         Ok(self)
     }
 
-    /// Offers a kind written as a closure; its children are ready at their first poll.
+    /// Registers a kind implemented by a closure. Its children become ready when first polled.
     ///
     /// # Errors
-    /// [`IdError`] where the kind's name is too long or has characters that no name has; nothing was changed.
+    /// Returns [`IdError`] if the name is too long or contains invalid characters.
     pub fn kind_fn<A, S, F, Fut>(mut self, kind: &str, code: F) -> Result<Self, IdError>
     where
         F: Fn(A, ChildContext<S>) -> Fut + Send + Sync + 'static,
@@ -58,7 +58,7 @@ impl ChildKinds {
         Ok(self)
     }
 
-    /// Their names.
+    /// Returns the names of the registered kinds.
     pub fn names(&self) -> impl Iterator<Item = &Kind> {
         self.0.names()
     }
@@ -70,27 +70,27 @@ impl fmt::Debug for ChildKinds {
     }
 }
 
-/// The runs of one member's children, without the driver that a
-/// [`Supervisor`](super::Supervisor) has. Whoever drives the node carries out its outputs here and
-/// gives it the inputs that come of them; in this crate that is for tests and simulation.
+/// Runs one member's children without a [`Supervisor`](super::Supervisor), for tests and
+/// simulation. The caller passes the node's outputs to the runner and feeds the resulting inputs
+/// back to the node.
 ///
-/// Dropping it aborts every run.
+/// Dropping the runner aborts every run.
 #[derive(Debug)]
 pub struct ChildRunner {
     runs: Runs,
     notices: mpsc::UnboundedReceiver<Notice>,
-    /// Where others ask for these children.
+    /// The listener for calls from other members.
     door: Option<Door>,
-    /// One that `poll` has taken.
+    /// A notice that `poll` received and `take_inputs` has not yet processed.
     next: Option<Notice>,
     leases: Option<Leases>,
 }
 
-/// What strict runs are held by.
+/// The lease state used to fence strict runs.
 struct Leases {
     clock: Arc<dyn Clock>,
     ttl: Duration,
-    /// That of the last session, by its number.
+    /// The number and lease of the most recent session.
     last: Option<(u64, Arc<Told>)>,
 }
 
@@ -101,22 +101,22 @@ impl fmt::Debug for Leases {
 }
 
 impl ChildRunner {
-    /// No runs yet; children will run on this runtime.
+    /// Creates a runner that spawns children on `runtime`.
     pub fn new(kinds: ChildKinds, runtime: Handle) -> Self {
         let (sender, notices) = mpsc::unbounded_channel();
         let runs = Runs::new(kinds.0, runtime, sender);
         Self { runs, notices, door: None, next: None, leases: None }
     }
 
-    /// Has strict runs end with the lease of their session, as in a process: leases last so long, by this clock,
-    /// which is that of all times here.
+    /// Makes strict runs stop before their session's lease expires, as a real supervisor does.
+    /// Leases last for `ttl`. All timestamps passed to the runner must come from `clock`.
     #[must_use]
     pub fn with_leases(mut self, clock: Arc<dyn Clock>, ttl: Duration) -> Self {
         self.leases = Some(Leases { clock, ttl, last: None });
         self
     }
 
-    /// The lease of a session, by its number, ends then; it never ends earlier than was told before.
+    /// Extends the lease of the given session to `until`. A lease is never shortened.
     pub fn renew(&mut self, session: u64, until: Timestamp) {
         let Some(leases) = &mut self.leases else { return };
         let last = leases.last.take().filter(|(number, _)| *number == session);
@@ -124,12 +124,12 @@ impl ChildRunner {
         lease.renew(until);
     }
 
-    /// Has the process stand still, or go on: no run is polled meanwhile.
+    /// Simulates suspending or resuming the process. No run is polled while paused.
     pub fn set_paused(&self, is_paused: bool) {
         if is_paused { self.runs.gate().close() } else { self.runs.gate().open() }
     }
 
-    /// Carries out [`Output::StartChild`](crate::node::Output::StartChild).
+    /// Executes [`Output::StartChild`](crate::node::Output::StartChild).
     pub fn start(&mut self, member: MemberName, start: StartChild) {
         let strict = self.leases.as_ref().filter(|_| start.token.is_some());
         let fence = strict.map(|Leases { clock, ttl, last }| {
@@ -140,37 +140,40 @@ impl ChildRunner {
         self.runs.launch();
     }
 
-    /// Carries out [`Output::StopChild`](crate::node::Output::StopChild).
+    /// Executes [`Output::StopChild`](crate::node::Output::StopChild).
     pub fn stop(&mut self, now: Timestamp, run: RunId, reason: StopReason, shutdown: Shutdown) {
         self.runs.stop(now, run, reason, shutdown);
     }
 
-    /// Carries out [`Output::Absorb`](crate::node::Output::Absorb).
+    /// Executes [`Output::Absorb`](crate::node::Output::Absorb).
     pub fn absorb(&self, run: RunId, state: Bytes) {
         self.runs.absorb(run, state);
     }
 
-    /// Carries out [`Output::Kept`](crate::node::Output::Kept).
+    /// Executes [`Output::Kept`](crate::node::Output::Kept).
     pub fn kept(&self, run: RunId, number: u64, refusal: Option<String>) {
         self.runs.kept(run, number, refusal);
     }
 
-    /// Who asks children as this member does, which knows of the others what `lookout` does.
+    /// Returns a client that calls children on behalf of this member. It uses the argument to
+    /// locate children and connect to other members.
     pub fn asker(&self, lookout: impl Lookout) -> Asker {
         Asker::new(self.runs.here(), lookout, self.runs.runtime().clone())
     }
 
-    /// Answers what others ask over these streams from now on.
+    /// Starts serving calls that other members send over `streams`.
     pub fn listen(&mut self, streams: mpsc::Receiver<Incoming>) {
         self.door = Some(Door::open(self.runs.here(), streams, self.runs.runtime()));
     }
 
-    /// When [`take_inputs`](Self::take_inputs) has something by the time alone.
+    /// Returns the next timer deadline, at which [`take_inputs`](Self::take_inputs) should be
+    /// called.
     pub fn next_alarm(&self) -> Option<Timestamp> {
         self.runs.next_alarm()
     }
 
-    /// Ready once a run has something to tell.
+    /// Returns `Poll::Ready` when a run has sent a notice for [`take_inputs`](Self::take_inputs) to
+    /// process.
     pub fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.next.is_some() {
             return Poll::Ready(());
@@ -180,12 +183,12 @@ impl ChildRunner {
                 self.next = Some(notice);
                 Poll::Ready(())
             }
-            // Its own sender lives in the runs.
+            // The channel never closes, because `self.runs` holds a sender.
             Poll::Ready(None) | Poll::Pending => Poll::Pending,
         }
     }
 
-    /// What the node is to be told now, in order.
+    /// Returns the pending inputs for the node, in order.
     pub fn take_inputs(&mut self, now: Timestamp) -> Vec<Input> {
         let mut inputs = self.runs.ring(now);
         let first = self.next.take();

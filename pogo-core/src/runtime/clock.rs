@@ -1,20 +1,20 @@
-//! The only place of the core that reads clocks; backends with clocks of their own use it too.
+//! The system clock. No other module in the core reads it directly. Backends use it too.
 //!
-//! Deadlines must run through suspend (R16): on Linux the monotonic side is `CLOCK_BOOTTIME`,
-//! elsewhere the standard library's clock.
+//! Lease deadlines must keep advancing while the machine is suspended (R16), so monotonic time
+//! comes from `CLOCK_BOOTTIME` on Linux. Other platforms use the standard library's clock.
 
 use std::time::Duration;
 
 use crate::time::{Clock, Now, Timestamp, WallTime};
 
-/// The machine's clocks: time since [`start_now`](Self::start_now), and wall time.
+/// A [`Clock`] that returns wall time and the monotonic time since [`start_now`](Self::start_now).
 #[derive(Debug)]
 pub struct SystemClock {
     start: Reading,
 }
 
 impl SystemClock {
-    /// A clock whose monotonic side is zero now.
+    /// Creates a clock whose monotonic time starts at zero.
     pub fn start_now() -> Self {
         Self { start: read() }
     }

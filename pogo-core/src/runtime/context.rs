@@ -1,4 +1,4 @@
-//! What a running child is handed: who it is, and its line to the supervisor.
+//! [`ChildContext`], the interface between a running child and its supervisor.
 
 use std::{any::TypeId, fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration};
 
@@ -19,9 +19,10 @@ use crate::{
     spec::{ChildSpec, Finding, FindingError, limits},
 };
 
-/// State that was handed over cannot be read as this kind's state.
+/// The received state could not be deserialized as this kind's state type.
 ///
-/// The state is kept for the next attempt until one is ready, so a fixed release can still read it.
+/// Inherited state is retained until an attempt becomes ready, so a fixed release can still read
+/// it.
 #[derive(Debug, thiserror::Error)]
 #[error("inherited state of {len} bytes does not fit this kind")]
 pub struct StateError {
@@ -29,41 +30,61 @@ pub struct StateError {
     source: serde_json::Error,
 }
 
-/// State that cannot be handed over. Nothing was changed: what was handed over before stands.
+/// The error returned by [`ChildContext::hand_over`]. Previously handed-over state is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandOverError {
-    /// It is above [`limits::STATE_BYTES`].
+    /// The serialized state exceeds [`limits::STATE_BYTES`].
     #[error("state has {len} bytes as JSON, at most {max} are allowed")]
     TooLarge {
-        /// Its length in bytes.
+        /// The size of the state in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
     },
-    /// It has no JSON form.
+    /// The state cannot be serialized as JSON.
     #[error("state cannot be written as JSON")]
     NotJson(#[from] serde_json::Error),
 }
 
-/// State that the cluster does not keep. What it kept before stands.
+/// The error returned by [`ChildContext::keep`]. The previous checkpoint is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeepError {
-    /// It cannot be handed over either.
+    /// The state is too large or cannot be serialized.
     #[error(transparent)]
     State(#[from] HandOverError),
-    /// The backend does not take it.
+    /// The backend rejected the checkpoint.
     #[error("the backend does not take the state: {reason}")]
     Refused {
-        /// In its words.
+        /// The reason for the rejection.
         reason: String,
     },
 }
 
-/// A run's view of itself and its line to the supervisor; a cheap clone.
+/// A running child's handle to its supervisor. It is cheap to clone.
 ///
-/// `S` is the state that the kind hands over; a `()` state is never handed over.
+/// `S` is the type of state passed between instances. A state of `()` is never stored.
+///
+/// # Examples
+/// ```
+/// use std::time::Duration;
+/// use pogo_core::runtime::{ChildContext, Exit};
+///
+/// async fn count_seconds(cx: ChildContext<u64>) -> Exit {
+///     let mut count = cx.inherited()?.unwrap_or(0);
+///     cx.ready();
+///     loop {
+///         tokio::select! {
+///             _ = cx.stopping() => return Ok(cx.hand_over(&count)?),
+///             () = tokio::time::sleep(Duration::from_secs(1)) => count += 1,
+///         }
+///         if count % 60 == 0 {
+///             cx.keep(&count).await?; // A checkpoint also survives a crash.
+///         }
+///     }
+/// }
+/// ```
 pub struct ChildContext<S = ()> {
     run: Arc<Run>,
     state: PhantomData<fn(S) -> S>,
@@ -74,62 +95,68 @@ impl<S> ChildContext<S> {
         Self { run, state: PhantomData }
     }
 
-    /// The child's id.
+    /// Returns the child's id.
     pub fn id(&self) -> &ChildId {
         &self.run.start.child
     }
 
-    /// What it was started with.
+    /// Returns the spec that this run was started with.
     pub fn spec(&self) -> &ChildSpec {
         &self.run.start.spec
     }
 
-    /// The member that runs it.
+    /// Returns the name of the member that runs the child.
     pub fn member(&self) -> &MemberName {
         &self.run.member
     }
 
-    /// The member that runs it, as it tells the others: also the address that it gives them, where
-    /// the backend has one, and its labels.
+    /// Returns details of the member that runs the child, including its labels and its advertised
+    /// address, if the backend has one.
     ///
     /// # Errors
-    /// [`Stopped`], also in a simulated cluster, whose members are no supervisors.
+    /// Returns [`Stopped`] if the supervisor has stopped. Always fails in a simulated cluster,
+    /// which has no supervisors.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn member_view(&self) -> Result<MemberView, Stopped> {
         let commands = self.run.commands.as_ref().and_then(WeakUnboundedSender::upgrade);
         let asked = ask_who(&commands.ok_or(Stopped)?);
         asked.await
     }
 
-    /// Which run of its member it is; events name it, too.
+    /// Returns the id of this run. It is unique on this member and also appears in events.
     pub fn run(&self) -> RunId {
         self.run.start.run
     }
 
-    /// 1 for the first start of this spec on this member, then counting up.
+    /// Returns the attempt number, which is 1 for the first start of this spec on this member.
     pub fn attempt(&self) -> u32 {
         self.run.start.attempt
     }
 
-    /// Tells the cluster that the child runs; what it inherited is dropped.
+    /// Reports that the child is running, which lets the cluster discard the handed-over state.
     pub fn ready(&self) {
         self.run.ready(None);
     }
 
-    /// Like [`ready`](Self::ready), and tells where the child can be reached. A later call changes
-    /// the address; one above [`limits::ENDPOINT_BYTES`] (2 KiB) is left out, which an event tells.
+    /// Like [`ready`](Self::ready), but also publishes the child's endpoint. Call it again to
+    /// change the endpoint. An endpoint longer than [`limits::ENDPOINT_BYTES`] (2 KiB) is omitted,
+    /// and an event reports that.
     pub fn ready_at(&self, url: impl Into<String>) {
         self.run.ready(Some(url.into()));
     }
 
-    /// Tells what the child does or has found, in place of what it told before: any JSON of up to
-    /// [`limits::FINDING_BYTES`] (1 KiB) and [`limits::FINDING_DEPTH`], which every member then shows with the child
-    /// ([`ChildInfo::finding`]). It travels to all of them, so tell changes, not every measurement.
+    /// Publishes an application-defined status, replacing the previous one. Every member shows it
+    /// as [`ChildInfo::finding`].
+    ///
+    /// The status is any JSON value within [`limits::FINDING_BYTES`] (1 KiB) and
+    /// [`limits::FINDING_DEPTH`]. It is sent to all members, so publish changes rather than every
+    /// measurement.
     ///
     /// # Errors
-    /// [`FindingError`]; what was told before stands.
+    /// Returns [`FindingError`] if the value exceeds a limit or cannot be serialized. The previous
+    /// status is unchanged.
     ///
     /// [`ChildInfo::finding`]: crate::node::ChildInfo::finding
     pub fn tell(&self, finding: &impl Serialize) -> Result<(), FindingError> {
@@ -137,77 +164,87 @@ impl<S> ChildContext<S> {
         Ok(())
     }
 
-    /// Resolves when the child is told to stop, with the reason; at once where it has been told.
+    /// Waits until the child is asked to stop, and returns the reason. Returns immediately if a
+    /// stop was already requested.
     ///
     /// # Cancel safety
-    /// May be dropped and called again any number of times.
+    /// This method is cancel safe and can be called repeatedly.
     pub async fn stopping(&self) -> StopReason {
         self.run.until(|control| control.stop.clone()).await
     }
 
-    /// Makes the coming end of this run final for the whole cluster, however it ends and whatever
-    /// the restart setting says.
+    /// Marks the child as complete. After this run ends, no member restarts the child, regardless
+    /// of the run's result and the restart setting.
     pub fn finished(&self) {
         self.run.control().finished = true;
     }
 
-    /// The fencing token of a strict child: what it writes to must refuse lower ones.
+    /// Returns the fencing token of a strict child, or `None` in other modes. Resources that the
+    /// child writes to must reject tokens lower than the highest they have seen.
     pub fn token(&self) -> Option<FencingToken> {
         self.run.start.token
     }
 
-    /// How long a strict child may go on without another renewal of its member's lease; `None` for
-    /// others. It is dropped, and not polled, once that is zero: what takes longer than this
-    /// between two awaits is for the token to guard.
+    /// Returns how long a strict child may keep running if its member's lease is not renewed, or
+    /// `None` in other modes.
+    ///
+    /// When this reaches zero, the child's future is dropped without being polled again. Code
+    /// between two await points cannot be interrupted, so protect it with the fencing token.
     pub fn valid_for(&self) -> Option<Duration> {
         self.run.fence.as_ref().map(Fence::valid_for)
     }
 
-    /// The next request of somebody who [calls](super::Supervisor::call) this child, and the way back
-    /// to them. Requests wait in their order until the child reads them; those of callers who wait for a
-    /// reply go to its next run where this one does not read them before its end.
+    /// Waits for the next [call](super::Supervisor::call) to this child, and returns the request
+    /// and a reply handle.
+    ///
+    /// Requests are queued in order. If this run ends, unread requests whose callers are waiting
+    /// for a reply go to the child's next run.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn called<C: Callable<State = S>>(&self) -> (C::Request, ReplyTo<C::Reply>) {
         self.run.mailbox.next::<C>(&self.run).await
     }
 
-    /// Ties a task to this run: it is aborted when the run ends, and the run counts as ended only
-    /// when the task is gone. After the end of the run nothing is started.
+    /// Spawns a task that is aborted when this run ends. The run counts as exited only after the
+    /// task has been dropped. Does nothing if the run has already ended.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.run.spawn(task);
     }
 }
 
 impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
-    /// The state that a former instance handed over; every attempt sees it until the first that is
-    /// ready.
+    /// Returns the state left by a previous instance, if any. Every attempt receives handed-over
+    /// state until one becomes ready.
     ///
     /// # Errors
-    /// [`StateError`] where it is not an `S`, or is one that JSON does not bring back: with a NaN, or nested more than
-    /// 127 deep. Nothing is changed.
+    /// Returns [`StateError`] if the state cannot be deserialized as `S`. This includes values that
+    /// do not survive a JSON round trip, such as NaN or more than 127 levels of nesting. The stored
+    /// state is unchanged.
     pub fn inherited(&self) -> Result<Option<S>, StateError> {
         self.run.start.inherited.as_ref().map(decode).transpose()
     }
 
-    /// The state of another instance that this one outlived, as they come.
+    /// Waits for state handed over by an instance that this one superseded, for example after a
+    /// partition heals or during a start-first handover. Each call returns one state, in order of
+    /// arrival.
     ///
     /// # Errors
-    /// [`StateError`] where it is not an `S`; that state is gone.
+    /// Returns [`StateError`] if the state cannot be deserialized as `S`. That state is discarded.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn absorbed(&self) -> Result<S, StateError> {
         let state = self.run.until(|control| control.states().absorbed.pop_front()).await;
         decode(&state)
     }
 
-    /// Leaves state for the next instance; the last call before the end counts.
+    /// Sets the state to pass to the next instance when this run ends. The last call wins.
     ///
     /// # Errors
-    /// [`HandOverError`]; what was handed over before stands. It is no failure of the child where
-    /// a stop was asked for.
+    /// Returns [`HandOverError`] if the state is too large or cannot be serialized. The previous
+    /// value is unchanged. Returning this error after a stop request does not count as a failure of
+    /// the child.
     pub fn hand_over(&self, state: &S) -> Result<(), HandOverError> {
         if let Some(state) = encode(state)? {
             self.run.control().states().handed_over = Some(state);
@@ -215,18 +252,21 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
         Ok(())
     }
 
-    /// Leaves state with the cluster while the child goes on, in place of what it left before. Every
-    /// later start [inherits](Self::inherited) what was kept or handed over last, also one after its
-    /// member has died. Resolves once the cluster has it as it has an accepted child, which takes a
-    /// round trip; while the backend is away it waits.
+    /// Stores a checkpoint in the cluster, replacing the previous one. Every later start
+    /// [inherits](Self::inherited) the latest checkpoint or handed-over state, even after a member
+    /// crash.
     ///
-    /// Where a divided cluster runs the child twice, the state that was kept last counts.
+    /// Returns once the checkpoint is as durable as an accepted start, which takes one round trip.
+    /// Waits while the backend is unavailable.
+    ///
+    /// If the child runs on both sides of a partition, the last checkpoint wins.
     ///
     /// # Errors
-    /// [`KeepError`]; what was kept before stands.
+    /// Returns [`KeepError`] if the state is invalid or rejected. The previous checkpoint is
+    /// unchanged.
     ///
     /// # Cancel safety
-    /// Dropping the future does not take the state back: it may be kept or not.
+    /// If the future is dropped, the checkpoint may or may not be stored.
     pub async fn keep(&self, state: &S) -> Result<(), KeepError> {
         let Some(state) = encode(state)? else { return Ok(()) };
         let number = self.run.keep(state);
@@ -235,7 +275,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     }
 }
 
-/// The bytes of a state; `None` where there is nothing to hand over.
+/// Serializes a state. Returns `None` if `S` is `()`.
 fn encode<S: Serialize + 'static>(state: &S) -> Result<Option<Bytes>, HandOverError> {
     if TypeId::of::<S>() == TypeId::of::<()>() {
         return Ok(None);

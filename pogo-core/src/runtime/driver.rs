@@ -1,8 +1,8 @@
-//! The loop around the node: it turns what happens into inputs and executes every output (R24).
+//! The event loop that feeds inputs to the node and executes its outputs (R24).
 //!
-//! It runs on a thread of its own. All sources are asked in random order, each for a bounded
-//! time, and timers are looked at between any two, so ten thousand starting children starve
-//! neither the feed nor a deadline.
+//! It runs on a dedicated thread. Input sources are polled in random order, each for a bounded
+//! time, and timers are checked between inputs. Starting ten thousand children therefore delays
+//! neither backend events nor deadlines.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -35,32 +35,32 @@ use crate::{
     time::{Clock, Now, Timestamp},
 };
 
-/// For so long inputs of one source are taken in a row before the others have their turn.
+/// Maximum time spent on one input source before the others are polled.
 const BURST: Duration = Duration::from_millis(5);
 
-/// Members are shown without addresses where a backend takes longer to tell them.
+/// Timeout for fetching member addresses. After it, members are listed without addresses.
 const ADDRESSES_WITHIN: Duration = Duration::from_secs(1);
 
-/// What a supervisor's handles ask of its driver.
+/// A message from a supervisor handle to the driver.
 pub(super) enum Command {
-    /// A request to the node.
+    /// Passes a client request to the node.
     Client(Request, oneshot::Sender<Reply>),
-    /// A look at the node.
+    /// Runs a closure with read-only access to the node.
     Read(Box<dyn FnOnce(Inspect<'_>) + Send>),
-    /// The members, and where they are reached.
+    /// Lists the members with their addresses.
     Members(oneshot::Sender<Vec<MemberView>>),
-    /// What is counted.
+    /// Reads the metrics.
     Metrics(oneshot::Sender<Metrics>),
-    /// An answer after that time. The handles do not wait by clocks of their own: where a test has
-    /// paused them, they jump.
+    /// Replies after the given delay. Handles use this for timeouts because a test may have paused
+    /// their own runtime's clock, which then skips ahead.
     Wake(Duration, oneshot::Sender<()>),
-    /// A snapshot and the events after it.
+    /// Subscribes to events, starting with a snapshot.
     Subscribe(Option<SharedSieve>, oneshot::Sender<Subscription>),
-    /// The latest value of a child.
+    /// Watches the status of one child.
     Watch(ChildId, oneshot::Sender<watch::Receiver<Option<ChildInfo>>>),
-    /// The way to another member, where there is one of that name.
+    /// Opens a stream to the named member, if it exists.
     Way(MemberName, oneshot::Sender<Option<Way>>),
-    /// Stop everything.
+    /// Shuts the supervisor down.
     Shutdown,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Driver {
     pub(super) me: MemberId,
     pub(super) line: Line,
     pub(super) runs: Runs,
-    /// Where others ask for children, while the backend has streams between members.
+    /// The listener for calls from other members, if the backend supports streams.
     pub(super) door: Option<Door>,
     pub(super) notices: mpsc::UnboundedReceiver<Notice>,
     pub(super) inbox: Inbox,
@@ -81,10 +81,10 @@ pub(super) struct Driver {
     pub(super) ready: watch::Sender<bool>,
 }
 
-/// Commands, and whom to answer.
+/// The command queue and the reply channels of pending requests.
 pub(super) struct Inbox {
     commands: mpsc::UnboundedReceiver<Command>,
-    /// Whether a handle is left that may send more.
+    /// Whether any supervisor handle still exists.
     open: bool,
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
     last: RequestId,
@@ -106,7 +106,8 @@ enum Wake {
 }
 
 impl Driver {
-    /// Runs until the member has left; returns what tells the handles so when it is dropped.
+    /// Runs until the member has left. Dropping the returned sender notifies the handles that
+    /// shutdown is complete.
     pub(super) async fn run(mut self) -> watch::Sender<bool> {
         let mut stopped = self.joined();
         while !stopped {
@@ -145,8 +146,8 @@ impl Driver {
         }
     }
 
-    /// Acts on deadlines that have come. Looked at between any two inputs, because a timer made
-    /// anew for each wait would never come first in a busy time.
+    /// Fires expired timers. Called between inputs, because under load a timer that is recreated
+    /// for every wait would never win the `select!`.
     fn ring(&mut self, now: Timestamp) -> bool {
         let mut stopped = false;
         for input in self.runs.ring(now) {
@@ -179,8 +180,8 @@ impl Driver {
         self.handle(Input::Joined { me: self.me.clone(), capabilities })
     }
 
-    /// Takes an input and those that wait behind it, so that what they change is published
-    /// together: one by one, each would wake every member.
+    /// Processes an input and those queued behind it, then publishes their changes as one batch.
+    /// Publishing each change separately would wake every member each time.
     fn in_a_burst<T>(
         &mut self,
         first: T,
@@ -223,7 +224,7 @@ impl Driver {
             }
             Command::Shutdown => return self.handle(Input::Shutdown),
             Command::Read(look) => look(self.node.inspect()),
-            // Where the asker has gone there is nobody to tell.
+            // Send errors below are ignored: the caller is no longer waiting.
             Command::Members(reply) => {
                 let members = self.node.inspect().members();
                 tokio::spawn(tell_members(members, self.line.presence(), reply));
@@ -252,7 +253,7 @@ impl Driver {
         Some(self.line.presence()?.open_stream(&member.id))
     }
 
-    /// Starts a run; a strict one ends with the lease of the session that holds its claim.
+    /// Starts a run. A strict run is fenced by the lease of the session that holds its claim.
     fn start_child(&mut self, start: StartChild) {
         let ttl = self.capabilities.lease_ttl.filter(|_| start.token.is_some());
         let clock = || Arc::<SystemClock>::clone(&self.clock);
@@ -260,7 +261,7 @@ impl Driver {
         self.runs.start(self.me.name.clone(), start, fence);
     }
 
-    /// Says so where the children end with this member's stay.
+    /// Logs a warning if child specs will be lost when this member leaves.
     fn warn_of_forgotten(&self) {
         let children = self.node.inspect().forgotten_by_leaving();
         if children > 0 {
@@ -274,7 +275,8 @@ impl Driver {
         }
     }
 
-    /// Gives the node an input and executes what follows; true once the member has left.
+    /// Passes an input to the node and executes its outputs. Returns `true` once the member has
+    /// left.
     fn handle(&mut self, input: Input) -> bool {
         let now = self.clock.now();
         self.node.handle(now, input);
@@ -323,7 +325,7 @@ impl Driver {
     }
 }
 
-/// Adds where the members are reached, and answers.
+/// Fills in the members' addresses and sends the list to the caller.
 async fn tell_members(
     mut members: Vec<MemberView>,
     presence: Option<Arc<dyn Presence>>,
@@ -336,11 +338,11 @@ async fn tell_members(
             member.address = addresses.get(&member.id.boot).cloned();
         }
     }
-    // Where the asker has gone there is nobody to tell.
+    // The caller may have stopped waiting.
     drop(reply.send(members));
 }
 
-/// Answers after that time, unless the asker has gone.
+/// Replies after the delay, unless the caller stops waiting first.
 async fn wake(after: Duration, mut reply: oneshot::Sender<()>) {
     tokio::select! {
         () = sleep(after) => drop(reply.send(())),

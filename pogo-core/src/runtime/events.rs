@@ -1,7 +1,8 @@
-//! What observers see: the stream of events and the latest value of one child (R27).
+//! The cluster event stream and per-child watches (R27).
 //!
-//! The stream begins with a snapshot taken between two inputs of the node, and a reader that lags
-//! is told so and gets a new one: folding it always gives what `inspect` shows (law L8).
+//! The stream starts with a consistent snapshot. A reader that lags is notified and receives a new
+//! snapshot. Applying the events to the latest snapshot therefore always yields the node's current
+//! state (invariant L8).
 
 use std::{
     collections::BTreeMap,
@@ -24,18 +25,19 @@ use crate::{
     node::{ChildInfo, Event, Inspect, Listing, MemberView},
 };
 
-/// One item of the stream of events.
+/// An item of the [`Events`] stream.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum EventItem {
-    /// All as it is: the first item, and again after each `Lagged`. It replaces what was folded.
+    /// The full current state, which replaces any state built from earlier items. Sent first, and
+    /// after each `Lagged`.
     Snapshot(Snapshot),
-    /// What happened since.
+    /// An event that happened after the latest snapshot.
     Event(Event),
-    /// The reader missed events, being behind by more than 4,096 and by more than there are children; a snapshot
-    /// follows.
+    /// The reader fell too far behind and missed events. A snapshot follows. The limit is 4,096
+    /// events or the number of children, whichever is greater.
     Lagged {
-        /// How many it missed.
+        /// The number of missed events.
         missed: u64,
     },
 }
@@ -44,22 +46,37 @@ pub enum EventItem {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Snapshot {
-    /// The members, by name.
+    /// All members, sorted by name.
     pub members: Vec<MemberView>,
-    /// The children of the whole cluster, by id.
+    /// All children in the cluster, sorted by id.
     pub children: Vec<ChildInfo>,
     /// The backend's health.
     pub health: Health,
 }
 
-/// A snapshot and what follows it.
+/// A snapshot and a reader for the events that follow it.
 #[derive(Debug)]
 pub(super) struct Subscription {
     snapshot: Snapshot,
     events: Reader,
 }
 
-/// The stream of events of a supervisor; it does not keep the supervisor alive.
+/// A supervisor's event stream. It does not keep the supervisor alive.
+///
+/// # Examples
+/// ```
+/// use pogo_core::runtime::{EventItem, Events};
+///
+/// async fn print_events(mut events: Events) {
+///     while let Some(item) = events.next().await {
+///         match item {
+///             EventItem::Snapshot(state) => println!("{} children", state.children.len()),
+///             EventItem::Event(event) => println!("{event:?}"),
+///             _ => {}
+///         }
+///     }
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Events {
     commands: mpsc::WeakUnboundedSender<Command>,
@@ -79,27 +96,28 @@ impl Events {
         Self { commands, sieve: None, state: State::Idle }
     }
 
-    /// A stream that begins anew, with those events alone that pass `sieve`. Others do not wake its reader, nor make it
-    /// lag.
+    /// Restarts the stream with a filter that runs on the driver thread. Rejected events neither
+    /// wake the reader nor count towards its lag.
     #[doc(hidden)]
     #[must_use]
     pub fn through(self, sieve: impl Sieve) -> Self {
         Self { sieve: Some(Arc::new(Mutex::new(sieve))), ..Self::new(self.commands) }
     }
 
-    /// The next item; `None` when the supervisor has stopped.
+    /// Waits for the next item. Returns `None` once the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<EventItem> {
         self.find(|_| true).await
     }
 
-    /// As [`next`](Self::next), but passes over events of which `is_meant` does not hold, without the cost of copying
-    /// them. It is shown each event once, in order; snapshots and `Lagged` always come.
+    /// Like [`next`](Self::next), but skips events that do not match the predicate, without cloning
+    /// them. The predicate sees each event once, in order. Snapshots and `Lagged` are never
+    /// skipped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing that was meant.
+    /// This method is cancel safe: no matching event is lost.
     pub async fn find(&mut self, mut is_meant: impl FnMut(&Event) -> bool) -> Option<EventItem> {
         loop {
             match &mut self.state {
@@ -127,7 +145,7 @@ impl Events {
         }
     }
 
-    /// The same as a `Stream`.
+    /// Converts this into a `Stream`.
     pub fn into_stream(self) -> impl Stream<Item = EventItem> + Send + 'static {
         stream::unfold(self, |mut events| async move {
             let item = events.next().await?;
@@ -136,7 +154,8 @@ impl Events {
     }
 }
 
-/// The latest value of one child, the current one first; it does not keep the supervisor alive.
+/// Watches the status of one child, starting with its current status. It does not keep the
+/// supervisor alive.
 #[derive(Debug)]
 pub struct ChildWatch {
     values: watch::Receiver<Option<ChildInfo>>,
@@ -148,21 +167,21 @@ impl ChildWatch {
         Self { values }
     }
 
-    /// Waits for a value that was not seen yet and puts it in place of [`latest`](Self::latest);
-    /// false when the supervisor has stopped. Values in between may be passed over.
+    /// Waits until [`latest`](Self::latest) has an unseen value. Intermediate values may be
+    /// skipped. Returns `false` once the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn changed(&mut self) -> bool {
         self.values.changed().await.is_ok()
     }
 
-    /// The child as it is; `None` where it is not listed.
+    /// Returns the child's current status, or `None` if the child does not exist.
     pub fn latest(&self) -> Option<ChildInfo> {
         self.values.borrow().clone()
     }
 
-    /// The same as a `Stream`, which ends when the supervisor has stopped.
+    /// Converts this into a `Stream` that ends when the supervisor stops.
     pub fn into_stream(self) -> impl Stream<Item = Option<ChildInfo>> + Send + 'static {
         stream::unfold(self, |mut watch| async move {
             watch.changed().await.then(|| {
@@ -173,12 +192,12 @@ impl ChildWatch {
     }
 }
 
-/// The driver's side: whom to tell.
+/// The driver's registry of event subscribers and child watches.
 #[derive(Debug)]
 pub(super) struct Observers {
     events: Writer,
     watches: BTreeMap<ChildId, watch::Sender<Option<ChildInfo>>>,
-    /// Number of watches at which those that nobody reads are dropped.
+    /// The number of watches at which those without receivers are removed.
     sweep_at: usize,
 }
 
@@ -198,7 +217,7 @@ impl Observers {
         }
     }
 
-    /// Lets readers have what was published.
+    /// Sends buffered events to the subscribers.
     pub(super) fn flush(&mut self, node: Inspect<'_>) {
         self.events.send(node.known());
     }

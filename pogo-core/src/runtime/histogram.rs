@@ -1,9 +1,9 @@
-//! Durations that are counted by their length, as Prometheus reads them.
+//! A Prometheus-style histogram of durations.
 
 use std::{fmt, time::Duration};
 
-/// The upper bounds of the buckets: what a killed process costs, what a detection window costs, and
-/// what an operator is woken for.
+/// Upper bounds of the buckets. They cover fast failovers, failure detection windows and long
+/// outages.
 const BOUNDS: [(Duration, &str); 16] = [
     (Duration::from_micros(500), "0.0005"),
     (Duration::from_millis(1), "0.001"),
@@ -23,17 +23,17 @@ const BOUNDS: [(Duration, &str); 16] = [
     (Duration::from_secs(300), "300"),
 ];
 
-/// How often something took how long.
+/// A histogram of durations with fixed buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram {
-    /// One for each bound, each without those below it.
+    /// The non-cumulative count for each bucket.
     buckets: [u64; BOUNDS.len()],
     count: u64,
     sum: Duration,
 }
 
 impl Histogram {
-    /// Counts one more.
+    /// Records one duration.
     pub fn take(&mut self, time: Duration) {
         let at = BOUNDS.iter().position(|(bound, _)| time <= *bound);
         if let Some(bucket) = at.and_then(|at| self.buckets.get_mut(at)) {
@@ -43,7 +43,7 @@ impl Histogram {
         self.sum = self.sum.saturating_add(time);
     }
 
-    /// Counts what another has counted.
+    /// Merges the samples of `other` into this histogram.
     pub fn add(&mut self, other: &Self) {
         for (bucket, more) in self.buckets.iter_mut().zip(&other.buckets) {
             *bucket += more;
@@ -52,20 +52,20 @@ impl Histogram {
         self.sum = self.sum.saturating_add(other.sum);
     }
 
-    /// How many were counted.
+    /// Returns the number of samples.
     pub const fn count(&self) -> u64 {
         self.count
     }
 
-    /// How long they took together.
+    /// Returns the sum of all samples.
     pub const fn sum(&self) -> Duration {
         self.sum
     }
 
-    /// Writes it in the text format of Prometheus; `name` ends in `_seconds`.
+    /// Writes the histogram in the Prometheus text format. `name` should end in `_seconds`.
     ///
     /// # Errors
-    /// Those of the writer.
+    /// Returns any error from `out`.
     pub fn write(&self, out: &mut impl fmt::Write, name: &str, help: &str) -> fmt::Result {
         writeln!(out, "# HELP {name} {help}\n# TYPE {name} histogram")?;
         let mut below = 0;

@@ -1,4 +1,4 @@
-//! The kinds that a member offers, with their types erased.
+//! The type-erased registry of child kinds.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,24 +23,24 @@ use crate::{
     spec::{Args, ChildSpec},
 };
 
-/// The code of a kind.
+/// The type-erased implementation of a child kind.
 pub(super) trait Runnable: Send + Sync {
-    /// Whether the arguments decode; else why not.
+    /// Checks that the arguments can be deserialized.
     fn check(&self, args: &Args) -> Result<(), String>;
 
-    /// Which children of the kind this member runs, if not all.
+    /// Returns the allow-list of children that this member runs, or `None` if it runs all.
     fn only(&self) -> Option<Only>;
 
-    /// The future of one run; the outer error says why it cannot be started.
+    /// Creates the future for one run. The outer `Err` means that the run could not be started.
     fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>>;
 }
 
-/// The kinds of one supervisor.
+/// The child kinds registered with one supervisor.
 #[derive(Clone, Default)]
 pub(super) struct Kinds(BTreeMap<Kind, Arc<dyn Runnable>>);
 
 impl Kinds {
-    /// Adds a kind; false where it is there already.
+    /// Registers a kind. Returns `false` if it replaced one with the same name.
     pub(super) fn add(&mut self, kind: Kind, code: Arc<dyn Runnable>) -> bool {
         self.0.insert(kind, code).is_none()
     }
@@ -53,13 +53,13 @@ impl Kinds {
         self.0.keys()
     }
 
-    /// What the others are told: the kinds, and which of their children run here (R28).
+    /// Returns the kind names and encoded allow-lists to advertise to other members (R28).
     pub(super) fn told(&self) -> BTreeSet<Kind> {
         let limits = self.0.iter().filter_map(|(kind, code)| Some(code.only()?.to_kinds(kind)));
         self.names().cloned().chain(limits.flatten()).collect()
     }
 
-    /// Checks what can be known of a spec without the cluster (R26).
+    /// Validates a spec locally, including its arguments if the kind is registered here (R26).
     pub(super) fn check(&self, spec: &ChildSpec) -> Result<(), StartChildError> {
         spec.validate()?;
         let code = self.0.get(&spec.kind);
@@ -74,7 +74,7 @@ impl fmt::Debug for Kinds {
     }
 }
 
-/// A kind written as a type.
+/// Adapts a [`Child`] implementation to [`Runnable`].
 pub(super) struct Typed<C>(Arc<C>);
 
 impl<C: Child> Typed<C> {
@@ -95,7 +95,7 @@ impl<C: Child> Runnable for Typed<C> {
     fn start(&self, run: Arc<Run>) -> BoxFuture<'static, Result<Exit, String>> {
         let child = Arc::clone(&self.0);
         Box::pin(async move {
-            // A block of its own, or the future would keep room for the arguments twice.
+            // Without this block, the future would reserve space for the arguments twice.
             let running = {
                 let args = decode::<C::Args>(&run.start.spec.args)?;
                 child.accepts(&args).map_err(|refusal| error_text(&*refusal))?;
@@ -106,7 +106,7 @@ impl<C: Child> Runnable for Typed<C> {
     }
 }
 
-/// A kind written as a closure.
+/// Adapts a closure to [`Runnable`].
 pub(super) struct Closure<F, A, S> {
     code: Arc<F>,
     types: PhantomData<fn(A, S)>,
@@ -147,7 +147,7 @@ where
             let mut polled = false;
             let end = poll_fn(|task| {
                 let poll = future.as_mut().poll(task);
-                // Ready at its first poll (R10), unless that was its end.
+                // A closure child is ready after its first poll (R10), unless it already finished.
                 if poll.is_pending() && !std::mem::replace(&mut polled, true) {
                     run.ready(None);
                 }

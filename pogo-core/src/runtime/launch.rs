@@ -1,4 +1,4 @@
-//! The driver's thread: joins, hands out the handle, and runs until the member has left (R24).
+//! Starts the driver thread, which joins the cluster and runs until the member has left (R24).
 
 use std::{io, sync::Arc, sync::Once, thread, time::Duration};
 
@@ -28,19 +28,19 @@ use crate::{
     time::Clock,
 };
 
-/// Checked settings.
+/// The validated settings for starting a supervisor.
 pub(super) struct Plan {
     pub(super) joining: Joining,
     pub(super) config: Config,
     pub(super) kinds: Kinds,
     pub(super) children: Vec<ChildSpec>,
     pub(super) clock: Arc<SystemClock>,
-    /// Where the children run.
+    /// The runtime on which children are spawned.
     pub(super) runtime: Handle,
     pub(super) abort_past_deadline: bool,
 }
 
-/// Whoever waits for the start.
+/// The channel that returns the startup result to the builder.
 type Report = oneshot::Sender<Result<Inner, StartError>>;
 
 /// Starts the thread and waits for the join.
@@ -62,7 +62,7 @@ fn drive(plan: Plan, report: Report) {
         Ok(runtime) => {
             let ended = runtime.block_on(serve(plan, report));
             drop(runtime);
-            // Last of all: this is what `shutdown` waits for.
+            // Drop this last, because `shutdown` returns as soon as it is dropped.
             drop(ended);
         }
         Err(source) => {
@@ -83,7 +83,7 @@ async fn serve(plan: Plan, mut report: Report) -> Option<watch::Sender<bool>> {
             return None;
         }
     };
-    // Where the starter has gone, so has the only handle, and the driver leaves at once.
+    // If the caller stopped waiting, this drops the only handle and the driver leaves immediately.
     drop(report.send(Ok(inner)));
     Some(driver.run().await)
 }
@@ -120,7 +120,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     (driver, Inner { commands: command_sender, ready, kinds: plan.kinds, desk })
 }
 
-/// Puts the initial children (R20), trying again for those that the backend did not take.
+/// Submits the initial children (R20), retrying after transient backend errors.
 async fn put_initial(
     commands: mpsc::WeakUnboundedSender<Command>,
     mut specs: Vec<ChildSpec>,
@@ -151,7 +151,7 @@ fn try_again(spec: ChildSpec, error: &StartChildError) -> Option<ChildSpec> {
     matches!(error, StartChildError::Request(request) if request.is_retryable()).then_some(spec)
 }
 
-/// Catching a child's panic is void where panics abort the process.
+/// Warns once if built with `panic = "abort"`, because a child's panic cannot be caught then.
 fn warn_where_panics_abort() {
     static WARNED: Once = Once::new();
     if cfg!(panic = "abort") {

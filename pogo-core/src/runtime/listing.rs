@@ -1,7 +1,7 @@
-//! What a handle reads: lists, single children, explanations, and waiting for a child.
+//! Read-only supervisor methods: listing, looking up, explaining and waiting for children.
 //!
-//! The node is looked at on the driver's thread, between two inputs; what is filtered or waited
-//! for is so on the caller's.
+//! The node is read on the driver thread, between inputs. Filtering and waiting happen in the
+//! caller's task.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,25 +20,24 @@ use crate::{
 };
 
 impl<B> Supervisor<B> {
-    /// The children that this member runs, or those of the whole cluster as it sees them, by id.
+    /// Lists this member's children or all children in the cluster, sorted by id.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn which_children(&self, listing: Listing) -> Result<Vec<ChildInfo>, Stopped> {
         self.read(move |node| node.children(listing)).await
     }
 
-    /// The children of the whole cluster that are of `kind`, where one is given, and have all of
-    /// `labels`.
+    /// Lists the children in the cluster that have all of `labels` and, if given, the kind `kind`.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn children_where(
         &self,
         kind: Option<&Kind>,
@@ -52,85 +51,85 @@ impl<B> Supervisor<B> {
         Ok(children)
     }
 
-    /// The number of children in the cluster, as this member sees it.
+    /// Returns the number of children in the cluster, as seen by this member.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn count_children(&self) -> Result<usize, Stopped> {
         self.read(|node| node.count()).await
     }
 
-    /// One child; `None` where it is not listed.
+    /// Returns the status of a child, or `None` if it does not exist.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn lookup(&self, id: &ChildId) -> Result<Option<ChildInfo>, Stopped> {
         let id = id.clone();
         self.read(move |node| node.child(&id)).await
     }
 
-    /// How a child that is listed no more came to its end; `None` where it is listed, or nothing is
-    /// known of it (any more).
+    /// Returns the final outcome of a child that has ended. Returns `None` if the child still
+    /// exists or the cluster has no record of it.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn ending(&self, id: &ChildId) -> Result<Option<Ending>, Stopped> {
         let id = id.clone();
         self.read(move |node| node.ending(&id)).await
     }
 
-    /// What a child was started with; `None` where it is not wanted (any more).
+    /// Returns a child's spec, or `None` if the child is unknown, terminated or complete.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn spec(&self, id: &ChildId) -> Result<Option<Arc<ChildSpec>>, Stopped> {
         let id = id.clone();
         self.read(move |node| node.wanted(&id)).await
     }
 
-    /// What all children of the cluster were started with, by id.
+    /// Returns the specs of all children in the cluster, sorted by id.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn specs(&self) -> Result<Vec<Arc<ChildSpec>>, Stopped> {
         self.read(|node| node.specs()).await
     }
 
-    /// The latest value of one child from now on, present or not.
+    /// Watches the status of a child. The child does not have to exist yet.
     ///
     /// # Errors
-    /// [`Stopped`]. Nothing is changed.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn watch(&self, id: &ChildId) -> Result<ChildWatch, Stopped> {
         let id = id.clone();
         self.inner.ask(|reply| Command::Watch(id, reply)).await.map(ChildWatch::new)
     }
 
-    /// Waits until a child runs, and returns it as it then is. `within` is real time, also where
-    /// tokio's clock is paused.
+    /// Waits until a child is running and returns its status. The timeout `within` is real time,
+    /// even if tokio's clock is paused.
     ///
     /// # Errors
-    /// [`WaitError`]. Nothing is changed.
+    /// Returns [`WaitError`] on timeout or if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn wait_running(
         &self,
         id: &ChildId,
@@ -140,48 +139,50 @@ impl<B> Supervisor<B> {
             .await
     }
 
-    /// Waits until a child is listed no more; `within` as for [`wait_running`](Self::wait_running).
+    /// Waits until a child no longer exists. The timeout works as in
+    /// [`wait_running`](Self::wait_running).
     ///
     /// # Errors
-    /// [`WaitError`]. Nothing is changed.
+    /// Returns [`WaitError`] on timeout or if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn wait_gone(&self, id: &ChildId, within: Duration) -> Result<(), WaitError> {
         self.wait_until(id, within, |child| child.is_none().then_some(())).await
     }
 
-    /// Why a child is where it is; `None` where it is not listed.
+    /// Explains a child's placement. Returns `None` if the child does not exist.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn explain(&self, id: &ChildId) -> Result<Option<Explanation>, Stopped> {
         let id = id.clone();
         self.read(move |node| node.explain(&id)).await
     }
 
-    /// What the departure of a member would do; `None` where no live member has the name.
+    /// Previews where a member's children would move if it left. Returns `None` if no live member
+    /// has that name.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn plan_leave(&self, member: &MemberName) -> Result<Option<LeavePlan>, Stopped> {
         let member = member.clone();
         self.read(move |node| node.plan_leave(&member)).await
     }
 
-    /// The members as this one sees them, by name.
+    /// Lists the members known to this member, sorted by name.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn members(&self) -> Result<Vec<MemberView>, Stopped> {
         self.inner.ask(Command::Members).await
     }
@@ -213,14 +214,15 @@ impl<B> Supervisor<B> {
         }
     }
 
-    /// Looks at what a [`Sieve`](super::Sieve) has gathered, on its thread and under its rules: a lock that is held on
-    /// another could make the driver wait.
+    /// Runs a closure on the driver thread, to read data collected by a [`Sieve`](super::Sieve).
+    /// Locking that data from another thread could block the driver. The closure must not block or
+    /// panic.
     ///
     /// # Errors
-    /// [`Stopped`]; `look` has not run.
+    /// Returns [`Stopped`] if the supervisor has stopped. The closure has not run.
     ///
     /// # Cancel safety
-    /// It may run all the same.
+    /// The closure may still run if the future is dropped.
     #[doc(hidden)]
     pub async fn beside_sieves<T: Send + 'static>(
         &self,

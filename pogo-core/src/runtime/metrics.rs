@@ -1,4 +1,4 @@
-//! What a member counts, for those who watch it from outside.
+//! A member's monitoring metrics.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
@@ -12,58 +12,58 @@ use crate::{
     time::Timestamp,
 };
 
-/// How long a member that failed is missed.
+/// How long a failed member counts as missing.
 const MISSED_FOR: Duration = Duration::from_secs(60 * 60);
-/// How many are missed at most: the last ones.
+/// Maximum number of missing members tracked. The oldest are dropped first.
 const MOST_MISSED: usize = 256;
 
-/// What a member counts and sees; written (`to_string`) in the text format of Prometheus. Counters
-/// begin with the start of its supervisor.
+/// A snapshot of a member's metrics. `Display` writes the Prometheus text format. Counters start at
+/// zero when the supervisor starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
-    /// Members of the cluster as this one sees them, by their status.
+    /// Number of members known to this member, by status.
     pub members: BTreeMap<&'static str, u64>,
     /// Members that failed within the last hour and are not back.
     pub members_missing: u64,
-    /// Children of the cluster as this member sees it, by their status.
+    /// Number of children in the cluster, by status.
     pub children: BTreeMap<&'static str, u64>,
     /// Children that this member runs.
     pub local_children: u64,
     /// Runs that this member started.
     pub runs_started: u64,
-    /// Runs started after an earlier attempt here.
+    /// Restarts of children on this member.
     pub restarts: u64,
-    /// Runs stopped here to go on elsewhere.
+    /// Runs stopped on this member to move to another member.
     pub moves_away: u64,
-    /// Runs that ended here without an error.
+    /// Runs that exited normally on this member.
     pub runs_ended: u64,
-    /// Runs that ended here in any other way.
+    /// Runs on this member that failed, panicked, were aborted or could not start.
     pub runs_failed: u64,
-    /// Instances here that gave way to another.
+    /// Duplicate instances on this member that were superseded by another instance.
     pub superseded: u64,
-    /// Members seen to fail.
+    /// Member failures observed by this member.
     pub members_failed: u64,
-    /// Whether the backend works.
+    /// Whether the backend is healthy.
     pub backend_healthy: bool,
-    /// How long children that this member started had run nowhere before.
+    /// Downtime of children before they resumed running on this member.
     pub gaps: Histogram,
-    /// How long instances here ran beside another until they had given way.
+    /// Time that superseded instances on this member overlapped with another instance.
     pub overlaps: Histogram,
-    /// How long the backend took for its answers to this member.
+    /// Latency of this member's backend requests.
     pub backend_requests: Histogram,
 }
 
-/// Counts what happens on this member.
+/// Collects metrics from the node's events.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// Its counters; the rest is looked up where it is read.
+    /// The counters and histograms. Gauges are computed on each read.
     counted: Metrics,
-    /// When members failed that were not seen since.
+    /// The failure time of each member that has not returned.
     missing: BTreeMap<MemberName, Timestamp>,
-    /// Children that ran and do not, and since when.
+    /// The time at which each previously running child stopped running.
     away: FxHashMap<ChildId, Timestamp>,
-    /// Instances here that give way, and since when another runs beside them.
+    /// The time at which each superseded local instance began to overlap with another.
     beside: BTreeMap<ChildId, Timestamp>,
 }
 
@@ -92,7 +92,7 @@ impl Tally {
     fn note_times(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
         if let Event::Child(child) = event {
             if child.status != Status::Running {
-                // One that never ran has no gap.
+                // The wait before a child's first run is not downtime.
                 if node.has_run(&child.id) {
                     self.away.entry(child.id.clone()).or_insert(now);
                 }
@@ -124,10 +124,10 @@ impl Tally {
         }
     }
 
-    /// The counters, and what the node shows.
+    /// Returns the counters together with the node's current gauges.
     pub(super) fn read(&self, now: Timestamp, node: Inspect<'_>) -> Metrics {
         let seen = node.members();
-        // A later start may have had the name before the former one was seen to fail.
+        // A new incarnation may have joined before the old one was declared failed.
         let is_here = |name: &MemberName| seen.iter().any(|member| member.id.name == *name);
         let is_missing = |(name, since): &(&MemberName, &Timestamp)| {
             now.since(**since) <= MISSED_FOR && !is_here(name)
@@ -137,7 +137,7 @@ impl Tally {
         for member in &seen {
             *members.entry(of_member(member.status)).or_default() += 1;
         }
-        // One without children shows 0.
+        // Report every status, even if its count is zero.
         let mut children: BTreeMap<_, _> = Status::NAMES.map(|status| (status, 0)).into();
         let mut local_children = 0;
         for (child, is_here) in node.each() {

@@ -1,8 +1,8 @@
-//! The tokio supervisor around the sans-IO node.
+//! The tokio-based supervisor that drives the sans-IO node.
 //!
-//! Each supervisor has a driver, on a thread and runtime of its own, which owns the node, the
-//! session and every timer; children run on the runtime that `start` was called on (R24). So a
-//! child that blocks, or ten thousand that start at once, cannot make the member look dead.
+//! Each supervisor has a driver with its own thread and runtime. The driver owns the node, the
+//! backend session and all timers. Children run on the runtime that called `start` (R24), so
+//! blocking or busy children cannot make the member appear dead.
 //!
 //! ```text
 //!   handles --commands--> driver <--notices-- runs (the caller's runtime)
@@ -10,7 +10,7 @@
 //!                        session (the backend)
 //! ```
 //!
-//! Everything that decides is in [`crate::node`]; here it is only executed.
+//! All decisions are made in [`crate::node`]. This module only executes them.
 
 mod backlog;
 mod batch;
@@ -42,7 +42,7 @@ mod tests;
 pub use self::calls::laws;
 #[doc(hidden)]
 pub use self::sieve::Sieve;
-/// What a [`Builder`] opens its backend by.
+/// Used by a [`Builder`] to open a backend from a URL.
 pub use crate::backend::{
     Backend, BackendError, BackendUrl, Backends, MemoryOnly, Naming, percent_decode,
 };

@@ -1,8 +1,8 @@
-//! One run of a child on the caller's runtime (R24).
+//! One run of a child on the application's runtime (R24).
 //!
-//! The task of a run ends in exactly one [`Notice::Exited`], whatever the child does: it returns,
-//! fails, panics, is aborted, or the runtime goes away under it. Before that notice the child's
-//! future is dropped and the tasks tied to it are gone.
+//! Every run sends exactly one [`Notice::Exited`], whether it returns, fails, panics, is aborted or
+//! loses its runtime. The child's future and the tasks that it spawned are dropped before that
+//! notice.
 
 use std::{
     any::Any,
@@ -39,56 +39,57 @@ use crate::{
     spec::Finding,
 };
 
-/// The longest text kept of an error or panic, in bytes: it travels in reports.
+/// Maximum length of an error or panic message, in bytes. The message is sent to every member.
 const REASON_BYTES: usize = 256;
 
-/// What a run tells the driver.
+/// A message from a run to the driver.
 #[derive(Debug)]
 pub(super) enum Notice {
-    /// It called `ready`.
+    /// The child is ready, with an optional endpoint.
     Ready(RunId, Option<String>),
-    /// What it does, in its own words.
+    /// The child published an application-defined status.
     Found(RunId, Finding),
-    /// It leaves state with the cluster, the so many-th.
+    /// The child requested a checkpoint, with a sequence number.
     Keeps(RunId, u64, Bytes),
-    /// Its future has ended, and its tied tasks are being aborted.
+    /// The child's future has ended, and the tasks that it spawned are being aborted.
     Ending(RunId),
-    /// Nothing of it is left.
+    /// The child's future and all its tasks have been dropped.
     Exited(RunId, RunEnd),
 }
 
-/// What the driver and a run share.
+/// State shared between the driver and one run.
 #[derive(Debug)]
 pub(super) struct Run {
     pub(super) start: StartChild,
     pub(super) member: MemberName,
-    /// Of a strict run.
+    /// The lease deadline check, for strict runs only.
     pub(super) fence: Option<Fence>,
-    /// Closed while the process stands still.
+    /// Suspends polling while a process pause is simulated.
     gate: Arc<Gate>,
-    /// Of its driver, where it has one; a run does not keep it alive.
+    /// The driver's command channel, if there is a driver. Weak, so that a run does not keep the
+    /// driver alive.
     pub(super) commands: Option<WeakUnboundedSender<Command>>,
     runtime: Handle,
     notices: UnboundedSender<Notice>,
     control: Mutex<Control>,
     changed: Notify,
-    /// What it is asked. Most never are.
+    /// The queue of incoming calls. Allocated lazily, because most children are never called.
     pub(super) mailbox: LazyLock<Box<Mailbox>>,
 }
 
-/// The part of a run that changes.
+/// The mutable state of a run.
 #[derive(Debug, Default)]
 pub(super) struct Control {
     pub(super) stop: Option<StopReason>,
     pub(super) abort: bool,
-    /// Of the run itself, which is woken with each change.
+    /// The waker of the run's task, woken on every change.
     task: Option<Waker>,
     pub(super) finished: bool,
-    /// Made when it is first needed: most runs have no state.
+    /// Allocated lazily, because most children are stateless.
     states: Option<Box<States>>,
     stage: Stage,
     tasks: Option<JoinSet<()>>,
-    /// Nothing of it is left.
+    /// Whether the child's future and all its tasks have been dropped.
     is_over: bool,
 }
 
@@ -98,29 +99,29 @@ impl Control {
     }
 }
 
-/// What a run leaves, and is given while it goes on.
+/// Application state that a run sends or receives.
 #[derive(Debug, Default)]
 pub(super) struct States {
-    /// Those of instances that it has outlived.
+    /// States received from superseded instances.
     pub(super) absorbed: VecDeque<Bytes>,
-    /// For the next instance.
+    /// The state to pass to the next instance.
     pub(super) handed_over: Option<Bytes>,
     pub(super) keeping: Keeping,
 }
 
-/// What a run leaves with the cluster while it goes on.
+/// Tracks the results of a run's checkpoint requests.
 #[derive(Debug, Default)]
 pub(super) struct Keeping {
-    /// How often it has left something.
+    /// The sequence number of the latest request.
     last: u64,
-    /// Up to which of these the cluster has it.
+    /// The highest sequence number that was stored.
     kept: u64,
-    /// Up to which it was not taken, and why.
+    /// The latest sequence number that was rejected, and the reason.
     refused: Option<(u64, String)>,
 }
 
 impl Keeping {
-    /// What became of the so many-th, once that is known.
+    /// Returns the result of checkpoint `number`, or `None` while it is pending.
     pub(super) fn outcome(&self, number: u64) -> Option<Result<(), String>> {
         if self.kept >= number {
             return Some(Ok(()));
@@ -168,22 +169,23 @@ impl Run {
         })
     }
 
-    /// Whether nothing of it is left.
+    /// Returns whether the run has fully exited.
     pub(super) fn is_over(&self) -> bool {
         self.control().is_over
     }
 
-    /// Whether what it says counts: not once it is over, nor past its lease where it is strict.
+    /// Returns whether the run may still reply to calls: it has not exited and, if strict, its
+    /// lease is valid.
     pub(super) fn may_speak(&self) -> bool {
         !self.is_over() && !self.fence.as_ref().is_some_and(Fence::is_past)
     }
 
-    /// Makes it ready to be spawned.
+    /// Prepares the run for spawning.
     pub(super) fn prepare(self: &Arc<Self>, kind: Option<Arc<dyn Runnable>>) -> Prepared {
         Prepared { exit: ExitNotice { run: Arc::clone(self), reason: ExitReason::Aborted }, kind }
     }
 
-    /// Changes what the run is told, and wakes it.
+    /// Updates the control state and wakes the run.
     pub(super) fn tell(&self, change: impl FnOnce(&mut Control)) {
         let task = {
             let mut control = self.control();
@@ -198,11 +200,11 @@ impl Run {
         self.control.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until `look` finds what it looks for.
+    /// Waits until the closure returns `Some`, calling it after every change.
     pub(super) async fn until<T>(&self, look: impl Fn(&mut Control) -> Option<T>) -> T {
         loop {
             let mut changed = pin!(self.changed.notified());
-            // Registered before looking: a change in between is not missed.
+            // Register before checking, so that a concurrent change is not missed.
             changed.as_mut().enable();
             if let Some(found) = look(&mut self.control()) {
                 return found;
@@ -229,13 +231,13 @@ impl Run {
         self.notify(Notice::Found(self.start.run, finding));
     }
 
-    /// Leaves state with the cluster; returns the number under which the answer comes.
+    /// Requests a checkpoint and returns its sequence number.
     pub(super) fn keep(&self, state: Bytes) -> u64 {
         let mut control = self.control();
         let keeping = &mut control.states().keeping;
         keeping.last += 1;
         let number = keeping.last;
-        // Under the lock, so that the numbers come in their order.
+        // Send while holding the lock, so that sequence numbers arrive in order.
         self.notify(Notice::Keeps(self.start.run, number, state));
         number
     }
@@ -254,14 +256,15 @@ impl Run {
         tasks.spawn_on(task, &self.runtime);
     }
 
-    /// Whether it is told to abort; where it is not, its task hears of that.
+    /// Returns whether an abort was requested, and registers `task` to be woken by a later request.
     fn is_aborted(&self, task: &Waker) -> bool {
         let mut control = self.control();
         control.task.get_or_insert_with(|| task.clone()).clone_from(task);
         control.abort
     }
 
-    /// Polls the child to its end. Not an `async fn`, whose state would be several times as large: each run has one.
+    /// Polls the child to completion. This is not an `async fn` because that would make every run's
+    /// future several times larger.
     fn run_to_end(
         self: Arc<Self>,
         kind: &dyn Runnable,
@@ -289,7 +292,7 @@ impl Run {
         })
     }
 
-    /// The child's future has ended; returns the tasks that are tied to it.
+    /// Marks the child's future as ended and returns the tasks that it spawned.
     fn end(&self) -> Option<JoinSet<()>> {
         let mut control = self.control();
         control.stage = Stage::Ended;
@@ -297,12 +300,13 @@ impl Run {
     }
 
     fn notify(&self, notice: Notice) {
-        // Without a driver nobody listens, and the run was told to abort.
+        // Sending fails only if the driver is gone, in which case the run is already being aborted.
         drop(self.notices.send(notice));
     }
 }
 
-/// A run without its task. Where it is dropped, as by a runtime that is gone, its last notice goes out.
+/// A run that has not been spawned yet. It sends its exit notice even if it is dropped, for example
+/// on runtime shutdown.
 pub(super) struct Prepared {
     exit: ExitNotice,
     kind: Option<Arc<dyn Runnable>>,
@@ -335,7 +339,7 @@ impl std::fmt::Debug for Prepared {
     }
 }
 
-/// Sends the last notice of a run when its task ends, in whatever way.
+/// A drop guard that sends the run's exit notice, however its task ends.
 struct ExitNotice {
     run: Arc<Run>,
     reason: ExitReason,
@@ -347,7 +351,7 @@ impl Drop for ExitNotice {
             let mut control = self.run.control();
             control.stage = Stage::Ended;
             control.is_over = true;
-            // It would keep the task's memory for as long as somebody holds a context.
+            // The waker would keep the task allocated for as long as any `ChildContext` exists.
             control.task = None;
             (control.finished, control.states.as_mut().and_then(|it| it.handed_over.take()))
         };
@@ -357,7 +361,7 @@ impl Drop for ExitNotice {
     }
 }
 
-/// The error and its sources, outermost first.
+/// Formats an error and its sources, outermost first.
 pub(super) fn error_text(error: &(dyn Error + Send + Sync)) -> String {
     let mut text = error.to_string();
     let mut source = error.source();

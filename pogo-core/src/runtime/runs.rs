@@ -1,7 +1,7 @@
-//! The driver's table of runs, and the alarms that bound their end.
+//! The driver's table of runs, and the timers that limit how long they take to stop.
 //!
-//! An alarm lives on the driver's thread, so a child that blocks every thread of its own runtime
-//! is still noticed (R24).
+//! Timers fire on the driver thread, so they work even if a child blocks every thread of its own
+//! runtime (R24).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +34,7 @@ use crate::{
 /// How long an aborted run may take before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
-/// Runs that are spawned together at most.
+/// Maximum number of runs spawned in one batch.
 const TOGETHER: usize = 128;
 
 /// The runs that have not exited.
@@ -43,13 +43,13 @@ pub(super) struct Runs {
     kinds: Kinds,
     runtime: Handle,
     notices: UnboundedSender<Notice>,
-    /// Those that can be asked.
+    /// The local runs that can receive calls.
     here: Arc<Here>,
-    /// Closed while the process stands still.
+    /// Suspends polling while a process pause is simulated.
     gate: Arc<Gate>,
-    /// Whom runs ask; `None` where the node is driven by hand.
+    /// The driver's command channel, or `None` if the node is driven manually.
     commands: Option<WeakUnboundedSender<Command>>,
-    /// Whether the process ends where a strict run is still there past its deadline.
+    /// Whether to abort the process if a strict run outlives its lease deadline.
     abort_past_deadline: bool,
     live: BTreeMap<RunId, Live>,
     prepared: Vec<Prepared>,
@@ -60,7 +60,7 @@ pub(super) struct Runs {
 struct Live {
     run: Arc<Run>,
     alarm: Option<(Timestamp, Alarm)>,
-    /// Once it was told to stop: when its grace is over.
+    /// The end of the grace period, or `Timestamp::MAX` if none is running.
     stops_until: Timestamp,
 }
 
@@ -68,7 +68,7 @@ struct Live {
 enum Alarm {
     Abort,
     Stuck,
-    /// It is stuck, and its deadline may have come (R16).
+    /// Checks whether a stuck run has passed its lease deadline (R16).
     Deadline,
 }
 
@@ -98,22 +98,22 @@ impl Runs {
         self
     }
 
-    /// What all their polls go through.
+    /// Returns the gate that pauses and resumes all runs.
     pub(super) fn gate(&self) -> &Gate {
         &self.gate
     }
 
-    /// Where those are that can be asked.
+    /// Returns the table of local runs that can receive calls.
     pub(super) fn here(&self) -> Arc<Here> {
         Arc::clone(&self.here)
     }
 
-    /// Where children run.
+    /// Returns the runtime on which children are spawned.
     pub(super) const fn runtime(&self) -> &Handle {
         &self.runtime
     }
 
-    /// Adds a run; it begins with the next [`launch`](Self::launch) at the latest.
+    /// Adds a run. It is spawned no later than the next [`launch`](Self::launch).
     pub(super) fn start(&mut self, member: MemberName, start: StartChild, fence: Option<Fence>) {
         let id = start.run;
         let code = self.kinds.code(&start.spec.kind);
@@ -128,7 +128,8 @@ impl Runs {
         }
     }
 
-    /// Spawns the runs that were added. Many are spawned from within their runtime: from here each would wake a thread.
+    /// Spawns the pending runs. A batch is spawned from inside the target runtime, because every
+    /// spawn from outside wakes a worker thread.
     pub(super) fn launch(&mut self) {
         let prepared = std::mem::take(&mut self.prepared).into_iter();
         if prepared.len() > 1 {
@@ -138,8 +139,8 @@ impl Runs {
         }
     }
 
-    /// Tells a run to stop; told again, the tighter bound holds. A strict run is bound by its lease, too
-    /// (R16).
+    /// Asks a run to stop. If called again, the earlier deadline applies. A strict run must also
+    /// stop before its lease expires (R16).
     pub(super) fn stop(
         &mut self,
         now: Timestamp,
@@ -159,7 +160,7 @@ impl Runs {
         self.bound(now, id);
     }
 
-    /// Aborts a run that was told to stop and may go on no longer, or looks again when that may be so.
+    /// Aborts a stopping run if its deadline has passed, or sets a timer for that deadline.
     fn bound(&mut self, now: Timestamp, id: RunId) {
         let Some(live) = self.live.get(&id) else { return };
         match live.bound() {
@@ -169,21 +170,21 @@ impl Runs {
         }
     }
 
-    /// Gives a run the state of an instance that it outlived.
+    /// Delivers the state of a superseded instance to a run.
     pub(super) fn absorb(&self, id: RunId, state: Bytes) {
         if let Some(live) = self.live.get(&id) {
             live.run.tell(|control| control.states().absorbed.push_back(state));
         }
     }
 
-    /// Tells a run what became of state that it left with the cluster.
+    /// Delivers the result of a checkpoint request to a run.
     pub(super) fn kept(&self, id: RunId, number: u64, refusal: Option<String>) {
         if let Some(live) = self.live.get(&id) {
             live.run.tell(|control| control.states().keeping.answer(number, refusal));
         }
     }
 
-    /// Takes a notice; returns what the node is to be told.
+    /// Handles a notice from a run and returns the resulting node input, if any.
     pub(super) fn notice(&mut self, now: Timestamp, notice: Notice) -> Option<Input> {
         match notice {
             Notice::Ready(run, endpoint) => {
@@ -214,12 +215,12 @@ impl Runs {
         }
     }
 
-    /// When [`ring`](Self::ring) has something to do.
+    /// Returns the earliest timer deadline.
     pub(super) fn next_alarm(&self) -> Option<Timestamp> {
         self.alarms.first().map(|(at, _)| *at)
     }
 
-    /// Acts on the alarms that are due; returns what the node is to be told.
+    /// Fires expired timers and returns the resulting node inputs.
     pub(super) fn ring(&mut self, now: Timestamp) -> Vec<Input> {
         let mut stuck = Vec::new();
         while let Some(&(_, run)) = self.alarms.first().filter(|(at, _)| *at <= now) {
@@ -227,7 +228,7 @@ impl Runs {
             let Some(live) = self.live.get_mut(&run) else { continue };
             match live.alarm.take() {
                 Some((_, Alarm::Abort)) => self.bound(now, run),
-                // That it has ended is on its way here.
+                // The run has exited, but its notice has not been processed yet.
                 Some((_, Alarm::Stuck)) if live.run.is_over() => {}
                 Some((_, Alarm::Stuck)) => {
                     let child = live.run.start.child.clone();
@@ -251,8 +252,8 @@ impl Runs {
         self.set_alarm(id, now + patience, Alarm::Stuck);
     }
 
-    /// Ends this process where that was chosen and a stuck run is past its deadline; looks again when
-    /// that may be so. Renewals put the deadline off, also while the run is stuck.
+    /// Enforces `abort_past_deadline` for a stuck run. If the deadline is still ahead, sets a timer
+    /// to check again, because lease renewals keep extending it.
     fn watch_deadline(&mut self, id: RunId) {
         if !self.abort_past_deadline {
             return;
@@ -262,7 +263,8 @@ impl Runs {
         }
     }
 
-    /// Sets the alarm of a run; the watch on an abort is never undone, and a bound never grows.
+    /// Sets a run's timer. Never replaces a `Stuck` or `Deadline` timer, and never postpones an
+    /// abort.
     fn set_alarm(&mut self, id: RunId, at: Timestamp, alarm: Alarm) {
         let Some(live) = self.live.get_mut(&id) else { return };
         let keep = match live.alarm {
@@ -281,15 +283,15 @@ impl Runs {
 }
 
 impl Live {
-    /// When it is to be aborted, once it was told to stop: its grace may outlast its lease, which
-    /// renewals put off.
+    /// Returns when to abort a stopping run: at the end of its grace period, or just before its
+    /// current lease deadline if that is earlier.
     fn bound(&self) -> Timestamp {
         let fence = self.run.fence.as_ref();
         let deadline = fence.map_or(Timestamp::MAX, |it| it.deadline().earlier_by(KILL));
         self.stops_until.min(deadline)
     }
 
-    /// How long it may take to be gone once it is aborted or has ended.
+    /// Returns how long an aborted or ended run may take to exit before it counts as stuck.
     fn patience(&self, now: Timestamp) -> Duration {
         let fence = self.run.fence.as_ref();
         fence.map_or(STUCK_AFTER, |fence| fence.deadline().since(now).clamp(KILL, STUCK_AFTER))
@@ -297,11 +299,12 @@ impl Live {
 }
 
 impl Drop for Runs {
-    /// Without its driver no instance may run on unsupervised.
+    /// Aborts all runs, so that none continues unsupervised.
     fn drop(&mut self) {
         for live in self.live.values() {
             live.run.tell(|control| control.abort = true);
-            // Whoever asks holds the table, and a strict run its lease.
+            // Callers share this table. A strict run left in it would keep the session's lease
+            // alive.
             self.here.end(&live.run);
         }
         let strict = |live: &Live| live.run.fence.is_some().then(|| Arc::clone(&live.run));

@@ -1,8 +1,8 @@
-//! The driver's side of a session: the feed, the node's requests, and joining again (R15).
+//! Manages the backend session: receives events, executes the node's requests and rejoins (R15).
 //!
-//! What presence is told goes out one at a time in the node's order, so that a later batch never
-//! overtakes an earlier one and leaving comes last; other requests run side by side. Each request
-//! gets exactly one answer, also when its session ends first.
+//! `Presence` requests are sent one at a time, in order, so that updates are never reordered and
+//! the leave comes last. Other requests run concurrently. Every request gets exactly one response,
+//! even if the session ends first.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -31,7 +31,7 @@ use crate::{
 /// How long a join may take beyond [`Join::within`].
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// How the driver joins, the first time and again.
+/// The backend and parameters used to join and rejoin.
 #[derive(Debug, Clone)]
 pub(super) struct Joining {
     pub(super) membership: Arc<dyn Membership>,
@@ -40,7 +40,7 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    /// Joins, trying again until the time is over where that may help.
+    /// Joins for the first time, retrying transient errors until the join timeout.
     pub(super) async fn first(&self) -> Result<Session, StartError> {
         let mut last = None;
         let tries = async {
@@ -61,8 +61,8 @@ impl Joining {
         }
     }
 
-    /// Waits as long as a join may take, and a little longer: at the end of its time a backend may
-    /// form a cluster alone.
+    /// Applies the join timeout plus a margin, because a backend may form a new cluster just as the
+    /// timeout expires. There is no timeout if the backend is configured to wait for other members.
     async fn patiently<T>(&self, within: Duration, join: impl Future<Output = T>) -> Option<T> {
         if self.membership.waits_for_others() {
             return Some(join.await);
@@ -70,14 +70,15 @@ impl Joining {
         timeout(within.saturating_add(MARGIN), join).await.ok()
     }
 
-    /// Joins however long it takes: the children that run here wait for it. Says the first time
-    /// that the name is another's now.
+    /// Rejoins, retrying indefinitely. Notifies `name_taken` once if another member now has this
+    /// name.
     ///
-    /// `former` is held until then: with the last session of a backend may go what it knows of the
-    /// others, and who joins without that may take a name that is another's (R13).
+    /// `former` is kept until the join succeeds. A backend may forget its peers when its last
+    /// session is dropped, and could then miss a name conflict (R13).
     async fn again(self, former: State, name_taken: Arc<Notify>) -> Session {
         let backend = self.membership.name();
-        // Whether a name is taken shows when a lease has been renewed, or has not.
+        // Detecting a name conflict can take a full lease period: the lease must be renewed or
+        // expire.
         let lease = self.membership.capabilities().lease_ttl.unwrap_or_default();
         let within = self.join.within.max(lease);
         let mut is_told = false;
@@ -122,33 +123,33 @@ impl Joining {
     }
 }
 
-/// What comes from the session.
+/// An event or response from the backend session.
 #[derive(Debug)]
 pub(super) enum FromSession {
     /// A new session began.
     Joined(MemberId),
-    /// None can begin for now: another member has the name.
+    /// Rejoining is blocked because another member has this name.
     NameTaken,
-    /// The feed said something.
+    /// The backend sent an event.
     Event(Event),
-    /// A request has its answer.
+    /// A request completed.
     Answer(RequestId, Answer),
-    /// The feed ended without a word.
+    /// The event stream closed unexpectedly.
     Ended,
 }
 
-/// The session, or the way to the next one.
+/// The current session or rejoin attempt, with its pending requests.
 pub(super) struct Line {
     joining: Joining,
     state: State,
     running: FuturesUnordered<BoxFuture<'static, (RequestId, Answer)>>,
-    /// Since when each waits for its answer.
+    /// The start time of each pending request.
     open: BTreeMap<RequestId, Instant>,
-    /// How long answers took.
+    /// Request latencies.
     times: Histogram,
-    /// Requests to presence that wait for the one before them.
+    /// Queued `Presence` requests.
     waiting: VecDeque<(RequestId, MembershipRequest)>,
-    /// The request to presence that runs.
+    /// The `Presence` request in flight.
     ordered: Option<RequestId>,
     failed: VecDeque<RequestId>,
 }
@@ -159,7 +160,7 @@ enum State {
         join: BoxFuture<'static, Session>,
         name_taken: Arc<Notify>,
     },
-    /// The feed ended and the node has not said what now.
+    /// The event stream has closed and the node has not yet asked to rejoin.
     Ended,
 }
 
@@ -177,10 +178,10 @@ impl Line {
         }
     }
 
-    /// What comes next.
+    /// Waits for the next event or response.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub(super) async fn next(&mut self) -> FromSession {
         if let Some(request) = self.failed.pop_front() {
             return FromSession::Answer(request, Answer::Failed(MembershipError::SessionEnded));
@@ -214,25 +215,25 @@ impl Line {
         }
     }
 
-    /// How long the backend took for its answers.
+    /// Returns the histogram of request latencies.
     pub(super) const fn times(&self) -> &Histogram {
         &self.times
     }
 
-    /// How the session stands with its backend, while there is one.
+    /// Returns the lease deadline and peer probe results, or `None` without a session.
     pub(super) fn contact(&self) -> Option<Contact> {
         let State::Joined(session) = &self.state else { return None };
         let (lease, answered) = (session.presence.lease_deadline(), session.presence.contacts());
         Some(Contact { lease, answered })
     }
 
-    /// The session's presence, while there is one.
+    /// Returns the current session's `Presence`, if any.
     pub(super) fn presence(&self) -> Option<Arc<dyn Presence>> {
         let State::Joined(session) = &self.state else { return None };
         Some(Arc::clone(&session.presence))
     }
 
-    /// Has the session probe every member, or no more than it needs itself (R17).
+    /// Enables or disables probing of all members, which quorum mode needs (R17).
     pub(super) fn probe_all(&self, on: bool) {
         if let State::Joined(session) = &self.state {
             session.presence.probe_all(on);
@@ -290,7 +291,7 @@ impl State {
     }
 }
 
-/// Whether a request must keep its place among those to presence.
+/// Returns whether this is a `Presence` request, which must be sent in order.
 const fn is_ordered(request: &MembershipRequest) -> bool {
     match request {
         MembershipRequest::SetStatus(_)

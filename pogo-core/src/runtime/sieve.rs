@@ -1,7 +1,7 @@
-//! Looking at events where they arise, for readers that are always there and need few of them.
+//! Event filters that run on the driver thread, for permanent subscribers that need few events.
 //!
-//! Each start is three events on every member. To keep them for a reader, wake it, and have it fetch them from another
-//! processor's cache costs as much as all that such a reader does with them.
+//! Each child start produces three events on every member. Queuing them and waking a subscriber on
+//! another core costs as much as processing them.
 
 use std::{
     fmt::Debug,
@@ -11,20 +11,20 @@ use std::{
 use super::events::Snapshot;
 use crate::node::Event;
 
-/// Chooses the events of one reader: see [`Events::through`](super::Events::through).
+/// Selects the events for one subscriber. See [`Events::through`](super::Events::through).
 ///
-/// It runs on the driver's thread, so it must be quick, and never wait or panic: it is for Pogo's own crates. A
-/// handle of the supervisor in it would keep that alive.
+/// For use by Pogo's own crates. A filter runs on the driver thread, so it must be fast and must
+/// not block or panic. Storing a supervisor handle in it would keep the supervisor alive.
 pub trait Sieve: Debug + Send + 'static {
-    /// Is shown each snapshot that its reader gets, before the events that follow that.
+    /// Called with each snapshot, before the events that follow it.
     fn begin(&mut self, _snapshot: &Snapshot) {}
 
-    /// Is shown events that came together, before it is asked about each.
+    /// Called with each batch of events, before they are filtered.
     fn see(&mut self, _events: &[Event]) {}
 
-    /// Whether the reader gets an event. Asked once of each, in order.
+    /// Returns whether to deliver an event. Called once per event, in order.
     fn passes(&mut self, event: &Event) -> bool;
 }
 
-/// It outlasts a subscription: its reader may lag, and begin anew.
+/// A shared filter, reused when a lagging reader resubscribes.
 pub(super) type SharedSieve = Arc<Mutex<dyn Sieve>>;

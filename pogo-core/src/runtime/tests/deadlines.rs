@@ -18,10 +18,10 @@ use crate::{
     time::Timestamp,
 };
 
-/// Its margin is a second.
+/// A lease TTL that gives a safety margin of one second.
 const TTL: Duration = Duration::from_secs(10);
 
-/// A fence that is past 9 s after the start, and what moves it.
+/// Returns a manual clock and lease, and a fence that expires after 9 s.
 fn fence() -> (Arc<Hands>, Fence) {
     let hands = Arc::<Hands>::default();
     renew(&hands, at(0));
@@ -33,7 +33,7 @@ fn renew(hands: &Hands, sent: Timestamp) {
     hands.lease.store((sent + TTL).as_nanos(), Ordering::SeqCst);
 }
 
-/// What a run blocks on, and what lets it go.
+/// Returns a channel for blocking a run until the test releases it.
 fn hold() -> (mpsc::Sender<()>, Arc<Mutex<mpsc::Receiver<()>>>) {
     let (let_go, held) = mpsc::channel();
     (let_go, Arc::new(Mutex::new(held)))
@@ -72,7 +72,8 @@ async fn stuck_run_is_watched_until_the_deadline_that_renewals_put_off() {
     assert!(bench.says_no_more());
 }
 
-/// It waited for its grace, or for ever, though another could run by then.
+/// Waiting for the full grace period could overlap with a successor that starts when the lease
+/// expires.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strict_run_that_stops_is_aborted_by_its_deadline_whatever_its_grace() {
     for shutdown in [Shutdown::Grace(Duration::from_secs(30)), Shutdown::Unbounded] {
@@ -93,7 +94,7 @@ async fn strict_run_that_stops_is_aborted_by_its_deadline_whatever_its_grace() {
     }
 }
 
-/// The driver was held up, and ended the process over a run that was gone.
+/// A delayed driver must not abort the process for a run that has already exited.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn run_whose_end_is_on_its_way_is_neither_stuck_nor_past_its_deadline() {
     let mut bench = Bench::new(|_, _| std::future::pending());
@@ -121,7 +122,8 @@ async fn tied_task_that_blocks_a_strict_run_is_noticed_by_its_deadline() {
         async move {
             let (began, seen) = tokio::sync::oneshot::channel();
             cx.spawn(async move {
-                // Woken from here the child would wait behind this very task.
+                // Send from another thread, or tokio would queue the child behind this blocked
+                // task.
                 std::thread::spawn(move || began.send(()));
                 held.lock().unwrap().recv().unwrap();
             });

@@ -12,7 +12,7 @@ use crate::{
     time::{Clock, Now, Timestamp},
 };
 
-/// What a strict run looks at: the time, and the end of its lease, both in nanoseconds.
+/// A manually set current time and lease deadline, both in nanoseconds.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Hands {
     pub(in crate::runtime) now: AtomicU64,

@@ -1,4 +1,4 @@
-//! The parts of the driver by themselves; the whole of it is tested from outside the crate.
+//! Unit tests for the driver's components. Integration tests cover the driver as a whole.
 
 mod deadlines;
 pub(in crate::runtime) mod hands;

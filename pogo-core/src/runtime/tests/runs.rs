@@ -33,7 +33,7 @@ use crate::{
 pub(super) const RUN: RunId = RunId::new(7);
 pub(super) const WITHIN: Duration = Duration::from_secs(20);
 
-/// A table of runs that offers one kind, whose children are numbers.
+/// A test fixture with one child kind whose arguments and state are numbers.
 pub(super) struct Bench {
     pub(super) runs: Runs,
     pub(super) notices: UnboundedReceiver<Notice>,
@@ -98,7 +98,7 @@ impl Bench {
         self.runs.stop(at(0), RUN, StopReason::Terminated, shutdown);
     }
 
-    /// The next thing that the node would be told.
+    /// Waits for the next node input.
     pub(super) async fn told(&mut self) -> Input {
         loop {
             let notice = timeout(WITHIN, self.notices.recv()).await.expect("no notice").unwrap();
@@ -334,7 +334,8 @@ async fn tied_task_that_blocks_makes_its_run_stuck() {
         async move {
             let (began, seen) = tokio::sync::oneshot::channel();
             cx.spawn(async move {
-                // Woken from here the child would wait behind this very task.
+                // Send from another thread, or tokio would queue the child behind this blocked
+                // task.
                 std::thread::spawn(move || began.send(()));
                 held.lock().unwrap().recv().unwrap();
             });

@@ -24,8 +24,8 @@ use crate::{
     time::Timestamp,
 };
 
-/// A backend whose joins fail until told otherwise, whose presence waits for permits, and whose
-/// records never answer.
+/// A fake backend. Joins return queued errors, presence requests wait for permits, and puts never
+/// complete.
 #[derive(Debug)]
 struct Fake {
     refusals: Mutex<Vec<MembershipError>>,
@@ -203,7 +203,7 @@ async fn joining_again_goes_on_until_it_succeeds_and_says_once_that_the_name_is_
     assert!(matches!(line.next().await, FromSession::Event(Event::Synced)));
 }
 
-/// With the last session of a backend may go what it knows of the others.
+/// A backend may forget its peers when its last session is dropped.
 #[tokio::test(start_paused = true)]
 async fn session_that_has_ended_is_held_until_the_next_begins() {
     let fake = Fake::new(Vec::new());
