@@ -267,7 +267,7 @@ fn share(ids: &[ChildId], member: &str, members: &[&str]) -> usize {
 }
 
 async fn d8_drain_hands_every_child_over_and_loses_none(on: On) {
-    let cluster = Cluster::on(on, "d8");
+    let cluster = Cluster::on(on, "d8").without_periodic_sync();
     let [a, b, c] = cluster.members(["a", "b", "c"]).await;
     let (specs, ids) = steadies("c", 96);
     accepted(&a, specs).await;
@@ -295,7 +295,7 @@ async fn d8_drain_hands_every_child_over_and_loses_none(on: On) {
 }
 
 async fn d8_children_of_a_member_that_shuts_down_run_elsewhere_at_once(on: On) {
-    let cluster = Cluster::on(on, "d8-shutdown");
+    let cluster = Cluster::on(on, "d8-shutdown").without_periodic_sync();
     let [a, b] = cluster.members(["a", "b"]).await;
     let (specs, ids) = steadies("c", 96);
     accepted(&b, specs).await;
@@ -322,7 +322,7 @@ async fn d8_children_of_a_member_that_shuts_down_run_elsewhere_at_once(on: On) {
 async fn d8_joins_in_quick_succession_leave_no_child_waiting(on: On) {
     // A child is given to the first joiner while the second, which owns it by then, comes in.
     for _ in 0..5 {
-        let cluster = Cluster::on(on, "d8-joins");
+        let cluster = Cluster::on(on, "d8-joins").without_periodic_sync();
         let a = cluster.member("a").await;
         let (specs, ids) = steadies("c", 96);
         accepted(&a, specs).await;

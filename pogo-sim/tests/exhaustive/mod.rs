@@ -10,20 +10,26 @@ mod model;
 use std::collections::BTreeSet;
 
 use pogo_core::spec::Exclusivity;
+use pogo_test_support::by_tier;
 
-use self::model::{Fault, Model};
+use self::model::{Fault, Model, Step};
 
 /// More states than any of these searches has.
 const MOST: usize = 2_000_000;
 
-/// Goes through all states; returns how many there are.
-fn search(exclusivity: Exclusivity, faults: &[Fault]) -> usize {
+/// Injects each fault in every state, and returns the number of states visited.
+///
+/// After the fault, the search follows at most `branches` of the possible steps from each state.
+fn search(exclusivity: Exclusivity, faults: &[Fault], branches: usize) -> usize {
     let first = Model::handing_over(exclusivity, faults);
     let mut seen = BTreeSet::from([first.fingerprint()]);
     let mut open = vec![(first, Vec::new())];
     let mut rests = 0_usize;
     while let Some((model, path)) = open.pop() {
-        let steps = model.steps();
+        let mut steps = model.steps();
+        if path.iter().any(|step| matches!(step, Step::Fault(_))) {
+            steps.truncate(branches);
+        }
         if steps.is_empty() {
             let rest = model.clone().rest();
             assert!(rest.is_ok(), "{}\nafter {path:#?}", rest.unwrap_err());
@@ -48,21 +54,21 @@ fn search(exclusivity: Exclusivity, faults: &[Fault]) -> usize {
 
 #[test]
 fn strict_handover_never_doubles_nor_loses_the_child_whoever_crashes_when() {
-    let states = search(Exclusivity::Strict, &[Fault::Crash(0), Fault::Crash(1)]);
+    let states = search(Exclusivity::Strict, &[Fault::Crash(0), Fault::Crash(1)], usize::MAX);
     println!("{states} states");
     assert!(states > 1_000, "{states} states");
 }
 
 #[test]
 fn available_handover_never_doubles_nor_loses_the_child_whoever_crashes_when() {
-    let states = search(Exclusivity::Available, &[Fault::Crash(0), Fault::Crash(1)]);
+    let states = search(Exclusivity::Available, &[Fault::Crash(0), Fault::Crash(1)], usize::MAX);
     println!("{states} states");
     assert!(states > 1_000, "{states} states");
 }
 
 #[test]
 fn child_that_is_terminated_during_its_handover_ends_everywhere() {
-    let states = search(Exclusivity::Strict, &[Fault::Terminate(0)]);
+    let states = search(Exclusivity::Strict, &[Fault::Terminate(0)], by_tier(1, usize::MAX));
     println!("{states} states");
     assert!(states > 1_000, "{states} states");
 }

@@ -19,6 +19,7 @@ use pogo_sim::{
     kit::{KitError, SimCluster},
     plan::BackendKind,
 };
+use pogo_test_support::by_tier;
 
 /// Counts the ticks of its own clock, through every move.
 struct Counter {
@@ -123,7 +124,7 @@ impl Child for Ledger {
 #[test]
 fn what_the_cluster_kept_outlives_every_member_that_dies() {
     for backend in [BackendKind::Hub, BackendKind::Gossip, BackendKind::Store] {
-        for seed in 0..20 {
+        for seed in 0..by_tier(3, 20) {
             let (kept, forgetful) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
             let (in_kept, in_forgetful) = (Arc::clone(&kept), Arc::clone(&forgetful));
             let ledger =

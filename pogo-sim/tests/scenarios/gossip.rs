@@ -9,7 +9,7 @@ fn holds_under(name: &str, seeds: u64) {
 }
 
 #[test]
-fn hordes_netsplit_heals_200_times_over_the_real_gossip_state_machine() {
+fn hordes_netsplit_heals_over_the_real_gossip_state_machine() {
     holds_under("netsplit", 200);
 }
 

@@ -7,6 +7,7 @@ use pogo_sim::{
     runner::{run_seed, run_seeds},
     scenario,
 };
+use pogo_test_support::by_tier;
 
 mod gossip;
 mod store;
@@ -15,7 +16,9 @@ fn holds_under(name: &str, seeds: u64) {
     holds_on(BackendKind::Hub, name, 0..seeds);
 }
 
+/// Runs a scenario with all of `seeds` in the soak tier, and with the first fifth otherwise.
 fn holds_on(backend: BackendKind, name: &str, seeds: Range<u64>) {
+    let seeds = seeds.start..seeds.start + (seeds.end - seeds.start).div_ceil(by_tier(5, 1));
     let scenario = scenario::find(name).unwrap();
     let jobs = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
     let batch = run_seeds(scenario, backend, seeds.clone(), jobs);
@@ -32,12 +35,12 @@ fn holds_on(backend: BackendKind, name: &str, seeds: Range<u64>) {
 }
 
 #[test]
-fn chaos_ends_with_75_children_exactly_under_100_seeds() {
+fn chaos_ends_with_75_children_exactly() {
     holds_under("chaos", 100);
 }
 
 #[test]
-fn netsplit_heals_to_one_survivor_everywhere_under_100_seeds() {
+fn netsplit_heals_to_one_survivor_everywhere() {
     holds_under("netsplit", 100);
 }
 

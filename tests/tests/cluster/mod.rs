@@ -47,6 +47,7 @@ const SCOPE: &str = "tests";
 pub(crate) struct Cluster {
     name: String,
     place: Place,
+    sync_interval: Option<Duration>,
     pub(crate) ledger: Ledger,
 }
 
@@ -60,7 +61,12 @@ impl Cluster {
     pub(crate) fn on(on: On, test: &str) -> Self {
         static USED: AtomicUsize = AtomicUsize::new(0);
         let name = format!("{test}-{}", USED.fetch_add(1, Ordering::Relaxed));
-        Self { name, place: Place::new(on), ledger: Ledger::default() }
+        Self { name, place: Place::new(on), sync_interval: None, ledger: Ledger::default() }
+    }
+
+    /// Postpones periodic reconciliation, so that a test times out if progress depends on it.
+    pub(crate) fn without_periodic_sync(self) -> Self {
+        Self { sync_interval: Some(Duration::from_secs(3600)), ..self }
     }
 
     /// A cluster whose [`mortal`](Self::mortal) members are on a backend of its own, with other
@@ -90,6 +96,10 @@ impl Cluster {
     pub(crate) fn builder(&self, member: &str) -> Builder {
         let builder =
             Supervisor::builder(SCOPE).name(member).kind(Steady { ledger: self.ledger.clone() });
+        let builder = match self.sync_interval {
+            Some(interval) => builder.sync_interval(interval),
+            None => builder,
+        };
         match &self.place {
             Place::Memory(_) => builder.backend(self.url()),
             // Seeds that are gone for good are not waited for as long as an operator would.
