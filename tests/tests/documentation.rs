@@ -1,9 +1,10 @@
-//! The prose keeps up with the code: what it names is there, and every rule that the code cites is explained.
+//! Checks the documentation against the code: links, file paths, rule numbers, log targets and
+//! mutants.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// The pages that stand elsewhere than in `docs/`.
+/// Markdown pages outside `docs/`.
 const PAGES: &[&str] = &[
     "README.md",
     "CONTRIBUTING.md",
@@ -21,18 +22,19 @@ fn page(name: &str) -> String {
     std::fs::read_to_string(root().join(name)).unwrap_or_else(|e| panic!("{name}: {e}"))
 }
 
-/// The pages in `docs/`.
+/// Returns the paths of all files in `docs/`, including images.
 fn manual() -> Vec<String> {
-    let folder = std::fs::read_dir(root().join("docs")).expect("a readable folder");
-    let names = folder.map(|entry| entry.expect("a readable entry").file_name());
+    let directory = std::fs::read_dir(root().join("docs")).expect("a readable directory");
+    let names = directory.map(|entry| entry.expect("a readable entry").file_name());
     names.map(|name| format!("docs/{}", name.to_str().expect("a plain name"))).collect()
 }
 
 fn pages() -> Vec<String> {
-    PAGES.iter().map(|&name| name.to_owned()).chain(manual()).collect()
+    let is_markdown = |name: &String| Path::new(name).extension().is_some_and(|it| it == "md");
+    PAGES.iter().map(|&name| name.to_owned()).chain(manual()).filter(is_markdown).collect()
 }
 
-/// What links call the headings of a page.
+/// Returns the link anchors of a page's headings.
 fn headings(text: &str) -> BTreeSet<String> {
     let titles = text.lines().filter(|line| line.starts_with('#'));
     let plain = titles.map(|line| line.trim_start_matches('#').trim().to_lowercase());
@@ -42,15 +44,15 @@ fn headings(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// The texts between `open` and `close`, within one line.
+/// Returns each substring between `open` and `close` on a single line.
 fn between<'a>(text: &'a str, open: &'a str, close: char) -> impl Iterator<Item = &'a str> {
     text.lines().flat_map(move |line| {
         line.split(open).skip(1).filter_map(move |rest| rest.split(close).next())
     })
 }
 
-fn source_files(folder: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(folder).expect("a readable folder") {
+fn source_files(directory: &Path, found: &mut Vec<PathBuf>) {
+    for entry in std::fs::read_dir(directory).expect("a readable directory") {
         let path = entry.expect("a readable entry").path();
         if path.is_dir() {
             source_files(&path, found);
@@ -60,7 +62,7 @@ fn source_files(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// `R` and `S` with a number, as in `R6` or `S13`, where they stand as words of their own.
+/// Returns the numbers of all words in `text` that consist of `letter` and a number, such as `R6`.
 fn cited(text: &str, letter: char) -> BTreeSet<u32> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_')
         .filter_map(|word| word.strip_prefix(letter)?.parse().ok())
@@ -68,7 +70,7 @@ fn cited(text: &str, letter: char) -> BTreeSet<u32> {
 }
 
 #[test]
-fn every_link_leads_somewhere() {
+fn every_link_resolves() {
     for name in pages() {
         let text = page(&name);
         let inline = between(&text, "](", ')');
@@ -78,24 +80,32 @@ fn every_link_leads_somewhere() {
             let (file, heading) = target.split_once('#').unwrap_or((target, ""));
             let here = root().join(&name);
             let there = if file.is_empty() { here } else { here.with_file_name(file) };
-            assert!(there.exists(), "{name} links to {target}, which is not there");
-            let is_there = heading.is_empty() || {
+            assert!(there.exists(), "{name} links to {target}, which does not exist");
+            let has_heading = heading.is_empty() || {
                 let text = std::fs::read_to_string(there).expect("a page");
                 headings(&text).contains(heading)
             };
-            assert!(is_there, "{name} links to {target}, and there is no such heading");
+            assert!(has_heading, "{name} links to {target}, and there is no such heading");
         }
     }
 }
 
 #[test]
-fn readme_leads_to_every_page_of_the_manual() {
+fn readme_links_to_every_manual_page() {
     let readme = page("README.md");
     let manual = manual();
     assert!(manual.len() > 5, "only {manual:?}");
     for name in manual {
         assert!(readme.contains(&format!("]({name})")), "the README does not link to {name}");
     }
+}
+
+#[test]
+fn readme_example_is_a_doctest_of_the_pogo_crate() {
+    // A packaged crate cannot include files from outside its directory, so it compiles a copy.
+    let readme = page("README.md");
+    let example = readme.split("```").find(|it| it.starts_with("rust")).expect("a Rust example");
+    assert!(page("pogo/README.md").contains(example), "copy the example to pogo/README.md");
 }
 
 #[test]
@@ -106,25 +116,25 @@ fn every_file_that_the_pages_name_exists() {
         let mut inline: Vec<&str> =
             text.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).collect();
         inline.retain(|it| it.contains('/') && !it.contains([' ', '<', '*', ':', '(']));
-        // What begins with a slash is a path of an address, or of a reader's machine.
+        // A leading slash marks an HTTP route or a path outside the repository.
         inline.retain(|it| !it.starts_with('/'));
         inline.retain(|it| root().join(it.split('/').next().unwrap_or_default()).is_dir());
         for path in inline {
-            assert!(root().join(path).exists(), "{name} names {path}, which is not there");
+            assert!(root().join(path).exists(), "{name} names {path}, which does not exist");
             checked += 1;
         }
     }
     assert!(checked > 20, "only {checked} paths found: are they still between backticks?");
 }
 
-/// Whether a line of code is what readers of the API's pages see: an item, a field or a variant.
+/// Returns whether a line of code declares a public item, field or enum variant.
 fn is_public(code: &str) -> bool {
     let code = code.trim_start();
     code.starts_with("pub ") || code.starts_with(|c: char| c.is_ascii_uppercase())
 }
 
-/// What `pogo` shows of the core.
-const SHOWN: &[&str] = &[
+/// Source paths in `pogo-core` whose items the `pogo` crate re-exports.
+const REEXPORTED: &[&str] = &[
     "id.rs",
     "membership",
     "memory/backend.rs",
@@ -150,9 +160,9 @@ const SHOWN: &[&str] = &[
 ];
 
 #[test]
-fn pages_of_the_api_say_the_thing_itself_and_cite_no_rule() {
+fn public_api_docs_cite_no_rule_numbers() {
     let mut files = Vec::new();
-    for shown in SHOWN {
+    for shown in REEXPORTED {
         let path = root().join("pogo-core/src").join(shown);
         if path.is_dir() { source_files(&path, &mut files) } else { files.push(path) }
     }
@@ -174,7 +184,7 @@ fn pages_of_the_api_say_the_thing_itself_and_cite_no_rule() {
     assert!(seen > 500, "only {seen} documented items found");
 }
 
-/// Where lines of the log are written under targets of their own.
+/// Source directories that must log under a stable `tracing` target.
 const LOGS: &[&str] = &[
     "pogo-core/src",
     "pogo-gossip/src",
@@ -186,15 +196,15 @@ const LOGS: &[&str] = &[
 ];
 
 #[test]
-fn every_line_of_the_log_stands_under_a_target_that_the_manual_names() {
+fn every_log_statement_uses_a_documented_target() {
     let library = page("docs/library.md");
     for target in ["pogo::supervisor", "pogo::gossip", "pogo::libp2p", "pogo::etcd", "pogo::redis"]
     {
         assert!(library.contains(&format!("| `{target}` |")), "{target} is not explained");
     }
-    for folder in LOGS {
+    for directory in LOGS {
         let mut files = Vec::new();
-        source_files(&root().join(folder), &mut files);
+        source_files(&root().join(directory), &mut files);
         let mut seen = 0;
         for file in files {
             let text = std::fs::read_to_string(&file).expect("UTF-8 source");
@@ -209,7 +219,7 @@ fn every_line_of_the_log_stands_under_a_target_that_the_manual_names() {
                 }
             }
         }
-        assert!(seen > 1, "no line of the log is found in {folder}");
+        assert!(seen > 1, "no log statements found in {directory}");
     }
 }
 
@@ -221,28 +231,28 @@ fn every_rule_that_the_code_cites_is_explained() {
     assert_eq!(explained, (1..=29).collect(), "rules that docs/algorithm.md explains");
 
     let mut files = Vec::new();
-    for folder in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {
-        source_files(&root().join(folder), &mut files);
+    for directory in ["pogo-core", "pogo", "pogo-sim", "pogo-cli", "examples", "tests"] {
+        source_files(&root().join(directory), &mut files);
     }
     assert!(files.len() > 20, "only {} source files found", files.len());
     for file in files {
         let text = std::fs::read_to_string(&file).expect("UTF-8 source");
         let unknown: Vec<_> = cited(&text, 'R').difference(&explained).copied().collect();
-        assert!(unknown.is_empty(), "{} cites {unknown:?}, which are no rules", file.display());
+        assert!(unknown.is_empty(), "{} cites {unknown:?}, which are not rules", file.display());
     }
 }
 
 #[test]
-fn every_fault_that_is_planted_in_a_backend_has_its_row_and_every_row_its_fault() {
+fn backend_mutants_match_the_documented_table() {
     let mut files = Vec::new();
-    for folder in LOGS.iter().filter(|it| !it.starts_with("pogo-core")) {
-        source_files(&root().join(folder), &mut files);
+    for directory in LOGS.iter().filter(|it| !it.starts_with("pogo-core")) {
+        source_files(&root().join(directory), &mut files);
     }
     let read = |file| std::fs::read_to_string(file).expect("UTF-8 source");
     let code: String = files.iter().map(read).collect();
-    let (for_laws, for_tests) = (page("pogo-sim/MUTANTS.md"), page("docs/planted-faults.md"));
+    let (for_simulator, for_tests) = (page("pogo-sim/MUTANTS.md"), page("docs/planted-faults.md"));
     let mut planted: BTreeSet<&str> = between(&code, "planted(\"", '"').collect();
-    planted.retain(|name| !for_laws.contains(&format!("\n| {name} |")));
+    planted.retain(|name| !for_simulator.contains(&format!("\n| {name} |")));
     let rows = for_tests.lines().filter(|line| line.ends_with("` |"));
     let rows: BTreeSet<&str> =
         rows.filter_map(|row| row.split('|').nth(1)).map(str::trim).collect();

@@ -84,7 +84,7 @@ fn schedule_of_the_manual_is_applied_as_a_file() {
 #[test]
 fn encrypted_agent_answers_the_commands_of_the_manual() {
     let folder = tempfile::tempdir().expect("a folder");
-    let blocks = blocks("docs/operating.md", "## Who may do what");
+    let blocks = blocks("docs/operating.md", "## Access control");
     let [block] = &blocks[..] else { panic!("{blocks:?}") };
     let stop = "pogo stop hello --wait 10s --http https://127.0.0.1:7900 --http-ca cert.pem";
     let said = said(folder.path(), &format!("{block}{stop}\nkill %1\n"));
