@@ -166,6 +166,21 @@ impl ChildRunner {
         self.door = Some(Door::open(self.runs.here(), streams, self.runs.runtime()));
     }
 
+    /// Stops serving calls gracefully, as a member does before it leaves.
+    ///
+    /// The future resolves when all callers have received their responses and disconnected, or after 2 s.
+    ///
+    /// # Cancel safety
+    /// Dropping the future aborts the remaining connections.
+    pub fn stop_listening(&mut self) -> impl Future<Output = ()> + Send + use<> {
+        let door = self.door.take();
+        async {
+            if let Some(door) = door {
+                door.close().await;
+            }
+        }
+    }
+
     /// Returns the next timer deadline, at which [`take_inputs`](Self::take_inputs) should be
     /// called.
     pub fn next_alarm(&self) -> Option<Timestamp> {

@@ -10,11 +10,12 @@ use futures_util::FutureExt;
 use futures_util::future;
 use tokio::{
     sync::{mpsc, oneshot, watch},
+    task::JoinSet,
     time::{sleep, timeout},
 };
 
 use super::{
-    calls::{Door, Way},
+    calls::{Desk, Door, Way},
     clock::SystemClock,
     events::{Observers, Subscription},
     fence::Fence,
@@ -74,6 +75,9 @@ pub(super) struct Driver {
     pub(super) runs: Runs,
     /// The listener for calls from other members, if the backend supports streams.
     pub(super) door: Option<Door>,
+    pub(super) desk: Arc<Desk>,
+    /// Yields the node's leave request once incoming calls have been drained.
+    pub(super) leaving: JoinSet<RequestId>,
     pub(super) notices: mpsc::UnboundedReceiver<Notice>,
     pub(super) inbox: Inbox,
     pub(super) observers: Observers,
@@ -102,6 +106,8 @@ enum Wake {
     Command(Command),
     /// The last handle was dropped.
     Abandoned,
+    /// Incoming calls are drained, so the leave request can be sent.
+    Leave(RequestId),
     Timer,
 }
 
@@ -117,6 +123,10 @@ impl Driver {
                     Wake::Notice(notice) => self.in_a_burst(notice, Self::notice, Self::on_notice),
                     Wake::Command(command) => self.on_command(command),
                     Wake::Abandoned => self.handle(Input::Shutdown),
+                    Wake::Leave(id) => {
+                        self.line.request(id, MembershipRequest::Leave);
+                        false
+                    }
                     Wake::Timer => false,
                 };
         }
@@ -142,6 +152,7 @@ impl Driver {
                 self.inbox.open = command.is_some();
                 command.map_or(Wake::Abandoned, Wake::Command)
             }
+            Some(Ok(id)) = self.leaving.join_next() => Wake::Leave(id),
             () = timer => Wake::Timer,
         }
     }
@@ -261,6 +272,19 @@ impl Driver {
         self.runs.start(self.me.name.clone(), start, fence);
     }
 
+    /// Drains incoming calls and then leaves. Some backends close all connections with the session, which would leave
+    /// the outcome of calls in flight unknown.
+    fn leave(&mut self, id: RequestId) {
+        self.warn_of_forgotten();
+        let Some(door) = self.door.take() else {
+            return self.line.request(id, MembershipRequest::Leave);
+        };
+        self.leaving.spawn(async move {
+            door.close().await;
+            id
+        });
+    }
+
     /// Logs a warning if child specs will be lost when this member leaves.
     fn warn_of_forgotten(&self) {
         let children = self.node.inspect().forgotten_by_leaving();
@@ -292,12 +316,8 @@ impl Driver {
 
     fn execute(&mut self, now: Now, output: Output) -> bool {
         match output {
-            Output::Membership(id, request) => {
-                if matches!(request, MembershipRequest::Leave) {
-                    self.warn_of_forgotten();
-                }
-                self.line.request(id, request);
-            }
+            Output::Membership(id, MembershipRequest::Leave) => self.leave(id),
+            Output::Membership(id, request) => self.line.request(id, request),
             Output::ReadContact => {
                 let contact = self.line.contact();
                 return contact.is_some_and(|contact| self.handle(Input::Contact(contact)));
@@ -316,6 +336,7 @@ impl Driver {
                 }
             }
             Output::Event(event) => {
+                self.desk.observe(&event);
                 self.tally.note(now.mono, &event, self.node.inspect());
                 self.observers.publish(event, self.node.inspect());
             }

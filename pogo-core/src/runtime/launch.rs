@@ -5,6 +5,7 @@ use std::{io, sync::Arc, sync::Once, thread, time::Duration};
 use tokio::{
     runtime::{self, Handle},
     sync::{mpsc, oneshot, watch},
+    task::JoinSet,
     time::sleep,
 };
 
@@ -102,7 +103,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         .abort_past_deadline(plan.abort_past_deadline)
         .with_driver(command_sender.downgrade());
     let directory = Box::new(Driven(command_sender.downgrade()));
-    let desk = Desk::new(runs.here(), directory, Patience::default(), plan.runtime);
+    let desk = Arc::new(Desk::new(runs.here(), directory, Patience::default(), plan.runtime));
     let driver = Driver {
         node: Node::new(plan.config, boot, seed, plan.clock.now()),
         clock: plan.clock,
@@ -111,6 +112,8 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         line: Line::new(plan.joining, session),
         runs,
         door: None,
+        desk: Arc::clone(&desk),
+        leaving: JoinSet::new(),
         notices,
         inbox: Inbox::new(commands),
         observers: Observers::new(),

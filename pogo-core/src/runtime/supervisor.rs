@@ -57,7 +57,7 @@ pub(super) struct Inner {
     /// Whether the node is ready; closed when the driver's thread is at its end.
     pub(super) ready: watch::Receiver<bool>,
     pub(super) kinds: Kinds,
-    pub(super) desk: Desk,
+    pub(super) desk: Arc<Desk>,
 }
 
 impl<B: Backends> Supervisor<B> {

@@ -140,33 +140,30 @@ async fn calls_reach_the_successor_and_each_is_counted_once() {
     for (n, member) in [&a, &b, &b, &b].into_iter().enumerate() {
         let (member, ids) = (member.clone(), Arc::clone(&ids));
         callers.spawn(async move {
-            let (mut told, mut unsure) = (vec![0; ids.len()], vec![0; ids.len()]);
+            let mut told = vec![0; ids.len()];
             for round in 0..400 {
                 let at = (round + n) % ids.len();
                 match add(&member, &ids[at], 1).await {
                     Ok(_) => told[at] += 1,
-                    // One that stops while it is asked.
-                    Err(error) if error.may_have_run() => unsure[at] += 1,
+                    // The calling member itself has left.
                     Err(CallError::Stopped(_)) => break,
                     Err(error) => panic!("{error}"),
                 }
             }
-            (told, unsure)
+            told
         });
     }
     a.drain(&MemberName::new("a").unwrap(), WITHIN).await.unwrap();
-    let (mut told, mut unsure) = (vec![0; ids.len()], vec![0; ids.len()]);
+    let mut told = vec![0; ids.len()];
     while let Some(counted) = callers.join_next().await {
         let counted = counted.unwrap();
         for at in 0..ids.len() {
-            told[at] += counted.0[at];
-            unsure[at] += counted.1[at];
+            told[at] += counted[at];
         }
     }
     for (at, id) in ids.iter().enumerate() {
         let sum = add(&b, id, 0).await.unwrap();
-        let most = told[at] + unsure[at];
-        assert!((told[at]..=most).contains(&sum), "{id}: {sum}, not {}..={most}", told[at]);
+        assert_eq!(sum, told[at], "{id}");
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     id::{ChildId, MemberName},
-    node::ChildInfo,
+    node::{ChildInfo, Event},
     runtime::error::Stopped,
 };
 
@@ -36,6 +36,14 @@ impl Asker {
     pub(in crate::runtime) fn new(here: Arc<Here>, lookout: impl Lookout, runtime: Handle) -> Self {
         let patience = Patience::by(runtime.clone());
         Self(Arc::new(Desk::new(here, Box::new(Seen(lookout)), patience, runtime)))
+    }
+
+    /// Passes on an event of the member's node.
+    ///
+    /// With these events, a call to a failed member returns [`CallError::Lost`] as soon as the child runs elsewhere.
+    /// Without them, it waits for a response, a broken connection or its timeout.
+    pub fn observe(&self, event: &Event) {
+        self.0.observe(event);
     }
 
     /// Asks a child for a reply, as [`Supervisor::call`](crate::runtime::Supervisor::call) does.

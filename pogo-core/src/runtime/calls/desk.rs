@@ -25,8 +25,8 @@ use super::{
 };
 use crate::{
     id::{ChildId, FencingToken, MemberName},
-    membership::{MembershipError, Stream},
-    node::{ChildInfo, Status},
+    membership::{DownReason, MembershipError, Stream},
+    node::{ChildInfo, Event, Status},
     runtime::{error::Stopped, run::Run},
     spec::limits,
 };
@@ -71,7 +71,11 @@ pub(in crate::runtime) struct Desk {
 
 /// The line to one member.
 #[derive(Debug, Default)]
-struct Slot(Mutex<State>);
+struct Slot {
+    state: Mutex<State>,
+    /// True from the time the member is declared failed until its name joins again.
+    has_failed: watch::Sender<bool>,
+}
 
 #[derive(Debug, Default)]
 enum State {
@@ -126,6 +130,21 @@ impl Desk {
     ) -> Self {
         let (sights, lines) = (Mutex::default(), Mutex::default());
         Self { here, directory, sights, lines, patience, runtime }
+    }
+
+    /// Tracks member failures, so that calls do not wait for a response that will never arrive.
+    pub(in crate::runtime) fn observe(&self, event: &Event) {
+        let (member, has_failed) = if let Event::MemberGone { member, reason } = event {
+            (member, *reason != DownReason::Left)
+        } else if let Event::Member(member) = event {
+            (&member.id, false)
+        } else {
+            return;
+        };
+        if let Some(slot) = lock(&self.lines).get(&member.name) {
+            slot.has_failed
+                .send_if_modified(|old| std::mem::replace(old, has_failed) != has_failed);
+        }
     }
 
     /// Asks a child, and waits for its reply where it gives one.
@@ -228,21 +247,15 @@ impl Desk {
         progress: &Progress,
     ) -> Result<Replied<E::Reply>, Miss> {
         let sight = self.sight(id).await?;
-        let member = match &*sight.borrow() {
-            None => return Err(Miss::Over(CallError::NotFound { id: id.clone() })),
-            Some(child) if E::KIND.is_some_and(|kind| child.kind.as_str() != kind) => {
-                return Err(unread::<E>(id, Unread::OtherKind));
-            }
-            // Whoever is to start it again has no run that could read this.
-            Some(child)
-                if matches!(child.status, Status::Backoff { .. } | Status::Quarantined { .. }) =>
-            {
-                None
-            }
-            Some(child) => child.member.clone(),
+        let member = holder::<E>(id, sight.borrow().as_ref())?;
+        let slot = Arc::clone(lock(&self.lines).entry(member.clone()).or_default());
+        let failure = Failure(slot.has_failed.subscribe());
+        let line = tokio::select! {
+            biased;
+            line = self.line(id, &slot, &member, progress) => line?.ok_or(Miss::Again)?,
+            // Connecting to a member that has left can take longer than the caller waits.
+            () = runs_elsewhere(sight.clone(), &member) => return Err(Miss::Again),
         };
-        let Some(member) = member else { return Err(Miss::Again) };
-        let Some(line) = self.line(id, &member, progress).await? else { return Err(Miss::Again) };
         let request = errand.to_json().map_err(|error| illegible(id, &error))?;
         if request.len() > limits::CALL_BYTES {
             let (len, max) = (request.len(), limits::CALL_BYTES);
@@ -257,11 +270,16 @@ impl Desk {
             replies: E::REPLIES,
         };
         progress.is_handed_over.store(true, Ordering::Relaxed);
+        // A move alone is no reason to give up. News of the move can overtake the response, and only the
+        // response says whether the old instance read the request.
+        let failed_over = async {
+            failure.wait().await;
+            runs_elsewhere(sight.clone(), &member).await;
+        };
         let answer = tokio::select! {
             biased;
             answer = line.ask(question, &request) => answer,
-            // From a member that is out of reach no answer comes.
-            () = runs_elsewhere(sight.clone(), &member) => Err(Broken::After),
+            () = failed_over => Err(Broken::After),
         };
         let answer = match answer {
             Ok(answer) => answer,
@@ -276,9 +294,9 @@ impl Desk {
             progress.is_handed_over.store(false, Ordering::Relaxed);
         }
         let replied = settle::<E>(id, answer)?;
-        // Once another run speaks for the child, this one does no more.
-        let is_replaced =
-            self.here.run(id).is_some() || is_elsewhere(sight.borrow().as_ref(), &member);
+        // After a failover the successor may lack the state that this reply is based on.
+        let is_replaced = failure.has_occurred()
+            && (self.here.run(id).is_some() || is_elsewhere(sight.borrow().as_ref(), &member));
         if is_replaced { Err(Miss::lost(id)) } else { Ok(replied) }
     }
 
@@ -300,11 +318,11 @@ impl Desk {
     async fn line(
         &self,
         id: &ChildId,
+        slot: &Arc<Slot>,
         member: &MemberName,
         progress: &Progress,
     ) -> Result<Option<Arc<Line>>, Miss> {
-        let slot = Arc::clone(lock(&self.lines).entry(member.clone()).or_default());
-        let opened = match self.open(&slot, member) {
+        let opened = match self.open(slot, member) {
             Ok(opened) => opened,
             Err(mut opening) => match opening.wait_for(Option::is_some).await {
                 Ok(opened) => opened.clone().unwrap_or(Err(Obstacle::Nobody)),
@@ -312,7 +330,7 @@ impl Desk {
             },
         };
         let error = match opened {
-            Ok(line) => return Ok(Some(line)),
+            Ok(line) => return Ok(line.established().await.then_some(line)),
             Err(Obstacle::Nobody) => return Ok(None),
             Err(Obstacle::Stopped) => return Err(Stopped.into()),
             Err(Obstacle::Error(error)) => error,
@@ -333,7 +351,7 @@ impl Desk {
         slot: &Arc<Slot>,
         member: &MemberName,
     ) -> Result<Opened, watch::Receiver<Option<Opened>>> {
-        let mut state = lock(&slot.0);
+        let mut state = lock(&slot.state);
         match &*state {
             State::Open(line) if !line.is_over() => return Ok(Ok(Arc::clone(line))),
             State::Failed(at, why) if at.elapsed() < AGAIN => return Ok(Err(why.clone())),
@@ -356,7 +374,7 @@ impl Desk {
                 Ok(Some(way)) => way.await.map_err(Obstacle::Error),
             };
             let opened = opened.map(|stream| Arc::new(Line::new(stream, &runtime)));
-            *lock(&slot.0) = match &opened {
+            *lock(&slot.state) = match &opened {
                 Ok(line) => State::Open(Arc::clone(line)),
                 Err(Obstacle::Nobody) => State::Closed,
                 Err(why) => State::Failed(Instant::now(), why.clone()),
@@ -369,8 +387,37 @@ impl Desk {
 
 impl Slot {
     fn is_open(&self) -> bool {
-        matches!(&*lock(&self.0), State::Open(line) if !line.is_over())
+        matches!(&*lock(&self.state), State::Open(line) if !line.is_over())
     }
+}
+
+/// Detects whether the target member is declared failed at any time during one attempt.
+struct Failure(watch::Receiver<bool>);
+
+impl Failure {
+    fn has_occurred(&self) -> bool {
+        let has_failed = self.0.borrow();
+        *has_failed || has_failed.has_changed()
+    }
+
+    async fn wait(&self) {
+        if !self.has_occurred() {
+            // The attempt holds the sender, so the channel cannot close.
+            let _changed = self.0.clone().changed().await;
+        }
+    }
+}
+
+/// Returns the member to send a request to, given the child's status in the local view.
+fn holder<E: Errand>(id: &ChildId, child: Option<&ChildInfo>) -> Result<MemberName, Miss> {
+    let child = child.ok_or_else(|| Miss::Over(CallError::NotFound { id: id.clone() }))?;
+    if E::KIND.is_some_and(|kind| child.kind.as_str() != kind) {
+        return Err(unread::<E>(id, Unread::OtherKind));
+    }
+    // A child that waits for a restart has no run that could read the request.
+    let awaits_restart =
+        matches!(child.status, Status::Backoff { .. } | Status::Quarantined { .. });
+    child.member.clone().filter(|_| !awaits_restart).ok_or(Miss::Again)
 }
 
 /// Whether another member runs the child by now.

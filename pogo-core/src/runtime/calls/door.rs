@@ -1,52 +1,75 @@
-//! Takes in the streams over which other members ask for children here.
+//! Accepts the connections over which other members call local children.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use tokio::{
     runtime::Handle,
-    sync::mpsc,
+    sync::{mpsc, watch},
     task::{AbortHandle, JoinSet},
+    time::timeout,
 };
 
 use super::{here::Here, served::serve};
 use crate::membership::Incoming;
 
-/// Streams that are served at once: another member has one. Further ones wait until one of them ends.
-const MOST: usize = 4096;
+/// Maximum number of connections served at once. Each calling member uses one; further ones wait.
+const MAX_CONNECTIONS: usize = 4096;
+/// How long a leaving member waits for callers to close their connections.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is asked of this member; it ends when this is dropped.
+/// Serves incoming calls. Dropping it aborts all connections.
 #[derive(Debug)]
-pub(in crate::runtime) struct Door(AbortHandle);
+pub(in crate::runtime) struct Door {
+    task: AbortHandle,
+    /// Each open connection holds one receiver.
+    is_leaving: watch::Sender<bool>,
+}
 
 impl Door {
-    /// Answers on the runtime of the children, not on that of whoever carries membership.
+    /// Starts serving on the children's runtime, so that calls cannot delay membership traffic.
     pub(in crate::runtime) fn open(
         here: Arc<Here>,
-        mut streams: mpsc::Receiver<Incoming>,
+        streams: mpsc::Receiver<Incoming>,
         runtime: &Handle,
     ) -> Self {
-        let task = runtime.spawn(async move {
-            let mut served = JoinSet::new();
-            loop {
-                tokio::select! {
-                    stream = streams.recv(), if served.len() < MOST => match stream.map(|take_up| take_up()) {
-                        Some(Ok(stream)) => drop(served.spawn(serve(Arc::clone(&here), stream))),
-                        // It broke meanwhile.
-                        Some(Err(_)) => {}
-                        None => break,
-                    },
-                    Some(_) = served.join_next() => {}
-                }
-            }
-            // Those who ask already are still answered.
-            while served.join_next().await.is_some() {}
-        });
-        Self(task.abort_handle())
+        let is_leaving = watch::Sender::new(false);
+        let task = runtime.spawn(accept(here, streams, is_leaving.clone())).abort_handle();
+        Self { task, is_leaving }
+    }
+
+    /// Shuts down gracefully: asks callers to stop sending, and answers requests until they have disconnected or
+    /// [`CLOSE_TIMEOUT`] has passed.
+    pub(in crate::runtime) async fn close(self) {
+        self.is_leaving.send_replace(true);
+        let _closed = timeout(CLOSE_TIMEOUT, self.is_leaving.closed()).await;
     }
 }
 
 impl Drop for Door {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
     }
+}
+
+async fn accept(
+    here: Arc<Here>,
+    mut streams: mpsc::Receiver<Incoming>,
+    is_leaving: watch::Sender<bool>,
+) {
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            incoming = streams.recv(), if connections.len() < MAX_CONNECTIONS => {
+                let Some(incoming) = incoming else { break };
+                // Subscribe before checking, so that `close` waits for every connection that is served.
+                let is_leaving = is_leaving.subscribe();
+                if !*is_leaving.borrow() && let Ok(stream) = incoming() {
+                    connections.spawn(serve(Arc::clone(&here), stream, is_leaving));
+                }
+            }
+            Some(_) = connections.join_next() => {}
+        }
+    }
+    // The backend delivers no new connections, but existing ones are still served.
+    while connections.join_next().await.is_some() {}
 }

@@ -14,7 +14,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncReadExt, ReadHalf},
     runtime::Handle,
-    sync::oneshot,
+    sync::{Notify, oneshot, watch},
     task::AbortHandle,
     time::sleep,
 };
@@ -29,6 +29,10 @@ use crate::membership::Stream;
 pub(super) const PULSE: u64 = u64::MAX;
 /// How often that is looked at.
 pub(super) const PULSE_EVERY: Duration = Duration::from_secs(15);
+
+/// Reserved response number by which a leaving member asks the caller to send no new requests, and to close the
+/// connection once the pending ones are answered. Older releases ignore it.
+pub(super) const GO_AWAY: u64 = u64::MAX - 1;
 
 /// From so many on that wait, questions go out together.
 const MANY: usize = 4;
@@ -50,6 +54,19 @@ struct Shared {
     heard: AtomicU64,
     /// `None` once the stream has ended.
     waiting: Mutex<Option<Waiting>>,
+    phase: watch::Sender<Phase>,
+    /// Notified when the connection is closing and no request is pending.
+    drained: Notify,
+}
+
+/// Life cycle of a connection. It only moves forward.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    /// The other member has not answered the first heartbeat yet.
+    Connecting,
+    Established,
+    /// The connection takes no new requests.
+    Closing,
 }
 
 /// Why a question has no answer.
@@ -71,6 +88,8 @@ impl Line {
             last: AtomicU64::new(0),
             heard: AtomicU64::new(0),
             waiting: Mutex::new(Some(Waiting::new())),
+            phase: watch::Sender::new(Phase::Connecting),
+            drained: Notify::new(),
         });
         let both = Arc::clone(&shared);
         let task = runtime.spawn(async move {
@@ -78,15 +97,26 @@ impl Line {
                 _ = both.out.write_rest() => {}
                 _ = both.read(reader) => {}
                 () = both.listen() => {}
+                () = both.drained.notified() => {}
             }
             both.close();
         });
         Self { shared, task: task.abort_handle() }
     }
 
-    /// Whether the stream has ended.
+    /// Returns true if the connection takes no new requests.
     pub(super) fn is_over(&self) -> bool {
-        self.shared.lock().is_none()
+        self.shared.is_closing()
+    }
+
+    /// Waits until the other member serves this connection. Returns false if it closes first.
+    ///
+    /// A leaving member drops connections that it has not accepted yet. A request sent earlier would then have an
+    /// unknown outcome and could not be retried.
+    pub(super) async fn established(&self) -> bool {
+        let mut phase = self.shared.phase.subscribe();
+        let reached = phase.wait_for(|phase| *phase != Phase::Connecting).await;
+        reached.is_ok_and(|phase| *phase == Phase::Established)
     }
 
     /// Asks, and waits for the answer.
@@ -101,14 +131,14 @@ impl Line {
         let (sender, answer) = oneshot::channel();
         let many = {
             let mut waiting = self.shared.lock();
-            let waiting = waiting.as_mut().ok_or(Broken::Before)?;
+            let waiting = waiting.as_mut().filter(|_| !self.is_over()).ok_or(Broken::Before)?;
             waiting.insert(number, sender);
             waiting.len() > MANY
         };
         let mut open = Open { shared: &self.shared, number, is_answered: false };
         if let Err(unsent) = self.shared.out.send(&question(number), body, !many) {
             open.is_answered = true;
-            let _forgotten = self.shared.lock().as_mut().and_then(|it| it.remove(&number));
+            drop(self.shared.remove(number));
             return Err(match unsent {
                 Unsent::Full => Broken::Full,
                 Unsent::Closed => Broken::Before,
@@ -128,14 +158,37 @@ impl Drop for Line {
 }
 
 impl Shared {
+    fn is_closing(&self) -> bool {
+        *self.phase.borrow() == Phase::Closing
+    }
+
+    fn advance(&self, to: Phase) {
+        self.phase.send_modify(|phase| *phase = to.max(*phase));
+    }
+
+    /// Removes a pending request, and ends a closing connection if none remains.
+    fn remove(&self, number: u64) -> Option<oneshot::Sender<(Outcome, Bytes)>> {
+        let mut waiting = self.lock();
+        let waiting = waiting.as_mut()?;
+        let caller = waiting.remove(&number);
+        if waiting.is_empty() && self.is_closing() {
+            self.drained.notify_one();
+        }
+        caller
+    }
+
     async fn read(&self, mut reader: ReadHalf<Stream>) -> io::Result<()> {
         let mut came = BytesMut::with_capacity(8 * 1024);
         while reader.read_buf(&mut came).await? > 0 {
             self.heard.fetch_add(1, Ordering::Relaxed);
             while let Some((answer, body)) = wire::take(&mut came).map_err(io::Error::other)? {
                 let Answer { number, outcome } = answer;
-                let asker = self.lock().as_mut().and_then(|waiting| waiting.remove(&number));
-                if let Some(asker) = asker {
+                match number {
+                    PULSE => self.advance(Phase::Established),
+                    GO_AWAY => self.advance(Phase::Closing),
+                    _ => {}
+                }
+                if let Some(asker) = self.remove(number) {
                     // Who asked may have gone.
                     drop(asker.send((outcome, body)));
                 }
@@ -159,6 +212,7 @@ impl Shared {
 
     /// Whoever waits learns that no answer will come.
     fn close(&self) {
+        self.advance(Phase::Closing);
         self.out.close();
         let waiting = self.lock().take();
         drop(waiting);
@@ -182,8 +236,7 @@ impl Drop for Open<'_> {
         if self.is_answered {
             return;
         }
-        let was_open = self.shared.lock().as_mut().and_then(|it| it.remove(&self.number));
-        if was_open.is_some() {
+        if self.shared.remove(self.number).is_some() {
             // Where the stream has ended there is nobody to tell.
             drop(self.shared.out.send(&Question::Cancel { number: self.number }, &[], true));
         }

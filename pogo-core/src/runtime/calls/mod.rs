@@ -21,6 +21,8 @@ mod mailbox;
 mod out;
 mod patience;
 mod served;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -10,13 +10,14 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use tokio::{
     io::{AsyncReadExt, ReadHalf},
+    sync::watch,
     time::{Instant, timeout},
 };
 
 use super::{
     Unread,
     here::Here,
-    line::{PULSE, PULSE_EVERY},
+    line::{GO_AWAY, PULSE, PULSE_EVERY},
     mailbox::{Back, Letter, What},
     out::{Out, Unsent},
     wire::{self, Answer, Outcome, Question},
@@ -64,14 +65,22 @@ impl Drop for Ending {
 }
 
 /// Answers what comes over a stream, until that ends or says what is no question.
-pub(super) async fn serve(here: Arc<Here>, stream: Stream) {
+pub(super) async fn serve(here: Arc<Here>, stream: Stream, mut is_leaving: watch::Receiver<bool>) {
     let (reader, writer) = tokio::io::split(stream);
     let served = Arc::new(Served { out: Out::new(writer), open: Mutex::default() });
     let _ending = Ending(Arc::clone(&served));
+    let announce_leave = async {
+        if is_leaving.wait_for(|is_leaving| *is_leaving).await.is_ok() {
+            drop(served.out.send(&Answer { number: GO_AWAY, outcome: Outcome::Taken }, &[], true));
+        }
+        // Requests may still be in flight, so it is the caller that closes the connection.
+        std::future::pending::<()>().await;
+    };
     // Either ends the other; and nobody who asked over it waits any more.
     tokio::select! {
         _ = served.out.write_rest() => {}
         _ = served.read(&here, reader) => {}
+        () = announce_leave => {}
     }
 }
 
