@@ -5,6 +5,7 @@ mod losses;
 mod moves;
 mod outages;
 mod plan;
+mod prior_grace;
 mod scene;
 mod steps;
 mod survivor;

@@ -85,7 +85,8 @@ impl Scene<'_> {
     /// without its beginning, and take the child for an orphan (R17).
     pub(super) fn wait_for_lost(&self, spec: &ChildSpec) -> Wait {
         let Some(Bond::Quorum { size }) = self.bond(spec) else { return Wait::None };
-        self.losses.wait_for_lost(size, spec.shutdown, self.tenure.window())
+        let shutdown = self.tenure.prior_graces.slowest_shutdown(spec);
+        self.losses.wait_for_lost(size, shutdown, self.tenure.window())
     }
 
     /// How long a child that was released waits to be taken up. One of a quorum must not begin elsewhere
@@ -149,7 +150,8 @@ impl Scene<'_> {
         let all_are_here = self.members.have_agreed()
             && self.members.active().count() >= all.get() as usize
             && self.tenure.until(Bond::Quorum { size: all }, self.members) > self.now;
-        self.losses.wait(size, spec.shutdown, self.tenure.window(), all_are_here)
+        let shutdown = self.tenure.prior_graces.slowest_shutdown(spec);
+        self.losses.wait(size, shutdown, self.tenure.window(), all_are_here)
     }
 }
 

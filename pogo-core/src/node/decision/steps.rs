@@ -22,6 +22,7 @@ impl Node {
         // Each child settles in a handful of steps; more is a fault that must not hang the member.
         let mut budget = 1_000 + 16 * self.children.len();
         while let Some(id) = self.next_to_reconcile() {
+            self.expire_prior_grace(&id);
             let Some(child) = self.children.get(&id) else { continue };
             let step = plan(&id, child, &self.scene());
             if !self.is_carried_out(child, &step) {

@@ -6,6 +6,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, num::NonZeroU32, time::Duration};
 
+use super::prior_grace::PriorGraces;
 use crate::{
     id::{BootId, ChildId},
     membership::Capabilities,
@@ -55,6 +56,7 @@ pub(in crate::node) struct Tenure {
     returned: Timestamp,
     /// Whether something waits for a lease or a quorum.
     is_awaited: bool,
+    pub(in crate::node) prior_graces: PriorGraces,
 }
 
 /// Whether a lease of this length leaves a strict child time to stop in, and room for two lost

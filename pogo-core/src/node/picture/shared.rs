@@ -69,6 +69,8 @@ impl Node {
         if value.as_ref().is_some_and(|value| value.spec.id != *id) {
             return Err(Garbage::Json("the spec is another child's".to_owned()));
         }
+        self.track_prior_grace(id, value.as_ref());
+        let known = self.children.get(id).and_then(Child::desired);
         let desired = Desired::new(record, value);
         let twin = known.filter(|known| known.asks_the_same(&desired)).map(Desired::stamp);
         self.tell_overwritten(id, &desired);
@@ -206,6 +208,7 @@ impl Node {
             Ok(SharedKey::Spec(id)) => {
                 if self.children.get(&id).is_some_and(|child| child.desired().is_some()) {
                     self.children.set_desired(&id, None, &self.members);
+                    self.tenure.prior_graces.forget(&id);
                 }
             }
             Ok(SharedKey::State(id)) => self.children.clear_detail(&id, |detail| {

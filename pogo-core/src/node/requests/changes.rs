@@ -229,6 +229,7 @@ impl Node {
             generation: head.as_ref().map(|it| it.generation).unwrap_or_default().next(),
             restarts_asked: head.map_or(0, |it| it.restarts_asked) + u64::from(restart),
             over: known.map(|it| it.version),
+            prior_grace: self.prior_grace(child, Some(&spec)),
             spec,
         });
         let bytes = match value.as_ref().map(|it| it.write(Spelling::Short)).transpose() {

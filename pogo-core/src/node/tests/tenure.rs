@@ -594,3 +594,67 @@ fn taker_of_a_quorum_child_is_waited_for_a_window_however_soon_views_settle() {
     solo.hear_for(WINDOW, &all);
     assert_eq!(solo.published(&child), Some(ReportPhase::Starting));
 }
+
+const LONG_GRACE: Shutdown = Shutdown::Grace(Duration::from_secs(9));
+
+impl Solo {
+    fn start_or_replace(&mut self, spec: ChildSpec) {
+        let mode = StartMode::StartOrReplace;
+        self.request(Request::Start { specs: vec![spec], mode, all_or_nothing: false });
+    }
+
+    /// Returns a cluster of five in which `e` runs `child` with a long grace period.
+    fn with_long_grace(child: &str) -> Self {
+        let mut solo = Self::five(child);
+        solo.start_or_replace(quorum(child, 3).shutdown(LONG_GRACE));
+        solo.report("e", child, ReportPhase::Running);
+        solo
+    }
+
+    /// Declares `e` failed and returns the number of seconds, rounded up, until `child` starts here.
+    fn failover_seconds(&mut self, child: &str) -> Option<u32> {
+        let remaining = ["a", "b", "c", "d"];
+        self.down("e", DownReason::Failed);
+        for name in ["b", "c", "d"] {
+            self.agree(name);
+        }
+        (1..20).find(|_| {
+            self.hear_for(WINDOW, &remaining);
+            self.started.iter().any(|start| start.child == id(child))
+        })
+    }
+}
+
+#[test]
+fn successor_waits_for_the_grace_period_of_the_replaced_version() {
+    let child = Solo::child_of_then_a("e");
+    for stops_first in [false, true] {
+        let mut solo = Solo::with_long_grace(&child);
+        if stops_first {
+            solo.terminate(&child);
+        }
+        solo.start_or_replace(quorum(&child, 3));
+        solo.start_or_replace(quorum(&child, 3).shutdown(Shutdown::Immediate));
+        assert_eq!(solo.failover_seconds(&child), Some(11));
+    }
+}
+
+#[test]
+fn member_that_never_saw_the_replaced_version_waits_for_its_grace_period() {
+    let child = Solo::child_of_then_a("e");
+    let mut writer = Solo::with_long_grace(&child);
+    writer.start_or_replace(quorum(&child, 3));
+    let desired = writer.node.children.get(&id(&child)).unwrap().desired().unwrap();
+    let mut newcomer = Solo::five("other");
+    newcomer.node.merge_shared(&wire::spec_key(&id(&child)), desired.to_record().unwrap());
+    assert_eq!(newcomer.failover_seconds(&child), Some(11));
+}
+
+#[test]
+fn shortened_grace_period_applies_once_the_new_version_has_run() {
+    let child = Solo::child_of_then_a("e");
+    let mut solo = Solo::with_long_grace(&child);
+    solo.start_or_replace(quorum(&child, 3));
+    solo.report("e", &child, ReportPhase::Running);
+    assert_eq!(solo.failover_seconds(&child), Some(2));
+}

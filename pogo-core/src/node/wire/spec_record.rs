@@ -3,7 +3,7 @@
 //! Every member reads and holds every one, so what has its default is left out. Of most, only id, kind and arguments
 //! differ: the rest is compared as bytes, not read and written as JSON.
 
-use std::{str::FromStr, sync::Arc};
+use std::{str::FromStr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -63,6 +63,9 @@ pub(in crate::node) struct SpecRecord {
     pub(in crate::node) restarts_asked: u64,
     /// The write that this one replaced: a winner that had not seen the loser overwrote it (R3).
     pub(in crate::node) over: Option<Version>,
+    /// The longest grace period of an earlier quorum version that may still be running, if this version's is shorter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) prior_grace: Option<Duration>,
     /// What to run.
     pub(in crate::node) spec: Arc<ChildSpec>,
 }
@@ -71,13 +74,13 @@ impl SpecRecord {
     pub(in crate::node) const FIRST: Generation = Generation::new(1);
 
     pub(in crate::node) const fn of_a_new_child(spec: Arc<ChildSpec>) -> Self {
-        Self { generation: Self::FIRST, restarts_asked: 0, over: None, spec }
+        Self { generation: Self::FIRST, restarts_asked: 0, over: None, prior_grace: None, spec }
     }
 
     /// Whether it is as [`SpecRecord::of_a_new_child`] makes them.
     pub(in crate::node) fn is_new(&self) -> bool {
-        let Self { generation, restarts_asked, over, spec: _ } = *self;
-        (generation, restarts_asked, over) == (Self::FIRST, 0, None)
+        let Self { generation, restarts_asked, over, prior_grace, spec: _ } = *self;
+        (generation, restarts_asked, over, prior_grace) == (Self::FIRST, 0, None, None)
     }
 
     /// Whether it is the same once it was written and read.
@@ -92,11 +95,15 @@ impl SpecRecord {
     }
 
     fn write_whole(&self, spelling: Spelling) -> Result<Bytes, Garbage> {
-        let Self { generation, restarts_asked, over, ref spec } = *self;
+        let Self { generation, restarts_asked, over, prior_grace, ref spec } = *self;
         match spelling {
-            Spelling::Short => {
-                to_json(&Short { generation, restarts_asked, over, spec: spec.without_defaults() })
-            }
+            Spelling::Short => to_json(&Short {
+                generation,
+                restarts_asked,
+                over,
+                prior_grace,
+                spec: spec.without_defaults(),
+            }),
             Spelling::Full => to_json(self),
         }
     }
@@ -140,6 +147,8 @@ struct Short<S> {
     restarts_asked: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     over: Option<Version>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prior_grace: Option<Duration>,
     spec: S,
 }
 
@@ -204,6 +213,7 @@ mod tests {
                 generation,
                 restarts_asked,
                 over,
+                prior_grace: over.map(|_| Duration::from_secs(25)),
                 spec: spec.into(),
             })
         });
@@ -263,8 +273,13 @@ mod tests {
             let (id, kind) = (ChildId::new("a").unwrap(), Kind::new("k").unwrap());
             let spec = ChildSpec::of_kind(id, kind, Args::from_value(&nested(depth)));
             let generation = Generation::new(1);
-            let record =
-                SpecRecord { generation, restarts_asked: 0, over: None, spec: spec.into() };
+            let record = SpecRecord {
+                generation,
+                restarts_asked: 0,
+                over: None,
+                prior_grace: None,
+                spec: spec.into(),
+            };
             let read = SpecRecord::read(&record.write(Spelling::Short).unwrap());
             assert_eq!(record.spec.validate().is_ok(), read.is_ok(), "{depth}");
             assert_eq!(read.is_ok(), depth == limits::ARGS_DEPTH);
