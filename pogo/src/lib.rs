@@ -34,8 +34,8 @@ pub use pogo_core::{
         Backend, BackendError, BackendUrl, Backends, Batch, Builder as BuilderOver, CallError,
         Callable, Calling, Child, ChildContext, ChildError, ChildKinds, ChildWatch, DrainOutcome,
         EventItem, Events, Exit, HandOverError, Histogram, KeepError, MemoryOnly, Metrics, Naming,
-        Replied, ReplyTo, Snapshot, StartError, StateError, Stopped, Supervisor as SupervisorOver,
-        WaitError,
+        Replied, ReplyTo, Snapshot, StartError, StateError, StopDeadline, Stopped,
+        Supervisor as SupervisorOver, WaitError,
     },
     spec::{
         Args, ChildSpec, Exclusivity, Finding, FindingError, Handover, Labels, PlacementRules,

@@ -7,6 +7,8 @@ mod client;
 mod collector;
 #[cfg(unix)]
 mod command;
+#[cfg(target_os = "linux")]
+mod fencing;
 mod gossip;
 mod http;
 #[cfg(feature = "libp2p")]

@@ -11,6 +11,7 @@ use super::{
     error::Stopped,
     fence::Fence,
     run::Run,
+    stop_deadline::StopDeadline,
     supervisor::ask_who,
 };
 use crate::{
@@ -192,6 +193,20 @@ impl<S> ChildContext<S> {
     /// between two await points cannot be interrupted, so protect it with the fencing token.
     pub fn valid_for(&self) -> Option<Duration> {
         self.run.fence.as_ref().map(Fence::valid_for)
+    }
+
+    /// Returns the time left for a strict or quorum child without another renewal, or `None` if it has no deadline.
+    ///
+    /// The supervisor enforces this deadline itself, but only while its process runs. If the child controls an external
+    /// process, pass the deadline to a watchdog there, and refresh it well before it expires.
+    ///
+    /// # Errors
+    /// [`Stopped`] if the supervisor has stopped, and in a simulated cluster.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn stop_deadline(&self) -> Result<Option<StopDeadline>, Stopped> {
+        StopDeadline::of(&self.run).await
     }
 
     /// Waits for the next [call](super::Supervisor::call) to this child, and returns the request

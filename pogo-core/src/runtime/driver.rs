@@ -24,6 +24,7 @@ use super::{
     runs::Runs,
     session::{FromSession, Line},
     sieve::SharedSieve,
+    stop_deadline::StopDeadline,
 };
 use crate::{
     LOG,
@@ -33,6 +34,7 @@ use crate::{
         ChildInfo, Input, Inspect, MemberView, MembershipRequest, Node, Output, Reply, Request,
         StartChild,
     },
+    spec::ChildSpec,
     time::{Clock, Now, Timestamp},
 };
 
@@ -52,6 +54,8 @@ pub(super) enum Command {
     Members(oneshot::Sender<Vec<MemberView>>),
     /// Reads the metrics.
     Metrics(oneshot::Sender<Metrics>),
+    /// Returns the current lease or quorum deadline for a run of this spec.
+    StopDeadline(Arc<ChildSpec>, oneshot::Sender<Option<StopDeadline>>),
     /// Replies after the given delay. Handles use this for timeouts because a test may have paused
     /// their own runtime's clock, which then skips ahead.
     Wake(Duration, oneshot::Sender<()>),
@@ -246,6 +250,7 @@ impl Driver {
                 metrics.backend_requests = self.line.times().clone();
                 drop(reply.send(metrics));
             }
+            Command::StopDeadline(spec, reply) => drop(reply.send(self.stop_deadline(&spec))),
             Command::Wake(after, reply) => drop(tokio::spawn(wake(after, reply))),
             Command::Way(member, reply) => drop(reply.send(self.way(&member))),
             Command::Subscribe(sieve, reply) => {
@@ -256,6 +261,14 @@ impl Driver {
             }
         }
         false
+    }
+
+    fn stop_deadline(&self, spec: &ChildSpec) -> Option<StopDeadline> {
+        let (stop_at, grace) = self.node.stop_deadline(spec, self.line.contact())?;
+        let now = self.clock.now().mono;
+        // Zero means that there is no lease or quorum at all. It is not a time to count the grace period from.
+        let kill_at = if stop_at == Timestamp::ZERO { stop_at } else { stop_at + grace };
+        Some(StopDeadline { stop_in: stop_at.since(now), kill_in: kill_at.since(now) })
     }
 
     fn way(&self, member: &MemberName) -> Option<Way> {

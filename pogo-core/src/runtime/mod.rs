@@ -35,6 +35,7 @@ mod run;
 mod runs;
 mod session;
 mod sieve;
+mod stop_deadline;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -58,5 +59,6 @@ pub use self::{
     events::{ChildWatch, EventItem, Events, Snapshot},
     histogram::Histogram,
     metrics::Metrics,
+    stop_deadline::StopDeadline,
     supervisor::{Batch, DrainOutcome, Supervisor},
 };

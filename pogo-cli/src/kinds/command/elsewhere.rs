@@ -3,10 +3,10 @@
 
 use std::{io, process::Stdio};
 
-use pogo::{Exit, http::Pen};
+use pogo::{ChildContext, Exit, http::Pen};
 use tokio::process::{Child, Command};
 
-use super::{Settings, scribe::Scribe, set_environment};
+use super::{Memory, Settings, scribe::Scribe, set_environment};
 
 /// A process under way; what is left of its group is killed when this is dropped.
 #[derive(Debug)]
@@ -18,9 +18,13 @@ pub(super) struct Process {
 impl Process {
     /// Starts it; that the program cannot be run shows only as its exit.
     #[expect(clippy::unused_async, reason = "elsewhere it waits")]
-    pub(super) async fn start(scribe: &Scribe, settings: &Settings) -> io::Result<Self> {
+    pub(super) async fn start(
+        scribe: &Scribe,
+        settings: &Settings,
+        cx: &ChildContext<Memory>,
+    ) -> io::Result<Self> {
         let mut command = command(settings)?;
-        set_environment(&mut command, settings);
+        set_environment(&mut command, settings, cx.token());
         if let Some(dir) = &settings.dir {
             command.current_dir(dir);
         }

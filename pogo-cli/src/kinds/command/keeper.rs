@@ -21,7 +21,6 @@ use rustix::{
         Pid, Signal, WaitOptions, getpid, kill_process_group, set_child_subreaper, setsid,
         test_kill_process_group, wait,
     },
-    time::{ClockId, clock_gettime},
 };
 use tokio::{
     net::UnixStream,
@@ -31,10 +30,12 @@ use tokio::{
 
 use super::{
     cgroup::ControlGroup,
+    control::{ControlSocket, Instruction},
     parts,
     tree::{self, Member},
     turn,
-    words::{Order, TERMINATE, Word},
+    watchdog::uptime,
+    words::{Order, Word},
 };
 
 /// What processes list it as. Its line of arguments names no program and no agent either, so that
@@ -62,15 +63,16 @@ pub(super) fn keep() -> io::Result<()> {
         // An agent that is gone already wants nothing any more.
         let Ok(order) = Order::read(agent.by_ref()) else { return Ok(()) };
         agent.set_nonblocking(true)?;
-        let agent = UnixStream::from_std(agent)?;
+        let mut agent = ControlSocket::new(UnixStream::from_std(agent)?, order.deadline);
         let _turn = tokio::select! {
             turn = turn::wait(&order.turn) => turn,
-            // Told to end before there was anything.
-            _ = next(&agent) => {
-                tell(&agent, &Word::Gone);
-                return Ok(());
-            }
+            _ = agent.escalation(Instruction::Run) => None,
         };
+        // Never start a program that was stopped, or whose deadline passed, in the meantime.
+        if agent.instruction(uptime()) != Instruction::Run {
+            agent.send(&Word::Gone);
+            return Ok(());
+        }
         let group = ControlGroup::of(std::process::id()).and_then(ControlGroup::make);
         match start(&order) {
             Ok(program) => {
@@ -78,7 +80,7 @@ pub(super) fn keep() -> io::Result<()> {
                 let keeper = Keeper { agent, program, has_ended: false, group, stage: Stage::Runs };
                 keeper.stay(ends).await;
             }
-            Err(error) => tell(&agent, &Word::Refused(format!("cannot start a process: {error}"))),
+            Err(error) => agent.send(&Word::Refused(format!("cannot start a process: {error}"))),
         }
         if let Some(group) = group {
             group.remove();
@@ -116,16 +118,10 @@ fn start(order: &Order) -> io::Result<i32> {
     i32::try_from(program.id()).map_err(io::Error::other)
 }
 
-fn tell(agent: &UnixStream, word: &Word) {
-    // An agent that has gone needs no telling; and so few lines always have room. (The runtime would refuse to
-    // write before it has looked whether there is some, and a quick program has ended by then.)
-    drop(word.to_line().and_then(|line| Ok(rustix::io::write(agent, &line)?)));
-}
-
 /// A program that was started, with all that came of it.
 #[derive(Debug)]
 struct Keeper<'a> {
-    agent: UnixStream,
+    agent: ControlSocket,
     /// The process that was started, and the group that it leads.
     program: i32,
     has_ended: bool,
@@ -147,19 +143,24 @@ impl Keeper<'_> {
     async fn stay(mut self, mut ends: Signals) {
         while self.reap() {
             let look = self.next_look();
+            let current = match self.stage {
+                Stage::Runs => Instruction::Run,
+                Stage::Ends(_) => Instruction::Terminate,
+                Stage::Dies(_) => Instruction::Kill,
+            };
             tokio::select! {
                 _ = ends.recv() => {}
-                order = next(&self.agent), if !matches!(self.stage, Stage::Dies(_)) => match order {
-                    Some(TERMINATE) => self.terminate(),
-                    Some(_) => {}
-                    None => self.kill(),
+                instruction = self.agent.escalation(current) => match instruction {
+                    Instruction::Run => {}
+                    Instruction::Terminate => self.terminate(),
+                    Instruction::Kill => self.kill(),
                 },
                 () = sleep_until(look.unwrap_or_else(Instant::now)), if look.is_some() => {
                     self.look();
                 }
             }
         }
-        tell(&self.agent, &Word::Gone);
+        self.agent.send(&Word::Gone);
     }
 
     /// Buries who has ended; whether anybody is left.
@@ -169,7 +170,7 @@ impl Keeper<'_> {
                 Ok(Some((process, status))) => {
                     if self.program == process.as_raw_pid() && !self.has_ended {
                         self.has_ended = true;
-                        tell(&self.agent, &Word::Ended(status.as_raw()));
+                        self.agent.send(&Word::Ended(status.as_raw()));
                     }
                 }
                 Ok(None) => return true,
@@ -265,9 +266,7 @@ struct Ending {
 
 impl Ending {
     fn new(group: Option<i32>) -> Self {
-        let now = clock_gettime(ClockId::Boottime);
-        let hundredths = now.tv_sec * 100 + now.tv_nsec / 10_000_000;
-        let at = u64::try_from(hundredths).unwrap_or_default();
+        let at = u64::try_from(uptime().as_millis() / 10).unwrap_or_default();
         // Where no group could be asked the others are looked for at once.
         let patience = group.map_or(Duration::ZERO, |_| ENDS_WITHIN);
         Self { group, at, asked: BTreeSet::new(), looks: Looks::new(patience) }
@@ -285,38 +284,5 @@ impl Ending {
             }
         }
         self.looks.put_off();
-    }
-}
-
-/// The next order; `None` when there will be no more.
-async fn next(agent: &UnixStream) -> Option<u8> {
-    let mut order = [0];
-    loop {
-        agent.readable().await.ok()?;
-        match agent.try_read(&mut order) {
-            Ok(0) => return None,
-            Ok(_) => return order.first().copied(),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            Err(_) => return None,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::{BufRead as _, BufReader};
-
-    use super::*;
-
-    #[tokio::test]
-    async fn agent_hears_of_a_program_that_ended_before_its_keeper_ever_waited() {
-        let (ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
-        ours.set_nonblocking(true).unwrap();
-        let ours = UnixStream::from_std(ours).unwrap();
-        tell(&ours, &Word::Ended(0));
-        drop(ours);
-        let mut line = String::new();
-        BufReader::new(theirs).read_line(&mut line).unwrap();
-        assert_eq!(line.as_bytes(), Word::Ended(0).to_line().unwrap());
     }
 }

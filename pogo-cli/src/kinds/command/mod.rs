@@ -8,6 +8,8 @@
 
 #[cfg(target_os = "linux")]
 mod cgroup;
+#[cfg(target_os = "linux")]
+mod control;
 #[cfg(not(target_os = "linux"))]
 mod elsewhere;
 #[cfg(target_os = "linux")]
@@ -27,6 +29,8 @@ mod tree;
 mod turn;
 mod user;
 #[cfg(target_os = "linux")]
+mod watchdog;
+#[cfg(target_os = "linux")]
 mod words;
 
 use std::{
@@ -38,7 +42,7 @@ use std::{
 };
 
 use pogo::{
-    Child, ChildContext, ChildError, Exit, Only,
+    Child, ChildContext, ChildError, Exit, FencingToken, Only, Shutdown,
     http::{Output, Pen},
 };
 use serde::{Deserialize, Serialize};
@@ -61,6 +65,16 @@ use self::{
 
 /// How long the rest of a program may take to end after the program itself.
 const REST_WITHIN: Duration = Duration::from_secs(1);
+/// How long a run whose deadline has expired waits for the supervisor's own stop request.
+const STOP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Environment variable that holds the fencing token of a strict program, in decimal.
+const FENCING_TOKEN: &str = "POGO_FENCING_TOKEN";
+
+/// The shim stopped the program at its deadline. The exit status then says nothing about whether the work is complete.
+#[derive(Debug, thiserror::Error)]
+#[error("stopped because the agent did not renew its lease or quorum in time")]
+struct DeadlineExpired;
 
 /// The kind, with the programs that it may run here.
 #[derive(Debug, Clone)]
@@ -218,13 +232,16 @@ impl Child for Command {
             return Keeper { settings: &settings, plan, output, punctuality, cx }.run().await;
         }
         let scribe = Scribe::new(&self.output, &cx);
-        let mut process = Process::start(&scribe, &settings).await?;
+        let mut process = Process::start(&scribe, &settings, &cx).await?;
         scribe.write(Pen::Pogo, "started".to_owned());
         cx.ready();
         let ended = tokio::select! {
             exit = process.exit() => Some(exit),
             _ = cx.stopping() => None,
         };
+        if ended.as_ref().is_some_and(has_expired) {
+            return finish_expired(process, &scribe, &cx).await;
+        }
         process.terminate();
         if let Some(exit) = ended {
             // What takes longer is killed as this is dropped.
@@ -240,6 +257,24 @@ impl Child for Command {
         scribe.write(Pen::Pogo, "ended, as it was told to".to_owned());
         Ok(())
     }
+}
+
+/// Returns true if the shim is stopping the program because its deadline has passed.
+fn has_expired(exit: &Exit) -> bool {
+    exit.as_ref().is_err_and(|error| error.is::<DeadlineExpired>())
+}
+
+/// Ends a run whose program is being stopped by its shim.
+///
+/// The supervisor normally notices the same expiry and stops the run, which is not a failure. If the lease or quorum
+/// was renewed at the last moment, the run fails instead, so that its restart policy applies.
+async fn finish_expired(mut process: Process, scribe: &Scribe, cx: &ChildContext<Memory>) -> Exit {
+    scribe.write(Pen::Pogo, DeadlineExpired.to_string());
+    let grace = if let Shutdown::Grace(grace) = cx.spec().shutdown { grace } else { REST_WITHIN };
+    drop(timeout(grace, process.gone()).await);
+    drop(process);
+    timeout(STOP_REQUEST_TIMEOUT, cx.stopping()).await.map_err(|_elapsed| DeadlineExpired)?;
+    Ok(())
 }
 
 impl TryFrom<Settings> for Program {
@@ -297,13 +332,18 @@ fn find(program: &str) -> io::Result<()> {
 }
 
 /// Gives a process the agent's own environment without its settings, among them the token; then the child's.
-fn set_environment(command: &mut tokio::process::Command, settings: &Settings) {
+fn set_environment(
+    command: &mut tokio::process::Command,
+    settings: &Settings,
+    token: Option<FencingToken>,
+) {
     let is_ours = |name: &OsString| name.to_string_lossy().starts_with("POGO_");
     command
         .env_clear()
         .envs(std::env::vars_os().filter(|(name, _)| !is_ours(name)))
         .envs(settings.user.as_deref().map(user::variables).unwrap_or_default())
-        .envs(&settings.env);
+        .envs(&settings.env)
+        .envs(token.map(|token| (FENCING_TOKEN, token.get().to_string())));
 }
 
 fn check_program(program: &str) -> Result<(), CommandError> {

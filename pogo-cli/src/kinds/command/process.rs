@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use pogo::{Exit, http::Pen};
+use pogo::{ChildContext, Exit, http::Pen};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines},
     net::UnixStream,
@@ -18,12 +18,13 @@ use tokio::{
 };
 
 use super::{
-    Settings,
+    DeadlineExpired, Memory, Settings,
     orphans::{self, Keeper},
     parts::KEEP,
     scribe::Scribe,
     set_environment, turn,
-    words::{Order, TERMINATE, Word},
+    watchdog::{Deadline, Renewal},
+    words::{Control, Order, Word},
 };
 
 /// How long dropping one may take until its keeper has killed everything. A keeper that gets no time on a
@@ -41,15 +42,21 @@ pub(super) struct Process {
     copies: JoinSet<()>,
     line: Lines<BufReader<UnixStream>>,
     is_gone: bool,
+    /// Present if the program is strict or needs a quorum.
+    renewal: Option<Renewal>,
 }
 
 impl Process {
     /// Starts it; that the program cannot be run shows only as its exit.
-    pub(super) async fn start(scribe: &Scribe, settings: &Settings) -> io::Result<Self> {
+    pub(super) async fn start(
+        scribe: &Scribe,
+        settings: &Settings,
+        cx: &ChildContext<Memory>,
+    ) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let mut agent = UnixStream::from_std(ours)?;
-        let mut keeper = orphans::start(command(settings, theirs.into()))?;
+        let mut keeper = orphans::start(command(settings, cx, theirs.into()))?;
         let mut copies = JoinSet::new();
         let (stdout, stderr) = keeper.outputs();
         if let Some(stdout) = stdout {
@@ -58,6 +65,7 @@ impl Process {
         if let Some(stderr) = stderr {
             copies.spawn(scribe.clone().copy(Pen::Stderr, stderr));
         }
+        let deadline = Deadline::of(cx).await.map_err(io::Error::other)?;
         let order = Order {
             turn: turn::name(scribe.child().as_str(), settings),
             program: settings.program.clone(),
@@ -65,15 +73,17 @@ impl Process {
             dir: settings.dir.clone(),
             user: settings.user.clone(),
             open_files: crate::agent::open_files::given(),
+            deadline,
         };
         agent.write_all(&order.to_bytes()?).await?;
-        Ok(Self { keeper, copies, line: BufReader::new(agent).lines(), is_gone: false })
+        let renew = |_| Renewal::start(cx.clone(), agent.as_fd().try_clone_to_owned()?);
+        let renewal = deadline.map(renew).transpose()?;
+        Ok(Self { keeper, copies, line: BufReader::new(agent).lines(), is_gone: false, renewal })
     }
 
     /// Asks all of it to end.
     pub(super) fn terminate(&mut self) {
-        // A keeper that has ended has nobody left to ask.
-        drop(self.stream().try_write(&[TERMINATE]));
+        Control::Terminate.send(self.stream());
     }
 
     /// Waits for the end of the program itself; what it started may live on.
@@ -87,6 +97,7 @@ impl Process {
                 // It says "exit status: 3" or "signal: 9 (SIGKILL)".
                 if status.success() { Ok(()) } else { Err(status.to_string().into()) }
             }
+            Some(Word::Expired) => Err(DeadlineExpired.into()),
             Some(Word::Refused(why)) => Err(why.into()),
             Some(Word::Gone) | None => {
                 let status = self.keeper.end().await?;
@@ -113,7 +124,7 @@ impl Process {
                     drop(self.keeper.end().await);
                     self.is_gone = true;
                 }
-                Some(Word::Ended(_) | Word::Refused(_)) => {}
+                Some(Word::Ended(_) | Word::Refused(_) | Word::Expired) => {}
                 None => {
                     // Killed by somebody, or it had nothing to keep.
                     drop(self.keeper.end().await);
@@ -136,6 +147,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        self.renewal = None;
         // They end with the last that could write, whoever waits for that.
         self.copies.detach_all();
         if self.is_gone {
@@ -154,7 +166,7 @@ impl Drop for Process {
     }
 }
 
-fn command(settings: &Settings, line: std::os::fd::OwnedFd) -> Command {
+fn command(settings: &Settings, cx: &ChildContext<Memory>, line: std::os::fd::OwnedFd) -> Command {
     // This very program, also where its file was replaced meanwhile.
     let mut command = Command::new("/proc/self/exe");
     command
@@ -163,6 +175,6 @@ fn command(settings: &Settings, line: std::os::fd::OwnedFd) -> Command {
         .stdin(Stdio::from(line))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    set_environment(&mut command, settings);
+    set_environment(&mut command, settings, cx.token());
     command
 }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Process, REST_WITHIN, Settings,
+    Process, REST_WITHIN, Settings, finish_expired, has_expired,
     rounds::{Memory, Next, Round},
     scribe::Scribe,
     timetable::Timetable,
@@ -125,6 +125,8 @@ enum End {
     Over(String),
     /// The child is to stop: its successor learns that the round was cut off.
     Stopped,
+    /// The shim is stopping the program at its deadline. The run counts as interrupted, whatever its exit status.
+    Expired(Box<Process>),
 }
 
 /// One child on a schedule.
@@ -218,11 +220,17 @@ impl Keeper<'_> {
         let due_at = pogo_http::words::rfc3339(due);
         let mut settings = self.settings.clone();
         settings.env.insert(DUE.to_owned(), due_at.clone());
-        let end = match Process::start(&scribe, &settings).await {
+        let end = match Process::start(&scribe, &settings, &self.cx).await {
             Ok(process) => self.watch(process, memory, table, (began.max(due), limit)).await,
             Err(error) => End::Over(format!("cannot start: {error}")),
         };
-        let End::Over(outcome) = end else { return Ok(true) };
+        let outcome = match end {
+            End::Over(outcome) => outcome,
+            End::Stopped => return Ok(true),
+            End::Expired(process) => {
+                return finish_expired(*process, &scribe, &self.cx).await.map(|()| true);
+            }
+        };
         let is_well = outcome == OK;
         self.punctuality.count(|it| *(if is_well { &mut it.ok } else { &mut it.failed }) += 1);
         let took = since.elapsed();
@@ -269,6 +277,9 @@ impl Keeper<'_> {
                 // One that has ended by itself was not cut off.
                 biased;
                 exit = process.exit() => {
+                    if has_expired(&exit) {
+                        return End::Expired(Box::new(process));
+                    }
                     process.terminate();
                     drop(timeout(REST_WITHIN, process.gone()).await);
                     return End::Over(exit.map_or_else(|error| error.to_string(), |()| OK.to_owned()));

@@ -3,9 +3,14 @@
 //! Their line is a socket with one end at each. When the agent's end closes, whether it was killed or
 //! has no more patience, the keeper kills what is left.
 
-use std::io::{self, Read};
+use std::{
+    io::{self, Read},
+    os::fd::AsFd,
+};
 
 use serde::{Deserialize, Serialize};
+
+use super::watchdog::Deadline;
 
 /// What to run; the first that a keeper is told.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,10 +25,24 @@ pub(super) struct Order {
     pub(super) user: Option<String>,
     /// How many files it may open, where the agent itself may open more than it was given.
     pub(super) open_files: Option<u64>,
+    /// Initial deadline of a strict or quorum program.
+    pub(super) deadline: Option<Deadline>,
 }
 
-/// After the order: ask what runs to end.
-pub(super) const TERMINATE: u8 = b't';
+/// A message from the agent to a running shim, sent as one line of JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Control {
+    /// Send SIGTERM to the program and its descendants.
+    Terminate,
+    /// The lease or quorum was renewed.
+    Renew(Deadline),
+}
+
+impl Control {
+    pub(super) fn send(self, socket: impl AsFd) {
+        send_line(&self, socket);
+    }
+}
 
 /// What a keeper tells, a line each.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +51,8 @@ pub(super) enum Word {
     Refused(String),
     /// The program itself has ended, with this status as the system writes it.
     Ended(i32),
+    /// The deadline has passed, and the shim is stopping the program.
+    Expired,
     /// Nothing of it is left.
     Gone,
 }
@@ -55,11 +76,19 @@ impl Order {
 }
 
 impl Word {
-    /// As it is sent.
-    pub(super) fn to_line(&self) -> io::Result<Vec<u8>> {
-        let mut line = serde_json::to_vec(self)?;
+    pub(super) fn send(&self, socket: impl AsFd) {
+        send_line(self, socket);
+    }
+}
+
+/// Writes a short message with one system call, so that concurrent messages do not interleave.
+///
+/// Errors are ignored: they mean that the receiver has exited or has long stopped reading. The write bypasses tokio,
+/// which refuses to write until it has polled the socket; a short-lived program can exit before that.
+fn send_line(message: &impl Serialize, socket: impl AsFd) {
+    if let Ok(mut line) = serde_json::to_vec(message) {
         line.push(b'\n');
-        Ok(line)
+        let _written = rustix::io::write(socket, &line);
     }
 }
 
@@ -76,11 +105,12 @@ mod tests {
             dir: None,
             user: Some("nobody".to_owned()),
             open_files: None,
+            deadline: None,
         };
         let mut sent = order.to_bytes().unwrap();
-        sent.push(TERMINATE);
+        sent.push(b'x');
         let mut line = sent.as_slice();
         assert_eq!(Order::read(&mut line).unwrap(), order);
-        assert_eq!(line, [TERMINATE]);
+        assert_eq!(line, b"x");
     }
 }

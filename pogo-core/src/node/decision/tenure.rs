@@ -163,7 +163,38 @@ pub fn lease_margin(ttl: Duration) -> Duration {
     if planted("fence margin zero") { Duration::ZERO } else { (ttl / 10).max(LEAST_MARGIN) }
 }
 
+/// Sorts answered probes by the time they were sent, newest first.
+fn newest_first(answered: Vec<(BootId, Timestamp)>) -> Vec<(Timestamp, BootId)> {
+    let mut answered: Vec<_> = answered.into_iter().map(|(boot, sent)| (sent, boot)).collect();
+    answered.sort_unstable_by_key(|(sent, boot)| (Reverse(*sent), *boot));
+    answered
+}
+
 impl Node {
+    /// Returns when a run of `spec` must begin to stop unless `contact` is renewed, and its grace period from then on.
+    /// Returns `None` if the run has no deadline. Without `contact`, uses the values that were read last.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn stop_deadline(
+        &self,
+        spec: &ChildSpec,
+        contact: Option<Contact>,
+    ) -> Option<(Timestamp, Duration)> {
+        let bond = self.bond_of(spec)?;
+        let current = contact.map(|contact| Tenure {
+            lease: contact.lease,
+            answered: newest_first(contact.answered),
+            ttl: self.tenure.ttl,
+            window: self.tenure.window,
+            ..Tenure::default()
+        });
+        let until = current.as_ref().unwrap_or(&self.tenure).until(bond, &self.members);
+        let grace = match bond {
+            Bond::Lease { budget } => budget.saturating_sub(KILL),
+            Bond::Quorum { .. } => grace(spec.shutdown),
+        };
+        (until != Timestamp::MAX).then_some((until, grace))
+    }
+
     pub(in crate::node) fn exclusivity_of(&self, spec: &ChildSpec) -> Exclusivity {
         spec.exclusivity.unwrap_or(self.config.exclusivity)
     }
@@ -266,10 +297,7 @@ impl Node {
             self.doubt_claims();
         }
         self.tenure.read_at = Some(self.now.mono);
-        let mut answered: Vec<_> =
-            contact.answered.into_iter().map(|(boot, sent)| (sent, boot)).collect();
-        answered.sort_unstable_by_key(|(sent, boot)| (Reverse(*sent), *boot));
-        self.tenure.answered = answered;
+        self.tenure.answered = newest_first(contact.answered);
         self.judge_tenure();
     }
 

@@ -1,0 +1,36 @@
+//! The lease or quorum deadline of a run, for children whose work happens outside this process.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::sync::mpsc::WeakUnboundedSender;
+
+use super::{deadline::KILL, driver::Command, error::Stopped, run::Run, supervisor::ask};
+
+/// The time left for a strict or quorum child if its member's lease or quorum is not renewed again.
+///
+/// Returned by [`ChildContext::stop_deadline`](super::ChildContext::stop_deadline). Add the durations to a clock
+/// reading taken *before* that call, so that a delay cannot extend them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StopDeadline {
+    /// Time until the child must begin its graceful shutdown.
+    pub stop_in: Duration,
+    /// Time until the child must be killed, because another member may start it soon afterwards.
+    pub kill_in: Duration,
+}
+
+impl StopDeadline {
+    /// Queries the driver for the current deadline of `run`.
+    pub(super) async fn of(run: &Run) -> Result<Option<Self>, Stopped> {
+        let commands = run.commands.as_ref().and_then(WeakUnboundedSender::upgrade);
+        let spec = Arc::clone(&run.start.spec);
+        let response = ask(&commands.ok_or(Stopped)?, |reply| Command::StopDeadline(spec, reply));
+        let Some(Self { stop_in, kill_in }) = response.await? else { return Ok(None) };
+        // The driver may have rejoined. A strict run is bound to the lease of the session that it started in.
+        let limit = run
+            .fence
+            .as_ref()
+            .map_or(Duration::MAX, |fence| fence.valid_for().saturating_sub(KILL));
+        Ok(Some(Self { stop_in: stop_in.min(limit), kill_in: kill_in.min(limit) }))
+    }
+}
