@@ -1,5 +1,5 @@
-# The program and nothing else: it is linked statically and needs no shell, no library, no root. scripts/image.sh
-# builds it and this image.
+# Contains only the static binary, which needs no shell, libraries or root.
+# Build the binary and this image with scripts/image.sh.
 FROM scratch
 COPY pogo /pogo
 USER 65534:65534

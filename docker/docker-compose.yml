@@ -1,21 +1,21 @@
-# Three agents on a network of their own. Before the first `docker-compose up -d`: docker/prepare.sh, which builds the
-# image and makes the key of the cluster, the token of its HTTP interface, and a folder for each agent: what was asked
-# for outlives a stop of all three.
+# Three agents on a private network. Run docker/prepare.sh before the first `docker-compose up -d`. It builds the
+# image and creates the cluster key, the HTTP token and a data directory for each agent, so that child specs
+# survive a stop of all three.
 x-agent: &agent
   image: ${POGO_IMAGE:-pogo:local}
   environment:
-    # 'local' notices within a second that a member does not answer; 'lan' is more patient.
+    # The preset 'local' detects a silent member within 1 s; 'lan' allows 5 s.
     POGO_BACKEND: gossip://0.0.0.0:7946?seeds=pogo-1:7946,pogo-2:7946,pogo-3:7946&key=/run/pogo.key&data=/data&preset=local
     POGO_HTTP: 0.0.0.0:7900
     POGO_HTTP_TOKEN: ${POGO_HTTP_TOKEN:?run docker/prepare.sh first}
   networks: [pogo]
-  # Whom the key belongs to; no right of root is left to it.
+  # Run as the owner of the key file, without capabilities.
   user: ${POGO_USER:?run docker/prepare.sh first}
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   read_only: true
   restart: unless-stopped
-  # SIGTERM lets the children move away first.
+  # Allow time for the drain that SIGTERM starts.
   stop_grace_period: 15s
   healthcheck:
     test: [CMD, /pogo, members, --json, --http, "127.0.0.1:7900"]

@@ -1,26 +1,26 @@
-# Any number of agents as replicas of one service; its name is the only seed that they need. After docker/prepare.sh:
+# Runs any number of agents as replicas, with the service name as their seed. Run docker/prepare.sh, then:
 #
 #     docker-compose --file scale.yml up -d --scale pogo=5
 services:
   pogo:
     image: ${POGO_IMAGE:-pogo:local}
     environment:
-      # Members are named as their containers are.
+      # Each member is named after its container's host name.
       POGO_BACKEND: gossip://0.0.0.0:7946?seeds=pogo&key=/run/pogo.key&preset=local
       POGO_HTTP: 0.0.0.0:7900
       POGO_HTTP_TOKEN: ${POGO_HTTP_TOKEN:?run docker/prepare.sh first}
     volumes:
       - ${POGO_KEY:-./pogo.key}:/run/pogo.key:ro
     networks: [pogo]
-    # Each gets a port of its own: docker-compose --file scale.yml port --index=2 pogo 7900
+    # Each replica gets a random host port. To find it: docker-compose --file scale.yml port --index=2 pogo 7900
     ports: ["127.0.0.1::7900"]
-    # Whom the key belongs to; no right of root is left to it.
+    # Run as the owner of the key file, without capabilities.
     user: ${POGO_USER:?run docker/prepare.sh first}
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     read_only: true
     restart: unless-stopped
-    # SIGTERM lets the children move away first.
+    # Allow time for the drain that SIGTERM starts.
     stop_grace_period: 15s
     healthcheck:
       test: [CMD, /pogo, members, --json, --http, "127.0.0.1:7900"]

@@ -1,4 +1,4 @@
-//! Counters that are asked from anywhere: whichever member runs one, every member counts with it.
+//! A counter that runs on one member and is incremented by all of them. Run these in two terminals:
 //!
 //! ```text
 //! cargo run -p pogo-examples --example counter -- one
@@ -42,7 +42,7 @@ impl Callable for Counter {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let name = std::env::args().nth(1).unwrap_or_else(|| "one".to_owned());
-    // Each looks for the other, so that either may be the first, also after a restart.
+    // Both addresses are seeds, so either member can start or restart first.
     let port = if name == "one" { 7946 } else { 7947 };
     let backend = format!("gossip://127.0.0.1:{port}?seeds=127.0.0.1:7946,127.0.0.1:7947");
     let member = Supervisor::builder("counters").backend(backend).name(name).kind(Counter);

@@ -24,13 +24,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .start()
         .await?;
 
-    // What a child is told travels as JSON, so that any member can start it.
+    // Arguments are stored as JSON, so any member can start the child.
     let world = "greeter/world".parse()?;
     let spec =
         ChildSpec::of_kind("greeter/world".parse()?, "greeter".parse()?, Args::new("world")?);
     supervisor.start_child(spec).await?;
 
-    // Accepted means that the cluster has it; a moment later it runs.
+    // `start_child` returns once the spec is stored. The child starts shortly afterwards.
     let child = supervisor.wait_running(&world, Duration::from_secs(5)).await?;
     println!("{} is {:?} on {:?}", child.id, child.status, child.member);
 

@@ -1,7 +1,7 @@
-//! What Pogo is for: every member is asked for the same monitors, and of each one runs.
+//! Every member requests the same service monitors, and each monitor runs exactly once.
 //!
-//! Three supervisors share this process here, as on three hosts. What they know of each other comes
-//! by the URL that is given, one for all or one for each, and by nothing else:
+//! Three supervisors in this process represent three hosts and communicate only through the backend.
+//! Pass one backend URL for all of them, or one each:
 //!
 //! ```console
 //! $ cargo run -p pogo-examples --example service_monitor
@@ -25,33 +25,33 @@ use tokio::{
     time::{Interval, interval, timeout},
 };
 
-const WITHIN: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const MEMBERS: [&str; 3] = ["ash", "birch", "cedar"];
 const SERVICES: [&str; 6] =
     ["127.0.0.1", "127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.5", "127.0.0.6"];
 
-/// What a monitor needs on every member: here the port to knock at, and for how long.
+/// Settings shared by all monitors on a member: the port to probe and the connect timeout.
 struct ServiceMonitor {
     port: u16,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Child for ServiceMonitor {
     const KIND: &'static str = "service_monitor";
     type Args = IpAddr;
-    /// How often it has probed: handed over when the monitor moves to another member.
+    /// Number of probes so far, handed over when the monitor moves.
     type State = u64;
 
-    #[expect(clippy::renamed_function_params, reason = "says what it is")]
+    #[expect(clippy::renamed_function_params, reason = "the name describes the argument")]
     async fn run(&self, ip: IpAddr, cx: ChildContext<u64>) -> Exit {
         let mut probes = cx.inherited()?.unwrap_or(0);
         let mut tick = interval(Duration::from_millis(200));
-        let word = if self.is_up(ip, &mut tick).await { "up" } else { "down" };
-        println!("  {ip} is {word}, says {}", cx.member());
+        let status = if self.is_up(ip, &mut tick).await { "up" } else { "down" };
+        println!("  {ip} is {status}, says {}", cx.member());
         cx.ready();
         loop {
             tokio::select! {
-                // The outcome is data about the service, not a failure of the monitor.
+                // A failed probe does not fail the monitor.
                 _ = self.is_up(ip, &mut tick) => probes += 1,
                 _ = cx.stopping() => return Ok(cx.hand_over(&probes)?),
             }
@@ -60,11 +60,11 @@ impl Child for ServiceMonitor {
 }
 
 impl ServiceMonitor {
-    /// Knocks once, when it is time to.
+    /// Waits for the next tick and returns whether a TCP connection to `ip` succeeds.
     async fn is_up(&self, ip: IpAddr, tick: &mut Interval) -> bool {
         tick.tick().await;
-        let knock = TcpStream::connect(SocketAddr::new(ip, self.port));
-        matches!(timeout(self.patience, knock).await, Ok(Ok(_)))
+        let connect = TcpStream::connect(SocketAddr::new(ip, self.port));
+        matches!(timeout(self.timeout, connect).await, Ok(Ok(_)))
     }
 }
 
@@ -80,7 +80,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let member = Supervisor::builder("monitors")
             .backend(url)
             .name(*name)
-            .kind(ServiceMonitor { port, patience: Duration::from_secs(1) })
+            .kind(ServiceMonitor { port, timeout: Duration::from_secs(1) })
             .start()
             .await?;
         members.push(member);
@@ -89,7 +89,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         member.ready().await?;
     }
 
-    let ids = ask_everywhere(&members).await?;
+    let ids = start_on_all_members(&members).await?;
     list(&members, &ids).await?;
     terminate_from_elsewhere(&members, &ids).await?;
 
@@ -97,19 +97,19 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Asks each member for each monitor at the same time, as every host of a deployment would.
-async fn ask_everywhere(members: &[Supervisor]) -> Result<Vec<ChildId>, Box<dyn Error>> {
-    println!("every member is asked for every monitor:");
+/// Requests each monitor on all members concurrently, as the hosts of a deployment would.
+async fn start_on_all_members(members: &[Supervisor]) -> Result<Vec<ChildId>, Box<dyn Error>> {
+    println!("every member requests every monitor:");
     let mut ids = Vec::new();
     for ip in SERVICES {
         let spec = ChildSpec::new::<ServiceMonitor>(ip, &ip.parse()?)?;
-        // Accepted, by one or by several at once, or there already: never a second instance.
+        // Starting is idempotent, so concurrent requests create only one instance.
         try_join_all(members.iter().map(|member| member.start_child(spec.clone()))).await?;
         ids.push(spec.id);
     }
     for member in members {
         for id in &ids {
-            member.wait_running(id, WITHIN).await?;
+            member.wait_running(id, TIMEOUT).await?;
         }
     }
     Ok(ids)
@@ -137,7 +137,7 @@ async fn terminate_from_elsewhere(
     let [id, ..] = ids else { return Err("there are no monitors".into()) };
     for (name, member) in MEMBERS.iter().zip(members) {
         let child = member.lookup(id).await?.ok_or("the monitor is not listed")?;
-        let holder = child.member.ok_or("nobody runs the monitor")?;
+        let holder = child.member.ok_or("the monitor is not running")?;
         if holder.as_str() != *name {
             println!("  {id} runs on {holder}; {name} terminates it");
             member.terminate_child(id).await?;
@@ -145,8 +145,8 @@ async fn terminate_from_elsewhere(
         }
     }
     for member in members {
-        member.wait_gone(id, WITHIN).await?;
-        check(member.count_children().await? == ids.len() - 1, "another monitor went with it")?;
+        member.wait_gone(id, TIMEOUT).await?;
+        check(member.count_children().await? == ids.len() - 1, "another monitor was removed too")?;
     }
     println!("  gone on all of them");
     Ok(())

@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus: one job for each cluster. Every agent sees the whole cluster, so any one can tell.
+# Prometheus alerting rules. Use one scrape job per cluster. Every agent reports on the whole cluster.
 groups:
   - name: pogo
     rules:
@@ -7,20 +7,20 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No agent of Pogo answers Prometheus
+          summary: Prometheus cannot scrape any Pogo agent
           description: >-
-            Start the agents; with a folder for `data` they know what ran. Where they run, see whether Prometheus
-            reaches their HTTP interface, and has the right token.
+            If the agents are stopped, start them; with `data=DIR` they restore their children. Otherwise check
+            that Prometheus can reach their HTTP address and has the right token.
 
       - alert: PogoMemberMissing
         expr: max by (job) (pogo_members_missing) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} members of {{ $labels.job }} failed and are not back"
+          summary: "{{ $value }} members of {{ $labels.job }} failed and have not rejoined"
           description: >-
-            Their children run elsewhere. `pogo members` shows who is left: start the others again. One that shall not
-            return is forgotten after an hour.
+            Their children fail over to other members. Find the failed members with `pogo members` and restart them.
+            A member that does not rejoin stops counting as missing after one hour.
 
       - alert: PogoClusterDivided
         expr: >-
@@ -29,20 +29,20 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The members of {{ $labels.job }} do not see the same cluster
+          summary: Possible network partition in {{ $labels.job }}
           description: >-
-            Children may run once on each side. Compare `pogo members` of several agents, and see to the network between
-            those that miss each other; with gossip, UDP and TCP of its port in both directions.
+            Members disagree on the cluster size, so children may run twice. Compare `pogo members` on several agents
+            and check the network between them. Gossip needs UDP and TCP in both directions.
 
       - alert: PogoBackendUnhealthy
         expr: pogo_backend_healthy == 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: The backend of {{ $labels.instance }} does not work
+          summary: The backend of {{ $labels.instance }} is degraded
           description: >-
-            The agent's log says why. With etcd or Redis see whether the store runs and can be reached; with gossip,
-            whether the disk of `data` is full or fails.
+            See the agent's log for the cause. With etcd or Redis, check that the store is running and reachable.
+            With gossip, check whether the disk of the data directory is full or failing.
 
       - alert: PogoChildrenNotRunning
         expr: max by (job, status) (pogo_children{status=~"pending|quarantined|stuck"}) > 0
@@ -51,8 +51,8 @@ groups:
         annotations:
           summary: "{{ $value }} children of {{ $labels.job }} are {{ $labels.status }}"
           description: >-
-            `pogo children` lists them, and `pogo explain ID` says why: no member offers what they need, they fail again
-            and again, or they do not stop. `pogo restart ID` ends a quarantine.
+            List them with `pogo children` and run `pogo explain ID`. They may have no eligible member, keep failing,
+            or be unable to stop. `pogo restart ID` ends a quarantine.
 
       - alert: PogoServiceDown
         expr: max by (job, child, service) (pogo_service_up) == 0
@@ -61,11 +61,11 @@ groups:
         annotations:
           summary: "{{ $labels.service }} is down"
           description: >-
-            Its monitor {{ $labels.child }} gets no good answer; `pogo children` says what it found. See to the service.
+            Probes by {{ $labels.child }} are failing. See `pogo children` for the error, then check the service.
 
       - alert: PogoScheduleFailed
         expr: sum by (job, instance) (increase(pogo_schedule_runs_total{outcome="failed"}[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "Scheduled runs on {{ $labels.instance }} failed within the last hour"
-          description: "`pogo children --kind command` shows how each went last, `pogo logs ID` what it wrote."
+          description: "See `pogo children --kind command` for the last results and `pogo logs ID` for the output."

@@ -13,7 +13,7 @@ program=${1:-}
 if [[ -z $program ]]; then program=$(cd "$source" && realpath "$(scripts/program.sh)"); fi
 out=${2:-.}
 if [[ ! -x $program || -d $program ]]; then
-    echo "$program is no program" >&2
+    echo "$program is not an executable file" >&2
     exit 2
 fi
 program=$(realpath "$program")
@@ -80,8 +80,8 @@ Section: admin
 Priority: optional
 Description: distributed supervisor
  Keeps a set of uniquely named children alive across the members of a cluster:
- monitors of services, and programs. Where one fails it is restarted; when
- members come and go it moves.
+ programs and service monitors. Children restart if they fail, and move when
+ members join or leave.
 TEXT
 
 cat >"$root/DEBIAN/postinst" <<'TEXT'

@@ -1,5 +1,5 @@
-# Three agents that find each other by gossip. scripts/image.sh builds the image, pogo:local; put it where the cluster
-# finds it. Before the first `kubectl apply --filename kubernetes.yaml`, the cluster's key and the token for HTTP:
+# Three agents over gossip. Build the image pogo:local with scripts/image.sh and make it available to your nodes.
+# Before the first `kubectl apply --filename kubernetes.yaml`, create the cluster key and the HTTP token:
 #
 #     docker run --rm pogo:local keygen >pogo.key
 #     kubectl create secret generic pogo --from-file=key=pogo.key --from-literal=token="$(openssl rand -hex 24)"
@@ -13,7 +13,7 @@ metadata:
 data:
   pogo.toml: |
     [membership]
-    # The service's name stands for all pods.
+    # The headless Service name resolves to all pods.
     backend = "gossip://0.0.0.0:7946?seeds=pogo&key=/run/pogo/key&data=/data"
 
     [agent]
@@ -26,7 +26,7 @@ metadata:
   labels: {app.kubernetes.io/name: pogo}
 spec:
   clusterIP: None
-  # Members find each other before they are ready.
+  # Pods must discover each other before they can become ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: pogo}
   ports:
@@ -52,7 +52,7 @@ metadata:
 spec:
   serviceName: pogo
   replicas: 3
-  # All begin at once, also after an outage of all; updates still go one by one.
+  # Start all pods together, including after a full outage. Updates still roll one pod at a time.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: pogo}
@@ -60,10 +60,10 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: pogo}
     spec:
-      # SIGTERM lets children move away first, for 10 s.
+      # SIGTERM starts a drain of up to 10 s.
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
-      # Variables of services begin with POGO_, too.
+      # Service link variables would share the POGO_ prefix with the agent's settings.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
@@ -99,7 +99,7 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
             timeoutSeconds: 2
-          # Enough for some thousand children; those that are programs need theirs on top.
+          # Enough for a few thousand children. Add the resources that your programs need.
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 512Mi}

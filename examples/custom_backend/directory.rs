@@ -1,8 +1,8 @@
-//! Membership by a directory: a file for each member, kept young, and a file for each record.
+//! A backend that stores one heartbeat file per member and one file per shared record.
 //!
-//! What a member reports stands in its own file, so that readers see its reports and views whole
-//! and in order (R6). Records are compared and written under a lock (R2). The files are small and
-//! local: reading them blocks for microseconds. A network file system would need threads for it.
+//! A member's owned records are all in its own file, so readers see updates atomically and in
+//! order. Shared records are compared and written under a lock. The I/O is blocking, which is
+//! acceptable for small local files; a network file system would need `spawn_blocking`.
 
 use std::{
     path::{Path, PathBuf},
@@ -28,30 +28,29 @@ use tokio::{
 
 use crate::{
     feed,
-    files::{ALIVE, Files, MemberFile, unavailable},
+    files::{Files, MEMBER_TTL, MemberFile, unavailable},
 };
 
-const BEAT: Duration = Duration::from_millis(100);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The largest value, in bytes.
-const MAX: usize = 2 * 1024 * 1024;
+/// Maximum size of a record value, in bytes.
+const MAX_VALUE_BYTES: usize = 2 * 1024 * 1024;
 
-/// The backend: where its files are.
+/// The backend, identified by its root directory.
 #[derive(Debug)]
 pub(crate) struct Directory(PathBuf);
 
-/// One member's stay. When the last part of the session is dropped so is this, the beat ends, and
-/// the others see the file grow old: a crash.
+/// One membership session. Dropping it stops the heartbeat, so other members see a crash.
 #[derive(Debug)]
-struct Stay {
+struct DirectorySession {
     files: Files,
-    mine: Mine,
-    _beat: JoinSet<()>,
+    own_file: OwnFile,
+    _heartbeat: JoinSet<()>,
 }
 
-/// A stay's own file, until the stay is over.
+/// The contents of this member's file, or `None` after the session has ended.
 #[derive(Debug, Clone)]
-pub(crate) struct Mine(Arc<Mutex<Option<MemberFile>>>);
+pub(crate) struct OwnFile(Arc<Mutex<Option<MemberFile>>>);
 
 impl Directory {
     pub(crate) fn new(path: &Path) -> Self {
@@ -66,8 +65,9 @@ impl Membership for Directory {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::least(ALIVE + feed::LOOK, 3 * feed::LOOK);
-        capabilities.max_value_bytes = MAX;
+        let mut capabilities =
+            Capabilities::least(MEMBER_TTL + feed::POLL_INTERVAL, 3 * feed::POLL_INTERVAL);
+        capabilities.max_value_bytes = MAX_VALUE_BYTES;
         capabilities.durability = Durability::Disk;
         capabilities.compare_and_set = Guarantee::Linearizable;
         capabilities
@@ -82,15 +82,22 @@ impl Membership for Directory {
         let me = MemberId { name, incarnation, boot: join.boot };
         let metadata = Arc::new(join.metadata);
         let info = MemberInfo { id: me.clone(), status: MemberStatus::Joining, metadata };
-        let stay = Stay::begin(&files, MemberFile { info, owned: [].into(), left: false })?;
+        let session =
+            DirectorySession::begin(&files, MemberFile { info, owned: [].into(), left: false })?;
         drop(lock);
-        let stay = Arc::new(stay);
-        let events = Box::pin(feed::watch(files, me.clone(), stay.mine.clone()));
-        Ok(Session { me, presence: Arc::<Stay>::clone(&stay), records: stay, claims: None, events })
+        let session = Arc::new(session);
+        let events = Box::pin(feed::watch(files, me.clone(), session.own_file.clone()));
+        Ok(Session {
+            me,
+            presence: Arc::<DirectorySession>::clone(&session),
+            records: session,
+            claims: None,
+            events,
+        })
     }
 }
 
-/// The name asked for, with the lowest free suffix where that is wanted (R13).
+/// Returns the requested member name, adding the lowest free suffix if the join allows that.
 fn choose(files: &Files, join: &Join) -> Result<MemberName, MembershipError> {
     let members = files.members().map_err(unavailable)?;
     let is_taken = |name: &MemberName| {
@@ -100,56 +107,57 @@ fn choose(files: &Files, join: &Join) -> Result<MemberName, MembershipError> {
     join.name.choose(is_taken)
 }
 
-impl Stay {
+impl DirectorySession {
     fn begin(files: &Files, file: MemberFile) -> Result<Self, MembershipError> {
         files.write_member(&file).map_err(unavailable)?;
-        let mine = Mine(Arc::new(Mutex::new(Some(file))));
-        let mut beat = JoinSet::new();
-        beat.spawn({
-            let (files, mine) = (files.clone(), mine.clone());
+        let own_file = OwnFile(Arc::new(Mutex::new(Some(file))));
+        let mut heartbeat = JoinSet::new();
+        heartbeat.spawn({
+            let (files, own_file) = (files.clone(), own_file.clone());
             async move {
                 loop {
-                    sleep(BEAT).await;
-                    if let Some(file) = &*mine.lock() {
-                        // A beat that fails makes the file older, which is what the others go by.
+                    sleep(HEARTBEAT_INTERVAL).await;
+                    if let Some(file) = &*own_file.lock() {
+                        // If writes keep failing, the file expires and this member is declared
+                        // failed.
                         drop(files.write_member(file));
                     }
                 }
             }
         });
-        Ok(Self { files: files.clone(), mine, _beat: beat })
+        Ok(Self { files: files.clone(), own_file, _heartbeat: heartbeat })
     }
 
     async fn change(
         &self,
         change: impl FnOnce(&mut MemberFile) + Send,
     ) -> Result<(), MembershipError> {
-        // Who changes it again and again lets others on this thread have their turn, the beat too.
+        // Yield so that a burst of updates cannot starve the heartbeat task.
         yield_now().await;
-        let mut mine = self.mine.lock();
-        let file = mine.as_mut().ok_or(MembershipError::SessionEnded)?;
+        let mut own_file = self.own_file.lock();
+        let file = own_file.as_mut().ok_or(MembershipError::SessionEnded)?;
         change(file);
         self.files.write_member(file).map_err(unavailable)
     }
 }
 
-impl Mine {
+impl OwnFile {
     fn lock(&self) -> MutexGuard<'_, Option<MemberFile>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nothing is written any more, and the file grows old.
+    /// Ends the session. The file is no longer written and will expire.
     pub(crate) fn end(&self) {
         *self.lock() = None;
     }
 
-    fn is_over(&self) -> bool {
+    fn has_ended(&self) -> bool {
         self.lock().is_none()
     }
 }
 
 #[async_trait]
-impl Presence for Stay {
+impl Presence for DirectorySession {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
         self.change(|file| file.info.status = status).await
     }
@@ -185,18 +193,18 @@ impl Presence for Stay {
 
     async fn leave(&self) -> Result<(), MembershipError> {
         self.change(|file| file.left = true).await?;
-        // The beat stops here, and the file with its last word grows old.
-        self.mine.end();
+        // Stop the heartbeat. The file shows the departure until it expires.
+        self.own_file.end();
         Ok(())
     }
 }
 
 #[async_trait]
-impl SharedRecords for Stay {
+impl SharedRecords for DirectorySession {
     async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError> {
         check_sizes(batch.iter().map(|put| &put.record.value))?;
         let _lock = self.files.lock().await?;
-        if self.mine.is_over() {
+        if self.own_file.has_ended() {
             return Err(MembershipError::SessionEnded);
         }
         batch.iter().map(|put| put_one(&self.files, put)).collect()
@@ -216,8 +224,12 @@ fn put_one(files: &Files, put: &Put) -> Result<PutOutcome, MembershipError> {
     Ok(PutOutcome::Applied)
 }
 
-/// A batch is refused whole.
+/// Rejects the whole batch if any value is too large.
 fn check_sizes<'a>(values: impl Iterator<Item = &'a Option<Bytes>>) -> Result<(), MembershipError> {
     let longest = values.flatten().map(Bytes::len).max().unwrap_or_default();
-    if longest > MAX { Err(MembershipError::TooLarge { len: longest, max: MAX }) } else { Ok(()) }
+    if longest > MAX_VALUE_BYTES {
+        Err(MembershipError::TooLarge { len: longest, max: MAX_VALUE_BYTES })
+    } else {
+        Ok(())
+    }
 }

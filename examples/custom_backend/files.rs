@@ -1,4 +1,4 @@
-//! The files: whole or not at all, and one writer at a time.
+//! File storage with atomic writes and a lock for writers.
 
 use std::{
     collections::BTreeMap,
@@ -18,20 +18,20 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::sleep;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// A member is alive while its file is younger than this: many beats, for a machine may be busy.
-pub(crate) const ALIVE: Duration = Duration::from_secs(5);
+/// Age at which a member's file expires. It spans many heartbeats to tolerate a busy machine.
+pub(crate) const MEMBER_TTL: Duration = Duration::from_secs(5);
 
-/// What a member tells the others. Each stay has a file of its own, so that a former one which lives on
-/// overwrites nothing; of one name the latest counts.
+/// A member's published state. Each session has its own file, so an old session cannot overwrite a
+/// new one. The highest incarnation of a name wins.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MemberFile {
     pub(crate) info: MemberInfo,
     pub(crate) owned: BTreeMap<Key, Bytes>,
-    /// Its last word: it has gone on purpose.
+    /// Whether the member has left gracefully.
     pub(crate) left: bool,
 }
 
-/// The files of one scope.
+/// The directory that stores one scope's members and records.
 #[derive(Debug, Clone)]
 pub(crate) struct Files(PathBuf);
 
@@ -43,12 +43,12 @@ impl Files {
         Ok(Self(path))
     }
 
-    /// Members whose files are young, by name, those that left too.
+    /// Returns the unexpired member files by name, including those of members that have left.
     pub(crate) fn members(&self) -> io::Result<BTreeMap<MemberName, MemberFile>> {
-        self.latest(|path| age(path).is_some_and(|age| age < ALIVE))
+        self.latest(|path| age(path).is_some_and(|age| age < MEMBER_TTL))
     }
 
-    /// The order of the last start under a name, whether or not it lives.
+    /// Returns the highest incarnation recorded for `name`, even if that member is dead.
     pub(crate) fn last_incarnation(&self, name: &MemberName) -> io::Result<Option<Incarnation>> {
         let all = self.latest(|_| true)?;
         Ok(all.get(name).map(|file| file.info.id.incarnation))
@@ -87,7 +87,7 @@ impl Files {
         write(&self.path("records", key.as_str()), &(key, record))
     }
 
-    /// Waits for the lock. Members that wait do not ask in step.
+    /// Acquires the writer lock, retrying with jittered backoff.
     pub(crate) async fn lock(&self) -> Result<Lock, MembershipError> {
         let path = self.0.join("lock");
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
@@ -95,7 +95,7 @@ impl Files {
             match OpenOptions::new().write(true).create_new(true).open(&path) {
                 Ok(_) => return Ok(Lock(path)),
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                    // A process id is random enough to keep two processes apart.
+                    // The process id provides enough jitter to separate competing processes.
                     sleep(backoff.next_delay(u64::from(std::process::id()) << 16)).await;
                 }
                 Err(error) => return Err(unavailable(error)),
@@ -103,13 +103,13 @@ impl Files {
         }
     }
 
-    /// Ids may hold what a file name must not, and be longer.
+    /// Returns the path for `name`, which is hashed because it may not be a valid file name.
     fn path(&self, part: &str, name: &str) -> PathBuf {
         self.0.join(part).join(format!("{:032x}", xxh3_128(name.as_bytes())))
     }
 }
 
-/// Held while a record is compared and written.
+/// Guard for the writer lock. Dropping it removes the lock file.
 #[derive(Debug)]
 pub(crate) struct Lock(PathBuf);
 
@@ -119,13 +119,13 @@ impl Drop for Lock {
     }
 }
 
-/// Nothing was written.
+/// Wraps an I/O error as `Unavailable`, which means that the request was not applied.
 pub(crate) fn unavailable(error: impl std::fmt::Display) -> MembershipError {
     MembershipError::Unavailable { backend: "directory", reason: error.to_string() }
 }
 
 fn age(path: &Path) -> Option<Duration> {
-    // A file that is younger than now by another clock is young.
+    // A modification time in the future counts as age zero.
     Some(fs::metadata(path).ok()?.modified().ok()?.elapsed().unwrap_or_default())
 }
 
@@ -137,9 +137,9 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     }
 }
 
-fn read_all<T: DeserializeOwned>(folder: &Path) -> io::Result<Vec<(PathBuf, T)>> {
+fn read_all<T: DeserializeOwned>(directory: &Path) -> io::Result<Vec<(PathBuf, T)>> {
     let mut all = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if path.extension().is_none() {
             all.extend(read(&path)?.map(|content| (path, content)));
@@ -148,7 +148,7 @@ fn read_all<T: DeserializeOwned>(folder: &Path) -> io::Result<Vec<(PathBuf, T)>>
     Ok(all)
 }
 
-/// A reader sees the old file or the new one, never a part.
+/// Replaces the file atomically by writing a temporary file and renaming it.
 fn write<T: Serialize>(path: &Path, content: &T) -> io::Result<()> {
     let next = path.with_extension("next");
     fs::write(&next, serde_json::to_vec(content)?)?;

@@ -1,7 +1,7 @@
-//! A backend of one's own: members that share nothing but a directory.
+//! A custom backend whose members coordinate through a shared directory.
 //!
-//! `directory.rs` implements the one trait that a backend is; the supervisor above it is the same
-//! as ever. Members may be threads, as here, or processes on one machine.
+//! `directory.rs` implements the `Membership` trait. Members can be in one process, as here, or in
+//! several processes on one machine.
 //!
 //! ```console
 //! $ cargo run -p pogo-examples --example custom_backend
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use self::directory::Directory;
 
-const WITHIN: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 async fn member(name: &str, path: &Path) -> Result<Supervisor, Box<dyn Error>> {
     let supervisor = Supervisor::builder("example")
@@ -52,18 +52,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     for id in &ids {
         let (seen_left, seen_right) =
-            tokio::try_join!(left.wait_running(id, WITHIN), right.wait_running(id, WITHIN))?;
+            tokio::try_join!(left.wait_running(id, TIMEOUT), right.wait_running(id, TIMEOUT))?;
         if seen_left.member != seen_right.member {
-            return Err(format!("{id}: the members disagree on who runs it").into());
+            return Err(format!("{id}: the members disagree on where it runs").into());
         }
     }
 
-    println!("one leaves, and the other takes its children up");
+    println!("one member leaves, and the other takes over its children");
     left.shutdown().await;
     for id in &ids {
         let mut child = right.watch(id).await?;
         while !child.latest().is_some_and(|child| runs_on("right", &child)) {
-            if !timeout(WITHIN, child.changed()).await? {
+            if !timeout(TIMEOUT, child.changed()).await? {
                 return Err("the supervisor has stopped".into());
             }
         }

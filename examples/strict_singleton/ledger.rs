@@ -1,8 +1,7 @@
-//! What the one writer writes to: a table that refuses stale fencing tokens.
+//! A database table that rejects writes with a stale fencing token.
 //!
-//! A lease alone cannot promise that there is one writer: a process may stand still between its last
-//! look at the clock and its write. So the resource itself checks. One statement raises the highest
-//! token that was ever seen, unless it is above the writer's already, and the write happens in the
+//! A lease alone cannot guarantee a single writer, because a process can be paused between checking
+//! its lease and writing. Each write therefore checks and raises the highest known token in the
 //! same transaction.
 
 use std::{path::Path, time::Duration};
@@ -10,14 +9,14 @@ use std::{path::Path, time::Duration};
 use pogo::FencingToken;
 use rusqlite::{Connection, TransactionBehavior, params};
 
-/// The table.
+/// A connection to the ledger database.
 pub(crate) struct Ledger(Connection);
 
-/// What became of a write.
+/// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Written {
     Entry(i64),
-    /// A later owner has written already.
+    /// Rejected, because a writer with a higher token has already written.
     Stale,
 }
 
@@ -33,7 +32,7 @@ impl Ledger {
         Ok(Self(connection))
     }
 
-    /// Adds an entry, unless somebody with a higher token has written.
+    /// Appends an entry, unless the ledger has seen a higher token.
     pub(crate) fn write(&mut self, token: FencingToken, writer: &str) -> rusqlite::Result<Written> {
         let token = token.get().cast_signed();
         let change = self.0.transaction_with_behavior(TransactionBehavior::Immediate)?;
@@ -51,13 +50,13 @@ impl Ledger {
         Ok(Written::Entry(number))
     }
 
-    /// Whether somebody has written with this token.
+    /// Returns whether any entry was written with `token`.
     pub(crate) fn has_entry_of(&self, token: FencingToken) -> rusqlite::Result<bool> {
-        let look = "SELECT EXISTS (SELECT 1 FROM entries WHERE token = ?1)";
-        self.0.query_row(look, params![token.get().cast_signed()], |row| row.get(0))
+        let query = "SELECT EXISTS (SELECT 1 FROM entries WHERE token = ?1)";
+        self.0.query_row(query, params![token.get().cast_signed()], |row| row.get(0))
     }
 
-    /// Whether the tokens of the entries never went back.
+    /// Returns whether the entries' tokens never decrease.
     pub(crate) fn is_in_order(&self) -> rusqlite::Result<bool> {
         let back = "SELECT count(*) FROM entries a JOIN entries b ON b.number = a.number + 1 WHERE b.token < a.token";
         self.0.query_row(back, [], |row| row.get(0)).map(|count: i64| count == 0)

@@ -1,14 +1,14 @@
-//! A child of which there is at most one, and what it writes to holds it to that.
+//! A strict child whose database uses fencing tokens to enforce a single writer.
 //!
-//! Strict mode needs a backend with claims: etcd, or `memory://` for a look. Without arguments two
+//! Strict mode needs a backend with claims: etcd, or `memory://` for a trial. Without arguments, two
 //! members share this process, and the writer moves from one to the other:
 //!
 //! ```console
 //! $ cargo run -p pogo-examples --example strict_singleton
 //! ```
 //!
-//! Or one member for each process, as it would be deployed. Stop the one that writes (`kill -STOP`) for
-//! longer than its lease, and let it go on: its last write is refused.
+//! With arguments, each process runs one member. Pause the writer's process (`kill -STOP`) for
+//! longer than its lease, then resume it. The database rejects its next write.
 //!
 //! ```console
 //! $ cargo run -p pogo-examples --example strict_singleton -- 'etcd://127.0.0.1:2379/example?new=yes' ash ledger.db
@@ -37,7 +37,7 @@ use tokio::{
 
 use self::ledger::{Ledger, Written};
 
-const WITHIN: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Writes an entry every 20 ms.
@@ -51,9 +51,9 @@ impl Child for Writer {
     type State = ();
 
     async fn run(&self, (): (), cx: ChildContext<()>) -> Exit {
-        let token = cx.token().ok_or("a strict child has a token")?;
-        // A thread of its own, as a driver of some device may have: nothing ends it at a deadline, so
-        // the token is all that holds it back.
+        let token = cx.token().ok_or("the strict child has no fencing token")?;
+        // Pogo cannot abort a separate thread at the lease deadline, so only the token protects the
+        // database from its writes.
         let thread = Thread::spawn(self.database.clone(), cx.member().to_string(), token);
         cx.ready();
         let mut tick = interval(PAUSE);
@@ -72,41 +72,41 @@ impl Child for Writer {
     }
 }
 
-/// The thread that writes, until it is stopped or refused.
+/// A thread that writes until it is stopped or its token is rejected.
 struct Thread {
-    is_over: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     handle: JoinHandle<()>,
 }
 
 impl Thread {
     fn spawn(database: PathBuf, member: String, token: FencingToken) -> Self {
-        let is_over = Arc::<AtomicBool>::default();
-        let over = Arc::clone(&is_over);
+        let should_stop = Arc::<AtomicBool>::default();
+        let stop = Arc::clone(&should_stop);
         let handle = thread::spawn(move || {
-            if let Err(error) = write_until(&database, &member, token, &over) {
+            if let Err(error) = write_until(&database, &member, token, &stop) {
                 println!("{member} cannot write: {error}");
             }
         });
-        Self { is_over, handle }
+        Self { should_stop, handle }
     }
 
-    /// Returns when the last write is over: the next owner may begin then.
+    /// Stops the thread and waits for its last write, so that a successor can start safely.
     async fn stop(self) -> Exit {
-        self.is_over.store(true, Ordering::SeqCst);
+        self.should_stop.store(true, Ordering::SeqCst);
         let ended = spawn_blocking(|| self.handle.join()).await?;
         ended.map_err(|_panic| "the thread that writes panicked".into())
     }
 }
 
-/// Writes until it is over or refused.
+/// Writes entries until `should_stop` is set or the token is rejected.
 fn write_until(
     database: &Path,
     member: &str,
     token: FencingToken,
-    is_over: &AtomicBool,
+    should_stop: &AtomicBool,
 ) -> rusqlite::Result<()> {
     let mut ledger = Ledger::open(database)?;
-    while !is_over.load(Ordering::SeqCst) {
+    while !should_stop.load(Ordering::SeqCst) {
         match ledger.write(token, member)? {
             Written::Entry(number) => println!("{member} wrote entry {number} with token {token}"),
             Written::Stale => {
@@ -125,7 +125,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     match arguments.as_slice() {
         [] => both_in_one_process().await,
         [url, name, database] => one_member(url, name, Path::new(database)).await,
-        _ => Err("give a backend's URL, a name and the file of a database, or nothing".into()),
+        _ => Err("usage: strict_singleton [BACKEND_URL MEMBER_NAME DATABASE_FILE]".into()),
     }
 }
 
@@ -141,7 +141,7 @@ async fn member(url: &str, name: &str, database: &Path) -> Result<Supervisor, Bo
     Ok(member)
 }
 
-/// Takes part until it is told to stop.
+/// Runs one member until Ctrl-C.
 async fn one_member(url: &str, name: &str, database: &Path) -> Result<(), Box<dyn Error>> {
     let member = member(url, name, database).await?;
     println!("{name} takes part");
@@ -151,50 +151,50 @@ async fn one_member(url: &str, name: &str, database: &Path) -> Result<(), Box<dy
     Ok(())
 }
 
-/// Waits until somebody has written with this token.
-async fn has_written(database: &Path, token: FencingToken) -> Result<(), Box<dyn Error>> {
+/// Waits until the ledger has an entry written with `token`.
+async fn wait_for_entry(database: &Path, token: FencingToken) -> Result<(), Box<dyn Error>> {
     let ledger = Ledger::open(database)?;
     let mut tick = interval(PAUSE);
-    let looking = async {
+    let polling = async {
         while !ledger.has_entry_of(token)? {
             tick.tick().await;
         }
         Ok(())
     };
-    timeout(WITHIN, looking).await?
+    timeout(TIMEOUT, polling).await?
 }
 
 async fn both_in_one_process() -> Result<(), Box<dyn Error>> {
-    let folder = tempfile::tempdir()?;
-    let database = folder.path().join("ledger.db");
+    let directory = tempfile::tempdir()?;
+    let database = directory.path().join("ledger.db");
     let ash = member("memory://singleton", "ash", &database).await?;
     let birch = member("memory://singleton", "birch", &database).await?;
     ash.start_child(ChildSpec::new::<Writer>("one", &())?).await?;
     let id = ChildId::new("writer/one")?;
 
-    let first = birch.wait_running(&id, WITHIN).await?;
-    let token = first.token.ok_or("a strict child has a token")?;
-    let holder = first.member.ok_or("nobody runs it")?;
-    has_written(&database, token).await?;
+    let first = birch.wait_running(&id, TIMEOUT).await?;
+    let token = first.token.ok_or("the strict child has no fencing token")?;
+    let holder = first.member.ok_or("the writer is not running")?;
+    wait_for_entry(&database, token).await?;
     println!("{holder} holds token {token}, and leaves");
     let (leaver, stayer) = if holder.as_str() == "ash" { (&ash, &birch) } else { (&birch, &ash) };
     leaver.shutdown().await;
-    let second = stayer.wait_running(&id, WITHIN).await?;
-    let next = second.token.ok_or("a strict child has a token")?;
-    println!("{} holds token {next}", second.member.ok_or("nobody runs it")?);
+    let second = stayer.wait_running(&id, TIMEOUT).await?;
+    let next = second.token.ok_or("the strict child has no fencing token")?;
+    println!("{} holds token {next}", second.member.ok_or("the writer is not running")?);
     if next <= token {
-        return Err("the token has not grown".into());
+        return Err("the fencing token did not increase".into());
     }
 
     let mut ledger = Ledger::open(&database)?;
-    has_written(&database, next).await?;
+    wait_for_entry(&database, next).await?;
     if ledger.write(token, "a ghost")? != Written::Stale {
-        return Err("the ledger takes a stale token".into());
+        return Err("the ledger accepted a stale token".into());
     }
     println!("a write with the old token is refused");
     stayer.shutdown().await;
     if !ledger.is_in_order()? {
-        return Err("an entry with an older token stands after one with a newer".into());
+        return Err("an entry with an older token follows one with a newer token".into());
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! A strict child that forgets to give its token to what it writes to, the test that finds that, and the child that
-//! does it right.
+//! Uses the simulator to show that a strict child loses data unless it writes with its fencing
+//! token.
 //!
-//! The child is the only one that writes to a shelf, which stands for a database. What it has sent may be under way for
-//! long while its member stands still and another one has taken its place.
+//! The child increments a number in a fake database. A write can still be in flight after its
+//! member has been paused and a successor has taken over.
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -15,44 +15,44 @@ use pogo::{Child, ChildContext, ChildKinds, ChildSpec, Exclusivity, Exit, Fencin
 use pogo_sim::kit::{KitError, SimCluster};
 use tokio::time::sleep;
 
-/// A number, and the highest token that anybody has written it with.
+/// A fake database that stores one number and the highest fencing token seen.
 #[derive(Debug, Default)]
-struct Shelf {
+struct Database {
     number: u64,
     token: Option<FencingToken>,
-    /// How often the number went back: what was written since was lost.
+    /// Number of times that a stale write overwrote a newer value.
     losses: u64,
     writes: u64,
 }
 
-type Shared = Arc<Mutex<Shelf>>;
+type Shared = Arc<Mutex<Database>>;
 
-/// Puts a number there, some time from now. Whoever gives no token is not checked.
-fn put(shelf: &Shared, number: u64, token: Option<FencingToken>) {
-    let shelf = Arc::clone(shelf);
+/// Writes `number` after a simulated network delay. A write without a token bypasses fencing.
+fn put(database: &Shared, number: u64, token: Option<FencingToken>) {
+    let database = Arc::clone(database);
     let writes = {
-        let mut shelf = shelf.lock().expect("no panic under this lock");
-        shelf.writes += 1;
-        shelf.writes
+        let mut database = database.lock().expect("no panic under this lock");
+        database.writes += 1;
+        database.writes
     };
-    // Now and then the way there is slow.
-    let under_way = if writes.is_multiple_of(7) { 20_000 } else { 5 };
+    // Every seventh write is delayed for longer than a lease.
+    let delay_ms = if writes.is_multiple_of(7) { 20_000 } else { 5 };
     tokio::spawn(async move {
-        sleep(Duration::from_millis(under_way)).await;
-        let mut shelf = shelf.lock().expect("no panic under this lock");
-        if token.is_some() && token < shelf.token {
+        sleep(Duration::from_millis(delay_ms)).await;
+        let mut database = database.lock().expect("no panic under this lock");
+        if token.is_some() && token < database.token {
             return;
         }
-        shelf.token = shelf.token.max(token);
-        shelf.losses += u64::from(number < shelf.number);
-        shelf.number = number;
+        database.token = database.token.max(token);
+        database.losses += u64::from(number < database.number);
+        database.number = number;
     });
 }
 
-/// Counts on the shelf.
+/// A child that keeps incrementing the number in the database.
 struct Clerk {
-    shelf: Shared,
-    gives_token: bool,
+    database: Shared,
+    sends_token: bool,
 }
 
 impl Child for Clerk {
@@ -62,12 +62,12 @@ impl Child for Clerk {
 
     async fn run(&self, (): (), cx: ChildContext) -> Exit {
         cx.ready();
-        let token = cx.token().filter(|_| self.gives_token);
-        let mut seen = self.shelf.lock().expect("no panic under this lock").number;
+        let token = cx.token().filter(|_| self.sends_token);
+        let mut seen = self.database.lock().expect("no panic under this lock").number;
         loop {
-            put(&self.shelf, seen + 1, token);
-            // It goes on once that is there: only one write is under way, or so it seems.
-            while self.shelf.lock().expect("no panic under this lock").number <= seen {
+            put(&self.database, seen + 1, token);
+            // Wait for the write, so that this instance has only one in flight.
+            while self.database.lock().expect("no panic under this lock").number <= seen {
                 tokio::select! {
                     biased;
                     _ = cx.stopping() => return Ok(()),
@@ -79,12 +79,12 @@ impl Child for Clerk {
     }
 }
 
-/// How often a number was lost while members stood still, one after the other.
-fn losses(seed: u64, gives_token: bool) -> Result<u64, KitError> {
-    let shelf = Shared::default();
-    let given = Arc::clone(&shelf);
+/// Pauses the child's current holder three times and returns the number of lost updates.
+fn losses(seed: u64, sends_token: bool) -> Result<u64, KitError> {
+    let database = Shared::default();
+    let given = Arc::clone(&database);
     let kinds =
-        move || ChildKinds::default().kind(Clerk { shelf: Arc::clone(&given), gives_token });
+        move || ChildKinds::default().kind(Clerk { database: Arc::clone(&given), sends_token });
     let mut cluster = SimCluster::new(3, seed, kinds)?;
     let clerk = ChildSpec::new::<Clerk>(1, &())?.exclusivity(Exclusivity::Strict);
     cluster.start_child(clerk)?;
@@ -96,19 +96,19 @@ fn losses(seed: u64, gives_token: bool) -> Result<u64, KitError> {
         cluster.run_for(Duration::from_secs(30))?;
         cluster.settle()?;
     }
-    let losses = shelf.lock().expect("no panic under this lock").losses;
+    let losses = database.lock().expect("no panic under this lock").losses;
     Ok(losses)
 }
 
 #[test]
 fn child_that_writes_without_its_token_is_found_within_ten_seeds() {
-    let found = (0..10).find(|seed| losses(*seed, false).expect("no law is broken") > 0);
-    assert!(found.is_some(), "nobody has lost a number");
+    let found = (0..10).find(|seed| losses(*seed, false).expect("no invariant is violated") > 0);
+    assert!(found.is_some(), "no seed produced a lost update");
 }
 
 #[test]
 fn child_that_gives_its_token_loses_nothing_under_a_thousand_seeds() {
     for seed in 0..1000 {
-        assert_eq!(losses(seed, true).expect("no law is broken"), 0, "seed {seed}");
+        assert_eq!(losses(seed, true).expect("no invariant is violated"), 0, "seed {seed}");
     }
 }

@@ -1,4 +1,4 @@
-//! Every example runs to its end and finds what it says it shows.
+//! Runs the examples and checks their output.
 
 #![expect(clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -16,7 +16,7 @@ use std::{
     process::{Command, Output},
 };
 
-/// Where cargo has put the example: beside the folder of this test.
+/// Returns the path of an example's binary, relative to this test's binary.
 fn program(example: &str) -> PathBuf {
     let mut path = env::current_exe().expect("the test has a path");
     path.pop();
@@ -36,30 +36,30 @@ fn run(example: &str) -> String {
 
 #[test]
 fn hello_greets_and_says_goodbye() {
-    let said = run("hello");
-    assert!(said.contains("greeter/world: hello, world, from member here"), "{said}");
-    assert!(said.contains("greeter/world: goodbye, world (Terminated)"), "{said}");
+    let output = run("hello");
+    assert!(output.contains("greeter/world: hello, world, from member here"), "{output}");
+    assert!(output.contains("greeter/world: goodbye, world (Terminated)"), "{output}");
 }
 
 #[test]
 fn service_monitor_runs_each_monitor_once() {
-    let said = run("service_monitor");
-    assert!(said.contains("127.0.0.1 is up"), "{said}");
-    assert!(said.contains("of 6"), "{said}");
-    assert!(said.contains("gone on all of them"), "{said}");
+    let output = run("service_monitor");
+    assert!(output.contains("127.0.0.1 is up"), "{output}");
+    assert!(output.contains("of 6"), "{output}");
+    assert!(output.contains("gone on all of them"), "{output}");
 }
 
 #[test]
 fn custom_backend_keeps_children_when_a_member_leaves() {
-    let said = run("custom_backend");
-    let on = |member: &str| said.lines().filter(|line| line.ends_with(member)).count();
-    assert_eq!(on("runs on right"), 6, "at first or after the other has left: {said}");
-    assert!(on("runs on left") > 0, "{said}");
+    let output = run("custom_backend");
+    let on = |member: &str| output.lines().filter(|line| line.ends_with(member)).count();
+    assert_eq!(on("runs on right"), 6, "at first or after the other has left: {output}");
+    assert!(on("runs on left") > 0, "{output}");
 }
 
 #[test]
 fn strict_singleton_moves_and_its_old_token_is_refused() {
-    let said = run("strict_singleton");
-    assert!(said.contains("a write with the old token is refused"), "{said}");
-    assert!(said.contains("ash wrote entry") && said.contains("birch wrote entry"), "{said}");
+    let output = run("strict_singleton");
+    assert!(output.contains("a write with the old token is refused"), "{output}");
+    assert!(output.contains("ash wrote entry") && output.contains("birch wrote entry"), "{output}");
 }

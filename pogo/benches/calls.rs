@@ -1,13 +1,13 @@
-//! What a call costs: within a process, and to a child of another process on this machine.
+//! Measures call latency and throughput, within a process and between two local processes.
 //!
 //! ```text
 //! cargo bench -p pogo --bench calls
 //! ```
 //!
-//! `benches/genserver.exs` measures the same of `GenServer.call`. What no call over TCP can be faster than is said
-//! as well: as many bytes, sent to a task of the other process that sends them back.
+//! `benches/genserver.exs` measures the same for `GenServer.call`. A raw TCP echo of the same
+//! number of bytes provides a baseline.
 
-#![expect(clippy::print_stdout, reason = "it says what it measured")]
+#![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 
 use std::{
     io::{BufRead, BufReader},
@@ -22,17 +22,17 @@ use tokio::{
     task::JoinSet,
 };
 
-/// Calls of each kind.
+/// Number of calls per latency measurement.
 const CALLS: u32 = 100_000;
-/// Who calls at once where that is measured.
+/// Number of concurrent callers in the throughput measurement.
 const CALLERS: u32 = 64;
-/// How long members may take to find each other and their children.
-const SOON: Duration = Duration::from_secs(20);
+/// Timeout for a child to start.
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What the frames of a question and its answer have together, halved.
-const ECHOED: usize = 40;
+/// Payload of the raw TCP echo: the mean size of a request frame and a reply frame, in bytes.
+const ECHO_BYTES: usize = 40;
 
-/// Says what it was told.
+/// A child that replies with the request it received.
 struct Echo;
 
 impl Child for Echo {
@@ -44,7 +44,7 @@ impl Child for Echo {
         cx.ready();
         loop {
             tokio::select! {
-                (said, reply) = cx.called::<Self>() => reply.send(said),
+                (message, reply) = cx.called::<Self>() => reply.send(message),
                 _ = cx.stopping() => return Ok(()),
             }
         }
@@ -58,7 +58,7 @@ impl Callable for Echo {
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// The other process; it ends with this one.
+/// The remote member's process, which is killed on drop.
 struct Other(Process);
 
 impl Drop for Other {
@@ -81,67 +81,66 @@ fn main() -> Outcome {
     Ok(())
 }
 
-/// The member that is asked.
+/// Runs the remote member and a raw TCP echo server.
 async fn serve(url: &str) -> Outcome {
     let member = Supervisor::builder("calls").backend(url).name("other").kind(Echo).start().await?;
     println!("{}", member.me().await?.address.ok_or("no address")?);
-    let bare = TcpListener::bind("127.0.0.1:0").await?;
-    println!("{}", bare.local_addr()?);
+    let raw_tcp = TcpListener::bind("127.0.0.1:0").await?;
+    println!("{}", raw_tcp.local_addr()?);
     loop {
-        let (mut tcp, _) = bare.accept().await?;
+        let (mut tcp, _) = raw_tcp.accept().await?;
         tcp.set_nodelay(true)?;
-        let mut said = [0; ECHOED];
-        // Until the one who measures has what they want.
-        while tcp.read_exact(&mut said).await.is_ok() {
-            tcp.write_all(&said).await?;
+        let mut message = [0; ECHO_BYTES];
+        // Echo until the client disconnects.
+        while tcp.read_exact(&mut message).await.is_ok() {
+            tcp.write_all(&message).await?;
         }
     }
 }
 
-/// What a round trip over TCP takes at least.
-async fn bare(address: String) -> Outcome {
-    let took = tokio::spawn(async move {
+/// Measures raw TCP round trips as a baseline.
+async fn raw_tcp(address: String) -> Outcome {
+    let latencies = tokio::spawn(async move {
         let mut tcp = TcpStream::connect(address).await?;
         tcp.set_nodelay(true)?;
-        let (mut said, mut took) = ([0; ECHOED], Vec::new());
+        let (mut message, mut latencies) = ([0; ECHO_BYTES], Vec::new());
         for _ in 0..CALLS {
             let began = Instant::now();
-            tcp.write_all(&said).await?;
-            tcp.read_exact(&mut said).await?;
-            took.push(began.elapsed());
+            tcp.write_all(&message).await?;
+            tcp.read_exact(&mut message).await?;
+            latencies.push(began.elapsed());
         }
-        Outcome::Ok(took)
+        Outcome::Ok(latencies)
     });
-    let [median, mean, p99] = summary(took.await??);
-    println!(
-        "bare bytes to another process and back: median {median:?}, mean {mean:?}, p99 {p99:?}"
-    );
+    let [median, mean, p99] = summary(latencies.await??);
+    println!("raw TCP round trip: median {median:?}, mean {mean:?}, p99 {p99:?}");
     Ok(())
 }
 
-/// Median, mean and 99th percentile.
-fn summary(mut took: Vec<Duration>) -> [Duration; 3] {
-    took.sort_unstable();
-    let share = |part: usize| took.get(took.len() * part / 1000).copied().unwrap_or_default();
-    [share(500), took.iter().sum::<Duration>() / CALLS, share(990)]
+/// Returns the median, mean and 99th percentile.
+fn summary(mut latencies: Vec<Duration>) -> [Duration; 3] {
+    latencies.sort_unstable();
+    let share =
+        |part: usize| latencies.get(latencies.len() * part / 1000).copied().unwrap_or_default();
+    [share(500), latencies.iter().sum::<Duration>() / CALLS, share(990)]
 }
 
 async fn measure(key: Option<Key>) -> Outcome {
-    let folder = std::env::temp_dir().join(format!("pogo-calls-{}", std::process::id()));
-    let secret = key.as_ref().map(|key| std::fs::write(&folder, key.to_text()));
+    let key_file = std::env::temp_dir().join(format!("pogo-calls-{}", std::process::id()));
+    let secret = key.as_ref().map(|key| std::fs::write(&key_file, key.to_text()));
     secret.transpose()?;
     let settings = match &key {
-        Some(_) => format!("preset=local&key={}", folder.display()),
+        Some(_) => format!("preset=local&key={}", key_file.display()),
         None => "preset=local".to_owned(),
     };
     let mut other = Command::new(std::env::current_exe()?);
     other.args(["--other", &format!("gossip://127.0.0.1:0?{settings}")]).stdout(Stdio::piped());
     let mut other = Other(other.spawn()?);
     let mut seed = String::new();
-    let mut said = BufReader::new(other.0.stdout.take().ok_or("no output")?);
-    said.read_line(&mut seed)?;
+    let mut message = BufReader::new(other.0.stdout.take().ok_or("no output")?);
+    message.read_line(&mut seed)?;
     let mut echo = String::new();
-    said.read_line(&mut echo)?;
+    message.read_line(&mut echo)?;
 
     let url = format!("gossip://127.0.0.1:0?{settings}&seeds={}", seed.trim());
     let member = Supervisor::builder("calls").backend(url).name("one").kind(Echo).start().await?;
@@ -151,33 +150,33 @@ async fn measure(key: Option<Key>) -> Outcome {
         let spec = ChildSpec::new::<Echo>(n, &())?;
         let id = spec.id.clone();
         member.start_child(spec).await?;
-        let on = member.wait_running(&id, SOON).await?.member.ok_or("nowhere")?;
+        let on = member.wait_running(&id, START_TIMEOUT).await?.member.ok_or("nowhere")?;
         *(if on.as_str() == "one" { &mut here } else { &mut there }) = Some(id);
     }
     let (here, there) = (here.ok_or("none here")?, there.ok_or("none there")?);
     let how = if key.is_some() { "encrypted" } else { "in plain text" };
     if key.is_none() {
-        bare(echo.trim().to_owned()).await?;
+        raw_tcp(echo.trim().to_owned()).await?;
         report("within a process", &member, &here).await?;
     }
     report(&format!("to another process, {how}"), &member, &there).await?;
-    drop(std::fs::remove_file(&folder));
+    drop(std::fs::remove_file(&key_file));
     member.shutdown().await;
     Ok(())
 }
 
 async fn report(what: &str, member: &Supervisor, id: &ChildId) -> Outcome {
-    let mut took = Vec::new();
+    let mut latencies = Vec::new();
     let one = {
         let (member, id) = (member.clone(), id.clone());
         tokio::spawn(async move {
             for number in 0..u64::from(CALLS) {
                 let began = Instant::now();
-                let said = member.call::<Echo>(&id, &number).await?;
-                took.push(began.elapsed());
-                assert_eq!(said, number);
+                let message = member.call::<Echo>(&id, &number).await?;
+                latencies.push(began.elapsed());
+                assert_eq!(message, number);
             }
-            Outcome::Ok(took)
+            Outcome::Ok(latencies)
         })
     };
     let [median, mean, p99] = summary(one.await??);
@@ -196,9 +195,9 @@ async fn report(what: &str, member: &Supervisor, id: &ChildId) -> Outcome {
     while let Some(ended) = callers.join_next().await {
         ended??;
     }
-    let a_second = f64::from(CALLS / CALLERS * 4 * CALLERS) / began.elapsed().as_secs_f64();
+    let per_second = f64::from(CALLS / CALLERS * 4 * CALLERS) / began.elapsed().as_secs_f64();
     println!(
-        "{what}: median {median:?}, mean {mean:?}, p99 {p99:?}; {CALLERS} callers {a_second:.0} a second"
+        "{what}: median {median:?}, mean {mean:?}, p99 {p99:?}; {CALLERS} callers {per_second:.0} a second"
     );
     Ok(())
 }

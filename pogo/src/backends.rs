@@ -1,4 +1,4 @@
-//! Backends by URL, as far as they are built in.
+//! Selects a backend by URL scheme.
 
 #[cfg(feature = "etcd")]
 use pogo_membership_etcd::EtcdOnly;
@@ -11,12 +11,25 @@ use pogo_membership_redis::RedisOnly;
 
 use pogo_core::runtime::{Backend, BackendError, BackendUrl, Backends, MemoryOnly};
 
-/// Every backend that this build has: `memory://CLUSTER?name=NAME`, all members in one process;
-/// with the feature `gossip` (default) `gossip://BIND?seeds=A,B&key=FILE`, processes that find
-/// each other; with the feature `etcd` `etcd://HOST1,HOST2:2379/CLUSTER`, and `etcds://` over TLS; with the
-/// feature `redis` `redis://HOST:6379/CLUSTER`, `rediss://` over TLS, and `redis+sentinel://` and
-/// `redis+cluster://` where sentinels or nodes of a Redis Cluster know the way; with the feature `libp2p`
-/// `libp2p://BIND?bootstrap=A,B`, processes that know each other by their keys.
+/// Opens any backend that is compiled into this build, given its URL.
+///
+/// | URL | Cargo feature | Backend |
+/// |---|---|---|
+/// | `memory://CLUSTER?name=NAME` | None | All members in one process |
+/// | `gossip://BIND?seeds=A,B&key=FILE` | `gossip` (default) | Peer-to-peer gossip |
+/// | `etcd://HOST1,HOST2:2379/CLUSTER` | `etcd` | etcd; `etcds://` uses TLS |
+/// | `redis://HOST:6379/CLUSTER` | `redis` | Redis; also `rediss://` (TLS), `redis+sentinel://` and `redis+cluster://` |
+/// | `libp2p://BIND?bootstrap=A,B` | `libp2p` | Gossip with public-key identities and NAT traversal |
+///
+/// # Examples
+///
+/// ```
+/// use pogo::{AllBackends, Backends};
+///
+/// let backend = AllBackends::open("memory://shop")?;
+/// assert_eq!(backend.membership.name(), "memory");
+/// # Ok::<(), pogo::BackendError>(())
+/// ```
 #[derive(Debug)]
 pub struct AllBackends;
 
@@ -24,7 +37,7 @@ impl Backends for AllBackends {
     fn open(url: &str) -> Result<Backend, BackendError> {
         let url_parts = BackendUrl::parse(url)?;
         let scheme = url_parts.scheme();
-        // What follows a plus says how the server is found.
+        // A suffix such as `+sentinel` selects a discovery method within the same backend.
         match scheme.split('+').next().unwrap_or(scheme) {
             "etcd" | "etcds" => etcd(url),
             "gossip" => gossip(url),

@@ -1,4 +1,4 @@
-//! The HTTP interface of a member, and its dashboard, for a service that embeds one:
+//! Serves the HTTP API and dashboard from an application that embeds Pogo.
 //!
 //! ```
 //! # async fn example(supervisor: pogo::Supervisor) -> Result<(), Box<dyn std::error::Error>> {
@@ -7,8 +7,8 @@
 //! # }
 //! ```
 //!
-//! It is there until the value is dropped. On other addresses than loopback it wants a token, which
-//! [`Settings`] have.
+//! The server runs until the returned [`Server`] is dropped. To listen beyond loopback, set a token
+//! in [`Settings`] and call [`serve_with`].
 
 use std::sync::Arc;
 
@@ -21,19 +21,22 @@ pub use pogo_http::{
 
 use crate::SupervisorOver;
 
-/// Serves the HTTP interface and the dashboard of a member at `address`, as in `127.0.0.1:7900`, until
-/// the value that is returned is dropped; it holds the member as one of its handles does.
+/// Serves the HTTP API and dashboard of `member` on `address`, such as `127.0.0.1:7900`.
+///
+/// The server runs until the returned [`Server`] is dropped, and holds a supervisor handle until
+/// then.
 ///
 /// # Errors
-/// [`ServeError`]; nothing was started.
+/// Returns [`ServeError`] if the server cannot start, for example because the address is in use.
 pub async fn serve<B>(member: &SupervisorOver<B>, address: &str) -> Result<Server, ServeError> {
     serve_with(member, address, Settings::default()).await
 }
 
-/// The same with settings.
+/// Serves the HTTP API and dashboard like [`serve`], with custom [`Settings`] such as tokens.
 ///
 /// # Errors
-/// [`ServeError`]; nothing was started.
+/// Returns [`ServeError`] if the server cannot start, for example because a non-loopback address
+/// has no token.
 pub async fn serve_with<B>(
     member: &SupervisorOver<B>,
     address: &str,

@@ -1,5 +1,5 @@
-// The pages that the README links to are not part of the crate: here its last links lead to the
-// items that say the same. Of two definitions of a link the first one counts.
+// The README links to manual pages that are not packaged with the crate. These definitions take
+// precedence because they come first, and redirect the links to API items.
 #![doc = "[calls]: SupervisorOver::call"]
 #![doc = "[kit]: ChildKinds"]
 #![doc = "[library]: SupervisorOver"]
@@ -7,7 +7,7 @@
 #![doc = ""]
 #![doc = include_str!("../README.md")]
 //!
-//! Pages of backends cite rules by number, as in R13: they are those of `docs/algorithm.md` in the
+//! Rule numbers in the backend documentation, such as R13, refer to `docs/algorithm.md` in the
 //! repository.
 
 mod backends;
@@ -15,9 +15,9 @@ mod backends;
 pub mod http;
 mod metrics;
 
-/// Which member owns which child, for those who want to know beforehand.
+/// Computes which member owns a child.
 pub use pogo_core::placement;
-/// What a backend is written against.
+/// Types for implementing a custom backend.
 pub use pogo_core::{id, membership, record, time};
 pub use pogo_core::{
     id::{
@@ -50,32 +50,78 @@ pub use self::{
     metrics::{metrics_text, traffic_text},
 };
 
-/// etcd: its settings for code, and the epoch of its tokens.
+/// The etcd backend: configuration and the fencing token epoch.
 #[cfg(feature = "etcd")]
 pub use pogo_membership_etcd as etcd;
-/// Native gossip: its settings for code, its keys, what goes over its sockets.
+/// The gossip backend: configuration, cluster keys and traffic statistics.
 #[cfg(feature = "gossip")]
 pub use pogo_membership_gossip as gossip;
-/// libp2p: its settings for code, the keys of its peers, what went over its streams.
+/// The libp2p backend: configuration, peer identities and traffic statistics.
 #[cfg(feature = "libp2p")]
 pub use pogo_membership_libp2p as libp2p;
-/// Redis: its settings for code, and the epoch of its tokens.
+/// The Redis backend: configuration and the fencing token epoch.
 #[cfg(feature = "redis")]
 pub use pogo_membership_redis as redis;
 
-/// The in-process backend, with faults that a test switches on: divisions, outages, evictions.
+/// The in-memory backend, which lets tests inject partitions, outages and evictions.
+///
+/// See the [example in the crate documentation](crate#test-your-children).
 pub mod memory {
     pub use pogo_core::memory::{Backup, Faults, HubConfig, MemoryBackend};
 }
 
-/// A member of a cluster that keeps children running; its backend is named by URL. What it can do
-/// stands at [`SupervisorOver`], which takes [`Backends`] of one's own.
+/// A cloneable handle to one cluster member, which runs its share of the children.
+///
+/// The methods are documented on [`SupervisorOver`]. Use that type directly for custom
+/// [`Backends`].
+///
+/// # Examples
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use pogo::{Args, prelude::*};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let worker = |(): (), cx: ChildContext| async move {
+///     cx.stopping().await;
+///     Ok(())
+/// };
+/// let builder = Supervisor::builder("jobs").backend("memory://jobs").kind_fn("worker", worker);
+/// let supervisor = builder.start().await?;
+///
+/// let id: ChildId = "worker/1".parse()?;
+/// let spec = ChildSpec::of_kind(id.clone(), "worker".parse()?, Args::new(&())?);
+/// supervisor.start_child(spec).await?;
+/// supervisor.wait_running(&id, Duration::from_secs(30)).await?;
+/// supervisor.terminate_child(&id).await?;
+/// supervisor.shutdown().await;
+/// # Ok(())
+/// # }
+/// ```
+#[doc(alias = "DynamicSupervisor", alias = "member")]
 pub type Supervisor = pogo_core::runtime::Supervisor<AllBackends>;
 
-/// The settings of a [`Supervisor`]; they stand at [`BuilderOver`].
+/// Configures and starts a [`Supervisor`]. The methods are documented on [`BuilderOver`].
+///
+/// # Examples
+///
+/// ```
+/// # async fn example() -> Result<(), pogo::StartError> {
+/// let supervisor = pogo::Supervisor::builder("jobs")
+///     .backend("gossip://0.0.0.0:7946?key=pogo.key&seeds=10.0.0.1,10.0.0.2")
+///     .name("shop-1")
+///     .label("disk", "ssd")
+///     .min_members(2)
+///     .start()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
 pub type Builder = pogo_core::runtime::Builder<AllBackends>;
 
-/// What nearly every program needs.
+/// The most commonly used types, for `use pogo::prelude::*`.
 pub mod prelude {
     pub use crate::{
         Child, ChildContext, ChildId, ChildSpec, Exit, Listing, Restart, Shutdown, StopReason,

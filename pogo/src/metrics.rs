@@ -1,26 +1,37 @@
-//! What monitoring reads, in one text.
+//! Renders metrics in the Prometheus text format.
 
 use pogo_core::runtime::{Stopped, Supervisor};
 
-/// What a member counts ([`Metrics`](crate::Metrics)), and what went over the gossip sockets and libp2p
-/// streams of this process, in the text format of Prometheus: serve it as `text/plain; version=0.0.4`.
+/// Returns the member's [`Metrics`](crate::Metrics) and the process's [`traffic_text`] in the
+/// Prometheus text format. Serve it as `text/plain; version=0.0.4`.
 ///
 /// # Errors
-/// [`Stopped`]. Reading changes nothing.
+/// Returns [`Stopped`] if the supervisor has shut down.
 ///
 /// # Cancel safety
-/// Dropping the future loses nothing.
+/// This function only reads, so it is cancel safe.
+///
+/// # Examples
+///
+/// ```
+/// # async fn example(supervisor: pogo::Supervisor) -> Result<(), pogo::Stopped> {
+/// let body = pogo::metrics_text(&supervisor).await?;
+/// assert!(body.contains("pogo_children"));
+/// # Ok(())
+/// # }
+/// ```
+#[doc(alias = "prometheus")]
 pub async fn metrics_text<B>(member: &Supervisor<B>) -> Result<String, Stopped> {
     Ok(member.metrics().await?.to_string() + &traffic_text())
 }
 
-/// The part that is the process's and not a member's: what went over its endpoints, and how soon they found
-/// out that others were dead.
+/// Returns traffic and failure detection metrics for all gossip and libp2p endpoints of this
+/// process, in the Prometheus text format. The result is empty if there are no endpoints.
 pub fn traffic_text() -> String {
     #[cfg(not(any(feature = "gossip", feature = "libp2p")))]
     return String::new();
     #[cfg(any(feature = "gossip", feature = "libp2p"))]
-    add::text(&[
+    render::text(&[
         #[cfg(feature = "gossip")]
         ("gossip", crate::gossip::endpoints().into_iter().map(|it| it.traffic).collect()),
         #[cfg(feature = "libp2p")]
@@ -29,7 +40,7 @@ pub fn traffic_text() -> String {
 }
 
 #[cfg(any(feature = "gossip", feature = "libp2p"))]
-mod add {
+mod render {
     use std::fmt::Write as _;
 
     use pogo_core::runtime::Histogram;
@@ -39,35 +50,36 @@ mod add {
     #[cfg(not(feature = "gossip"))]
     use crate::libp2p::Traffic;
 
-    /// Its name, its type, what it says, and its value.
+    /// A metric's name, Prometheus type, help text and value accessor.
     type Metric = (&'static str, &'static str, &'static str, fn(&Traffic) -> u64);
 
     const METRICS: [Metric; 5] = [
-        ("sent_bytes_total", "counter", "Bytes sent, without the headers of UDP and TCP.", |it| {
+        ("sent_bytes_total", "counter", "Bytes sent, excluding UDP and TCP headers.", |it| {
             it.bytes_sent
         }),
         (
             "received_bytes_total",
             "counter",
-            "Bytes received, without the headers of UDP and TCP.",
+            "Bytes received, excluding UDP and TCP headers.",
             |it| it.bytes_received,
         ),
         (
             "refused_datagrams_total",
             "counter",
-            "Datagrams that were dropped: of another key, cluster or format, or broken.",
+            "Datagrams dropped because they were corrupt or had the wrong key, cluster or version.",
             |it| it.refused_datagrams.total(),
         ),
         (
             "refused_streams_total",
             "counter",
-            "Connections that were closed for what came over them.",
+            "Connections closed because the peer sent invalid or unauthenticated data.",
             |it| it.refused_streams.total(),
         ),
-        ("links", "gauge", "Connections with other peers.", |it| it.links),
+        ("links", "gauge", "Open peer connections.", |it| it.links),
     ];
 
-    /// The endpoints of each backend that has some.
+    /// Renders each backend's traffic, followed by one combined histogram of failure detection
+    /// times.
     pub(super) fn text(backends: &[(&str, Vec<Traffic>)]) -> String {
         let (mut text, mut detections) = (String::new(), Histogram::default());
         for (backend, endpoints) in backends {
@@ -77,14 +89,14 @@ mod add {
             }
         }
         if !text.is_empty() {
-            let help = "How long members had not answered that were found dead; 0 where their process was seen to end.";
-            // Writing to a text does not fail.
+            let help = "Time a member was silent before it was declared failed; 0 if its exit was detected directly.";
+            // Writing to a `String` cannot fail.
             let _ = detections.write(&mut text, "pogo_detection_seconds", help);
         }
         text
     }
 
-    /// Adds up what went over all endpoints of a backend; nothing where there are none.
+    /// Appends a backend's traffic, summed over its endpoints. Does nothing if it has none.
     fn traffic(text: &mut String, backend: &str, endpoints: &[Traffic]) {
         if endpoints.is_empty() {
             return;
@@ -92,7 +104,7 @@ mod add {
         for (metric, kind, help, count) in METRICS {
             let (name, value) = (format!("pogo_{backend}_{metric}"), endpoints.iter().map(count));
             let value: u64 = value.sum();
-            // Writing to a text does not fail.
+            // Writing to a `String` cannot fail.
             let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
         }
     }

@@ -1,4 +1,4 @@
-//! The backend over a directory passes the suite that every backend passes.
+//! Runs the backend conformance suite against the directory backend.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -38,7 +38,7 @@ impl Cluster for OneDirectory {
         Ok(Arc::new(Directory::new(self.0.path())))
     }
 
-    /// Files stay where they are when every process ends.
+    /// Does nothing, because the files persist and there is no server to restart.
     async fn restart(&self) -> Result<(), HarnessError> {
         Ok(())
     }

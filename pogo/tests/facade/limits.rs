@@ -1,4 +1,4 @@
-//! The public limits are those that are checked.
+//! Checks that the constants in `pogo::limits` match the enforced limits.
 
 use std::time::Duration;
 
@@ -13,22 +13,22 @@ fn spec(args: &str) -> ChildSpec {
     ChildSpec::of_kind("x".parse().unwrap(), "k".parse().unwrap(), Args::new(args).unwrap())
 }
 
-fn holds<T, E>(what: &str, limit: usize, take: impl Fn(String) -> Result<T, E>) {
+fn assert_limit<T, E>(what: &str, limit: usize, take: impl Fn(String) -> Result<T, E>) {
     assert!(take("x".repeat(limit)).is_ok(), "{what} of {limit} bytes");
     assert!(take("x".repeat(limit + 1)).is_err(), "{what} of {} bytes", limit + 1);
 }
 
 #[test]
-fn what_is_at_its_limit_is_taken_and_one_byte_more_is_refused() {
-    holds("an id", limits::ID_BYTES, ChildId::try_from);
-    holds("a kind", limits::KIND_BYTES, Kind::try_from);
-    holds("a member's name", limits::MEMBER_BYTES, MemberName::try_from);
-    holds("a cluster's name", limits::CLUSTER_BYTES, ClusterName::try_from);
-    holds("a scope", limits::SCOPE_BYTES, Scope::try_from);
-    // A text as JSON has two quotes.
-    holds("args", limits::ARGS_BYTES - 2, |text| spec(&text).validate());
-    holds("a finding", limits::FINDING_BYTES - 2, |text| Finding::new(&text));
-    holds("a label", limits::LABEL_BYTES, |text| spec("").label(text, "").validate());
+fn values_at_the_limit_are_accepted_and_larger_ones_rejected() {
+    assert_limit("an id", limits::ID_BYTES, ChildId::try_from);
+    assert_limit("a kind", limits::KIND_BYTES, Kind::try_from);
+    assert_limit("a member's name", limits::MEMBER_BYTES, MemberName::try_from);
+    assert_limit("a cluster's name", limits::CLUSTER_BYTES, ClusterName::try_from);
+    assert_limit("a scope", limits::SCOPE_BYTES, Scope::try_from);
+    // JSON adds two quotes to a string.
+    assert_limit("args", limits::ARGS_BYTES - 2, |text| spec(&text).validate());
+    assert_limit("a finding", limits::FINDING_BYTES - 2, |text| Finding::new(&text));
+    assert_limit("a label", limits::LABEL_BYTES, |text| spec("").label(text, "").validate());
     let labelled = |count: usize| {
         (0..count).fold(spec(""), |spec, n| spec.label(n.to_string(), "")).validate()
     };

@@ -1,4 +1,4 @@
-//! The facade as applications use it: one import, backends by URL.
+//! Tests the public API of the `pogo` crate as an application uses it.
 
 #![cfg(test)]
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use pogo::{BackendError, Builder, MemberView, StartError, prelude::*};
 
-/// Longer than anything here takes on a busy machine.
+/// Timeout for waits, long enough for a busy machine.
 const WITHIN: Duration = Duration::from_secs(30);
 
 struct Idle;
@@ -64,7 +64,7 @@ async fn name_set_in_code_wins_over_that_of_the_url() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn url_that_names_no_backend_is_refused_with_what_is_known() {
+async fn invalid_backend_url_is_rejected_with_the_valid_options() {
     let refusal = async |url: &str| match member(url).start().await {
         Err(StartError::Backend(error)) => error,
         other => panic!("{url}: {other:?}"),

@@ -1,4 +1,4 @@
-//! What a member says of itself, and members over backends of one's own.
+//! Tests a member's own name and address, and custom backend URL schemes.
 
 use pogo::{
     Args, Backend, BackendError, BackendUrl, Backends, ChildSpec, MemoryOnly, Naming,
@@ -53,7 +53,7 @@ async fn member_and_its_children_know_the_address_that_the_others_see() {
     assert_eq!(endpoint, format!("http://{}", holder.address.as_ref().unwrap()));
 }
 
-/// `home:NAME` for one backend of an application, whatever that is.
+/// An application-defined backend with the URL `home://NAME`.
 struct Home;
 
 impl Backends for Home {
@@ -69,7 +69,7 @@ impl Backends for Home {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn supervisor_runs_over_backends_that_the_application_names() {
+async fn supervisor_accepts_custom_url_schemes() {
     let start = |url: &str| {
         let builder = SupervisorOver::<Home>::builder("facade").backend(url);
         builder.kind(crate::Idle).start()

@@ -1,4 +1,4 @@
-//! What a service that embeds Pogo tells its monitoring.
+//! Tests the metrics available to an application that embeds Pogo.
 
 use pogo::{Args, ChildSpec, Restart, metrics_text, prelude::*};
 

@@ -1,4 +1,4 @@
-//! Children under test while tokio's clock is paused: it jumps wherever nothing else is to be done.
+//! Tests children under tokio's paused clock, which advances whenever the runtime is idle.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ fn spec(name: &str) -> ChildSpec {
     ChildSpec::of_kind(id, "daily".parse().unwrap(), Args::new(&()).unwrap())
 }
 
-/// Ready after a day.
+/// Sleeps for a day, then signals readiness and waits to be stopped.
 async fn daily((): (), cx: ChildContext) -> Exit {
     sleep(DAY).await;
     cx.ready();
@@ -33,7 +33,7 @@ async fn waiting_for_a_child_outlasts_the_jumps_of_a_paused_clock() {
     let spec = spec("x");
     let id = spec.id.clone();
     member.start_child(spec).await.unwrap();
-    // Something else always waits: the clock jumps as far as it can.
+    // Keep a timer pending so that the paused clock advances continuously.
     let busy = tokio::spawn(async {
         loop {
             sleep(DAY).await;
@@ -46,7 +46,7 @@ async fn waiting_for_a_child_outlasts_the_jumps_of_a_paused_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_in_vain_ends_in_real_time_while_the_clock_is_paused() {
+async fn wait_times_out_in_real_time_while_the_clock_is_paused() {
     let builder = Supervisor::builder("test").backend("memory://facade-in-vain");
     let member = builder.start().await.unwrap();
     let (id, before) = ("nobody".parse().unwrap(), Instant::now());
@@ -58,11 +58,11 @@ async fn waiting_in_vain_ends_in_real_time_while_the_clock_is_paused() {
 async fn until(
     member: &Supervisor,
     id: &ChildId,
-    is_so: impl Fn(&ChildInfo) -> bool,
+    predicate: impl Fn(&ChildInfo) -> bool,
 ) -> Result<(), Stopped> {
     let mut child = member.watch(id).await?;
     while child.changed().await {
-        if child.latest().is_some_and(|child| is_so(&child)) {
+        if child.latest().is_some_and(|child| predicate(&child)) {
             return Ok(());
         }
     }
@@ -70,7 +70,7 @@ async fn until(
 }
 
 #[tokio::test(start_paused = true)]
-async fn division_is_noticed_after_days_of_a_paused_clock() {
+async fn partition_is_detected_after_days_of_paused_time() {
     let detection = Duration::from_millis(200);
     let backend = MemoryBackend::with_config(HubConfig { detection, ..HubConfig::default() });
     let faults = backend.faults(&"pogo".parse().unwrap(), &"test".parse().unwrap());

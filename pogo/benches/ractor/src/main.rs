@@ -1,4 +1,4 @@
-//! What a call costs with ractor, for the table beside Pogo's: within a process, and to another on this machine.
+//! Measures ractor's local and remote calls for comparison with Pogo's.
 //!
 //! ```text
 //! cd pogo/benches/ractor && cargo run --release
@@ -14,11 +14,11 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, pg};
 use ractor_cluster::{NodeServer, RactorClusterMessage, client_connect};
 use tokio::{task::JoinSet, time::interval};
 
-/// Calls of each kind.
+/// Number of calls per latency measurement.
 const CALLS: u32 = 100_000;
-/// Who calls at once where that is measured.
+/// Number of concurrent callers in the throughput measurement.
 const CALLERS: u32 = 64;
-/// Where processes find each other's actors.
+/// Process group through which the remote actor is discovered.
 const GROUP: &str = "echo";
 
 #[derive(RactorClusterMessage)]
@@ -27,7 +27,7 @@ enum Request {
     Say(u64, RpcReplyPort<u64>),
 }
 
-/// Says what it was told.
+/// An actor that replies with the request it received.
 struct Echo;
 
 impl Actor for Echo {
@@ -52,7 +52,7 @@ impl Actor for Echo {
 
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// The other process; it ends with this one.
+/// The remote node's process, which is killed on drop.
 struct Other(Child);
 
 impl Drop for Other {
