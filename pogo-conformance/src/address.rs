@@ -1,4 +1,4 @@
-//! Addresses for members and servers that a test has to name before they listen.
+//! Allocates loopback addresses for tests that must know an address before binding it.
 
 use std::{
     io,
@@ -8,17 +8,19 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-/// Below those that Linux, macOS and Windows hand out by default, and those of `pogo demo` and `pogo bench`.
+/// A range below the default ephemeral ports of Linux, macOS and Windows, and below the ports of
+/// `pogo demo` and `pogo bench`.
 const PORTS: Range<u16> = 12_000..20_000;
 
-/// An address on loopback that is free for streams and datagrams: to listen on later or again, or to find nobody at.
+/// Returns a loopback address whose TCP and UDP ports are both free. Use it to bind later, or as an
+/// address with no listener.
 ///
-/// A port that was got by binding port 0 will not do for that: once it is let go, the system may give it to any other
-/// socket. This one it gives only to who asks for it by number, and a process gets it again only after all 8,000 were
-/// tried. It is not reserved against other processes, which merely begin at other ports.
+/// Unlike a port obtained by binding port 0, the system will not assign it to another socket. This
+/// process reuses a port only after trying all 8,000. Other processes start at different ports, but
+/// the port is not reserved.
 ///
 /// # Errors
-/// What the system said of the last port, where none can be had.
+/// Returns the last bind error if no port is free.
 pub fn free_address() -> io::Result<SocketAddr> {
     static TRIED: AtomicUsize = AtomicUsize::new(0);
     let first = process::id() as usize % PORTS.len() * 3_057;
@@ -55,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn port_that_is_taken_for_streams_or_for_datagrams_is_passed_over() {
+    fn port_in_use_for_tcp_or_udp_is_skipped() {
         let all @ [streams, datagrams, free] = [(); 3].map(|()| free_address().unwrap());
         let _taken = (TcpListener::bind(streams).unwrap(), UdpSocket::bind(datagrams).unwrap());
         assert_eq!(first_free(all.map(|it| it.port())).unwrap(), free);

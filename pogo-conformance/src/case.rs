@@ -1,4 +1,4 @@
-//! The list of cases, and what each needs.
+//! The list of conformance cases and their requirements.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -7,14 +7,14 @@ use pogo_core::membership::{Capabilities, Durability, Guarantee};
 
 use crate::{failure::Outcome, harness::Means, world::World};
 
-/// One case: an outcome that every backend has, where it offers what the case is about.
+/// A conformance test case. Every backend that meets its requirements must pass it.
 #[derive(Clone, Copy)]
 pub struct Case {
-    /// Its number, the same for ever.
+    /// The case number, which never changes.
     pub number: u8,
-    /// The outcome as a sentence, which is also the name of its test.
+    /// The test name, which describes the expected behaviour.
     pub name: &'static str,
-    /// What it needs.
+    /// The requirements for running the case.
     pub needs: &'static [Need],
     pub(crate) run: for<'a> fn(&'a World) -> LocalBoxFuture<'a, Outcome>,
 }
@@ -25,23 +25,23 @@ impl fmt::Debug for Case {
     }
 }
 
-/// What a case needs of a backend or of its harness.
+/// A capability that a case requires of the backend or its harness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Need {
-    /// [`Capabilities::compare_and_set`].
+    /// The backend supports [`Capabilities::compare_and_set`].
     CompareAndSet,
-    /// [`Capabilities::claims`].
+    /// The backend supports [`Capabilities::claims`].
     Claims,
-    /// That there are no claims.
+    /// The backend does not support claims.
     NoClaims,
-    /// [`Capabilities::lease_ttl`].
+    /// The backend has leases ([`Capabilities::lease_ttl`]).
     Lease,
-    /// [`Durability::Server`] or better.
+    /// The backend provides at least [`Durability::Server`].
     OutlivesMembers,
-    /// [`Durability::Disk`].
+    /// The backend provides [`Durability::Disk`].
     OutlivesRestart,
-    /// Something that the harness does.
+    /// The harness has this fault-injection capability.
     Means(Means),
 }
 
@@ -60,7 +60,7 @@ impl fmt::Display for Need {
 }
 
 impl Need {
-    /// Whether the backend offers it; `None` where that is up to the harness.
+    /// Returns whether the backend meets this requirement, or `None` if it concerns the harness.
     fn is_promised(self, promises: &Capabilities) -> Option<bool> {
         Some(match self {
             Self::CompareAndSet => promises.compare_and_set > Guarantee::None,
@@ -74,34 +74,38 @@ impl Need {
     }
 }
 
-/// Whether a case runs.
+/// Whether a case can run with a given backend and harness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Gate {
-    Open,
-    /// For want of this.
-    Closed(Need),
-    /// The backend promises what the case is about, and this is missing to show it.
-    Unshown(Need),
+pub(crate) enum Applicability {
+    Runnable,
+    /// The case is skipped because this requirement is not met.
+    Skipped(Need),
+    /// The backend advertises the guarantee, but the harness lacks this capability to test it.
+    Untestable(Need),
 }
 
 impl Case {
-    pub(crate) fn gate(&self, promises: &Capabilities, means: &BTreeSet<Means>) -> Gate {
+    pub(crate) fn applicability(
+        &self,
+        promises: &Capabilities,
+        means: &BTreeSet<Means>,
+    ) -> Applicability {
         let is_missing = |need: &Need| need.is_promised(promises) == Some(false);
         if let Some(need) = self.needs.iter().copied().find(is_missing) {
-            return Gate::Closed(need);
+            return Applicability::Skipped(need);
         }
         let is_beyond = |need: &Need| matches!(need, Need::Means(it) if !means.contains(it));
         match self.needs.iter().copied().find(is_beyond) {
-            None => Gate::Open,
+            None => Applicability::Runnable,
             Some(need) if self.needs.iter().any(|it| it.is_promised(promises).is_some()) => {
-                Gate::Unshown(need)
+                Applicability::Untestable(need)
             }
-            Some(need) => Gate::Closed(need),
+            Some(need) => Applicability::Skipped(need),
         }
     }
 }
 
-/// The list, handed to another macro: number, file, name, and needs.
+/// Invokes another macro with each case's number, module, name and requirements.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! for_each_case {
@@ -178,7 +182,7 @@ macro_rules! table {
 
 for_each_case! { [table] }
 
-/// All cases, in the order of their numbers.
+/// Returns all cases, sorted by number.
 pub const fn cases() -> &'static [Case] {
     CASES
 }
@@ -198,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn page_for_authors_lists_every_case() {
+    fn readme_lists_every_case() {
         let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
         let page = fs::read_to_string(page).unwrap();
         for Case { number, name, .. } in cases() {
@@ -207,15 +211,24 @@ mod tests {
     }
 
     #[test]
-    fn promise_that_nothing_can_show_is_no_reason_to_skip() {
+    fn untestable_guarantee_is_not_skipped() {
         let case = Case { needs: &[Need::Lease, Need::Means(Means::CutOff)], ..CASES[0] };
         let mut promises = Capabilities::least(Duration::from_secs(1), Duration::from_secs(1));
         let none = BTreeSet::new();
-        assert_eq!(case.gate(&promises, &none), Gate::Closed(Need::Lease));
+        assert_eq!(case.applicability(&promises, &none), Applicability::Skipped(Need::Lease));
         promises.lease_ttl = Some(Duration::from_secs(1));
-        assert_eq!(case.gate(&promises, &none), Gate::Unshown(Need::Means(Means::CutOff)));
-        assert_eq!(case.gate(&promises, &BTreeSet::from([Means::CutOff])), Gate::Open);
+        assert_eq!(
+            case.applicability(&promises, &none),
+            Applicability::Untestable(Need::Means(Means::CutOff))
+        );
+        assert_eq!(
+            case.applicability(&promises, &BTreeSet::from([Means::CutOff])),
+            Applicability::Runnable
+        );
         let case = Case { needs: &[Need::Means(Means::CutOff)], ..CASES[0] };
-        assert_eq!(case.gate(&promises, &none), Gate::Closed(Need::Means(Means::CutOff)));
+        assert_eq!(
+            case.applicability(&promises, &none),
+            Applicability::Skipped(Need::Means(Means::CutOff))
+        );
     }
 }

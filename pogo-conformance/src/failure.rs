@@ -6,11 +6,11 @@ use pogo_core::{id::IdError, membership::MembershipError};
 
 use crate::harness::HarnessError;
 
-/// What was seen and should not have been, or was not and should.
+/// A description of how the backend failed a case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure(String);
 
-/// How a case ends.
+/// The result of a case or of one of its steps.
 pub(crate) type Outcome<T = ()> = Result<T, Failure>;
 
 impl Failure {
@@ -29,7 +29,7 @@ impl std::error::Error for Failure {}
 
 impl From<MembershipError> for Failure {
     fn from(error: MembershipError) -> Self {
-        Self(format!("an error came back: {error} ({error:?})"))
+        Self(format!("unexpected backend error: {error} ({error:?})"))
     }
 }
 
@@ -41,11 +41,11 @@ impl From<HarnessError> for Failure {
 
 impl From<IdError> for Failure {
     fn from(error: IdError) -> Self {
-        Self(format!("the suite made a bad name: {error}"))
+        Self(format!("the suite generated an invalid name: {error}"))
     }
 }
 
-/// Ends the case where a condition does not hold.
+/// Fails the case unless the condition holds.
 macro_rules! ensure {
     ($holds:expr, $($what:tt)+) => {
         if !$holds {

@@ -1,5 +1,4 @@
-//! What the author of a backend gives to the suite: clusters, and the faults that can be caused in
-//! them.
+//! The traits that a backend author implements to create test clusters and inject faults.
 
 use std::{collections::BTreeSet, error::Error, fmt, sync::Arc, time::Duration};
 
@@ -9,34 +8,35 @@ use pogo_core::{
     membership::{Capabilities, Membership},
 };
 
-/// Why a harness could not do what it was asked: a fault of the test bed, not of the backend.
+/// A failure of the test environment, rather than of the backend.
 pub type HarnessError = Box<dyn Error + Send + Sync>;
 
-/// Makes clusters of one backend for the suite.
+/// Creates test clusters for one backend. See the [crate documentation](crate) for an example.
 #[async_trait]
 pub trait Harness: fmt::Debug + Send + Sync {
-    /// An empty cluster that shares nothing with those made before. Its members will join as
-    /// `cluster` and, but for one case, in `scope`.
+    /// Creates an empty cluster, isolated from all earlier ones. Members join with `cluster` and
+    /// `scope`, except in the case that tests isolation.
     ///
     /// # Errors
-    /// [`HarnessError`] where the test bed does not work, as without its server.
+    /// Fails if the test environment is broken, for example if the server is not running.
     async fn cluster(
         &self,
         cluster: &ClusterName,
         scope: &Scope,
     ) -> Result<Box<dyn Cluster>, HarnessError>;
 
-    /// What its clusters can do besides making members. A case that needs more is skipped.
+    /// Returns the supported fault-injection capabilities. A case that needs others is skipped, or
+    /// fails if it tests a guarantee that the backend advertises.
     fn means(&self) -> BTreeSet<Means> {
         BTreeSet::new()
     }
 
-    /// Whose time the backend lives in.
+    /// Returns whether the backend runs in real or virtual time.
     fn time(&self) -> Time {
         Time::Real
     }
 
-    /// By how much a busy machine may overstep a promised time.
+    /// Returns the tolerance added to time bounds, to allow for a busy machine.
     fn slack(&self) -> Duration {
         match self.time() {
             Time::Real => Duration::from_secs(2),
@@ -44,116 +44,116 @@ pub trait Harness: fmt::Debug + Send + Sync {
         }
     }
 
-    /// How many members join at once where many do.
+    /// Returns the number of members in the concurrent join case.
     fn crowd(&self) -> usize {
         50
     }
 }
 
-/// One cluster: where its members come from, and what can be done to them.
+/// A test cluster: provides backend instances and injects faults.
 ///
-/// Each method but the first two belongs to one of [`Means`] and is called only where
-/// [`Harness::means`] names it.
+/// Each optional method belongs to one of the [`Means`], and is called only if [`Harness::means`]
+/// includes it.
 #[async_trait]
 pub trait Cluster: Send + Sync {
-    /// What the backend promises here, to every member alike.
+    /// Returns the backend's capabilities, which must be the same for every member.
     fn promises(&self) -> Capabilities;
 
-    /// The backend as this process has it. A store gives the same to all; where each process has an
-    /// address of its own, this makes it, or finds it when the process joins again.
+    /// Returns the backend instance for a process. With a store, all processes can share one. A
+    /// peer-to-peer backend creates one per process and reuses it on a rejoin.
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the instance cannot be created.
     async fn backend(&self, process: &Process) -> Result<Arc<dyn Membership>, HarnessError>;
 
-    /// [`Means::CutOff`]: nothing passes any more between the member and the others, or the store,
-    /// in either direction; nothing is closed.
+    /// Silently drops all traffic to and from the member, without closing connections
+    /// ([`Means::CutOff`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the fault cannot be injected.
     async fn cut_off(&self, _member: &MemberName) -> Result<(), HarnessError> {
         Err(not_offered(Means::CutOff))
     }
 
-    /// [`Means::CutOff`]: ends that.
+    /// Restores the traffic of an isolated member ([`Means::CutOff`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the fault cannot be removed.
     async fn reconnect(&self, _member: &MemberName) -> Result<(), HarnessError> {
         Err(not_offered(Means::CutOff))
     }
 
-    /// [`Means::Outage`]: from now on the store answers nobody; `false` ends that.
+    /// Starts or ends an outage in which the store responds to no member ([`Means::Outage`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the store cannot be stopped or resumed.
     async fn set_outage(&self, _outage: bool) -> Result<(), HarnessError> {
         Err(not_offered(Means::Outage))
     }
 
-    /// [`Means::Restart`]: everything ends and starts again with what it kept on disk. No member
-    /// is joined meanwhile.
+    /// Restarts all servers from their data on disk ([`Means::Restart`]). No members are joined at
+    /// that time.
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the restart fails.
     async fn restart(&self) -> Result<(), HarnessError> {
         Err(not_offered(Means::Restart))
     }
 
-    /// [`Means::Wipe`]: the store loses all it has.
+    /// Erases all data in the store ([`Means::Wipe`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the data cannot be erased.
     async fn wipe(&self) -> Result<(), HarnessError> {
         Err(not_offered(Means::Wipe))
     }
 
-    /// [`Means::Restore`]: takes a copy of what the store has.
+    /// Takes a backup of the store ([`Means::Restore`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the backup fails.
     async fn back_up(&self) -> Result<(), HarnessError> {
         Err(not_offered(Means::Restore))
     }
 
-    /// [`Means::Restore`]: puts that copy in the place of what the store has now.
+    /// Replaces the store's data with the latest backup ([`Means::Restore`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the backup cannot be restored.
     async fn restore(&self) -> Result<(), HarnessError> {
         Err(not_offered(Means::Restore))
     }
 
-    /// [`Means::LoseFeed`]: the member can no longer be told what it has not been told yet, as
-    /// after a compaction.
+    /// Discards the member's undelivered events, as a compaction would ([`Means::LoseFeed`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the fault cannot be injected.
     async fn lose_feed(&self, _member: &MemberName) -> Result<(), HarnessError> {
         Err(not_offered(Means::LoseFeed))
     }
 
-    /// [`Means::Intruder`]: the backend with credentials that the cluster does not accept.
+    /// Returns a backend instance with invalid credentials ([`Means::Intruder`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the instance cannot be created.
     async fn intruder(&self) -> Result<Arc<dyn Membership>, HarnessError> {
         Err(not_offered(Means::Intruder))
     }
 
-    /// [`Means::OtherWire`]: another empty cluster of this name, encrypted where this one is not,
-    /// plain where it is.
+    /// Creates an empty cluster with the same name and the opposite encryption setting
+    /// ([`Means::OtherWire`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the cluster cannot be created.
     async fn other_wire(&self) -> Result<Box<dyn Cluster>, HarnessError> {
         Err(not_offered(Means::OtherWire))
     }
 
-    /// [`Means::Measure`]: how many bytes of owned records the store keeps for this cluster.
+    /// Returns the bytes of owned records that the store holds for this cluster
+    /// ([`Means::Measure`]).
     ///
     /// # Errors
-    /// [`HarnessError`].
+    /// Fails if the store cannot be queried.
     async fn stored_bytes(&self) -> Result<u64, HarnessError> {
         Err(not_offered(Means::Measure))
     }
@@ -162,35 +162,36 @@ pub trait Cluster: Send + Sync {
 /// A process that is about to join.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Process {
-    /// The cluster's name, or in one case that of a neighbour on the same server.
+    /// The cluster to join. The isolation case uses a second name on the same server.
     pub cluster: ClusterName,
-    /// The member that it will be.
+    /// The requested member name.
     pub member: MemberName,
-    /// Its start; the same when it joins again.
+    /// The id of the process start. It stays the same on a rejoin.
     pub boot: BootId,
 }
 
-/// What a [`Cluster`] may be able to do.
+/// A fault-injection or inspection capability of a [`Cluster`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
+#[doc(alias("fault", "capability"))]
 pub enum Means {
     /// Cut a member off from all others and from the store, and reconnect it.
     CutOff,
     /// Stop the store for all members at once.
     Outage,
-    /// End and start everything again.
+    /// Restart all servers.
     Restart,
     /// Empty the store.
     Wipe,
-    /// Put an older copy in the place of the store's data.
+    /// Back up the store and restore it.
     Restore,
-    /// Lose what is on its way to a member.
+    /// Discard a member's undelivered events.
     LoseFeed,
-    /// Try with wrong credentials.
+    /// Connect with invalid credentials.
     Intruder,
-    /// Switch encryption.
+    /// Create both encrypted and plaintext clusters.
     OtherWire,
-    /// Tell how much is stored.
+    /// Measure the size of the stored data.
     Measure,
 }
 
@@ -202,21 +203,21 @@ impl fmt::Display for Means {
             Self::Restart => "restart everything",
             Self::Wipe => "empty the store",
             Self::Restore => "restore a backup",
-            Self::LoseFeed => "lose a feed",
-            Self::Intruder => "come with wrong credentials",
+            Self::LoseFeed => "discard undelivered events",
+            Self::Intruder => "connect with wrong credentials",
             Self::OtherWire => "switch encryption",
             Self::Measure => "measure what is stored",
         })
     }
 }
 
-/// Whose time a backend lives in.
+/// The clock that a backend uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Time {
-    /// The machine's.
+    /// Real time.
     Real,
-    /// The tokio clock of the thread that uses it. The suite pauses it, so waiting costs nothing;
-    /// this needs the feature `paused`.
+    /// Tokio's clock, which the suite pauses so that waits complete instantly. Requires the
+    /// `paused` feature.
     Paused,
 }
 

@@ -4,11 +4,11 @@ mod address;
 mod case;
 mod cases;
 mod failure;
+mod ground_truth;
 mod harness;
 mod member;
 mod model;
 mod run;
-mod truth;
 mod world;
 
 pub use self::{

@@ -1,4 +1,4 @@
-//! One member of a case: its session, and a reader of its feed.
+//! A test member: a session and a task that reads its events.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,12 +20,12 @@ use tokio::{
 
 use crate::{
     failure::{Failure, Outcome, ensure},
+    ground_truth::{Fate, GroundTruth},
     model::Model,
-    truth::{Fate, Truth},
     world::World,
 };
 
-/// A session whose feed is read all the time. Dropping it is a crash.
+/// A session whose events are continuously applied to a [`Model`]. Dropping it simulates a crash.
 #[derive(Debug)]
 pub(crate) struct Member {
     pub(crate) me: MemberId,
@@ -34,8 +34,8 @@ pub(crate) struct Member {
     pub(crate) claims: Option<Arc<dyn Claims>>,
     model: watch::Receiver<Model>,
     reader: JoinHandle<()>,
-    truth: Arc<Truth>,
-    patience: Duration,
+    truth: Arc<GroundTruth>,
+    step_timeout: Duration,
 }
 
 impl Member {
@@ -52,34 +52,44 @@ impl Member {
                 sender.send_modify(|model| model.ended = true);
             }
         });
-        Self { me, presence, records, claims, model, reader, truth, patience: world.patience() }
+        Self {
+            me,
+            presence,
+            records,
+            claims,
+            model,
+            reader,
+            truth,
+            step_timeout: world.step_timeout(),
+        }
     }
 
-    // --- what it is told ---
+    // --- Observing events ---
 
-    /// Waits until it was told so.
-    pub(crate) async fn sees(&self, what: &str, is_so: impl FnMut(&Model) -> bool) -> Outcome {
-        self.sees_within(self.patience, what, is_so).await
+    /// Waits until the member's view satisfies the condition.
+    pub(crate) async fn sees(&self, what: &str, condition: impl FnMut(&Model) -> bool) -> Outcome {
+        self.sees_within(self.step_timeout, what, condition).await
     }
 
     pub(crate) async fn sees_within(
         &self,
         within: Duration,
         what: &str,
-        mut is_so: impl FnMut(&Model) -> bool,
+        mut condition: impl FnMut(&Model) -> bool,
     ) -> Outcome {
         let mut model = self.model.clone();
         let truth = &self.truth;
-        let is_over = |model: &Model| truth.first_breach().is_some() || is_so(model) || model.ended;
-        // `Ok(Err)` is a reader that has ended: the model stays as it is.
+        let is_over =
+            |model: &Model| truth.first_violation().is_some() || condition(model) || model.ended;
+        // `Ok(Err(_))` means that the reader has ended, so the model is final.
         let in_time: Result<_, Elapsed> =
             timeout(within, async { model.wait_for(is_over).await.map(drop) }).await;
-        if let Some(breach) = truth.first_breach() {
-            return Err(Failure::new(breach));
+        if let Some(violation) = truth.first_violation() {
+            return Err(Failure::new(violation));
         }
         let model = self.model.borrow();
         ensure!(
-            in_time.is_ok() && is_so(&model),
+            in_time.is_ok() && condition(&model),
             "{} does not see {what} within {within:?}: {}",
             self.me.name,
             model.describe()
@@ -96,7 +106,7 @@ impl Member {
         self.sees(&what, is_active).await
     }
 
-    /// Waits until it was told that this stay of a member is over, for this reason.
+    /// Waits until the session `id` has been reported down exactly once, with this reason.
     pub(crate) async fn sees_down(&self, id: &MemberId, reason: DownReason) -> Outcome {
         let what = format!("{} {reason:?}", id.name);
         self.sees(&what, |model| model.downs_of(id) == [reason] && !model.is_up(id)).await
@@ -124,12 +134,12 @@ impl Member {
         .await
     }
 
-    /// Looks at what it was told so far.
-    pub(crate) fn told<T>(&self, look: impl FnOnce(&Model) -> T) -> T {
+    /// Runs a closure on the member's current view.
+    pub(crate) fn view<T>(&self, look: impl FnOnce(&Model) -> T) -> T {
         look(&self.model.borrow())
     }
 
-    // --- what it asks ---
+    // --- Requests ---
 
     pub(crate) async fn set_status(&self, status: MemberStatus) -> Outcome {
         Ok(self.bounded("set_status", self.presence.set_status(status)).await??)
@@ -148,19 +158,21 @@ impl Member {
         let put = Put { key: Key::new(key), record: record.clone(), expect };
         let outcomes = self.put_all(vec![put]).await??;
         let [outcome] = outcomes.as_slice() else {
-            return Err(Failure::new(format!("one record was put and the answer is {outcomes:?}")));
+            return Err(Failure::new(format!(
+                "one record was put but the outcome is {outcomes:?}"
+            )));
         };
         Ok(outcome.clone())
     }
 
-    /// Puts a record, which must stand then.
+    /// Writes a record and checks that it was applied.
     pub(crate) async fn writes(&self, key: &str, record: &Record) -> Outcome {
         let outcome = self.put(key, record).await?;
-        ensure!(outcome == PutOutcome::Applied, "{key:?} is newer and the answer is {outcome:?}");
+        ensure!(outcome == PutOutcome::Applied, "{key:?} is newer but the outcome is {outcome:?}");
         Ok(())
     }
 
-    /// The inner error is the backend's refusal.
+    /// Writes a batch. The outer error is a timeout, and the inner one comes from the backend.
     pub(crate) async fn put_all(
         &self,
         batch: Vec<Put>,
@@ -172,7 +184,7 @@ impl Member {
         let keys = [Key::new(key)];
         let got = self.bounded("get", self.records.get(&keys)).await??;
         let [record] = got.as_slice() else {
-            return Err(Failure::new(format!("one record was asked for and {got:?} came")));
+            return Err(Failure::new(format!("a read of one key returned {got:?}")));
         };
         Ok(record.clone())
     }
@@ -182,7 +194,7 @@ impl Member {
         Ok(self.publish_all(vec![OwnedUpdate { key: Key::new(key), value }]).await??)
     }
 
-    /// The inner error is the backend's refusal.
+    /// Publishes a batch. The outer error is a timeout, and the inner one comes from the backend.
     pub(crate) async fn publish_all(
         &self,
         batch: Vec<OwnedUpdate>,
@@ -190,7 +202,7 @@ impl Member {
         self.bounded("publish", self.presence.publish(batch)).await
     }
 
-    /// The inner error is the backend's refusal.
+    /// Reads owned records. The outer error is a timeout, and the inner one comes from the backend.
     pub(crate) async fn read_owned(
         &self,
         member: &MemberId,
@@ -199,7 +211,7 @@ impl Member {
         self.bounded("owned", self.presence.owned(member, keys)).await
     }
 
-    /// Asks for a claim. The inner error is the backend's refusal.
+    /// Tries to acquire a claim. The inner error comes from the backend.
     pub(crate) async fn try_acquire(
         &self,
         key: &str,
@@ -211,7 +223,7 @@ impl Member {
             Err(error) => return Ok(Err(error)),
         };
         let [outcome] = outcomes.as_slice() else {
-            return Err(Failure::new(format!("one claim was asked for and {outcomes:?} came")));
+            return Err(Failure::new(format!("acquiring one claim returned {outcomes:?}")));
         };
         if let ClaimOutcome::Held { token } = outcome {
             let [key] = &keys;
@@ -234,11 +246,13 @@ impl Member {
     }
 
     async fn bounded<T>(&self, what: &str, asked: impl Future<Output = T>) -> Outcome<T> {
-        let answer = timeout(self.patience, asked).await;
-        answer.map_err(|_late| Failure::new(format!("{what} of {} never answers", self.me.name)))
+        let answer = timeout(self.step_timeout, asked).await;
+        answer.map_err(|_late| {
+            Failure::new(format!("the {what} request of {} timed out", self.me.name))
+        })
     }
 
-    // --- how it ends ---
+    // --- Ending the session ---
 
     pub(crate) async fn leave(&self) -> Outcome {
         self.truth.set_fate(&self.me, Fate::Left);
@@ -251,7 +265,7 @@ impl Member {
             self.truth.set_fate(&self.me, Fate::Harmed);
         }
         self.reader.abort();
-        // It was aborted, or has ended before.
+        // The result does not matter: the task was either aborted or already finished.
         drop((&mut self.reader).await);
         self.me.clone()
     }
@@ -259,7 +273,8 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // A case that ends drops its members one after the other.
+        // Members are dropped one by one after a case, so the others may correctly see this one
+        // fail.
         if self.truth.fate(&self.me) == Fate::Unharmed {
             self.truth.set_fate(&self.me, Fate::Harmed);
         }
@@ -267,7 +282,7 @@ impl Drop for Member {
     }
 }
 
-/// Bytes as people read them.
+/// Formats bytes as escaped ASCII.
 pub(crate) fn bstr(bytes: &[u8]) -> String {
     bytes.escape_ascii().to_string()
 }

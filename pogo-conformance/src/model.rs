@@ -1,7 +1,6 @@
-//! What one member was told, folded into a picture, and the laws that every feed keeps.
+//! Rebuilds a member's view of the cluster from its events, as a supervisor does.
 //!
-//! The fold is what the supervisor does with a feed, in short. The laws are checked at each event,
-//! whatever the case is about.
+//! Every event in every case is also checked against the invariants of the event stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,30 +13,30 @@ use pogo_core::{
     record::{Key, Record},
 };
 
-use crate::truth::{Fate, Truth};
+use crate::ground_truth::{Fate, GroundTruth};
 
-/// A member's picture of its cluster.
+/// A member's view of the cluster, built from its events.
 #[derive(Debug)]
 pub(crate) struct Model {
     me: MemberId,
     pub(crate) members: BTreeMap<BootId, MemberInfo>,
     pub(crate) shared: BTreeMap<Key, Record>,
     pub(crate) owned: BTreeMap<BootId, BTreeMap<Key, Bytes>>,
-    /// Each status that was told, repetitions left out.
+    /// Each member's status history, without consecutive duplicates.
     pub(crate) statuses: BTreeMap<BootId, Vec<MemberStatus>>,
     pub(crate) downs: Vec<(MemberId, DownReason)>,
     pub(crate) freed: Vec<Key>,
     pub(crate) health: Vec<Health>,
-    /// Each `Reset` so far: whether the store was rolled back.
+    /// The `rolled_back` flag of each `Reset` received.
     pub(crate) resets: Vec<bool>,
-    /// How many snapshots were complete.
+    /// The number of completed snapshots.
     pub(crate) snapshots: usize,
-    /// Entries of all snapshots so far.
+    /// The total number of records in all snapshots.
     pub(crate) snapshot_entries: usize,
-    /// Each value that owned records took, in the order in which it was told.
+    /// The values received for each owned record, in order.
     pub(crate) history: BTreeMap<(BootId, Key), Vec<Bytes>>,
     pub(crate) evicted: bool,
-    /// The feed has no more events.
+    /// Whether the event stream has ended.
     pub(crate) ended: bool,
     diff: ViewDiff,
     in_snapshot: bool,
@@ -72,12 +71,12 @@ impl Model {
         self.snapshots > 0 && !self.in_snapshot
     }
 
-    /// Whether exactly this stay of the member is told to be up.
+    /// Returns whether exactly this incarnation of the member is reported up.
     pub(crate) fn is_up(&self, id: &MemberId) -> bool {
         self.members.get(&id.boot).is_some_and(|info| info.id == *id)
     }
 
-    /// Why the member was told to be down, each time.
+    /// Returns the reason of every `MemberDown` received for this incarnation.
     pub(crate) fn downs_of(&self, id: &MemberId) -> Vec<DownReason> {
         self.downs.iter().filter(|(down, _)| down == id).map(|(_, reason)| *reason).collect()
     }
@@ -90,20 +89,20 @@ impl Model {
         matches!(self.health.last(), Some(Health::Degraded { .. }))
     }
 
-    /// Whoever joined before saw it die.
-    fn on_lost(&self, id: &MemberId, truth: &Truth) {
+    /// Checks that a `Lost` event occurs only within a snapshot.
+    fn on_lost(&self, id: &MemberId, truth: &GroundTruth) {
         if !self.in_snapshot {
-            truth.breach(&self.me, &format!("{id:?} was lost, which only a snapshot may say"));
+            truth.violation(&self.me, &format!("{id:?} was reported as Lost outside a snapshot"));
         }
     }
 
-    /// Takes in an event, and tells the truth which laws it breaks.
-    pub(crate) fn take(&mut self, event: Event, truth: &Truth) {
+    /// Applies an event and records any invariant violations.
+    pub(crate) fn take(&mut self, event: Event, truth: &GroundTruth) {
         if self.evicted {
-            truth.breach(&self.me, &format!("{event:?} follows Evicted"));
+            truth.violation(&self.me, &format!("{event:?} follows Evicted"));
         }
         if self.resets.is_empty() && !matches!(event, Event::Reset { .. } | Event::Health(_)) {
-            truth.breach(&self.me, &format!("the feed starts with {event:?}, not with Reset"));
+            truth.violation(&self.me, &format!("the feed starts with {event:?}, not with Reset"));
         }
         if self.in_snapshot {
             self.snapshot_entries += entries(&event);
@@ -116,7 +115,7 @@ impl Model {
             }
             Event::Synced => match gone {
                 Some(gone) => self.on_synced(&gone, truth),
-                None => truth.breach(&self.me, "Synced without Reset"),
+                None => truth.violation(&self.me, "Synced without Reset"),
             },
             Event::MemberUp(info) => self.on_up(info, truth),
             Event::MemberDown(id, reason) => self.on_down(id, reason, truth),
@@ -133,13 +132,15 @@ impl Model {
             Event::Lost(id, _) => self.on_lost(&id, truth),
             Event::StrangerLost => {}
             other => {
-                truth
-                    .breach(&self.me, &format!("an event that the suite does not know: {other:?}"));
+                truth.violation(
+                    &self.me,
+                    &format!("an event that the suite does not know: {other:?}"),
+                );
             }
         }
     }
 
-    fn on_synced(&mut self, gone: &Gone, truth: &Truth) {
+    fn on_synced(&mut self, gone: &Gone, truth: &GroundTruth) {
         self.in_snapshot = false;
         self.snapshots += 1;
         let left_out: Vec<MemberId> = self
@@ -151,7 +152,7 @@ impl Model {
         for id in left_out {
             if id.boot != self.me.boot && truth.fate(&id) == Fate::Unharmed && self.may_judge(truth)
             {
-                truth.breach(&self.me, &format!("a snapshot leaves out {id:?}, which is alive"));
+                truth.violation(&self.me, &format!("a snapshot leaves out {id:?}, which is alive"));
             }
             self.remove(&id);
         }
@@ -161,18 +162,18 @@ impl Model {
         self.shared.retain(|key, _| !gone.shared(key));
     }
 
-    fn on_up(&mut self, info: MemberInfo, truth: &Truth) {
+    fn on_up(&mut self, info: MemberInfo, truth: &GroundTruth) {
         let id = &info.id;
         if let Some(reason @ (DownReason::Left | DownReason::Replaced)) = self.gone.get(id) {
-            truth.breach(&self.me, &format!("{id:?} is up again after it was {reason:?}"));
+            truth.violation(&self.me, &format!("{id:?} is up again after it was {reason:?}"));
         }
         self.gone.remove(id);
         let known = self.members.get(&id.boot);
         if known.is_some_and(|known| known.id.incarnation > id.incarnation) {
-            truth.breach(&self.me, &format!("{id:?} is up, an earlier incarnation than before"));
+            truth.violation(&self.me, &format!("{id:?} is up, an earlier incarnation than before"));
         }
         if known.is_some_and(|known| known.id != *id) {
-            // A rejoin: what the former stay owned is no longer there.
+            // A rejoin removes the previous session's owned records.
             self.owned.remove(&id.boot);
         }
         let statuses = self.statuses.entry(id.boot).or_default();
@@ -182,9 +183,9 @@ impl Model {
         self.members.insert(id.boot, info);
     }
 
-    fn on_down(&mut self, id: MemberId, reason: DownReason, truth: &Truth) {
+    fn on_down(&mut self, id: MemberId, reason: DownReason, truth: &GroundTruth) {
         if self.gone.contains_key(&id) {
-            truth.breach(&self.me, &format!("{id:?} is told to be down twice"));
+            truth.violation(&self.me, &format!("{id:?} is reported as down twice"));
         }
         let fate = truth.fate(&id);
         let is_true = match reason {
@@ -194,44 +195,49 @@ impl Model {
             _ => false,
         };
         if !is_true {
-            truth.breach(&self.me, &format!("{id:?} is told to be {reason:?}, and is {fate:?}"));
+            truth
+                .violation(&self.me, &format!("{id:?} is reported as {reason:?}, and is {fate:?}"));
         }
         self.remove(&id);
         self.gone.insert(id.clone(), reason);
         self.downs.push((id, reason));
     }
 
-    /// Who was cut off itself may hold anybody to be dead.
-    fn may_judge(&self, truth: &Truth) -> bool {
+    /// Returns whether this member's failure reports must be accurate. An isolated member may
+    /// wrongly see others fail.
+    fn may_judge(&self, truth: &GroundTruth) -> bool {
         truth.fate(&self.me) == Fate::Unharmed
     }
 
     fn remove(&mut self, id: &MemberId) {
-        // A former stay of a member that has joined again takes nothing with it.
+        // Ignore the end of an old session if the member has already rejoined.
         if self.is_up(id) {
             self.members.remove(&id.boot);
             self.owned.remove(&id.boot);
         }
     }
 
-    fn on_shared(&mut self, key: Key, record: Record, truth: &Truth) {
+    fn on_shared(&mut self, key: Key, record: Record, truth: &GroundTruth) {
         let known = self.shared.get(&key);
         if !self.in_snapshot && known.is_some_and(|known| known.stamp == record.stamp) {
-            truth.breach(&self.me, &format!("the write of {key:?} is told twice"));
+            truth.violation(&self.me, &format!("the write of {key:?} is delivered twice"));
         }
-        // A snapshot says what there is, also where that is older than what was.
+        // A snapshot is authoritative, even if its record is older.
         if self.in_snapshot || known.is_none_or(|known| record.supersedes(known)) {
             self.shared.insert(key, record);
         }
     }
 
-    fn on_owned(&mut self, id: &MemberId, updates: Vec<OwnedUpdate>, truth: &Truth) {
+    fn on_owned(&mut self, id: &MemberId, updates: Vec<OwnedUpdate>, truth: &GroundTruth) {
         if id.boot == self.me.boot {
-            truth.breach(&self.me, "a member is told its own records");
+            truth.violation(&self.me, "a member received its own records");
             return;
         }
         if !self.is_up(id) {
-            truth.breach(&self.me, &format!("records of {id:?}, which is not told to be up"));
+            truth.violation(
+                &self.me,
+                &format!("received records of {id:?}, which is not reported as up"),
+            );
             return;
         }
         let records = self.owned.entry(id.boot).or_default();
@@ -247,7 +253,7 @@ impl Model {
         }
     }
 
-    /// What it knows, for people.
+    /// Summarizes the view for failure messages.
     pub(crate) fn describe(&self) -> String {
         let up: BTreeSet<String> = self
             .members

@@ -1,4 +1,4 @@
-//! Running cases, and what came of them.
+//! Runs cases and reports their results.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -12,24 +12,24 @@ use std::{
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{
-    case::{Case, Gate, Need, cases},
+    case::{Applicability, Case, Need, cases},
     failure::{Failure, Outcome},
     harness::{Harness, Time},
     world::World,
 };
 
-/// How many cases [`run`] has under way at once; most of their time is waiting.
-const AT_ONCE: usize = 4;
+/// The number of cases that [`run`] runs concurrently. They mostly wait.
+const CONCURRENCY: usize = 4;
 
-/// What came of one case.
+/// The result of one case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// The backend has this outcome.
+    /// The backend behaved as required.
     Passed,
-    /// The case does not apply, for want of this.
+    /// The case was skipped because this requirement is not met.
     Skipped(Need),
-    /// The backend has another outcome, or promises one that nothing can show.
+    /// The backend misbehaved, or advertises a guarantee that the harness cannot test.
     Failed(String),
 }
 
@@ -43,26 +43,26 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What came of each case that was run, in the order of their numbers.
+/// The results of a test run, sorted by case number.
 #[derive(Debug, Clone)]
 pub struct Report {
     rows: Vec<(Case, Verdict, Duration)>,
 }
 
 impl Report {
-    /// Each case, its verdict, and how long it took on the machine's clock.
+    /// Iterates over each case with its verdict and its duration in real time.
     pub fn rows(&self) -> impl Iterator<Item = (&Case, &Verdict, Duration)> {
         self.rows.iter().map(|(case, verdict, took)| (case, verdict, *took))
     }
 
-    /// The names of the cases that failed.
+    /// Returns the names of the cases that failed.
     pub fn failed(&self) -> impl Iterator<Item = &'static str> {
         let failed =
             self.rows.iter().filter(|(_, verdict, _)| matches!(verdict, Verdict::Failed(_)));
         failed.map(|(case, ..)| case.name)
     }
 
-    /// The names of the cases that were skipped.
+    /// Returns the names of the cases that were skipped.
     pub fn skipped(&self) -> impl Iterator<Item = &'static str> {
         let skipped = |verdict: &Verdict| matches!(verdict, Verdict::Skipped(_));
         self.rows.iter().filter(move |(_, it, _)| skipped(it)).map(|(case, ..)| case.name)
@@ -93,7 +93,7 @@ pub fn run(harness: &dyn Harness, filter: impl Fn(&Case) -> bool) -> Report {
             rows.lock().unwrap_or_else(PoisonError::into_inner).push(row);
         }
     };
-    thread::scope(|scope| (0..AT_ONCE).for_each(|_| drop(scope.spawn(work))));
+    thread::scope(|scope| (0..CONCURRENCY).for_each(|_| drop(scope.spawn(work))));
     let mut rows = rows.into_inner().unwrap_or_else(PoisonError::into_inner);
     rows.sort_by_key(|(case, ..)| case.number);
     Report { rows }
@@ -105,15 +105,17 @@ pub fn run_case(harness: &dyn Harness, case: &Case) -> Verdict {
         let (runtime, is_paused) = runtime(harness.time())?;
         runtime.block_on(async {
             let world = World::new(harness, is_paused).await?;
-            match case.gate(&world.promises, &world.means) {
-                Gate::Closed(need) => return Ok(Verdict::Skipped(need)),
-                Gate::Unshown(need) => {
-                    return Ok(Verdict::Failed(format!("it is promised; to show it takes {need}")));
+            match case.applicability(&world.promises, &world.means) {
+                Applicability::Skipped(need) => return Ok(Verdict::Skipped(need)),
+                Applicability::Untestable(need) => {
+                    return Ok(Verdict::Failed(format!(
+                        "testing this advertised guarantee needs {need}"
+                    )));
                 }
-                Gate::Open => {}
+                Applicability::Runnable => {}
             }
             (case.run)(&world).await?;
-            world.no_breach()?;
+            world.check_invariants()?;
             Ok(Verdict::Passed)
         })
     }));
@@ -123,7 +125,7 @@ pub fn run_case(harness: &dyn Harness, case: &Case) -> Verdict {
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-            Verdict::Failed(format!("a panic: {}", text.unwrap_or("without a word")))
+            Verdict::Failed(format!("a panic: {}", text.unwrap_or("no message")))
         }
     }
 }
@@ -138,15 +140,15 @@ fn runtime(time: Time) -> Outcome<(Runtime, bool)> {
         return Err(Failure::new("paused time needs the feature `paused` of pogo-conformance"));
     }
     let runtime = builder.build();
-    let runtime = runtime.map_err(|error| Failure::new(format!("no runtime: {error}")))?;
+    let runtime =
+        runtime.map_err(|error| Failure::new(format!("cannot create a runtime: {error}")))?;
     Ok((runtime, is_paused))
 }
 
-/// Runs the case of this name as a test of [`conformance_tests!`](crate::conformance_tests): one
-/// that does not apply passes.
+/// Runs the named case for [`conformance_tests!`](crate::conformance_tests). A skipped case passes.
 ///
 /// # Panics
-/// Where the case fails, or there is none of this name.
+/// Panics if the case fails or does not exist.
 #[expect(clippy::panic, reason = "a test fails by panicking")]
 pub fn check(harness: &dyn Harness, name: &str) {
     let Some(case) = cases().iter().find(|case| case.name == name) else {
@@ -157,18 +159,19 @@ pub fn check(harness: &dyn Harness, name: &str) {
     }
 }
 
-/// Holds that these cases do not apply to the backend, and all others do.
+/// Asserts that exactly the `expected` cases are skipped.
 ///
 /// # Panics
-/// Where that is not so.
+/// Panics if the set of skipped cases differs.
 #[expect(clippy::panic, reason = "a test fails by panicking")]
 pub fn check_skips(harness: &dyn Harness, expected: &[&str]) {
     let promises = runtime(harness.time()).and_then(|(runtime, is_paused)| {
         runtime.block_on(async { Ok(World::new(harness, is_paused).await?.promises) })
     });
     let promises = promises.unwrap_or_else(|failure| panic!("{failure}"));
-    let is_skipped =
-        |case: &&Case| matches!(case.gate(&promises, &harness.means()), Gate::Closed(_));
+    let is_skipped = |case: &&Case| {
+        matches!(case.applicability(&promises, &harness.means()), Applicability::Skipped(_))
+    };
     let skipped: BTreeSet<&str> = cases().iter().filter(is_skipped).map(|case| case.name).collect();
     let expected: BTreeSet<&str> = expected.iter().copied().collect();
     let silently: Vec<_> = skipped.difference(&expected).collect();
@@ -179,9 +182,9 @@ pub fn check_skips(harness: &dyn Harness, expected: &[&str]) {
     );
 }
 
-/// Makes a `#[test]` of each case, and one that holds which of them are skipped.
+/// Generates a `#[test]` for each case, and one that checks the list of skipped cases.
 ///
-/// The page of this crate has a whole example.
+/// See the [crate documentation](crate) for an example.
 #[macro_export]
 macro_rules! conformance_tests {
     ($harness:expr, skips: [$($skip:ident),* $(,)?] $(,)?) => {
@@ -198,7 +201,7 @@ macro_rules! conformance_tests {
     };
 }
 
-/// One test for each row of the list.
+/// Generates one test function per case.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! case_test {

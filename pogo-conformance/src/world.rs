@@ -1,4 +1,4 @@
-//! One case's cluster, and how long things may take in it.
+//! The test environment of one case: its cluster, clock and timeouts.
 
 use std::{
     collections::{BTreeSet, hash_map::RandomState},
@@ -23,23 +23,23 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     failure::{Failure, Outcome, ensure},
+    ground_truth::{Fate, GroundTruth},
     harness::{Cluster, Harness, Means, Process},
     member::Member,
-    truth::{Fate, Truth},
 };
 
-/// The cluster of a case.
+/// The cluster and settings used by one case.
 pub(crate) struct World {
     pub(crate) cluster: Box<dyn Cluster>,
     pub(crate) name: ClusterName,
     pub(crate) scope: Scope,
     pub(crate) promises: Capabilities,
     pub(crate) means: BTreeSet<Means>,
-    pub(crate) truth: Arc<Truth>,
-    /// By how much a busy machine may overstep a promise.
+    pub(crate) truth: Arc<GroundTruth>,
+    /// The tolerance added to time bounds, to allow for a busy machine.
     pub(crate) slack: Duration,
     pub(crate) crowd: usize,
-    /// Waiting costs nothing.
+    /// Whether the case runs in virtual time.
     pub(crate) is_paused: bool,
     clock: Arc<TestClock>,
     last_hlc: AtomicU64,
@@ -65,7 +65,7 @@ impl World {
         })
     }
 
-    /// A world like this one over another cluster.
+    /// Creates an environment with the same settings for another cluster.
     pub(crate) fn with_cluster(&self, cluster: Box<dyn Cluster>) -> Self {
         Self {
             cluster,
@@ -82,23 +82,23 @@ impl World {
         }
     }
 
-    /// How long the backend may take to notice a death.
+    /// Returns the backend's maximum failure detection time.
     pub(crate) const fn detection(&self) -> Duration {
         self.promises.detection
     }
 
-    /// The time from a member's last contact to when its claims are free.
+    /// Returns the lease TTL, or zero without leases.
     pub(crate) fn lease(&self) -> Duration {
         self.promises.lease_ttl.unwrap_or_default()
     }
 
-    /// Nothing takes this long unless something is broken.
-    pub(crate) fn patience(&self) -> Duration {
+    /// Returns a generous timeout for any single step.
+    pub(crate) fn step_timeout(&self) -> Duration {
         let promised = self.promises.detection.max(self.lease()) + self.promises.view_settle;
         promised * 4 + self.slack * 10 + Duration::from_secs(10)
     }
 
-    /// The clock in which all members give their deadlines.
+    /// Returns the current time on the clock that all members share.
     pub(crate) fn now(&self) -> Timestamp {
         self.clock.now().mono
     }
@@ -110,12 +110,12 @@ impl World {
             name: NameChoice::Exactly(member_name(name)?),
             boot,
             metadata: MemberMetadata::default(),
-            within: self.patience() / 2,
+            within: self.step_timeout() / 2,
             clock: Arc::<TestClock>::clone(&self.clock),
         })
     }
 
-    /// Joins under a new boot id, is told the first snapshot, and takes part.
+    /// Joins with a new boot id, waits for the first snapshot and becomes active.
     pub(crate) async fn join(&self, name: &str) -> Outcome<Member> {
         self.join_with(self.joining(name, new_boot())?).await
     }
@@ -126,14 +126,12 @@ impl World {
         Ok(member)
     }
 
-    /// Joins, also where the backend has to be asked again, and is told the first snapshot.
+    /// Joins, retrying transient errors, and waits for the first snapshot.
     pub(crate) async fn enter(&self, join: Join) -> Outcome<Member> {
         let session = self
-            .eventually("a join that is not refused for good", async || {
-                match self.session(join.clone()).await? {
-                    Err(error) if error.is_retryable() => Ok(None),
-                    joined => Ok(Some(joined?)),
-                }
+            .eventually("the join succeeds", async || match self.session(join.clone()).await? {
+                Err(error) if error.is_retryable() => Ok(None),
+                joined => Ok(Some(joined?)),
             })
             .await?;
         let member = Member::new(self, session);
@@ -141,7 +139,7 @@ impl World {
         Ok(member)
     }
 
-    /// Joins, and leaves the feed unread. The inner error is the backend's refusal.
+    /// Joins without reading any events. The inner error comes from the backend.
     pub(crate) async fn session(&self, join: Join) -> Outcome<Result<Session, MembershipError>> {
         let (NameChoice::Exactly(name) | NameChoice::Suffixed(name)) = &join.name;
         let name = name.clone();
@@ -149,9 +147,13 @@ impl World {
             Process { cluster: join.cluster.clone(), member: name.clone(), boot: join.boot };
         let backend = self.cluster.backend(&process).await?;
         let promises = backend.capabilities();
-        ensure!(promises == self.promises, "{name} is promised {promises:?}, {:?}", self.promises);
+        ensure!(
+            promises == self.promises,
+            "{name} has capabilities {promises:?}, expected {:?}",
+            self.promises
+        );
         let asked = join.clone();
-        let joined = timeout(self.patience(), backend.join(join)).await;
+        let joined = timeout(self.step_timeout(), backend.join(join)).await;
         let joined = joined.map_err(|_late| Failure::new(format!("{name} never joined")))?;
         if let Ok(session) = &joined {
             let me = &session.me;
@@ -159,21 +161,21 @@ impl World {
             let claims = promises.claims > pogo_core::membership::Guarantee::None;
             ensure!(
                 session.claims.is_some() == claims,
-                "claims are promised ({}) and the session has them ({}): that must agree",
+                "claims are advertised ({}) and the session has them ({}): that must agree",
                 promises.claims,
                 session.claims.is_some()
             );
             let deadline = session.presence.lease_deadline();
             ensure!(
                 deadline.is_some() == promises.lease_ttl.is_some(),
-                "a lease is promised ({:?}) and the session has {deadline:?}: that must agree",
+                "a lease is advertised ({:?}) and the session has {deadline:?}: that must agree",
                 promises.lease_ttl
             );
         }
         Ok(joined)
     }
 
-    /// Members that see each other.
+    /// Joins members with these names and waits until they all see each other.
     pub(crate) async fn members<const N: usize>(&self, names: [&str; N]) -> Outcome<[Member; N]> {
         let mut members = Vec::new();
         for name in names {
@@ -187,7 +189,7 @@ impl World {
         members.try_into().map_err(|_members| Failure::new("the suite lost count of its members"))
     }
 
-    /// Cuts a member off for so long that others may hold it to be dead.
+    /// Isolates a member and allows others to report it as failed.
     pub(crate) async fn cut_off(&self, member: &Member) -> Outcome {
         self.truth.set_fate(&member.me, Fate::Harmed);
         Ok(self.cluster.cut_off(&member.me.name).await?)
@@ -197,7 +199,7 @@ impl World {
         Ok(self.cluster.reconnect(&member.me.name).await?)
     }
 
-    /// A record that is newer than all that this world made before.
+    /// Creates a record that is newer than all records created before.
     pub(crate) fn record(&self, author: &Member, value: &[u8]) -> Record {
         record_at(self.next_hlc(), author.me.boot, Some(value))
     }
@@ -213,8 +215,8 @@ impl World {
         wall.max(last.unwrap_or_default() + 1)
     }
 
-    /// Lets time pass in which `holds` must stay true.
-    pub(crate) async fn all_the_while(
+    /// Checks that `holds` stays true throughout `window`.
+    pub(crate) async fn holds_throughout(
         &self,
         window: Duration,
         what: &str,
@@ -222,15 +224,15 @@ impl World {
     ) -> Outcome {
         let began = Instant::now();
         loop {
-            ensure!(holds(), "after {:?} no longer: {what}", began.elapsed());
+            ensure!(holds(), "condition stopped holding after {:?}: {what}", began.elapsed());
             if began.elapsed() >= window {
-                return self.no_breach();
+                return self.check_invariants();
             }
             sleep(window / 50).await;
         }
     }
 
-    /// Asks again and again until the answer is there.
+    /// Polls until the closure returns a value, or fails on timeout.
     pub(crate) async fn eventually<T>(
         &self,
         what: &str,
@@ -241,14 +243,14 @@ impl World {
             if let Some(found) = ask().await? {
                 return Ok(found);
             }
-            ensure!(began.elapsed() < self.patience(), "never: {what}");
+            ensure!(began.elapsed() < self.step_timeout(), "condition never held: {what}");
             sleep(self.detection() / 50).await;
         }
     }
 
-    /// Whether all feeds kept the laws so far.
-    pub(crate) fn no_breach(&self) -> Outcome {
-        self.truth.first_breach().map_or(Ok(()), |breach| Err(Failure::new(breach)))
+    /// Fails if any event stream has violated an invariant.
+    pub(crate) fn check_invariants(&self) -> Outcome {
+        self.truth.first_violation().map_or(Ok(()), |violation| Err(Failure::new(violation)))
     }
 }
 
@@ -258,7 +260,7 @@ impl fmt::Debug for World {
     }
 }
 
-/// The tokio clock, so that time which is paused is paused for deadlines too.
+/// A clock based on tokio's, so that lease deadlines follow virtual time.
 #[derive(Debug)]
 struct TestClock {
     start: Instant,
@@ -283,7 +285,7 @@ impl Clock for TestClock {
     }
 }
 
-/// A record of this place in the order.
+/// Creates a record with the given hybrid logical clock value and author.
 pub(crate) fn record_at(hlc: u64, author: BootId, value: Option<&[u8]>) -> Record {
     let version = Version::of(hlc, author, value);
     let value = value.map(|value| value.to_vec().into());
@@ -294,12 +296,12 @@ pub(crate) fn member_name(name: &str) -> Outcome<MemberName> {
     Ok(MemberName::new(name)?)
 }
 
-/// A process start.
+/// Generates a random boot id.
 pub(crate) fn new_boot() -> BootId {
     BootId::from_random(u128::from(random()) << 64 | u128::from(random()))
 }
 
-/// The standard library's hashers are the randomness at hand.
+/// Returns a random number, using the standard library's hasher seed to avoid a dependency.
 pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }

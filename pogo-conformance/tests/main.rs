@@ -1,4 +1,4 @@
-//! The suite itself: `memory://` passes it, and what is broken does not.
+//! Tests of the suite itself: the in-memory backend must pass, and broken backends must fail.
 
 #![cfg(test)]
 

@@ -1,4 +1,4 @@
-//! The in-process backend, in virtual time.
+//! Runs the suite against the in-memory backend in virtual time.
 
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
@@ -11,7 +11,7 @@ use pogo_core::{
 };
 use std::sync::Arc;
 
-/// Clusters in this process.
+/// The harness for the in-memory backend.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory(HubConfig);
 
@@ -90,7 +90,7 @@ impl Cluster for MemoryCluster {
     }
 }
 
-mod with_all_it_has {
+mod full_capabilities {
     use super::*;
 
     pogo_conformance::conformance_tests! {
@@ -104,8 +104,8 @@ mod with_all_it_has {
     }
 }
 
-/// As a backend without a store behaves, and with events that overtake each other.
-mod with_little_and_slowly {
+/// Imitates a peer-to-peer backend: no claims, no compare-and-set, and reordered events.
+mod minimal_with_delays {
     use super::*;
 
     fn little() -> HubConfig {

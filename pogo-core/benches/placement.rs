@@ -1,4 +1,5 @@
-//! What placement costs: the owner of one child among N members, and a pass over a million children when one joins.
+//! Placement benchmarks: finding one child's owner, and rescanning a million children when a member
+//! joins.
 
 use std::{hint::black_box, time::Duration};
 
@@ -19,7 +20,7 @@ fn children(count: u64) -> Vec<ChildKey> {
     (0..count).map(|i| ChildKey::new(&format!("worker:{i}"))).collect()
 }
 
-/// Weights 1, 2, 3, 4, 1, 2 ... or 1 for all.
+/// Creates candidates whose weights cycle through `1..=classes`.
 fn candidates(names: &[MemberName], classes: u16) -> Vec<Candidate<'_>> {
     names
         .iter()
@@ -28,7 +29,7 @@ fn candidates(names: &[MemberName], classes: u16) -> Vec<Candidate<'_>> {
         .collect()
 }
 
-/// One iteration is one child: the time shown is per key.
+/// Measures the time to find the owner of one child.
 fn owner_of_one_child(criterion: &mut Criterion) -> Result<(), IdError> {
     let mut group = criterion.benchmark_group("owner");
     let keys = children(10_000);
@@ -46,7 +47,7 @@ fn owner_of_one_child(criterion: &mut Criterion) -> Result<(), IdError> {
     Ok(())
 }
 
-/// One iteration is the whole pass: which of the children does the newcomer take?
+/// Measures a full scan for the children that move to a new member.
 fn join_of_one_member(criterion: &mut Criterion) -> Result<(), IdError> {
     let mut group = criterion.benchmark_group("join");
     group.sample_size(20).throughput(Throughput::Elements(JOIN_CHILDREN));
@@ -68,7 +69,8 @@ fn join_of_one_member(criterion: &mut Criterion) -> Result<(), IdError> {
     Ok(())
 }
 
-/// The same among 1,000 members as a node does it, with each set of instructions that this processor has.
+/// Measures the vectorized owner lookup and join scan with 1,000 members, for each supported
+/// instruction set.
 fn in_bulk(criterion: &mut Criterion) -> Result<(), IdError> {
     let mut group = criterion.benchmark_group("bulk");
     let listed: Vec<_> = candidates(&names(1_000)?, 1).iter().map(Candidate::key).collect();

@@ -1,43 +1,44 @@
-//! Messages as bytes: postcard.
+//! Message encoding with postcard.
 //!
-//! Lengths inside a message are not trusted: postcard allocates ahead at most what the bytes that
-//! are there could fill, and ids are checked by their own types.
+//! Length fields are not trusted: postcard never preallocates more than the remaining input could
+//! fill. Id types validate themselves when deserialized.
 
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The longest encoded message, without what seals it.
+/// Maximum size of an encoded message in bytes, excluding encryption overhead.
 pub const MAX_MESSAGE: usize = 4 * 1024 * 1024;
 
-/// Why bytes were not taken for a message. Nothing of them had an effect.
+/// The reason why a received message was rejected. The message had no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum Refusal {
-    /// It ends before it is complete.
-    #[error("it is cut short")]
+    /// The message is incomplete.
+    #[error("the message is truncated")]
     Truncated,
-    /// It is longer than the limit.
-    #[error("it is too long")]
+    /// The message exceeds the size limit.
+    #[error("the message is too long")]
     Oversized,
-    /// It does not begin as a stream between peers does.
-    #[error("it does not speak this protocol")]
+    /// The stream does not start with Pogo's protocol header.
+    #[error("the peer does not speak this protocol")]
     Foreign,
-    /// It is of another version of the format.
-    #[error("it has version {0} of the format")]
+    /// The message uses an unsupported format version.
+    #[error("unsupported message format version {0}")]
     Version(u8),
-    /// It was sealed with a key that is not here.
-    #[error("it is sealed with another key")]
+    /// The message was encrypted with an unknown key.
+    #[error("the message is encrypted with another key")]
     Key,
-    /// The seal is broken: another cluster's, altered, or out of its place in a stream.
-    #[error("its seal is broken")]
+    /// The integrity check failed: the message is from another cluster, was modified, or is out of
+    /// order.
+    #[error("the message failed its integrity check")]
     Seal,
-    /// It is sealed rightly and is no message that this version knows.
-    #[error("it is no message that is known here")]
+    /// The message passed the integrity check but cannot be decoded by this version.
+    #[error("the message is malformed or of an unknown type")]
     Malformed,
 }
 
-/// Appends the encoding of `value`.
+/// Appends the encoding of `value` to `out`.
 ///
 /// # Errors
-/// [`Refusal::Malformed`] for what has no encoding; nothing was appended.
+/// Returns [`Refusal::Malformed`] if serialization fails. `out` is unchanged.
 pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let start = out.len();
     let encoded = postcard::to_io(value, &mut *out).map(drop);
@@ -47,10 +48,10 @@ pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Refusal>
     })
 }
 
-/// Decodes all of `bytes`.
+/// Decodes one value from `bytes`.
 ///
 /// # Errors
-/// [`Refusal::Malformed`].
+/// Returns [`Refusal::Malformed`] if the input is invalid or has trailing bytes.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),

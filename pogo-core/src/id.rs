@@ -1,7 +1,7 @@
-//! Names and numbers of the cluster: who and what is meant, never what it does.
+//! Identifier types.
 //!
-//! Every id is a newtype so that a child id can never be passed for a member name. Text ids are
-//! checked once, where they enter, and are cheap to clone afterwards.
+//! Each id is a newtype, so that a child id cannot be passed as a member name. String ids are
+//! validated on construction and are cheap to clone.
 
 use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
 
@@ -9,22 +9,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::{spec::limits, text::Text, time::WallTime};
 
-/// A text id that is empty, too long ([`limits`]), or has a control character. Nothing was changed.
+/// A string id is empty, exceeds the [`limits`], or contains a control character.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdError {
     /// The text is empty.
     #[error("{what} is empty")]
     Empty {
-        /// Which id it was meant for.
+        /// The type of id, such as "child id".
         what: &'static str,
     },
     /// The text has more bytes than the limit.
     #[error("{what} has {len} bytes, at most {max} are allowed")]
     TooLong {
-        /// Which id it was meant for.
+        /// The type of id, such as "child id".
         what: &'static str,
-        /// Its length in bytes.
+        /// The actual length in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
@@ -32,14 +32,14 @@ pub enum IdError {
     /// The text has a control character.
     #[error("{what} has a control character at byte {at}")]
     ControlCharacter {
-        /// Which id it was meant for.
+        /// The type of id, such as "child id".
         what: &'static str,
-        /// Byte position of the first one.
+        /// The byte offset of the first control character.
         at: usize,
     },
 }
 
-/// Checks `text` against the rules that all text ids share (R26).
+/// Checks that `text` is non-empty, has at most `max` bytes and has no control characters (R26).
 pub(crate) fn check_text(what: &'static str, text: &str, max: usize) -> Result<(), IdError> {
     if text.is_empty() {
         return Err(IdError::Empty { what });
@@ -73,10 +73,11 @@ macro_rules! text_id {
             /// The longest accepted text, in bytes.
             pub const MAX_BYTES: usize = $max;
 
-            /// Checks `text` and makes the id.
+            /// Validates `text` and creates the id.
             ///
             /// # Errors
-            /// [`IdError`] where the text is empty, too long or has a control character.
+            /// Returns [`IdError`] if the string is empty, too long or contains a control
+            /// character.
             pub fn new(text: impl Into<Arc<str>>) -> Result<Self, IdError> {
                 Self::checked(Text::from(text.into()))
             }
@@ -86,7 +87,7 @@ macro_rules! text_id {
                 Ok(Self(text))
             }
 
-            /// The text of the id.
+            /// Returns the id as a string.
             #[inline]
             pub fn as_str(&self) -> &str {
                 &self.0
@@ -151,15 +152,15 @@ text_id!(
     ChildId, "child id", limits::ID_BYTES
 );
 text_id!(
-    /// The name of the code that runs a child.
+    /// The name under which a child implementation is registered.
     Kind, "kind", limits::KIND_BYTES
 );
 text_id!(
-    /// The stable name of a member; it survives restarts and is what placement hashes.
+    /// The name of a member. It is stable across restarts and determines placement.
     MemberName, "member name", limits::MEMBER_BYTES
 );
 text_id!(
-    /// All members that share a backend and its prefix.
+    /// The name of a cluster. It separates clusters that share a backend.
     ClusterName, "cluster name", limits::CLUSTER_BYTES
 );
 text_id!(
@@ -167,10 +168,10 @@ text_id!(
     Scope, "scope", limits::SCOPE_BYTES
 );
 
-/// One process start: random 128 bits.
+/// A random 128-bit id that identifies one start of a member's process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BootId {
-    // In halves: a `u128` would pad all that holds it to 16 bytes.
+    // Stored as two halves, because a `u128` would force 16-byte alignment on enclosing types.
     high: u64,
     low: u64,
 }
@@ -182,7 +183,7 @@ impl BootId {
         Self { high: (bits >> 64) as u64, low: bits as u64 }
     }
 
-    /// The bits.
+    /// Returns the id as an integer.
     pub const fn bits(self) -> u128 {
         (self.high as u128) << 64 | self.low as u128
     }
@@ -200,7 +201,8 @@ impl fmt::Debug for BootId {
     }
 }
 
-/// Boot ids are strings in human-readable formats: few readers of JSON have numbers of 128 bits.
+/// Serializes as a string in human-readable formats, because few JSON parsers support 128-bit
+/// numbers.
 impl Serialize for BootId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
@@ -232,17 +234,17 @@ macro_rules! number_id {
         pub struct $name(u64);
 
         impl $name {
-            /// Makes it from its number.
+            /// Creates the id from an integer.
             pub const fn new(number: u64) -> Self {
                 Self(number)
             }
 
-            /// Its number.
+            /// Returns the id as an integer.
             pub const fn get(self) -> u64 {
                 self.0
             }
 
-            /// The next one; it stays at the largest number.
+            /// Returns the next id, saturating at `u64::MAX`.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
@@ -258,12 +260,13 @@ macro_rules! number_id {
 }
 
 number_id!(
-    /// The order of process starts and rejoins under one member name, fixed at join.
+    /// A number that increases each time a member joins or rejoins under the same name.
     Incarnation
 );
 
 impl Incarnation {
-    /// That of a start at `wall` under a name whose last one was `self`.
+    /// Returns the next incarnation for this member name: `wall` in milliseconds or `self + 1`,
+    /// whichever is greater.
     #[must_use]
     pub fn at_start(self, wall: WallTime) -> Self {
         Self(wall.as_millis()).max(self.next())
@@ -271,24 +274,24 @@ impl Incarnation {
 }
 
 number_id!(
-    /// One execution of a child on one member; local to that member's process.
+    /// Identifies one execution of a child. It is unique only within the member's process.
     RunId
 );
 number_id!(
-    /// One request to the node or from it; each gets exactly one answer.
+    /// Matches a request to or from the node with its single response.
     RequestId
 );
 number_id!(
-    /// Orders the handovers of one child's state: a higher one is newer.
+    /// The sequence number of a child's handed-over state. Higher is newer.
     Lineage
 );
 number_id!(
-    /// Counter of a spec's changes, for people; never compared.
+    /// Counts the changes to a spec. It is for display only and never used for ordering.
     Generation
 );
 
-/// The growing number that comes with a claim: what a strict child writes to must refuse lower
-/// ones than it has seen.
+/// A number that increases each time a strict child's lock is acquired. Resources that the child
+/// writes to must reject tokens lower than the highest they have seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FencingToken(u64);
 
@@ -298,13 +301,13 @@ impl FencingToken {
         Self(number)
     }
 
-    /// The token of what a store created at a revision in an epoch: a higher epoch is above every
-    /// revision of a lower one. Revisions stay below 2^48.
+    /// Combines an epoch (the upper 16 bits) and a store revision (below 2^48) into a token. Every
+    /// token of a later epoch is greater than all tokens of earlier epochs.
     pub const fn of(epoch: u64, revision: u64) -> Self {
         Self(epoch << 48 | revision)
     }
 
-    /// Its number.
+    /// Returns the token as an integer.
     pub const fn get(self) -> u64 {
         self.0
     }
@@ -338,14 +341,14 @@ impl<'de> Deserialize<'de> for FencingToken {
     }
 }
 
-/// A member's full identity: its stable name, its process start, and that start's order.
+/// A member's full identity: its name, incarnation and boot id.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MemberId {
-    /// Stable name.
+    /// The member name, stable across restarts.
     pub name: MemberName,
-    /// Order among the starts under this name.
+    /// Increases with each join under this name.
     pub incarnation: Incarnation,
-    /// The process start.
+    /// The random id of this process start.
     pub boot: BootId,
 }
 
@@ -378,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn text_ids_refuse_what_r26_forbids() {
+    fn empty_long_and_control_character_ids_are_rejected() {
         assert_eq!(ChildId::new(""), Err(IdError::Empty { what: "child id" }));
         assert_eq!(
             ChildId::new("x".repeat(257)),

@@ -1,4 +1,4 @@
-//! The core of Pogo: vocabulary, placement, the sans-IO node, and the tokio supervisor.
+//! The core of Pogo: shared types, placement, the sans-IO node, and the tokio supervisor.
 
 #[cfg(feature = "runtime")]
 pub mod backend;
@@ -20,5 +20,5 @@ pub mod store;
 mod text;
 pub mod time;
 
-/// Under which its lines of the log stand, whatever module writes them.
+/// The `tracing` target of all log messages from this crate.
 const LOG: &str = "pogo::supervisor";

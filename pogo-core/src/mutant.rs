@@ -1,10 +1,10 @@
-//! Faults planted on purpose, so that tests and the laws of the simulator are seen to find them.
+//! Mutation testing: deliberate bugs that verify that tests and simulator invariants can fail.
 //!
-//! They exist where everything is compiled with `--cfg pogo_mutants`, and nowhere else: elsewhere
-//! [`planted`] is `false` for the compiler too, which drops what it guards. It is no cargo feature, as
-//! any dependent crate could switch that on for all.
+//! Mutants exist only in builds with `--cfg pogo_mutants`. Otherwise [`planted`] is a constant
+//! `false`, and the compiler removes the guarded code. This is not a cargo feature, because any
+//! dependent crate could enable a feature for the whole build.
 
-/// Whether the fault of this name is planted.
+/// Returns whether the named mutant is enabled.
 #[cfg(not(pogo_mutants))]
 #[inline]
 pub const fn planted(_name: &str) -> bool {
@@ -15,19 +15,19 @@ pub const fn planted(_name: &str) -> bool {
 mod plant {
     use std::{cell::Cell, env, sync::LazyLock};
 
-    /// The fault of the whole process: real backends run on threads of their own.
+    /// The process-wide mutant, needed because real backends run on their own threads.
     static EVERYWHERE: LazyLock<Option<String>> = LazyLock::new(|| env::var("POGO_MUTANT").ok());
 
     thread_local! {
         static PLANTED: Cell<Option<&'static str>> = const { Cell::new(None) };
     }
 
-    /// Plants the fault of this name in everything that this thread runs, in the place of another.
+    /// Enables the named mutant on this thread, replacing the previous one.
     pub fn plant(name: Option<&'static str>) {
         PLANTED.set(name);
     }
 
-    /// Whether the fault of this name is planted.
+    /// Returns whether the named mutant is enabled.
     pub fn planted(name: &str) -> bool {
         PLANTED.get() == Some(name) || EVERYWHERE.as_deref() == Some(name)
     }

@@ -1,17 +1,17 @@
-//! Randomness from the seed given at construction (`SplitMix64`, Steele, Lea and Flood 2014), for
-//! delays, orders of visits and choices among equals. Nothing secret comes from it.
+//! A seeded random number generator (`SplitMix64`, Steele, Lea and Flood 2014) for jitter,
+//! shuffling and tie-breaking. It is not suitable for cryptography.
 
 /// A stream of pseudo-random numbers.
 #[derive(Debug, Clone)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// The stream that belongs to this seed.
+    /// Creates a generator from a seed.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next number.
+    /// Returns the next random number.
     pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -20,7 +20,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, zero where that is zero.
+    /// Returns a number below `bound`, or zero if `bound` is zero.
     pub const fn below(&mut self, bound: usize) -> usize {
         if bound == 0 {
             return 0;

@@ -78,7 +78,7 @@ pub enum SpecError {
     ArgsTooDeep {
         /// The nesting depth of the arguments.
         depth: usize,
-        /// The limit.
+        /// The maximum allowed.
         max: usize,
     },
     /// The arguments cannot be written as JSON.
@@ -94,31 +94,31 @@ pub enum SpecError {
         what: &'static str,
         /// The number of labels.
         count: usize,
-        /// The limit.
+        /// The maximum allowed.
         max: usize,
     },
     /// A start-first handover would run two instances, which this exclusivity mode forbids.
     #[error("start-first handover runs two instances for a moment, which {exclusivity} forbids")]
     StartFirstNotAllowed {
-        /// The mode that forbids it.
+        /// The exclusivity mode that forbids this setting.
         exclusivity: Exclusivity,
     },
     /// This mode needs a bounded shutdown, because other members wait out the grace period before
     /// they take over.
-    #[error("an unbounded shutdown has no end that {exclusivity} could wait for; give it a grace")]
+    #[error("an unbounded shutdown is not allowed with {exclusivity}; set a grace period")]
     UnboundedNotAllowed {
-        /// The mode that forbids it.
+        /// The exclusivity mode that forbids this setting.
         exclusivity: Exclusivity,
     },
     /// The grace period is zero. Use `Shutdown::Immediate` instead.
-    #[error("a grace of zero is `Immediate`; use that")]
+    #[error("the grace period must not be zero; use `Immediate` to abort without waiting")]
     ZeroGrace,
     /// The grace period exceeds [`limits::GRACE`].
-    #[error("a grace of {} s is above the limit of {} s; `Unbounded` says that", grace.as_secs(), max.as_secs())]
+    #[error("grace period of {} s is above the limit of {} s; use `Unbounded` to wait indefinitely", grace.as_secs(), max.as_secs())]
     GraceTooLong {
         /// The requested grace period.
         grace: Duration,
-        /// The limit.
+        /// The maximum allowed.
         max: Duration,
     },
 }
@@ -267,6 +267,7 @@ impl<'de> Deserialize<'de> for Args {
 /// An application-defined status published by a child. It can be any JSON value, and is stored with
 /// sorted keys and no white space.
 #[derive(Clone, PartialEq, Eq, Hash)]
+#[doc(alias = "status")]
 pub struct Finding(Arc<str>);
 
 /// An application-defined status was rejected. The previous status is unchanged.
@@ -274,7 +275,7 @@ pub struct Finding(Arc<str>);
 #[non_exhaustive]
 pub enum FindingError {
     /// The status exceeds [`limits::FINDING_BYTES`].
-    #[error("a finding has {len} bytes as JSON, at most {max} are told")]
+    #[error("the published status has {len} bytes as JSON, at most {max} are allowed")]
     TooLong {
         /// The size of the status in bytes.
         len: usize,
@@ -282,15 +283,15 @@ pub enum FindingError {
         max: usize,
     },
     /// The status exceeds [`limits::FINDING_DEPTH`].
-    #[error("a finding is nested {depth} deep, at most {max} are told")]
+    #[error("the published status is nested {depth} deep, at most {max} are allowed")]
     TooDeep {
         /// The nesting depth of the status.
         depth: usize,
-        /// The limit.
+        /// The maximum allowed.
         max: usize,
     },
     /// The status cannot be serialized as JSON, or contains a key that `serde_json` reserves.
-    #[error("a finding cannot be written as JSON: {reason}")]
+    #[error("the published status cannot be written as JSON: {reason}")]
     NotJson {
         /// A description of the problem.
         reason: String,
@@ -666,14 +667,14 @@ mod tests {
     }
 
     #[test]
-    fn brackets_in_texts_and_side_by_side_are_no_depth() {
+    fn quoted_and_sibling_brackets_do_not_add_depth() {
         let brackets = format!("\\\"{}\\", "[{".repeat(200));
         let args = json!([brackets, brackets, vec![json!({"a": []}); 200]]);
         assert_eq!(ChildSpec { args: Args::from_value(&args), ..spec() }.validate(), Ok(()));
     }
 
     #[test]
-    fn limits_of_r26_are_checked() {
+    fn validate_enforces_limits() {
         let mut long = spec();
         long.args = Args::from_value(&json!("x".repeat(limits::ARGS_BYTES)));
         assert!(matches!(long.validate(), Err(SpecError::ArgsTooLong { .. })));

@@ -1,14 +1,14 @@
-//! The text of ids and keys.
+//! The string type behind ids and keys.
 //!
-//! They are cloned, compared and looked up more than anything else, so a short one lies in the value itself:
-//! no allocation, no counter that threads fight over, no pointer to follow. A long one is shared.
+//! These are cloned and compared very often, so short strings are stored inline, without allocation
+//! or reference counting. Long strings are reference-counted.
 
 use std::{cmp::Ordering, fmt, ops::Deref, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, SmolStrBuilder};
 
-/// A text that is cheap to clone. It is ordered, hashed and written as `str` is.
+/// A string that is cheap to clone. It compares, hashes and serializes like `str`.
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Text(SmolStr);
@@ -50,7 +50,7 @@ impl fmt::Debug for Text {
 }
 
 impl Ord for Text {
-    /// Most are so short that a call of `memcmp` takes longer than comparing them, eight bytes at a time.
+    /// Compares eight bytes at a time, which is faster than calling `memcmp` for short strings.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let (mut one, mut other) = (self.as_bytes(), other.as_bytes());

@@ -1,7 +1,7 @@
-//! The laws of placement: what must hold for any members, weights and children.
+//! Property tests of placement for arbitrary members, weights and children.
 //!
-//! The laws of moves are exact. How even the shares are is measured on fixed names, so a failure is a change of the
-//! function and never bad luck: Pearson's chi-square stays below what a fair draw exceeds once in a thousand times.
+//! Properties about moves are exact. Balance is checked with Pearson's chi-square test at p =
+//! 0.001. It uses fixed names, so a failure always means that the placement function changed.
 
 #![cfg(test)]
 
@@ -23,7 +23,7 @@ fn name() -> impl Strategy<Value = MemberName> {
     "[a-zA-Zé0-9.-]{1,12}".prop_map(|text| MemberName::new(text).unwrap())
 }
 
-/// Small weights, so that equal ones and zero are common, and any other.
+/// Generates mostly small weights, so that zero and equal weights are common.
 fn weight() -> impl Strategy<Value = u16> {
     prop_oneof![3 => 0..4_u16, 1 => any::<u16>()]
 }
@@ -133,7 +133,7 @@ proptest! {
     fn order_is_total(weights in members(), children in children()) {
         let all = candidates(&weights);
         for child in children {
-            // A total order without ties gives each place, from 0 up, to one candidate.
+            // In a strict total order, each rank belongs to exactly one candidate.
             let places: BTreeSet<_> = all
                 .iter()
                 .map(|it| all.iter().filter(|other| precedes(child, other, it)).count())
@@ -204,7 +204,8 @@ proptest! {
     }
 }
 
-/// Chi-square of the shares that `children` ids give to members of these weights, in thousandths.
+/// Places `children` children on members with these weights and returns the chi-square statistic,
+/// in thousandths.
 fn chi_square_in_thousandths(prefix: &str, children: u64, weights: &[u16]) -> u64 {
     let weights: Weights = (0..)
         .zip(weights)

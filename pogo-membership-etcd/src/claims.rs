@@ -1,4 +1,5 @@
-//! Claims: keys that are created once, under the session's lease; the create revision is the token.
+//! Claims (locks) as keys attached to the session's lease. A key's create revision gives the
+//! fencing token.
 
 use std::sync::Arc;
 
@@ -8,34 +9,34 @@ use pogo_core::{
     id::MemberId,
     membership::{ClaimOutcome, Claims, MembershipError},
     record::Key,
-    store::{Parts, decode, encode},
+    store::{AbortOnDrop, decode, encode},
 };
 
 use crate::{
     error::unavailable,
-    records::AT_ONCE,
+    records::MAX_BATCH,
     session::{Changed, Shared},
 };
 
-/// A session's claims.
+/// The etcd implementation of [`Claims`].
 #[derive(Debug)]
 pub(crate) struct EtcdClaims {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) _parts: Arc<Parts>,
+    pub(crate) _task: Arc<AbortOnDrop>,
 }
 
 #[async_trait]
 impl Claims for EtcdClaims {
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
         let mut outcomes = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(AT_ONCE) {
+        for keys in keys.chunks(MAX_BATCH) {
             outcomes.extend(self.acquire_some(keys).await?);
         }
         Ok(outcomes)
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
-        for keys in keys.chunks(AT_ONCE) {
+        for keys in keys.chunks(MAX_BATCH) {
             let release = |key: &Key| {
                 let key = self.shared.keys.claim(key);
                 let is_mine = Compare::lease(key.clone(), CompareOp::Equal, self.shared.lease);
@@ -54,13 +55,13 @@ impl EtcdClaims {
         let shared = &self.shared;
         if shared.entered.epoch.is_none() {
             return Err(unavailable(
-                "the epoch of this store's tokens is not known, so no claim can be granted: say that \
-                 the store is new with `new=yes` in the URL, or set the epoch with `pogo epoch`",
+                "the store's fencing token epoch is not known, so strict children cannot start: if \
+                 the store is new, add `new=yes` to the URL; otherwise set the epoch with `pogo epoch`",
             ));
         }
-        if shared.early_ends.is_waited_for(shared.clock.now().mono) {
+        if shared.early_expiry.delays_claims(shared.clock.now().mono) {
             return Err(unavailable(
-                "claims wait for one lease time, as a member's lease may have ended before its time",
+                "claims are delayed for one lease period because a member's lease may have expired early",
             ));
         }
         let owner = encode(&shared.me);
@@ -74,33 +75,38 @@ impl EtcdClaims {
                 .or_else([TxnOp::get(key, None)]);
             TxnOp::txn(txn)
         };
-        let same_life =
+        let same_generation =
             Compare::value(shared.keys.epoch(), CompareOp::Equal, shared.entered.life.value());
         let has_settled = Compare::create_revision(shared.keys.settling(), CompareOp::Equal, 0);
         let changed = shared
-            .change(vec![same_life, has_settled], keys.iter().map(acquire).collect(), 0)
+            .change(vec![same_generation, has_settled], keys.iter().map(acquire).collect(), 0)
             .await?;
-        let Changed::Done { revision, answers } = changed else {
-            return Err(unavailable("claims wait for one lease time, as the store has lost data"));
+        let Changed::Done { revision, responses } = changed else {
+            return Err(unavailable(
+                "claims are delayed for one lease period because the store has lost data",
+            ));
         };
-        keys.iter().zip(answers).map(|(key, answer)| self.outcome(key, revision, answer)).collect()
+        keys.iter()
+            .zip(responses)
+            .map(|(key, response)| self.outcome(key, revision, response))
+            .collect()
     }
 
     fn outcome(
         &self,
         key: &Key,
         revision: i64,
-        answer: TxnOpResponse,
+        response: TxnOpResponse,
     ) -> Result<ClaimOutcome, MembershipError> {
-        let lying = || unavailable("the store gave an answer to another question");
-        let token = |revision: i64| self.shared.entered.token(revision).ok_or_else(lying);
-        let TxnOpResponse::Txn(answer) = answer else { return Err(lying()) };
-        if answer.succeeded() {
+        let unexpected = || unavailable("unexpected response from etcd");
+        let token = |revision: i64| self.shared.entered.token(revision).ok_or_else(unexpected);
+        let TxnOpResponse::Txn(response) = response else { return Err(unexpected()) };
+        if response.succeeded() {
             return Ok(ClaimOutcome::Held { token: token(revision)? });
         }
-        let answers = answer.op_responses();
-        let Some(TxnOpResponse::Get(there)) = answers.first() else { return Err(lying()) };
-        let kv = there.kvs().first().ok_or_else(lying)?;
+        let responses = response.op_responses();
+        let Some(TxnOpResponse::Get(stored)) = responses.first() else { return Err(unexpected()) };
+        let kv = stored.kvs().first().ok_or_else(unexpected)?;
         let token = token(kv.create_revision())?;
         if kv.lease() == self.shared.lease {
             return Ok(ClaimOutcome::Held { token });
@@ -110,8 +116,10 @@ impl EtcdClaims {
 
     fn owner(&self, key: &Key, kv: &KeyValue) -> Result<MemberId, MembershipError> {
         decode(kv.key(), kv.value()).ok_or_else(|| {
-            let place = self.shared.keys.claim(key);
-            unavailable(format!("what stands at {place} was not written by pogo: delete it"))
+            let claim_key = self.shared.keys.claim(key);
+            unavailable(format!(
+                "the value at {claim_key} was not written by pogo: delete that key"
+            ))
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Settings.
+//! Configuration of the etcd backend.
 
 use std::{fmt, time::Duration};
 
@@ -6,16 +6,26 @@ use etcd_client::{Certificate, Identity, TlsOptions};
 use pogo_core::backend::{HostPort, Tls};
 use pogo_net::calls::CallsConfig;
 
-/// The port where none is given.
+/// The default client port.
 const PORT: u16 = 2379;
-/// A lease that others notice the end of soon enough, and that a slow renewal does not end.
-const TTL: Duration = Duration::from_secs(5);
-/// etcd grants none that are shorter.
-const LEAST_TTL: Duration = Duration::from_secs(2);
-/// Longer than this, and a crash goes unnoticed for too long for any use of Pogo.
-const LONGEST_TTL: Duration = Duration::from_secs(600);
+/// The default lease TTL. It balances fast failure detection against tolerance of slow renewals.
+const DEFAULT_TTL: Duration = Duration::from_secs(5);
+/// The shortest lease that etcd grants.
+const MIN_TTL: Duration = Duration::from_secs(2);
+/// The longest accepted lease. A longer one would leave crashes undetected for too long.
+const MAX_TTL: Duration = Duration::from_secs(600);
 
-/// Settings of [`EtcdMembership`](crate::EtcdMembership). `Debug` shows no secret.
+/// Settings of [`EtcdMembership`](crate::EtcdMembership). `Debug` redacts secrets.
+///
+/// # Examples
+/// ```
+/// use std::time::Duration;
+/// use pogo_membership_etcd::{EtcdConfig, EtcdMembership};
+///
+/// let config = EtcdConfig::new(["etcd-0", "etcd-1:2379"])?.ttl(Duration::from_secs(10))?;
+/// let backend = EtcdMembership::new(config); // Pass this to `Builder::membership` in an `Arc`.
+/// # Ok::<(), pogo_membership_etcd::EtcdConfigError>(())
+/// ```
 #[derive(Clone)]
 pub struct EtcdConfig {
     pub(crate) endpoints: Vec<String>,
@@ -26,33 +36,33 @@ pub struct EtcdConfig {
     pub(crate) calls: Option<CallsConfig>,
 }
 
-/// A setting that cannot be.
+/// An invalid etcd setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EtcdConfigError {
-    /// There is no endpoint.
-    #[error("no endpoint is given: name at least one, as in `etcd://10.0.0.1:2379`")]
+    /// The endpoint list is empty.
+    #[error("no endpoint is given: specify at least one, as in `etcd://10.0.0.1:2379`")]
     NoEndpoint,
     /// An endpoint is not an address.
     #[error("endpoint {endpoint:?} is not HOST or HOST:PORT")]
     Endpoint {
-        /// As it was given.
+        /// The invalid endpoint.
         endpoint: String,
     },
-    /// The lease time cannot be.
-    #[error("a lease of {ttl:?} cannot be: give whole seconds from 2s to 600s")]
+    /// The lease TTL is out of range or not a whole number of seconds.
+    #[error("invalid `ttl` {ttl:?}: must be whole seconds from 2s to 600s")]
     Ttl {
-        /// As it was given.
+        /// The requested TTL.
         ttl: Duration,
     },
 }
 
 impl EtcdConfig {
-    /// Servers of one etcd cluster, as `HOST` or `HOST:PORT` (2379 where there is none); a member
-    /// talks to one of them and goes to the next where that fails.
+    /// Creates settings for one etcd cluster. Each endpoint is `HOST` or `HOST:PORT`, and the
+    /// default port is 2379. A member uses one endpoint at a time and fails over to the next.
     ///
     /// # Errors
-    /// [`EtcdConfigError`].
+    /// Returns [`EtcdConfigError`] if the list is empty or an endpoint is invalid.
     pub fn new<E: AsRef<str>>(
         endpoints: impl IntoIterator<Item = E>,
     ) -> Result<Self, EtcdConfigError> {
@@ -63,7 +73,7 @@ impl EtcdConfig {
         }
         Ok(Self {
             endpoints,
-            ttl: TTL,
+            ttl: DEFAULT_TTL,
             credentials: None,
             tls: None,
             is_new_store: false,
@@ -71,59 +81,60 @@ impl EtcdConfig {
         })
     }
 
-    /// The servers, as `HOST:PORT`.
+    /// Returns the endpoints as `HOST:PORT`.
     pub fn endpoints(&self) -> &[String] {
         &self.endpoints
     }
 
-    /// How long a member's lease lasts from its last renewal; 5 s unless set. Renewed each quarter.
+    /// Sets the lease TTL, which defaults to 5 s. The lease is renewed at least four times per TTL.
     ///
     /// # Errors
-    /// [`EtcdConfigError::Ttl`] for what etcd does not grant.
+    /// Returns [`EtcdConfigError::Ttl`] unless `ttl` is a whole number of seconds from 2 to 600.
     pub fn ttl(mut self, ttl: Duration) -> Result<Self, EtcdConfigError> {
         let is_whole = ttl.subsec_nanos() == 0;
         let secs = ttl.as_secs();
-        if !is_whole || secs < LEAST_TTL.as_secs() || secs > LONGEST_TTL.as_secs() {
+        if !is_whole || secs < MIN_TTL.as_secs() || secs > MAX_TTL.as_secs() {
             return Err(EtcdConfigError::Ttl { ttl });
         }
         self.ttl = ttl;
         Ok(self)
     }
 
-    /// The user to log in as, where the server asks for one.
+    /// Sets the user name and password for etcd authentication.
     #[must_use]
     pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.credentials = Some((user.into(), password.into()));
         self
     }
 
-    /// Encrypts, and checks the server's certificate.
+    /// Enables TLS with server certificate verification.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// The store is new to the cluster: where it has no epoch and nobody knows one, tokens may begin.
-    /// Without this, strict children wait in such a store for `pogo epoch`.
+    /// Declares the store new, which allows initializing the fencing token epoch if none is known.
+    /// Otherwise, strict children wait until an operator runs `pogo epoch`.
     ///
-    /// For the first start only: if the store is wiped later, a fresh process with this that comes
-    /// first is granted claims at once, while others may still run what they held.
+    /// Use this only for the first start. If the store is wiped later, a new process with this
+    /// setting can acquire claims immediately, while their previous holders are still running.
     #[must_use]
     pub const fn new_store(mut self) -> Self {
         self.is_new_store = true;
         self
     }
 
-    /// Where this member is asked for its children by others; without it nobody but itself can.
+    /// Enables the listener for calls from other members. Without it, this member's children can
+    /// only be called locally.
     #[must_use]
     pub fn calls(mut self, calls: CallsConfig) -> Self {
         self.calls = Some(calls);
         self
     }
 
-    /// How long a request may take; then its connection counts as broken.
-    pub(crate) fn patience(&self) -> Duration {
+    /// Returns the request timeout, after which the connection is considered broken.
+    pub(crate) fn request_timeout(&self) -> Duration {
         (self.ttl / 2).min(Duration::from_secs(2))
     }
 }
@@ -141,7 +152,7 @@ impl fmt::Debug for EtcdConfig {
     }
 }
 
-/// How to encrypt, as etcd's client is told.
+/// Converts TLS settings to the etcd client's options.
 pub(crate) fn options(tls: &Tls) -> TlsOptions {
     let mut options = TlsOptions::new();
     if let Some(ca) = &tls.ca {
@@ -156,7 +167,7 @@ pub(crate) fn options(tls: &Tls) -> TlsOptions {
     }
 }
 
-/// `HOST` or `HOST:PORT` with its port.
+/// Normalizes an endpoint to `HOST:PORT`.
 fn endpoint(text: &str) -> Result<String, EtcdConfigError> {
     let host: HostPort<PORT> =
         text.parse().map_err(|_fault| EtcdConfigError::Endpoint { endpoint: text.to_owned() })?;

@@ -1,8 +1,7 @@
-//! A connection to one server of the cluster.
+//! A connection to a single etcd server.
 //!
-//! The client can spread requests over several servers by itself, but then one request may overtake
-//! another and a dead server goes on getting its share. So each connection is to one server, and a
-//! broken one is replaced by one to the next.
+//! The client's load balancing is not used, because it can reorder requests and keeps sending them
+//! to dead servers. A broken connection is replaced by one to the next endpoint.
 
 use std::time::Duration;
 
@@ -16,27 +15,28 @@ use tokio::time::timeout;
 use crate::{
     LOG,
     config::{EtcdConfig, options as tls_options},
-    error::{Intent, Meaning, unavailable},
+    error::{Failure, Intent, unavailable},
 };
 
-/// A page of a snapshot may be large: records have up to a mebibyte.
-const LARGEST_ANSWER: usize = 512 * 1024 * 1024;
-/// From these versions on no event is lost to a watcher that lags behind a compaction (etcd issue 17529).
-const TELLS_ALL: [(u32, u32, u32); 2] = [(3, 4, 31), (3, 5, 13)];
+/// Maximum response size in bytes. A snapshot page holds many records of up to 1 MiB each.
+const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
+/// The first versions that do not drop events for a watcher that lags behind a compaction (etcd
+/// issue 17529).
+const FIRST_FIXED_VERSIONS: [(u32, u32, u32); 2] = [(3, 4, 31), (3, 5, 13)];
 
-/// A client of one server, which has answered.
+/// An established connection to one server.
 #[derive(Clone)]
 pub(crate) struct Connection {
     pub(crate) client: Client,
     pub(crate) kv: KvClient,
-    /// Which of the endpoints it leads to.
+    /// The server's index in the endpoint list.
     pub(crate) index: usize,
-    /// The term of the leader when it was opened.
+    /// The Raft term when the connection was opened.
     pub(crate) term: u64,
-    /// Whether the server may leave out events.
+    /// Whether this server version may silently drop watch events.
     pub(crate) may_skip: bool,
     user: Option<String>,
-    patience: Duration,
+    request_timeout: Duration,
 }
 
 impl std::fmt::Debug for Connection {
@@ -49,7 +49,8 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Connects to the first server, from the `from`th on, that answers a read of `key`.
+    /// Tries the endpoints in turn, starting at index `from`, and returns the first that can read
+    /// `key`.
     pub(crate) async fn open(
         config: &EtcdConfig,
         from: usize,
@@ -61,10 +62,10 @@ impl Connection {
         for (index, endpoint) in endpoints.take(count) {
             match Self::open_one(config, index, endpoint, key).await {
                 Ok(opened) => return Ok(opened),
-                // What one server knows of users the others know, too.
+                // All servers share the same users, so trying another would not help.
                 Err(error @ MembershipError::Denied { .. }) => return Err(error),
                 Err(error) => {
-                    tracing::debug!(target: LOG, endpoint, %error, "no connection");
+                    tracing::debug!(target: LOG, endpoint, %error, "cannot connect");
                     failed = Some(error);
                 }
             }
@@ -78,9 +79,9 @@ impl Connection {
         endpoint: &str,
         key: &str,
     ) -> Result<(Self, GetResponse), MembershipError> {
-        let patience = config.patience();
+        let request_timeout = config.request_timeout();
         let mut options = ConnectOptions::new()
-            .with_connect_timeout(patience)
+            .with_connect_timeout(request_timeout)
             .with_require_leader(true)
             .with_auto_token_refresh(!pogo_core::mutant::planted("login is not renewed"));
         if let Some((user, password)) = &config.credentials {
@@ -101,104 +102,107 @@ impl Connection {
         };
         let opening = async {
             let client = Client::connect([url], Some(options)).await?;
-            let kv = client.kv_client().max_decoding_message_size(LARGEST_ANSWER);
-            // Nothing is connected before the first request; a linearizable read needs a leader.
-            let answer = kv.clone().get(key, None).await?;
-            // From 3.5.28 on some servers do not tell their version to everybody.
+            let kv = client.kv_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
+            // The client connects lazily. A linearizable read also checks that there is a leader.
+            let response = kv.clone().get(key, None).await?;
+            // Since 3.5.28, a server may deny the status request to unprivileged users.
             let status = client.maintenance_client().status().await;
             let may_skip = status.is_ok_and(|status| may_skip(status.version()));
-            Ok((client, kv, answer, may_skip))
+            Ok((client, kv, response, may_skip))
         };
-        // Logging in and reading.
-        match timeout(patience * 2, opening).await {
-            Ok(Ok((client, kv, answer, may_skip))) => {
-                let term = term(answer.header());
-                Ok((Self { client, kv, index, term, may_skip, user, patience }, answer))
+        // Allow for two round trips: the login and the read.
+        match timeout(request_timeout * 2, opening).await {
+            Ok(Ok((client, kv, response, may_skip))) => {
+                let term = term(response.header());
+                Ok((Self { client, kv, index, term, may_skip, user, request_timeout }, response))
             }
             Ok(Err(error)) => {
-                Err(at(Meaning::of(&error, user.as_deref()).into_error(Intent::Read, 0)))
+                Err(at(Failure::of(&error, user.as_deref()).into_error(Intent::Read, 0)))
             }
-            Err(_late) => Err(at(unavailable(format!("no answer within {:?}", patience * 2)))),
+            Err(_late) => {
+                Err(at(unavailable(format!("no response within {:?}", request_timeout * 2))))
+            }
         }
     }
 
-    pub(crate) fn meaning(&self, error: &etcd_client::Error) -> Meaning {
-        Meaning::of(error, self.user.as_deref())
+    pub(crate) fn failure(&self, error: &etcd_client::Error) -> Failure {
+        Failure::of(error, self.user.as_deref())
     }
 
-    /// Waits for an answer no longer than a request may take.
-    pub(crate) async fn answer<T>(
+    /// Awaits a request with the request timeout, and classifies any error.
+    pub(crate) async fn with_timeout<T>(
         &self,
         request: impl Future<Output = Result<T, etcd_client::Error>>,
-    ) -> Result<T, Meaning> {
-        match timeout(self.patience, request).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(self.meaning(&error)),
-            Err(_late) => Err(Meaning::Late(self.patience)),
+    ) -> Result<T, Failure> {
+        match timeout(self.request_timeout, request).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(error)) => Err(self.failure(&error)),
+            Err(_late) => Err(Failure::TimedOut(self.request_timeout)),
         }
     }
 
-    /// Reads keys as the servers agree on them.
+    /// Performs a linearizable read.
     pub(crate) async fn get(
         &self,
         key: impl Into<Vec<u8>>,
         options: Option<GetOptions>,
-    ) -> Result<GetResponse, Meaning> {
+    ) -> Result<GetResponse, Failure> {
         let mut kv = self.kv.clone();
-        self.answer(kv.get(key, options)).await
+        self.with_timeout(kv.get(key, options)).await
     }
 
-    /// Reads keys as what all servers have agreed on. A read alone may be stale where a server was paused
-    /// (etcd issue 20418); what may write is agreed on first, and this writes nothing.
-    pub(crate) async fn get_agreed(
+    /// Reads keys through the Raft log. An ordinary read can be stale after a server pause (etcd
+    /// issue 20418). A transaction with a write branch always goes through consensus, so this adds
+    /// one that never executes.
+    pub(crate) async fn get_via_consensus(
         &self,
         keys: impl IntoIterator<Item = Vec<u8>>,
-    ) -> Result<Agreed, Meaning> {
+    ) -> Result<ConsensusRead, Failure> {
         let keys: Vec<Vec<u8>> = keys.into_iter().collect();
         let first = keys.first().cloned().unwrap_or_default();
         let never = Compare::version(first.clone(), CompareOp::Less, 0);
         let reads: Vec<TxnOp> = keys.into_iter().map(|key| TxnOp::get(key, None)).collect();
         let txn = Txn::new().when([never]).and_then([TxnOp::delete(first, None)]).or_else(reads);
         let mut kv = self.kv.clone();
-        let answer = self.answer(kv.txn(txn)).await?;
-        let found = |answer: TxnOpResponse| match answer {
-            TxnOpResponse::Get(there) => there.kvs().first().cloned(),
+        let response = self.with_timeout(kv.txn(txn)).await?;
+        let found = |response: TxnOpResponse| match response {
+            TxnOpResponse::Get(stored) => stored.kvs().first().cloned(),
             TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) | TxnOpResponse::Txn(_) => None,
         };
-        Ok(Agreed {
-            cluster: answer.header().map_or(0, ResponseHeader::cluster_id),
-            revision: revision(answer.header()),
-            found: answer.op_responses().into_iter().map(found).collect(),
+        Ok(ConsensusRead {
+            cluster: response.header().map_or(0, ResponseHeader::cluster_id),
+            revision: revision(response.header()),
+            found: response.op_responses().into_iter().map(found).collect(),
         })
     }
 }
 
-/// What stood at keys, as all servers have agreed on.
+/// The result of a read through the Raft log.
 #[derive(Debug)]
-pub(crate) struct Agreed {
-    /// The id of the servers.
+pub(crate) struct ConsensusRead {
+    /// The etcd cluster id.
     pub(crate) cluster: u64,
     pub(crate) revision: i64,
-    /// In the order of the keys.
+    /// One entry per requested key, in order.
     pub(crate) found: Vec<Option<KeyValue>>,
 }
 
-/// Whether a server of this version may leave out events.
+/// Returns whether a server of this version may silently drop watch events.
 fn may_skip(version: &str) -> bool {
     let mut parts = version.split(['.', '-', '+']);
     let mut part = || parts.next().and_then(|part| part.parse::<u32>().ok());
     let (Some(major), Some(minor), Some(patch)) = (part(), part(), part()) else { return false };
     let version = (major, minor, patch);
-    let same = TELLS_ALL.iter().find(|it| (it.0, it.1) == (major, minor));
-    same.map_or(version < TELLS_ALL[0], |least| version < *least)
+    let same = FIRST_FIXED_VERSIONS.iter().find(|it| (it.0, it.1) == (major, minor));
+    same.map_or(version < FIRST_FIXED_VERSIONS[0], |least| version < *least)
 }
 
-/// The term of the leader, as far as the server that answered has applied its changes.
+/// Returns the Raft term of the last entry that the responding server applied.
 pub(crate) fn term(header: Option<&ResponseHeader>) -> u64 {
     header.map_or(0, ResponseHeader::raft_term)
 }
 
-/// The revision that an answer tells of.
+/// Returns the store revision from a response header.
 pub(crate) fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, ResponseHeader::revision)
 }

@@ -1,8 +1,8 @@
-//! What etcd's errors mean for a member.
+//! Classification of etcd client errors.
 //!
-//! A request that got no answer may have run, whatever the error says: etcd answers
-//! `Unavailable` also where a change was proposed and its outcome is not known. So writes end as
-//! `Ambiguous` and reads as `Unavailable`, but for what is known not to have run.
+//! A failed request may still have been applied: etcd returns `Unavailable` even for a proposal
+//! whose outcome is unknown. Failed writes therefore map to `Ambiguous` unless they were definitely
+//! rejected. Failed reads map to `Unavailable`.
 
 use std::{error::Error as _, time::Duration};
 
@@ -11,41 +11,43 @@ use pogo_core::membership::MembershipError;
 
 use crate::NAME;
 
-/// Defragmenting stops a server for as long as it takes, and with the leader all renewals.
+/// The message for a full store. The order of its steps matters, because defragmenting the leader
+/// blocks all lease renewals.
 const FULL: &str = "the store is full (NOSPACE): compact it, defragment its servers one by one (the followers first, \
      then `etcdctl move-leader`, then the former leader), disarm the alarm, and set --auto-compaction-retention";
 
-/// Whether a request would have changed something.
+/// Whether a request is a read or a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     Read,
     Write,
 }
 
-/// What an error of the client means.
+/// An etcd client error, classified by how it must be handled.
 #[derive(Debug, Clone)]
-pub(crate) enum Meaning {
-    /// The connection is of no use any more, for this reason.
+pub(crate) enum Failure {
+    /// The connection is unusable, for the given reason.
     Broken(String),
-    /// There was no answer within this time.
-    Late(Duration),
-    /// The login that a request was sent with has ended; the next one gets a new one.
-    LoginEnded(String),
+    /// The request timed out after this duration.
+    TimedOut(Duration),
+    /// The authentication token expired. The next request obtains a new one.
+    AuthExpired(String),
     /// The server does not know the lease.
     LeaseGone,
-    /// The member has no access.
+    /// Authentication or authorization failed.
     Denied(String),
     /// The request is above the server's limit.
     TooLarge,
-    /// What stood at the revision that was asked for has been compacted away.
+    /// The requested revision has been compacted.
     Compacted,
     /// The server refused the request, which did not run.
     Refused(String),
-    /// The store is full. The change that filled it ran, and is refused all the same.
+    /// The store is over its quota. The write that exceeds the quota is applied even though it
+    /// returns this error.
     Full,
 }
 
-impl Meaning {
+impl Failure {
     pub(crate) fn of(error: &Error, user: Option<&str>) -> Self {
         if let Error::GRpcStatus(status) = error {
             return Self::of_status(status.code() as i32, status.message(), error, user);
@@ -54,10 +56,11 @@ impl Meaning {
         if matches!(error, Error::LeaseKeepAliveError(text) if is_gone(text)) {
             return Self::LeaseGone;
         }
-        Self::Broken(whole(error))
+        Self::Broken(error_chain(error))
     }
 
-    /// By number, as the client does not re-export the names of gRPC's codes.
+    /// Classifies a gRPC status. The codes are numeric because the client does not re-export their
+    /// names.
     fn of_status(code: i32, message: &str, error: &Error, user: Option<&str>) -> Self {
         const INVALID_ARGUMENT: i32 = 3;
         const NOT_FOUND: i32 = 5;
@@ -66,19 +69,19 @@ impl Meaning {
         const FAILED_PRECONDITION: i32 = 9;
         const OUT_OF_RANGE: i32 = 11;
         const UNAUTHENTICATED: i32 = 16;
-        let said = |part: &str| message.contains(part);
+        let mentions = |part: &str| message.contains(part);
         let who = user.map_or_else(|| "this member".to_owned(), |user| format!("user {user:?}"));
-        if said("requested lease not found") {
+        if mentions("requested lease not found") {
             return Self::LeaseGone;
         }
-        if said("request is too large") || said("message larger than max") {
+        if mentions("request is too large") || mentions("message larger than max") {
             return Self::TooLarge;
         }
-        // Some versions say so with a code that has no meaning.
-        if said("space exceeded") {
+        // Match on the text, because some versions use a generic status code.
+        if mentions("space exceeded") {
             return Self::Full;
         }
-        if said("too many requests") {
+        if mentions("too many requests") {
             return Self::Refused(message.to_owned());
         }
         match code {
@@ -87,55 +90,59 @@ impl Meaning {
                  grant-permission ROLE --prefix=true readwrite /pogo/CLUSTER/`"
             )),
             UNAUTHENTICATED => {
-                Self::LoginEnded(format!("the login of {who} is not valid any more ({message})"))
+                Self::AuthExpired(format!("the login of {who} has expired ({message})"))
             }
-            INVALID_ARGUMENT if said("authentication failed") => Self::Denied(format!(
-                "the name or the password of {who} is wrong: see `user` and `password_file`, or the \
+            INVALID_ARGUMENT if mentions("authentication failed") => Self::Denied(format!(
+                "the name or the password of {who} is wrong: check `user` and `password_file`, or the \
                  variable POGO_ETCD_PASSWORD"
             )),
-            INVALID_ARGUMENT if said("user name is empty") => Self::Denied(
-                "the server asks for a user: give `user` and `password_file`".to_owned(),
+            INVALID_ARGUMENT if mentions("user name is empty") => Self::Denied(
+                "the server requires authentication: set `user` and `password_file`".to_owned(),
             ),
-            FAILED_PRECONDITION if said("authentication is not enabled") => Self::Denied(
-                "the server has no users, and a user is given: leave `user` out, or enable \
-                 authentication there"
+            FAILED_PRECONDITION if mentions("authentication is not enabled") => Self::Denied(
+                "the server has authentication disabled: remove `user` from the URL, or enable \
+                 authentication on the server"
                     .to_owned(),
             ),
-            INVALID_ARGUMENT if said("auth store is old") => Self::Broken(message.to_owned()),
-            // The client also has this code, for an answer that it holds to be too large.
-            OUT_OF_RANGE if said("has been compacted") => Self::Compacted,
+            INVALID_ARGUMENT if mentions("auth store is old") => Self::Broken(message.to_owned()),
+            // The client also uses this code for an oversized response.
+            OUT_OF_RANGE if mentions("has been compacted") => Self::Compacted,
             NOT_FOUND | INVALID_ARGUMENT | FAILED_PRECONDITION | RESOURCE_EXHAUSTED => {
                 Self::Refused(message.to_owned())
             }
-            _ => Self::Broken(whole(error)),
+            _ => Self::Broken(error_chain(error)),
         }
     }
 
-    /// The error that a request with this intent ends with; `len` is its size in bytes.
+    /// Converts this to a [`MembershipError`]. `len` is the request size in bytes.
     pub(crate) fn into_error(self, intent: Intent, len: usize) -> MembershipError {
         match (self, intent) {
             (Self::Broken(reason), Intent::Write) => ambiguous(reason),
             (Self::Broken(reason), Intent::Read) | (Self::Refused(reason), _) => {
                 unavailable(reason)
             }
-            (Self::Late(patience), Intent::Write) => ambiguous(no_answer(patience)),
-            (Self::Late(patience), Intent::Read) => unavailable(no_answer(patience)),
+            (Self::TimedOut(request_timeout), Intent::Write) => {
+                ambiguous(timeout_message(request_timeout))
+            }
+            (Self::TimedOut(request_timeout), Intent::Read) => {
+                unavailable(timeout_message(request_timeout))
+            }
             (Self::Full, Intent::Write) => ambiguous(FULL),
             (Self::Full, Intent::Read) => unavailable(FULL),
-            (Self::Compacted, _) => unavailable("what was asked for has been compacted away"),
+            (Self::Compacted, _) => unavailable("the requested revision has been compacted"),
             (Self::LeaseGone, _) => MembershipError::SessionEnded,
-            (Self::LoginEnded(reason) | Self::Denied(reason), _) => denied(reason),
+            (Self::AuthExpired(reason) | Self::Denied(reason), _) => denied(reason),
             (Self::TooLarge, _) => MembershipError::TooLarge { len, max: len.saturating_sub(1) },
         }
     }
 }
 
-fn no_answer(patience: Duration) -> String {
-    format!("no answer within {patience:?}")
+fn timeout_message(request_timeout: Duration) -> String {
+    format!("no response within {request_timeout:?}")
 }
 
-/// An error with all its causes: the outer ones alone say no more than `transport error`.
-fn whole(error: &Error) -> String {
+/// Formats an error with all its causes, because the outer error is often just `transport error`.
+fn error_chain(error: &Error) -> String {
     let mut text = error.to_string();
     let mut cause = None;
     if let Error::GRpcStatus(status) = error {
@@ -156,28 +163,28 @@ fn whole(error: &Error) -> String {
     }
 }
 
-/// What to do about a connection that does not come about.
+/// Suggests a remedy for a connection error.
 fn hint(text: &str) -> Option<&'static str> {
     let has = |part: &str| text.contains(part);
     if has("UnknownIssuer") || has("BadSignature") {
-        Some("the server's certificate is not signed by the CA in `ca`: give the right file")
+        Some("the server's certificate is not signed by the CA in `ca`: check that file")
     } else if has("NotValidForName") {
         Some("the server's certificate is for another name: use that name as the host")
     } else if has("Expired") {
         Some("the server's certificate has expired")
     } else if has("CertificateRequired") || has("certificate required") || has("HandshakeFailure") {
-        Some("the server asks for a certificate: give `cert` and `key`")
+        Some("the server requires a client certificate: set `cert` and `key`")
     } else if has("BadCertificate") || has("UnknownCA") || has("UnknownCa") {
-        // Go says this also where no certificate came.
+        // Go's TLS library also sends this alert if the client presented no certificate.
         Some(
-            "the server does not take this member's certificate: give `cert` and `key`, signed by the CA that the \
+            "the server rejected this member's certificate: set `cert` and `key`, signed by the CA that the \
              server trusts",
         )
     } else if has("stream closed because of a broken pipe") {
-        // A server with TLS says why it closes, but what it says may come after the end of the stream.
+        // A TLS server sends an alert before closing, but the client may see the close first.
         Some(
-            "the server closed the connection at once: if it has TLS, use `etcds://`, and if it asks for a \
-             certificate, give `cert` and `key`",
+            "the server closed the connection at once: if it has TLS, use `etcds://`, and if it requires a client \
+             certificate, set `cert` and `key`",
         )
     } else if has("tls handshake eof") {
         Some("the server does not speak TLS: use `etcd://`, or `etcds://` with servers that do")
@@ -192,12 +199,12 @@ fn hint(text: &str) -> Option<&'static str> {
     }
 }
 
-/// The request did not run.
+/// Creates the error for a request that was not applied.
 pub(crate) fn unavailable(reason: impl Into<String>) -> MembershipError {
     MembershipError::Unavailable { backend: NAME, reason: reason.into() }
 }
 
-/// The request may have run.
+/// Creates the error for a request whose outcome is unknown.
 pub(crate) fn ambiguous(reason: impl Into<String>) -> MembershipError {
     MembershipError::Ambiguous { backend: NAME, reason: reason.into() }
 }
@@ -215,16 +222,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn revision_that_was_compacted_away_is_told_from_a_broken_connection() {
+    fn compaction_is_distinguished_from_a_broken_connection() {
         const OUT_OF_RANGE: i32 = 11;
         let of = |message: &str| {
             let error = Error::WatchError(message.to_owned());
-            Meaning::of_status(OUT_OF_RANGE, message, &error, None)
+            Failure::of_status(OUT_OF_RANGE, message, &error, None)
         };
         let compacted = of("etcdserver: mvcc: required revision has been compacted");
-        assert!(matches!(compacted, Meaning::Compacted), "{compacted:?}");
+        assert!(matches!(compacted, Failure::Compacted), "{compacted:?}");
         let too_large =
             of("Error, decoded message length too large: found 9 bytes, the limit is 8");
-        assert!(matches!(too_large, Meaning::Broken(_)), "{too_large:?}");
+        assert!(matches!(too_large, Failure::Broken(_)), "{too_large:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! What happens in the scope: a snapshot, and the watch that goes on from it.
+//! Turns a snapshot and the following etcd watch into membership events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,49 +7,49 @@ use pogo_core::{
     id::{MemberId, MemberName},
     membership::{DownReason, Event},
     record::{Key, Record},
-    store::{Fall, Presence, Reports, Segment, Sender, Told, decode, lock},
+    store::{Disconnect, FeedItem, Presence, Reports, Segment, Sender, decode, lock},
 };
 
 use crate::{
     connect::{Connection, revision, term},
-    error::{Intent, Meaning, unavailable},
-    keys::Place,
+    error::{Failure, Intent, unavailable},
+    keys::ParsedKey,
     session::Shared,
     snapshot::Snapshot,
 };
 
-/// The watch over the scope, and that over the store's life.
-const SCOPE: i64 = 1;
-const LIFE: i64 = 2;
-/// A response of the watch may hold all that one transaction changed.
-const LARGEST_RESPONSE: usize = 512 * 1024 * 1024;
-/// Snapshots that a compaction overtook, before the connection is held to be of no use.
-const OVERTAKEN: u32 = 5;
+/// The ids of the watches on the scope's keys and on the store generation key.
+const SCOPE_WATCH: i64 = 1;
+const GENERATION_WATCH: i64 = 2;
+/// Maximum size of a watch response, which may contain a whole transaction.
+const MAX_RESPONSE_BYTES: usize = 512 * 1024 * 1024;
+/// How often a snapshot interrupted by compaction is retried before reconnecting.
+const MAX_SNAPSHOT_RETRIES: u32 = 5;
 
-/// Where a member's feed is.
+/// The state of a session's watch, which is preserved across reconnections.
 #[derive(Debug)]
 pub(crate) struct Feed {
     sender: Sender,
-    /// The last revision that was told; 0 where a snapshot comes first.
-    told: i64,
+    /// The last revision emitted, or 0 if a new snapshot is needed.
+    emitted: i64,
     members: BTreeMap<MemberName, MemberId>,
     leases: BTreeMap<MemberName, i64>,
-    heirs: BTreeSet<MemberName>,
+    successors: BTreeSet<MemberName>,
     reports: Reports,
-    /// The newest term of the servers' leader, where they may end leases before their time.
+    /// The latest Raft term. Tracked only for server versions that can expire leases early.
     term: Option<u64>,
 }
 
 /// Why a watch ended.
 enum Ended {
-    /// What comes next has been compacted away.
+    /// The next revision has been compacted, so a new snapshot is needed.
     Compacted,
-    Fell(Fall),
+    Disconnected(Disconnect),
 }
 
-impl From<Fall> for Ended {
-    fn from(fall: Fall) -> Self {
-        Self::Fell(fall)
+impl From<Disconnect> for Ended {
+    fn from(disconnect: Disconnect) -> Self {
+        Self::Disconnected(disconnect)
     }
 }
 
@@ -57,50 +57,51 @@ impl Feed {
     pub(crate) fn new(sender: Sender) -> Self {
         Self {
             sender,
-            told: 0,
+            emitted: 0,
             members: BTreeMap::new(),
             leases: BTreeMap::new(),
-            heirs: BTreeSet::new(),
+            successors: BTreeSet::new(),
             reports: Reports::default(),
             term: None,
         }
     }
 
-    /// Tells a snapshot that was read; what it does not name is gone.
-    pub(crate) fn tell_snapshot(&mut self, snapshot: Snapshot, rolled_back: bool) {
-        let Snapshot { revision, events, members, leases, heirs, reports, .. } = snapshot;
+    /// Emits a snapshot between `Reset` and `Synced`.
+    pub(crate) fn emit_snapshot(&mut self, snapshot: Snapshot, rolled_back: bool) {
+        let Snapshot { revision, events, members, leases, successors, reports, .. } = snapshot;
         (self.members, self.leases) = (members, leases);
-        (self.heirs, self.reports) = (heirs, reports);
-        self.tell(Event::Reset { rolled_back });
+        (self.successors, self.reports) = (successors, reports);
+        self.emit(Event::Reset { rolled_back });
         for event in events {
-            self.tell(event);
+            self.emit(event);
         }
         self.up_to(revision);
-        self.tell(Event::Synced);
+        self.emit(Event::Synced);
     }
 
-    /// For news that come from elsewhere.
-    pub(crate) fn teller(&self) -> Sender {
+    /// Returns a sender for events from other sources, such as health changes.
+    pub(crate) fn event_sender(&self) -> Sender {
         self.sender.clone()
     }
 
-    pub(crate) fn tell_end(&self, shared: &Shared) {
-        // The others' may have ended with it, which the next session is not told.
+    pub(crate) fn emit_evicted(&self, shared: &Shared) {
+        // Other members' leases may have expired early too, and the next session would not see
+        // that.
         self.note_end(shared, &shared.me);
-        self.tell(Event::Evicted);
+        self.emit(Event::Evicted);
     }
 
-    /// Follows what happens until the connection is of no use any more, and says why.
-    pub(crate) async fn follow(&mut self, shared: &Shared, connection: &Connection) -> Fall {
+    /// Emits changes until the connection fails or the session ends, and returns the reason.
+    pub(crate) async fn follow(&mut self, shared: &Shared, connection: &Connection) -> Disconnect {
         let mut overtaken = 0;
         loop {
-            if self.told == 0 {
+            if self.emitted == 0 {
                 let seen = lock(&shared.memory).revision;
                 match Snapshot::read(connection, &shared.keys, &shared.me, seen).await {
                     Ok(snapshot)
                         if snapshot.life.as_ref() != Some(&shared.entered.life.value()) =>
                     {
-                        return Fall::Ended;
+                        return Disconnect::Ended;
                     }
                     Ok(snapshot) if snapshot.members.get(&shared.me.name) == Some(&shared.me) => {
                         shared.note_snapshot(&snapshot);
@@ -109,55 +110,55 @@ impl Feed {
                                 self.note_end(shared, id);
                             }
                         }
-                        self.tell_snapshot(snapshot, false);
+                        self.emit_snapshot(snapshot, false);
                     }
-                    Ok(_without_me) => return Fall::Doubted,
-                    Err(Meaning::Compacted) if overtaken < OVERTAKEN => {
+                    Ok(_without_me) => return Disconnect::Doubted,
+                    Err(Failure::Compacted) if overtaken < MAX_SNAPSHOT_RETRIES => {
                         overtaken += 1;
                         continue;
                     }
-                    Err(meaning) => return fall(meaning),
+                    Err(failure) => return disconnect_reason(failure),
                 }
             }
             match self.watch(shared, connection).await {
-                Ended::Compacted => self.told = 0,
-                Ended::Fell(fall) => return fall,
+                Ended::Compacted => self.emitted = 0,
+                Ended::Disconnected(disconnect) => return disconnect,
             }
         }
     }
 
     async fn watch(&mut self, shared: &Shared, connection: &Connection) -> Ended {
         let mut client =
-            connection.client.watch_client().max_decoding_message_size(LARGEST_RESPONSE);
-        // Of the last revision a part may be missing, if it came in several; what is told again
-        // changes nothing.
-        let start = self.told;
+            connection.client.watch_client().max_decoding_message_size(MAX_RESPONSE_BYTES);
+        // Repeat the last revision, because it may have been fragmented and only partly received.
+        // Duplicate events are harmless.
+        let start = self.emitted;
         let options = || WatchOptions::new().with_start_revision(start).with_progress_notify();
-        let scope = options().with_prefix().with_fragment().with_watch_id(SCOPE);
-        let life = options().with_watch_id(LIFE);
-        let opened = connection.answer(client.watch(shared.keys.scope(), Some(scope))).await;
+        let scope = options().with_prefix().with_fragment().with_watch_id(SCOPE_WATCH);
+        let life = options().with_watch_id(GENERATION_WATCH);
+        let opened = connection.with_timeout(client.watch(shared.keys.scope(), Some(scope))).await;
         let mut stream = match opened {
             Ok(stream) => stream,
-            Err(meaning) => return fall(meaning).into(),
+            Err(failure) => return disconnect_reason(failure).into(),
         };
         if let Err(error) = stream.watch(shared.keys.epoch(), Some(life)).await {
-            return fall(connection.meaning(&error)).into();
+            return disconnect_reason(connection.failure(&error)).into();
         }
         loop {
             self.sender.has_room().await;
             let response = match stream.message().await {
                 Ok(Some(response)) => response,
                 Ok(None) => return broken("the server ended the watch"),
-                Err(error) => return fall(connection.meaning(&error)).into(),
+                Err(error) => return disconnect_reason(connection.failure(&error)).into(),
             };
             self.learn_term(connection, term(response.header()));
-            let next = self.told + 1;
+            let next = self.emitted + 1;
             if let Err(ended) = self.take(shared, &response, start) {
                 return ended;
             }
-            // Where nothing was told of a revision, it may be one that is none of the scope's.
+            // A gap in revisions may just be writes outside the scope, so check for a compaction.
             if connection.may_skip
-                && response.watch_id() == SCOPE
+                && response.watch_id() == SCOPE_WATCH
                 && first_of(&response).is_some_and(|first| first > next)
                 && was_compacted(connection, shared, next).await
             {
@@ -166,7 +167,7 @@ impl Feed {
         }
     }
 
-    /// From an answer of the servers.
+    /// Records the Raft term from a server response.
     pub(crate) fn learn_term(&mut self, connection: &Connection, term: u64) {
         self.term = connection.may_skip.then(|| self.term.unwrap_or_default().max(term));
     }
@@ -179,27 +180,29 @@ impl Feed {
         if response.canceled() {
             if reason.contains("permission denied") {
                 let error = crate::error::denied("the member may not watch the keys under /pogo/");
-                return Err(Fall::Broken(error).into());
+                return Err(Disconnect::Broken(error).into());
             }
             return Err(broken(&format!("the server cancelled the watch: {reason}")));
         }
         let newest = revision(response.header());
         if response.created() {
-            // From a server that is behind the revision asked for nothing would come for long, or
-            // for ever, if it was restored from an old copy.
-            // What the first watch tells may come before the word that the second one is there.
+            // A lagging server would stay silent for a long time, and one restored from a backup
+            // forever. Compare with `start`, because the first watch may deliver events before the
+            // second is confirmed.
             if newest + 1 < start {
-                return Err(broken("the server is behind what was seen already"));
+                return Err(broken(
+                    "the server is behind a revision that this member has already seen",
+                ));
             }
             return Ok(());
         }
-        if response.watch_id() == LIFE {
+        if response.watch_id() == GENERATION_WATCH {
             let is_another = |change: &Change| {
                 change.event_type() == EventType::Delete
                     || change.kv().is_none_or(|kv| kv.value() != shared.entered.life.value())
             };
             let is_over = response.events().iter().any(is_another);
-            return if is_over { Err(Fall::Ended.into()) } else { Ok(()) };
+            return if is_over { Err(Disconnect::Ended.into()) } else { Ok(()) };
         }
         let mut shared_records = Vec::new();
         for change in response.events() {
@@ -208,7 +211,7 @@ impl Feed {
         self.flush(&mut shared_records);
         shared.note_seen(newest);
         let last = response.events().last().and_then(Change::kv).map(KeyValue::mod_revision);
-        self.up_to(told_by(last, newest));
+        self.up_to(complete_up_to(last, newest));
         Ok(())
     }
 
@@ -217,11 +220,11 @@ impl Feed {
         shared: &Shared,
         change: &Change,
         records: &mut Vec<(Key, Record)>,
-    ) -> Result<(), Fall> {
+    ) -> Result<(), Disconnect> {
         let Some(kv) = change.kv() else { return Ok(()) };
-        let Some(place) = shared.keys.place(kv.key()) else { return Ok(()) };
+        let Some(parsed) = shared.keys.parse(kv.key()) else { return Ok(()) };
         let is_put = change.event_type() == EventType::Put;
-        if let Place::Shared(key) = &place
+        if let ParsedKey::Shared(key) = &parsed
             && is_put
         {
             shared.note_record(kv);
@@ -231,28 +234,28 @@ impl Feed {
             return Ok(());
         }
         self.flush(records);
-        match place {
-            Place::Member(name) if is_put => {
+        match parsed {
+            ParsedKey::Member(name) if is_put => {
                 if let Some(presence) = decode::<Presence>(kv.key(), kv.value()) {
                     self.present(shared, name, presence, kv.lease())?;
                 }
             }
-            Place::Member(name) => {
-                let why = if self.heirs.contains(&name) {
+            ParsedKey::Member(name) => {
+                let why = if self.successors.contains(&name) {
                     DownReason::Replaced
                 } else {
                     DownReason::Failed
                 };
                 self.absent(shared, &name, why)?;
             }
-            Place::Heir(name) if is_put => {
-                self.heirs.insert(name);
+            ParsedKey::Successor(name) if is_put => {
+                self.successors.insert(name);
             }
-            Place::Heir(name) => {
-                self.heirs.remove(&name);
+            ParsedKey::Successor(name) => {
+                self.successors.remove(&name);
             }
-            Place::Shared(key) => self.tell(Event::SharedGone(vec![key])),
-            Place::Segment(name, incarnation) if is_put && name != shared.me.name => {
+            ParsedKey::Shared(key) => self.emit(Event::SharedGone(vec![key])),
+            ParsedKey::Segment(name, incarnation) if is_put && name != shared.me.name => {
                 let owner = self.members.get(&name).filter(|id| id.incarnation == incarnation);
                 if let Some(owner) = owner.cloned()
                     && let Some(segment) = decode::<Segment>(kv.key(), kv.value())
@@ -260,9 +263,10 @@ impl Feed {
                     self.segment(owner, segment);
                 }
             }
-            Place::Claim(key) if !is_put => self.tell(Event::ClaimFree(vec![key])),
-            // Segments that others repeat, or that went with their owner; claims that are taken.
-            Place::Segment(..) | Place::Claim(_) => {}
+            ParsedKey::Claim(key) if !is_put => self.emit(Event::ClaimFree(vec![key])),
+            // Deleted segments, this member's own segments and newly acquired claims produce no
+            // event.
+            ParsedKey::Segment(..) | ParsedKey::Claim(_) => {}
         }
         Ok(())
     }
@@ -273,7 +277,7 @@ impl Feed {
         name: MemberName,
         presence: Presence,
         lease: i64,
-    ) -> Result<(), Fall> {
+    ) -> Result<(), Disconnect> {
         match presence {
             Presence::Here(info) => {
                 if self.members.get(&name).is_some_and(|known| *known != info.id) {
@@ -281,7 +285,7 @@ impl Feed {
                 }
                 self.leases.insert(name.clone(), lease);
                 self.members.insert(name, info.id.clone());
-                self.tell(Event::MemberUp(info));
+                self.emit(Event::MemberUp(info));
             }
             Presence::Left(id) => {
                 if self.members.get(&name) == Some(&id) {
@@ -292,21 +296,26 @@ impl Feed {
         Ok(())
     }
 
-    fn absent(&mut self, shared: &Shared, name: &MemberName, why: DownReason) -> Result<(), Fall> {
+    fn absent(
+        &mut self,
+        shared: &Shared,
+        name: &MemberName,
+        why: DownReason,
+    ) -> Result<(), Disconnect> {
         let Some(id) = self.members.remove(name) else { return Ok(()) };
         self.reports.forget(name);
         if id == shared.me {
-            return Err(Fall::Ended);
+            return Err(Disconnect::Ended);
         }
         if why == DownReason::Failed {
             self.note_end(shared, &id);
         }
         self.leases.remove(name);
-        self.tell(Event::MemberDown(id, why));
+        self.emit(Event::MemberDown(id, why));
         Ok(())
     }
 
-    /// The lease of a member has ended, and nobody knows whether in its time.
+    /// Records that a member's lease ended, possibly early.
     fn note_end(&self, shared: &Shared, of: &MemberId) {
         if let (Some(lease), Some(term)) = (self.leases.get(&of.name), self.term) {
             shared.note_end(of, *lease, term);
@@ -320,56 +329,58 @@ impl Feed {
         if let Some(updates) = self.reports.read(&owner.name, segment)
             && !updates.is_empty()
         {
-            self.tell(Event::Owned(owner, updates));
+            self.emit(Event::Owned(owner, updates));
         }
     }
 
     fn flush(&self, records: &mut Vec<(Key, Record)>) {
         if !records.is_empty() {
-            self.tell(Event::Shared(std::mem::take(records)));
+            self.emit(Event::Shared(std::mem::take(records)));
         }
     }
 
     fn up_to(&mut self, revision: i64) {
-        self.told = self.told.max(revision);
-        self.sender.send(Told::UpTo(revision));
+        self.emitted = self.emitted.max(revision);
+        self.sender.send(FeedItem::UpTo(revision));
     }
 
-    fn tell(&self, event: Event) {
-        self.sender.send(Told::Event(event));
+    fn emit(&self, event: Event) {
+        self.sender.send(FeedItem::Event(event));
     }
 }
 
-/// Up to where a response of the watch tells. The revision in its header is the store's newest: a
-/// watcher that catches up gets no more than some 1,000 revisions at a time, and there are more to
-/// come. It counts only where there are no events, for the server says so to none that lags behind.
-fn told_by(last: Option<i64>, newest: i64) -> i64 {
+/// Returns the revision up to which a watch response is complete.
+///
+/// The header has the store's latest revision, but a lagging watcher receives only about 1,000
+/// revisions at a time. The header is therefore used only for progress notifications, which lagging
+/// watchers do not receive.
+fn complete_up_to(last: Option<i64>, newest: i64) -> i64 {
     last.unwrap_or(newest)
 }
 
 fn broken(reason: &str) -> Ended {
-    Fall::Broken(unavailable(reason)).into()
+    Disconnect::Broken(unavailable(reason)).into()
 }
 
-/// The revision of the first change in a response.
+/// Returns the revision of the first change in a response.
 fn first_of(response: &WatchResponse) -> Option<i64> {
     response.events().first().and_then(Change::kv).map(KeyValue::mod_revision)
 }
 
-/// Whether what happened at a revision has been compacted away. Some servers leave that out for a watcher that
-/// has not come so far, and say nothing.
+/// Returns whether `revision` has been compacted. Some server versions silently skip such revisions
+/// for a lagging watcher.
 async fn was_compacted(connection: &Connection, shared: &Shared, revision: i64) -> bool {
     let options = GetOptions::new().with_count_only().with_revision(revision);
-    let answer = connection.get(shared.keys.epoch(), Some(options)).await;
-    matches!(answer, Err(Meaning::Compacted))
+    let response = connection.get(shared.keys.epoch(), Some(options)).await;
+    matches!(response, Err(Failure::Compacted))
 }
 
-/// What becomes of a connection after an error of its own requests.
-pub(crate) fn fall(meaning: Meaning) -> Fall {
-    if matches!(meaning, Meaning::LeaseGone) {
-        return Fall::Doubted;
+/// Converts a watch or renewal error into the reason for abandoning the connection.
+pub(crate) fn disconnect_reason(failure: Failure) -> Disconnect {
+    if matches!(failure, Failure::LeaseGone) {
+        return Disconnect::Doubted;
     }
-    Fall::Broken(meaning.into_error(Intent::Read, 0))
+    Disconnect::Broken(failure.into_error(Intent::Read, 0))
 }
 
 #[cfg(test)]
@@ -377,8 +388,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn response_tells_up_to_its_last_event_however_far_the_store_is() {
-        assert_eq!(told_by(Some(1_007), 3_050), 1_007);
-        assert_eq!(told_by(None, 3_050), 3_050);
+    fn watch_response_is_complete_only_up_to_its_last_event() {
+        assert_eq!(complete_up_to(Some(1_007), 3_050), 1_007);
+        assert_eq!(complete_up_to(None, 3_050), 3_050);
     }
 }

@@ -1,4 +1,5 @@
-//! Joining: the store's life (R18), the name (R13), the lease, and the first snapshot.
+//! Joining: checks the store generation (R18), takes a name (R13) and a lease, and reads the first
+//! snapshot.
 
 use std::sync::Arc;
 
@@ -7,8 +8,8 @@ use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
-        Entered, Events, LinkMark, Log, Parts, Presence, Renewed, Witnesses, channel, decode,
-        encode, lock,
+        AbortOnDrop, ConnectionId, Events, JoinedGeneration, LastRenewal, Log, Presence, Witnesses,
+        channel, decode, encode, lock,
     },
     time::Clock,
 };
@@ -19,14 +20,15 @@ use crate::{
     claims::EtcdClaims,
     config::EtcdConfig,
     connect::{Connection, revision},
-    early_ends::lease_id,
-    error::{Intent, Meaning, misconfigured, unavailable},
+    early_expiry::lease_id,
+    error::{Failure, Intent, misconfigured, unavailable},
     feed::Feed,
+    generation,
     keys::Keys,
-    life, link,
-    membership::Remembered,
-    naming::{Holder, holder, runs_out},
+    membership::RetainedState,
+    name_conflict::{Holder, holder, wait_for_expiry},
     presence::{EtcdPresence, EtcdRecords},
+    reconnect,
     session::Shared,
     snapshot::Snapshot,
 };
@@ -36,42 +38,42 @@ pub(crate) struct Attempt<'a> {
     config: &'a EtcdConfig,
     join: &'a Join,
     keys: Keys,
-    remembered: Remembered,
+    remembered: RetainedState,
     connection: Arc<Connection>,
-    entered: Entered,
+    entered: JoinedGeneration,
 }
 
-/// A lease, and when it was asked for.
+/// A granted lease and the time at which it was requested.
 struct Granted {
     lease: i64,
-    renewed: Renewed,
+    renewed: LastRenewal,
 }
 
 impl<'a> Attempt<'a> {
     pub(crate) async fn begin(
         config: &'a EtcdConfig,
         join: &'a Join,
-        remembered: Remembered,
+        remembered: RetainedState,
     ) -> Result<Self, MembershipError> {
         let keys = Keys::new(&join.cluster, &join.scope);
-        let from = usize::try_from(life::random()? >> 32).unwrap_or_default();
+        let from = usize::try_from(generation::random()? >> 32).unwrap_or_default();
         let (connection, _) = Connection::open(config, from, &keys.epoch()).await?;
         let known = lock(&remembered.memory).clone();
         let now = join.clock.now().wall;
-        let entered = life::enter(&connection, &keys, config, &known, now).await?;
+        let entered = generation::enter(&connection, &keys, config, &known, now).await?;
         let connection = Arc::new(connection);
         Ok(Self { config, join, keys, remembered, connection, entered })
     }
 
-    /// Joins; nothing stays behind where that fails.
+    /// Joins the cluster. On failure, revokes the lease so that no registration remains.
     pub(crate) async fn join(self) -> Result<Session, MembershipError> {
         loop {
-            let (name, there) = self.choose_name().await?;
+            let (name, stored) = self.choose_name().await?;
             let granted = self.grant().await?;
             let lease = granted.lease;
-            match self.join_as(&name, there, granted).await {
+            match self.join_as(&name, stored, granted).await {
                 Ok(Some(session)) => return Ok(session),
-                // Somebody else was faster: all is looked at again.
+                // Another process took the name first, so start over.
                 Ok(None) => self.revoke(lease).await,
                 Err(error) => {
                     self.revoke(lease).await;
@@ -89,10 +91,10 @@ impl<'a> Attempt<'a> {
         let mut number = 1;
         loop {
             let name = choice.nth(number)?;
-            let there = holder(&self.connection, &self.keys, &name).await?;
-            // Whoever has the only name that will do may be about to go: that is found out next.
-            if matches!(choice, NameChoice::Exactly(_)) || !there.as_ref().is_some_and(is_other) {
-                return Ok((name, there));
+            let stored = holder(&self.connection, &self.keys, &name).await?;
+            // The holder of an exact name may be dead. `join_as` waits to find out.
+            if matches!(choice, NameChoice::Exactly(_)) || !stored.as_ref().is_some_and(is_other) {
+                return Ok((name, stored));
             }
             number += 1;
         }
@@ -101,103 +103,111 @@ impl<'a> Attempt<'a> {
     async fn grant(&self) -> Result<Granted, MembershipError> {
         let wanted = i64::try_from(self.config.ttl.as_secs()).unwrap_or(i64::MAX);
         let mut client = self.connection.client.lease_client();
-        let renewed = Renewed::new(self.join.clock.now().mono);
-        let id = lease_id(self.connection.term, life::random()?);
+        let renewed = LastRenewal::new(self.join.clock.now().mono);
+        let id = lease_id(self.connection.term, generation::random()?);
         let granting = client.grant(wanted, Some(LeaseGrantOptions::new().with_id(id)));
-        let answer = self.connection.answer(granting).await.map_err(write_error)?;
-        if answer.ttl() > wanted {
-            self.revoke(answer.id()).await;
-            let least = answer.ttl();
+        let response = self.connection.with_timeout(granting).await.map_err(write_error)?;
+        if response.ttl() > wanted {
+            self.revoke(response.id()).await;
+            let least = response.ttl();
             return Err(misconfigured(format!(
-                "the server grants no lease under {least} s: set `ttl={least}s` or longer"
+                "the server's minimum lease TTL is {least} s: set `ttl={least}s` or longer"
             )));
         }
-        Ok(Granted { lease: answer.id(), renewed })
+        Ok(Granted { lease: response.id(), renewed })
     }
 
-    /// Ends a lease of its own; one that is gone, or that cannot be reached, ends by itself.
+    /// Revokes a lease of this process. Errors are only logged, because the lease expires anyway.
     async fn revoke(&self, lease: i64) {
         let mut client = self.connection.client.lease_client();
-        if let Err(why) = self.connection.answer(client.revoke(lease)).await {
-            tracing::debug!(target: LOG, ?why, "a lease will run out by itself");
+        if let Err(why) = self.connection.with_timeout(client.revoke(lease)).await {
+            tracing::debug!(target: LOG, ?why, "cannot revoke a lease; leaving it to expire");
         }
     }
 
-    /// Joins under this name; `None` where somebody else took it meanwhile.
+    /// Joins under this name. Returns `None` if another process takes it first.
     async fn join_as(
         &self,
         name: &MemberName,
-        there: Option<Holder>,
+        stored: Option<Holder>,
         granted: Granted,
     ) -> Result<Option<Session>, MembershipError> {
         let lease = granted.lease;
-        let there = match there {
+        let stored = match stored {
             Some(holder) if holder.info.is_some() => {
-                self.inherit(name, &holder, lease).await?;
+                self.take_over_name(name, &holder, lease).await?;
                 None
             }
             other => other,
         };
         let info = self.info(name).await?;
-        let mark = LinkMark { boot: info.id.boot, incarnation: info.id.incarnation, number: 1 };
+        let mark = ConnectionId { boot: info.id.boot, incarnation: info.id.incarnation, number: 1 };
         let leased = || Some(PutOptions::new().with_lease(lease));
-        let unchanged = match &there {
+        let unchanged = match &stored {
             Some(left) => {
                 Compare::mod_revision(self.keys.member(name), CompareOp::Equal, left.mod_revision)
             }
             None => Compare::create_revision(self.keys.member(name), CompareOp::Equal, 0),
         };
         let life = self.entered.life.value();
-        let same_life = Compare::value(self.keys.epoch(), CompareOp::Equal, life.clone());
+        let same_generation = Compare::value(self.keys.epoch(), CompareOp::Equal, life.clone());
         let incarnation = encode(&info.id.incarnation);
-        let txn = Txn::new().when([unchanged, same_life]).and_then([
+        let txn = Txn::new().when([unchanged, same_generation]).and_then([
             TxnOp::put(self.keys.member(name), encode(&Presence::Here(info.clone())), leased()),
             TxnOp::put(self.keys.link(name), encode(&mark), leased()),
             TxnOp::put(self.keys.last_incarnation(name), incarnation, None),
-            TxnOp::delete(self.keys.heir(name), Some(DeleteOptions::new())),
+            TxnOp::delete(self.keys.successor(name), Some(DeleteOptions::new())),
         ]);
         let mut kv = self.connection.kv.clone();
-        let answer = self.connection.answer(kv.txn(txn)).await.map_err(write_error)?;
-        if !answer.succeeded() {
+        let response = self.connection.with_timeout(kv.txn(txn)).await.map_err(write_error)?;
+        if !response.succeeded() {
             let epoch = self.connection.get(self.keys.epoch(), None).await.map_err(read_error)?;
-            let there = epoch.kvs().first().map(|kv| kv.value().to_vec());
-            return if there.as_ref() == Some(&life) { Ok(None) } else { Err(another_life()) };
+            let stored = epoch.kvs().first().map(|kv| kv.value().to_vec());
+            return if stored.as_ref() == Some(&life) {
+                Ok(None)
+            } else {
+                Err(generation_changed())
+            };
         }
-        let joined = revision(answer.header());
-        // It may take longer than a lease lasts.
+        let joined = revision(response.header());
+        // Reading the snapshot may take longer than the lease TTL.
         let snapshot = Box::pin(Snapshot::read(&self.connection, &self.keys, &info.id, joined));
         let snapshot = renewing(&self.connection, lease, snapshot).await?.map_err(read_error)?;
         if snapshot.life.as_ref() != Some(&life) {
-            return Err(another_life());
+            return Err(generation_changed());
         }
         self.remember(&info.id, joined, &snapshot);
         Ok(Some(self.session(info, mark, granted, snapshot)))
     }
 
-    /// Waits until nobody has the name any more, or finds that somebody does.
-    async fn inherit(
+    /// Waits for the name's current holder to expire. Fails with `NameTaken` if it is alive.
+    async fn take_over_name(
         &self,
         name: &MemberName,
         holder: &Holder,
         lease: i64,
     ) -> Result<(), MembershipError> {
-        // Others are told that it is replaced, not that it failed.
+        // This key makes other members report the holder as replaced rather than failed.
         let leased = PutOptions::new().with_lease(lease);
         let mut kv = self.connection.kv.clone();
-        let heir = kv.put(self.keys.heir(name), "", Some(leased));
-        self.connection.answer(heir).await.map_err(write_error)?;
+        let successor = kv.put(self.keys.successor(name), "", Some(leased));
+        self.connection.with_timeout(successor).await.map_err(write_error)?;
         let is_own = holder.info.as_ref().is_some_and(|info| info.id.boot == self.join.boot);
         if is_own {
             self.revoke(holder.lease).await;
-        } else if !renewing(&self.connection, lease, runs_out(&self.connection, holder.lease))
-            .await??
+        } else if !renewing(
+            &self.connection,
+            lease,
+            wait_for_expiry(&self.connection, holder.lease),
+        )
+        .await??
         {
             return Err(MembershipError::NameTaken { name: name.clone() });
         }
-        // What stands under a lease that has run out goes shortly after.
+        // The keys of an expired lease are deleted after a short delay.
         loop {
-            let there = crate::naming::holder(&self.connection, &self.keys, name).await?;
-            if there.is_none_or(|there| there.lease != holder.lease) {
+            let stored = crate::name_conflict::holder(&self.connection, &self.keys, name).await?;
+            if stored.is_none_or(|stored| stored.lease != holder.lease) {
                 return Ok(());
             }
             tokio::time::sleep(self.config.ttl / 40).await;
@@ -228,7 +238,7 @@ impl<'a> Attempt<'a> {
     fn session(
         &self,
         info: MemberInfo,
-        mark: LinkMark,
+        mark: ConnectionId,
         granted: Granted,
         snapshot: Snapshot,
     ) -> Session {
@@ -246,16 +256,16 @@ impl<'a> Attempt<'a> {
         ));
         let (sender, receiver) = channel();
         let mut feed = Feed::new(sender);
-        feed.tell_snapshot(snapshot, self.entered.rolled_back);
-        let task = link::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), mark);
-        let parts = Arc::new(Parts(tokio::spawn(task).abort_handle()));
+        feed.emit_snapshot(snapshot, self.entered.rolled_back);
+        let task = reconnect::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), mark);
+        let parts = Arc::new(AbortOnDrop(tokio::spawn(task).abort_handle()));
         let presence = EtcdPresence {
             shared: Arc::clone(&shared),
             log: Mutex::new(Log::default()),
-            _parts: Arc::clone(&parts),
+            _task: Arc::clone(&parts),
         };
-        let records = EtcdRecords { shared: Arc::clone(&shared), _parts: Arc::clone(&parts) };
-        let claims = EtcdClaims { shared: Arc::clone(&shared), _parts: Arc::clone(&parts) };
+        let records = EtcdRecords { shared: Arc::clone(&shared), _task: Arc::clone(&parts) };
+        let claims = EtcdClaims { shared: Arc::clone(&shared), _task: Arc::clone(&parts) };
         Session {
             me,
             presence: Arc::new(presence),
@@ -266,7 +276,7 @@ impl<'a> Attempt<'a> {
     }
 }
 
-/// Does something that may take long, and keeps a lease meanwhile.
+/// Runs `work` while keeping the lease alive.
 async fn renewing<T>(
     connection: &Connection,
     lease: i64,
@@ -275,8 +285,8 @@ async fn renewing<T>(
     let renewing = async {
         let mut client = connection.client.lease_client();
         loop {
-            if let Err(meaning) = connection.answer(client.keep_alive(lease)).await {
-                return read_error(meaning);
+            if let Err(failure) = connection.with_timeout(client.keep_alive(lease)).await {
+                return read_error(failure);
             }
             tokio::time::sleep(std::time::Duration::from_millis(500)).await;
         }
@@ -287,14 +297,14 @@ async fn renewing<T>(
     }
 }
 
-fn another_life() -> MembershipError {
-    unavailable("the store began another life during the join")
+fn generation_changed() -> MembershipError {
+    unavailable("the store was reset or its epoch changed during the join")
 }
 
-fn read_error(meaning: Meaning) -> MembershipError {
-    meaning.into_error(Intent::Read, 0)
+fn read_error(failure: Failure) -> MembershipError {
+    failure.into_error(Intent::Read, 0)
 }
 
-fn write_error(meaning: Meaning) -> MembershipError {
-    meaning.into_error(Intent::Write, 0)
+fn write_error(failure: Failure) -> MembershipError {
+    failure.into_error(Intent::Write, 0)
 }

@@ -1,16 +1,16 @@
-//! Where things stand in the store.
+//! The layout of Pogo's keys in etcd.
 //!
-//! | key under `/pogo/CLUSTER/v1/` | leased | what |
+//! | Key under `/pogo/CLUSTER/v1/` | Leased | Content |
 //! |---|---|---|
-//! | `epoch` | no | which life of the store this is, and the epoch of its tokens (R18) |
-//! | `settling` | for one lease time | no claim is granted while it stands |
-//! | `SCOPE/m/NAME` | yes | the member's presence |
-//! | `SCOPE/l/NAME` | yes | the member's current connection: what an earlier one sent late is refused |
-//! | `SCOPE/h/NAME` | yes | who waits to replace the member of this name |
-//! | `SCOPE/n/NAME` | no | the last incarnation under this name (R13) |
-//! | `SCOPE/s/KEY` | no | a shared record |
-//! | `SCOPE/o/NAME/INCARNATION/SEQ` | yes | a segment of what the member reports |
-//! | `SCOPE/c/KEY` | yes | a claim; its create revision makes the token |
+//! | `epoch` | no | The store generation and fencing token epoch (R18) |
+//! | `settling` | for one TTL | Blocks all claims while it exists |
+//! | `SCOPE_WATCH/m/NAME` | yes | The member's registration |
+//! | `SCOPE_WATCH/l/NAME` | yes | The member's connection id, used to reject late writes from older connections |
+//! | `SCOPE_WATCH/h/NAME` | yes | Marks that a new process is waiting to take over this name |
+//! | `SCOPE_WATCH/n/NAME` | no | The last incarnation under this name (R13) |
+//! | `SCOPE_WATCH/s/KEY` | no | A shared record |
+//! | `SCOPE_WATCH/o/NAME/INCARNATION/SEQ` | yes | A segment of the member's log of owned records |
+//! | `SCOPE_WATCH/c/KEY` | yes | A claim. Its create revision gives the fencing token |
 
 use pogo_core::{
     id::{ClusterName, Incarnation, MemberName, Scope},
@@ -24,11 +24,11 @@ pub(crate) struct Keys {
     scope: String,
 }
 
-/// What a key of the scope stands for.
+/// A key in the scope, parsed into its type and identifiers.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum ParsedKey {
     Member(MemberName),
-    Heir(MemberName),
+    Successor(MemberName),
     Shared(Key),
     Segment(MemberName, Incarnation),
     Claim(Key),
@@ -41,12 +41,12 @@ impl Keys {
         Self { cluster, scope }
     }
 
-    /// What all keys of the cluster begin with.
+    /// Returns the cluster's key prefix.
     pub(crate) fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// What all keys of the scope begin with.
+    /// Returns the scope's key prefix.
     pub(crate) fn scope(&self) -> &str {
         &self.scope
     }
@@ -67,7 +67,7 @@ impl Keys {
         format!("{}l/{}", self.scope, escape(name.as_str()))
     }
 
-    pub(crate) fn heir(&self, name: &MemberName) -> String {
+    pub(crate) fn successor(&self, name: &MemberName) -> String {
         format!("{}h/{}", self.scope, escape(name.as_str()))
     }
 
@@ -83,39 +83,39 @@ impl Keys {
         format!("{}c/{key}", self.scope)
     }
 
-    /// A segment; those of a member are in the order in which it wrote them.
+    /// Returns the key of a log segment. A member's segment keys sort in write order.
     pub(crate) fn segment(&self, name: &MemberName, incarnation: Incarnation, seq: u64) -> String {
         let incarnation = incarnation.get();
         format!("{}o/{}/{incarnation:016x}/{seq:016x}", self.scope, escape(name.as_str()))
     }
 
-    /// What all segments of one stay of a member begin with.
+    /// Returns the key prefix of one session's log segments.
     pub(crate) fn segments(&self, name: &MemberName, incarnation: Incarnation) -> String {
         format!("{}o/{}/{:016x}/", self.scope, escape(name.as_str()), incarnation.get())
     }
 
-    /// What a key of this scope stands for; `None` for those that only their writer reads.
-    pub(crate) fn place(&self, key: &[u8]) -> Option<Place> {
+    /// Parses a key. Returns `None` if it is outside the scope or irrelevant to other members.
+    pub(crate) fn parse(&self, key: &[u8]) -> Option<ParsedKey> {
         let text = std::str::from_utf8(key).ok()?.strip_prefix(&self.scope)?;
         let (kind, rest) = text.split_once('/')?;
         let name = |text: &str| MemberName::new(unescape(text)?).ok();
         match kind {
-            "m" => Some(Place::Member(name(rest)?)),
-            "h" => Some(Place::Heir(name(rest)?)),
-            "s" => Some(Place::Shared(Key::new(rest))),
-            "c" => Some(Place::Claim(Key::new(rest))),
+            "m" => Some(ParsedKey::Member(name(rest)?)),
+            "h" => Some(ParsedKey::Successor(name(rest)?)),
+            "s" => Some(ParsedKey::Shared(Key::new(rest))),
+            "c" => Some(ParsedKey::Claim(Key::new(rest))),
             "o" => {
                 let mut parts = rest.split('/');
                 let name = name(parts.next()?)?;
                 let incarnation = u64::from_str_radix(parts.next()?, 16).ok()?;
-                Some(Place::Segment(name, Incarnation::new(incarnation)))
+                Some(ParsedKey::Segment(name, Incarnation::new(incarnation)))
             }
             _ => None,
         }
     }
 }
 
-/// `text` as one segment of a key: `%` and `/` as `%25` and `%2F`.
+/// Escapes `%` and `/` so that `text` forms a single key component.
 fn escape(text: &str) -> String {
     text.replace('%', "%25").replace('/', "%2F")
 }
@@ -137,20 +137,20 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_key_is_read_as_what_it_was_written_for(
+        fn keys_round_trip(
             name in "[ -~]{1,20}", scope in "[ -~]{1,20}", key in "[ -~]{0,20}", inc: u64, seq: u64,
         ) {
             let keys = keys("pogo", &scope);
             let name = MemberName::new(name).unwrap();
             let key = Key::new(key);
-            let read = |text: String| keys.place(text.as_bytes());
-            prop_assert_eq!(read(keys.member(&name)), Some(Place::Member(name.clone())));
-            prop_assert_eq!(read(keys.heir(&name)), Some(Place::Heir(name.clone())));
-            prop_assert_eq!(read(keys.shared(&key)), Some(Place::Shared(key.clone())));
-            prop_assert_eq!(read(keys.claim(&key)), Some(Place::Claim(key.clone())));
+            let read = |text: String| keys.parse(text.as_bytes());
+            prop_assert_eq!(read(keys.member(&name)), Some(ParsedKey::Member(name.clone())));
+            prop_assert_eq!(read(keys.successor(&name)), Some(ParsedKey::Successor(name.clone())));
+            prop_assert_eq!(read(keys.shared(&key)), Some(ParsedKey::Shared(key.clone())));
+            prop_assert_eq!(read(keys.claim(&key)), Some(ParsedKey::Claim(key.clone())));
             let incarnation = Incarnation::new(inc);
             let segment = read(keys.segment(&name, incarnation, seq));
-            prop_assert_eq!(segment, Some(Place::Segment(name.clone(), incarnation)));
+            prop_assert_eq!(segment, Some(ParsedKey::Segment(name.clone(), incarnation)));
             prop_assert_eq!(read(keys.link(&name)), None);
             prop_assert_eq!(read(keys.epoch()), None);
         }

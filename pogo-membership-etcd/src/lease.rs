@@ -1,9 +1,8 @@
-//! The lease: renewed each quarter of its time (R16).
+//! Lease renewal, four times per TTL (R16).
 //!
-//! A server's word for a renewal proves nothing: a leader that hangs on its disk goes on giving it after it was
-//! replaced (etcd issue 15247), and the lease ends under its successor. So a renewal counts once a read that all
-//! servers agree on has found what stands under the lease, in the term in which the renewal began: then whoever
-//! took it leads still.
+//! A keep-alive response alone is not enough. A leader with a stalled disk keeps sending them after
+//! it has been replaced, while its successor expires the lease (etcd issue 15247). A renewal
+//! therefore counts only after a linearizable read finds a leased key in the same Raft term.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -13,13 +12,13 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::{
     LOG,
     connect::{Connection, term},
-    error::Meaning,
+    error::Failure,
     session::Shared,
 };
 
-/// Between two renewals at most: they also tell that the connection is whole.
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
-/// Renewals in a row that may each meet a new leader.
+/// Maximum interval between renewals, which also serve as connection health checks.
+const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
+/// Maximum number of consecutive renewal attempts that a leader change may invalidate.
 const TRIES: u32 = 5;
 
 /// Renewals over one connection.
@@ -27,7 +26,7 @@ struct Renewals<'a> {
     shared: &'a Shared,
     connection: &'a Connection,
     stream: Option<(LeaseKeeper, LeaseKeepAliveStream)>,
-    /// The leader's term, as it was read last.
+    /// The most recently observed Raft term.
     term: u64,
 }
 
@@ -36,96 +35,100 @@ impl<'a> Renewals<'a> {
         Self { shared, connection, stream: None, term: connection.term }
     }
 
-    /// Renews the lease, and makes sure that it counts.
-    async fn renew(&mut self) -> Result<(), Meaning> {
+    /// Renews the lease and confirms the renewal with a linearizable read.
+    async fn renew(&mut self) -> Result<(), Failure> {
         let shared = self.shared;
         for _ in 0..TRIES {
             let sent = shared.clock.now().mono;
-            let is_taken = match self.ask().await {
+            let is_acknowledged = match self.send_keep_alive().await {
                 Ok(()) if pogo_core::mutant::planted("etcd's word proves a renewal") => {
                     shared.renewed.acknowledge(sent);
                     return Ok(());
                 }
                 Ok(()) => true,
-                // The stream has the login that it was opened with. The read gets a new one.
-                Err(Meaning::LoginEnded(_)) => {
+                // The stream keeps its expired auth token, so drop it. The read below obtains a new
+                // token.
+                Err(Failure::AuthExpired(_)) => {
                     self.stream = None;
                     false
                 }
-                Err(meaning) => return Err(meaning),
+                Err(failure) => return Err(failure),
             };
-            let answer = self.connection.get(shared.keys.link(&shared.me.name), None).await?;
-            if answer.kvs().first().is_none_or(|kv| kv.lease() != shared.lease) {
-                return Err(Meaning::LeaseGone);
+            let response = self.connection.get(shared.keys.link(&shared.me.name), None).await?;
+            if response.kvs().first().is_none_or(|kv| kv.lease() != shared.lease) {
+                return Err(Failure::LeaseGone);
             }
-            let before = std::mem::replace(&mut self.term, term(answer.header()));
-            if is_taken && self.term == before {
+            let before = std::mem::replace(&mut self.term, term(response.header()));
+            if is_acknowledged && self.term == before {
                 shared.renewed.acknowledge(sent);
                 return Ok(());
             }
         }
-        Err(Meaning::Broken("the servers change their leader all the time".to_owned()))
+        Err(Failure::Broken(
+            "cannot confirm the lease renewal: the etcd leader keeps changing".to_owned(),
+        ))
     }
 
-    async fn ask(&mut self) -> Result<(), Meaning> {
+    async fn send_keep_alive(&mut self) -> Result<(), Failure> {
         let connection = self.connection;
-        let Some((keeper, answers)) = &mut self.stream else {
+        let Some((keeper, responses)) = &mut self.stream else {
             let mut client = connection.client.lease_client();
-            self.stream = Some(connection.answer(client.keep_alive(self.shared.lease)).await?);
+            self.stream =
+                Some(connection.with_timeout(client.keep_alive(self.shared.lease)).await?);
             return Ok(());
         };
         let renewal = async {
             keeper.keep_alive().await?;
-            answers.message().await
+            responses.message().await
         };
-        match connection.answer(renewal).await? {
-            Some(answer) if answer.ttl() > 0 => Ok(()),
-            Some(_) => Err(Meaning::LeaseGone),
-            None => Err(Meaning::Broken("the server closed the connection".to_owned())),
+        match connection.with_timeout(renewal).await? {
+            Some(response) if response.ttl() > 0 => Ok(()),
+            Some(_) => Err(Failure::LeaseGone),
+            None => Err(Failure::Broken("the server closed the connection".to_owned())),
         }
     }
 }
 
-/// Between two renewals.
-fn pause(shared: &Shared) -> Duration {
-    (shared.config.ttl / 4).min(LONGEST_PAUSE)
+/// Returns the interval between renewals.
+fn renewal_interval(shared: &Shared) -> Duration {
+    (shared.config.ttl / 4).min(MAX_RENEWAL_INTERVAL)
 }
 
-/// Renews the lease until that fails; says why it did.
-pub(crate) async fn keep_alive(shared: &Shared, connection: &Connection) -> Meaning {
+/// Renews the lease periodically until a renewal fails, and returns that error.
+pub(crate) async fn keep_alive(shared: &Shared, connection: &Connection) -> Failure {
     let mut renewals = Renewals::new(shared, connection);
     let mut due = Instant::now();
     loop {
-        if let Err(meaning) = renewals.renew().await {
-            return meaning;
+        if let Err(failure) = renewals.renew().await {
+            return failure;
         }
-        due += pause(shared);
-        // After a pause there is nothing to catch up with.
+        due += renewal_interval(shared);
+        // Skip renewals that were missed while the process was paused.
         due = due.max(Instant::now());
         sleep_until(due).await;
     }
 }
 
-/// Renews the lease over connections of its own wherever the present one is late with it, or there is none: one
-/// answer that does not come ends no strict child.
-pub(crate) async fn stand_in(shared: &Shared) -> Infallible {
+/// Renews the lease on a separate connection whenever the regular renewal is overdue, so that one
+/// lost response does not stop strict children.
+pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
     let config = &shared.config;
-    let patience = pause(shared) + config.ttl / 8;
+    let overdue_after = renewal_interval(shared) + config.ttl / 8;
     let mut from = 0_usize;
     loop {
-        let due = shared.renewed.sent() + patience;
+        let due = shared.renewed.sent() + overdue_after;
         let now = shared.clock.now().mono;
         if now < due {
             sleep(due.since(now)).await;
             continue;
         }
-        // Not to the server that is late.
+        // Start with a different server than the slow one.
         from = shared.server().unwrap_or(from).wrapping_add(1);
         let renewed = match Connection::open(config, from, &shared.keys.epoch()).await {
             Ok((connection, _)) => Renewals::new(shared, &connection).renew().await.is_ok(),
             Err(_) => false,
         };
-        tracing::debug!(target: LOG, member = %shared.me, renewed, "the usual renewal is late");
+        tracing::debug!(target: LOG, member = %shared.me, renewed, "lease renewal is overdue; tried a fallback connection");
         if !renewed {
             sleep(config.ttl / 8).await;
         }

@@ -1,26 +1,29 @@
-//! Pogo's membership over etcd: `etcd://HOST1,HOST2:2379/CLUSTER`.
+//! The etcd membership backend for Pogo: `etcd://HOST1,HOST2:2379/CLUSTER`.
 //!
-//! A member is a leased key; what it reports stands under the same lease, as a log of changes; what
-//! outlives members are plain keys, written by compare-and-set; a claim is a leased key that is
-//! created once, and its create revision the fencing token. One watch over the scope's keys
-//! tells what happens. See `keys.rs` for the layout, `life.rs` for what happens when the store loses
-//! data, and `link.rs` for how a connection breaks and comes back.
+//! * Each member registers a leased key, and logs its owned records under the same lease.
+//! * Shared records are ordinary keys, written with compare-and-set.
+//! * A claim (lock) is a leased key whose create revision gives the fencing token.
+//! * One watch on the scope's prefix delivers all changes.
+//!
+//! See [`EtcdOnly`] for the URL parameters and [`EtcdConfig`] for configuration in code. In the
+//! source, `keys.rs` has the key layout, `generation.rs` handles data loss, and `reconnect.rs`
+//! handles broken connections.
 
 mod claims;
 mod config;
 mod connect;
-mod early_ends;
+mod early_expiry;
 mod error;
 mod feed;
+mod generation;
 mod joining;
 mod keys;
 mod lease;
-mod life;
-mod link;
 mod membership;
-mod naming;
-mod owned;
+mod name_conflict;
+mod owned_records;
 mod presence;
+mod reconnect;
 mod records;
 mod session;
 mod snapshot;
@@ -28,7 +31,7 @@ mod url;
 
 pub use self::{
     config::{EtcdConfig, EtcdConfigError},
-    life::Epoch,
+    generation::Epoch,
     membership::EtcdMembership,
     url::EtcdOnly,
 };
@@ -39,7 +42,7 @@ pub use pogo_core::{
 };
 pub use pogo_net::calls::{CallsConfig, CallsConfigError};
 
-/// The backend's name for people.
+/// The backend's display name.
 const NAME: &str = "etcd";
-/// Under which its lines of the log stand, whatever module writes them.
+/// The `tracing` target of all log messages from this crate.
 const LOG: &str = "pogo::etcd";

@@ -1,4 +1,4 @@
-//! The backend.
+//! The etcd implementation of [`Membership`].
 
 use std::{
     collections::BTreeMap,
@@ -12,46 +12,48 @@ use pogo_core::{
     membership::{
         Capabilities, Durability, Guarantee, Join, Membership, MembershipError, NameChoice, Session,
     },
-    store::{Memory, lock},
+    store::{KnownState, lock},
 };
 use pogo_net::calls::Calls;
 
-use crate::{LOG, NAME, config::EtcdConfig, early_ends::EarlyEnds, joining::Attempt};
+use crate::{LOG, NAME, config::EtcdConfig, early_expiry::EarlyExpiry, joining::Attempt};
 
-/// The largest value of a record: a state with what goes around it, and below the server's limit.
+/// Maximum size of a record value. It fits a child's state plus overhead, within etcd's request
+/// limit.
 pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024 + 64 * 1024;
-/// The server looks for leases that have run out twice a second, and tells who watches.
-const SWEEP: Duration = Duration::from_secs(1);
-/// How long an addition to the view settles at most: a commit reaches all watchers well before.
+/// The time allowed for etcd to report an expired lease. It checks twice a second.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(1);
+/// Maximum wait for membership views to converge. A commit normally reaches all watchers much
+/// sooner.
 const VIEW_SETTLE: Duration = Duration::from_secs(1);
 
-/// What a process remembers between its sessions, by who it was in which scope.
-type Memories = BTreeMap<(ClusterName, Scope, BootId), Remembered>;
+/// The state that each supervisor in this process retains between sessions.
+type RetainedStates = BTreeMap<(ClusterName, Scope, BootId), RetainedState>;
 
-/// What it remembers of one scope.
+/// The state that one supervisor retains between sessions.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Remembered {
-    pub(crate) memory: Arc<Mutex<Memory>>,
-    pub(crate) early_ends: Arc<EarlyEnds>,
+pub(crate) struct RetainedState {
+    pub(crate) memory: Arc<Mutex<KnownState>>,
+    pub(crate) early_expiry: Arc<EarlyExpiry>,
 }
 
-/// Membership over etcd.
+/// The etcd membership backend. See [`EtcdConfig`] for an example.
 #[derive(Debug)]
 pub struct EtcdMembership {
     config: EtcdConfig,
-    memories: Mutex<Memories>,
+    retained: Mutex<RetainedStates>,
     calls: Calls,
 }
 
 impl EtcdMembership {
-    /// The backend with these settings; nothing is opened before the first join.
+    /// Creates the backend. It does not connect until the first join.
     pub const fn new(config: EtcdConfig) -> Self {
-        Self { config, memories: Mutex::new(BTreeMap::new()), calls: Calls::new(NAME) }
+        Self { config, retained: Mutex::new(BTreeMap::new()), calls: Calls::new(NAME) }
     }
 
-    fn remembered(&self, join: &Join) -> Remembered {
+    fn remembered(&self, join: &Join) -> RetainedState {
         let key = (join.cluster.clone(), join.scope.clone(), join.boot);
-        lock(&self.memories).entry(key).or_default().clone()
+        lock(&self.retained).entry(key).or_default().clone()
     }
 }
 
@@ -63,7 +65,7 @@ impl Membership for EtcdMembership {
 
     fn capabilities(&self) -> Capabilities {
         let ttl = self.config.ttl;
-        let mut it = Capabilities::least(ttl + SWEEP, VIEW_SETTLE);
+        let mut it = Capabilities::least(ttl + EXPIRY_MARGIN, VIEW_SETTLE);
         it.durability = Durability::Disk;
         it.compare_and_set = Guarantee::Linearizable;
         it.claims = Guarantee::Linearizable;

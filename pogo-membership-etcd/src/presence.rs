@@ -1,4 +1,4 @@
-//! A member's own presence.
+//! The etcd implementations of the `Presence` and `SharedRecords` traits.
 
 use std::sync::Arc;
 
@@ -8,27 +8,27 @@ use etcd_client::{GetOptions, PutOptions, TxnOp};
 use pogo_core::{
     id::MemberId,
     membership::{
-        MemberStatus, MembershipError, OwnedUpdate, Presence as Seam, Put, PutOutcome,
+        MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi, Put, PutOutcome,
         SharedRecords,
     },
     record::{Key, Record},
-    store::{Log, Parts, Presence, Segment, decode, encode, lock, put},
+    store::{AbortOnDrop, Log, Presence, Segment, decode, encode, lock, put},
     time::Timestamp,
 };
 use tokio::sync::Mutex;
 
-use crate::{LOG, membership::MAX_VALUE_BYTES, owned::append, records, session::Shared};
+use crate::{LOG, membership::MAX_VALUE_BYTES, owned_records::append, records, session::Shared};
 
-/// A session's presence.
+/// Publishes a member's status and owned records to etcd.
 #[derive(Debug)]
 pub(crate) struct EtcdPresence {
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Mutex<Log>,
-    pub(crate) _parts: Arc<Parts>,
+    pub(crate) _task: Arc<AbortOnDrop>,
 }
 
 #[async_trait]
-impl Seam for EtcdPresence {
+impl PresenceApi for EtcdPresence {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
         let shared = &self.shared;
         let mut info = lock(&shared.info).clone();
@@ -59,9 +59,9 @@ impl Seam for EtcdPresence {
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
         let prefix = self.shared.keys.segments(&member.name, member.incarnation);
-        let answer = self.shared.get(prefix, Some(GetOptions::new().with_prefix())).await?;
+        let response = self.shared.get(prefix, Some(GetOptions::new().with_prefix())).await?;
         let mut found: Vec<Option<Bytes>> = vec![None; keys.len()];
-        let segments = answer.kvs().iter();
+        let segments = response.kvs().iter();
         for segment in segments.filter_map(|kv| decode::<Segment>(kv.key(), kv.value())) {
             for update in segment.updates {
                 let wanted = keys.iter().zip(&mut found).filter(|(key, _)| **key == update.key);
@@ -81,14 +81,14 @@ impl Seam for EtcdPresence {
         let word = encode(&Presence::Left(shared.me.clone()));
         let write = TxnOp::put(shared.keys.member(&shared.me.name), word, Some(leased));
         shared.change(Vec::new(), vec![write], 0).await?;
-        // All has been said; what stands under the lease goes at once, or when it runs out.
+        // The leave is already published. Revoking the lease only removes the keys sooner.
         if let Ok((connection, _)) = shared.link.connection() {
             let mut client = connection.client.lease_client();
-            if let Err(why) = connection.answer(client.revoke(shared.lease)).await {
+            if let Err(why) = connection.with_timeout(client.revoke(shared.lease)).await {
                 tracing::debug!(
                     target: LOG,
                     ?why,
-                    "the lease of a member that left will run out by itself"
+                    "cannot revoke the lease after leaving; it will expire"
                 );
             }
         }
@@ -97,11 +97,11 @@ impl Seam for EtcdPresence {
     }
 }
 
-/// A session's shared records.
+/// Reads and writes shared records in etcd.
 #[derive(Debug)]
 pub(crate) struct EtcdRecords {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) _parts: Arc<Parts>,
+    pub(crate) _task: Arc<AbortOnDrop>,
 }
 
 #[async_trait]
@@ -116,7 +116,7 @@ impl SharedRecords for EtcdRecords {
     }
 }
 
-/// Refuses a batch with a value above the limit before anything of it is sent.
+/// Rejects a batch that contains an oversized value, before any of it is sent.
 fn check_size<'a>(values: impl Iterator<Item = &'a Bytes>) -> Result<(), MembershipError> {
     let len = values.map(Bytes::len).max().unwrap_or_default();
     if len > MAX_VALUE_BYTES {

@@ -1,11 +1,11 @@
-//! Shared records: each a plain key, changed where it is as it was read.
+//! Shared records as ordinary keys, written with compare-and-set on the modification revision.
 
 use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnOpResponse};
 use pogo_core::{
     membership::MembershipError,
     record::{Key, Record},
-    store::{Standing, Table, Write, decode},
+    store::{StoredRecord, Table, Write, decode},
 };
 
 use crate::{
@@ -14,17 +14,18 @@ use crate::{
     session::{Changed, Shared},
 };
 
-/// Nested transactions in one request: the server takes 128 operations.
-pub(crate) const AT_ONCE: usize = 100;
-/// Bytes in one request: the server takes 1.5 MiB.
-pub(crate) const LARGEST_REQUEST: usize = 1_200 * 1024;
+/// Maximum number of nested transactions per request. etcd allows 128 operations.
+pub(crate) const MAX_BATCH: usize = 100;
+/// Maximum request size in bytes. etcd allows 1.5 MiB.
+pub(crate) const MAX_REQUEST_BYTES: usize = 1_200 * 1024;
 
-/// How many of these fit in one request, at least one, and their size.
+/// Returns how many of these values fit in one request, and their total size. The first is always
+/// included.
 pub(crate) fn fitting(sizes: impl Iterator<Item = usize>) -> (usize, usize) {
     let (mut count, mut size) = (0, 0);
     for one in sizes {
         let one = one + 512;
-        if count > 0 && (count == AT_ONCE || size + one > LARGEST_REQUEST) {
+        if count > 0 && (count == MAX_BATCH || size + one > MAX_REQUEST_BYTES) {
             break;
         }
         count += 1;
@@ -33,10 +34,12 @@ pub(crate) fn fitting(sizes: impl Iterator<Item = usize>) -> (usize, usize) {
     (count, size)
 }
 
-fn standing(kv: Option<&KeyValue>) -> Standing {
+fn stored_record(kv: Option<&KeyValue>) -> StoredRecord {
     match kv {
-        Some(kv) => Standing { record: decode(kv.key(), kv.value()), revision: kv.mod_revision() },
-        None => Standing::default(),
+        Some(kv) => {
+            StoredRecord { record: decode(kv.key(), kv.value()), revision: kv.mod_revision() }
+        }
+        None => StoredRecord::default(),
     }
 }
 
@@ -46,17 +49,17 @@ impl Table for Shared {
         NAME
     }
 
-    async fn read(&self, keys: &[Key]) -> Result<Vec<Standing>, MembershipError> {
-        let mut standings = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(AT_ONCE) {
+    async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
+        let mut records = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(MAX_BATCH) {
             let reads = keys.iter().map(|key| TxnOp::get(self.keys.shared(key), None)).collect();
-            for answer in self.read_all(reads).await? {
-                if let TxnOpResponse::Get(there) = answer {
-                    standings.push(standing(there.kvs().first()));
+            for response in self.read_all(reads).await? {
+                if let TxnOpResponse::Get(stored) = response {
+                    records.push(stored_record(stored.kvs().first()));
                 }
             }
         }
-        Ok(standings)
+        Ok(records)
     }
 
     fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize {
@@ -66,7 +69,7 @@ impl Table for Shared {
     async fn write(
         &self,
         writes: &[&mut Write<'_>],
-    ) -> Result<Vec<Option<Standing>>, MembershipError> {
+    ) -> Result<Vec<Option<StoredRecord>>, MembershipError> {
         let operation = |write: &&mut Write<'_>| {
             let key = self.keys.shared(write.key());
             let is_unchanged =
@@ -79,28 +82,30 @@ impl Table for Shared {
         };
         let (_, size) = fitting(writes.iter().map(|write| write.value.len()));
         let operations = writes.iter().map(operation).collect();
-        let odd = || unavailable("the store gave an answer to another question");
+        let unexpected = || unavailable("unexpected response from etcd");
         let changed = self.change(Vec::new(), operations, size).await?;
-        let Changed::Done { answers, .. } = changed else { return Err(odd()) };
-        let refused = answers.into_iter().take(writes.len()).map(|answer| match answer {
-            TxnOpResponse::Txn(answer) if answer.succeeded() => Ok(None),
-            TxnOpResponse::Txn(answer) => match answer.op_responses().first() {
-                Some(TxnOpResponse::Get(there)) => Ok(Some(standing(there.kvs().first()))),
-                _ => Err(odd()),
+        let Changed::Done { responses, .. } = changed else { return Err(unexpected()) };
+        let refused = responses.into_iter().take(writes.len()).map(|response| match response {
+            TxnOpResponse::Txn(response) if response.succeeded() => Ok(None),
+            TxnOpResponse::Txn(response) => match response.op_responses().first() {
+                Some(TxnOpResponse::Get(stored)) => Ok(Some(stored_record(stored.kvs().first()))),
+                _ => Err(unexpected()),
             },
-            TxnOpResponse::Put(_) | TxnOpResponse::Get(_) | TxnOpResponse::Delete(_) => Err(odd()),
+            TxnOpResponse::Put(_) | TxnOpResponse::Get(_) | TxnOpResponse::Delete(_) => {
+                Err(unexpected())
+            }
         });
         refused.collect()
     }
 }
 
-/// Reads records; `None` for what is not there.
+/// Reads records. Missing keys yield `None`.
 pub(crate) async fn get(
     shared: &Shared,
     keys: &[Key],
 ) -> Result<Vec<Option<Record>>, MembershipError> {
-    let standings = Table::read(shared, keys).await?;
-    Ok(standings.into_iter().map(|standing| standing.record).collect())
+    let records = Table::read(shared, keys).await?;
+    Ok(records.into_iter().map(|stored_record| stored_record.record).collect())
 }
 
 #[cfg(test)]
@@ -108,8 +113,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_holds_what_the_server_takes_and_at_least_one_write() {
-        assert_eq!(fitting(std::iter::repeat_n(10, 250)).0, AT_ONCE);
+    fn batch_respects_server_limits_and_includes_the_first_write() {
+        assert_eq!(fitting(std::iter::repeat_n(10, 250)).0, MAX_BATCH);
         assert_eq!(fitting([5_000_000, 10].into_iter()).0, 1);
         assert_eq!(fitting(std::iter::repeat_n(500_000, 9)).0, 2);
         assert_eq!(fitting(std::iter::empty()).0, 0);

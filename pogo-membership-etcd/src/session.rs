@@ -1,4 +1,4 @@
-//! What the parts of a session share, and how they ask the store.
+//! The shared state of a session, and its read and write operations.
 
 use std::sync::{
     Arc, Mutex,
@@ -12,7 +12,8 @@ use pogo_core::{
     id::MemberId,
     membership::{MemberInfo, MembershipError},
     store::{
-        Entered, Fall, Link, LinkMark, Memory, Renewed, Witnesses, Written, decode, encode, lock,
+        ConnectionId, Disconnect, JoinedGeneration, KnownState, LastRenewal, Link, Witnesses,
+        Written, decode, encode, lock,
     },
     time::Clock,
 };
@@ -21,28 +22,28 @@ use crate::{
     LOG, NAME,
     config::EtcdConfig,
     connect::{Connection, revision},
-    early_ends::EarlyEnds,
-    error::{Intent, Meaning, unavailable},
+    early_expiry::EarlyExpiry,
+    error::{Failure, Intent, unavailable},
     keys::Keys,
-    membership::Remembered,
+    membership::RetainedState,
     snapshot::Snapshot,
 };
 
-/// A stay in the cluster, as all its parts see it.
+/// State shared by a session's handles and its background task.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: EtcdConfig,
     pub(crate) keys: Keys,
     pub(crate) me: MemberId,
     pub(crate) lease: i64,
-    pub(crate) entered: Entered,
+    pub(crate) entered: JoinedGeneration,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) renewed: Renewed,
+    pub(crate) renewed: LastRenewal,
     pub(crate) info: Mutex<MemberInfo>,
-    pub(crate) memory: Arc<Mutex<Memory>>,
-    pub(crate) early_ends: Arc<EarlyEnds>,
+    pub(crate) memory: Arc<Mutex<KnownState>>,
+    pub(crate) early_expiry: Arc<EarlyExpiry>,
     pub(crate) link: Link<Connection>,
-    /// The highest revision of a write of its own that was acknowledged.
+    /// The revision of the session's latest acknowledged write.
     written: AtomicI64,
 }
 
@@ -62,11 +63,11 @@ impl Shared {
         keys: Keys,
         info: MemberInfo,
         lease: i64,
-        entered: Entered,
+        entered: JoinedGeneration,
         clock: Arc<dyn Clock>,
-        renewed: Renewed,
-        remembered: Remembered,
-        link: (Arc<Connection>, LinkMark),
+        renewed: LastRenewal,
+        remembered: RetainedState,
+        link: (Arc<Connection>, ConnectionId),
     ) -> Self {
         Self {
             config,
@@ -78,37 +79,36 @@ impl Shared {
             renewed,
             info: Mutex::new(info),
             memory: remembered.memory,
-            early_ends: remembered.early_ends,
+            early_expiry: remembered.early_expiry,
             link: Link::new(NAME, link.0, link.1),
             written: AtomicI64::new(0),
         }
     }
 
-    /// Which server the connection leads to, if it is whole.
+    /// Returns the endpoint index of the current connection, if connected.
     pub(crate) fn server(&self) -> Option<usize> {
         self.link.connection().ok().map(|(connection, _)| connection.index)
     }
 
-    /// A request over the connection with this mark failed.
-    fn fail(&self, mark: LinkMark, meaning: &Meaning) {
-        let fall = match meaning {
-            Meaning::Broken(_)
-            | Meaning::Late(_)
-            | Meaning::LoginEnded(_)
-            | Meaning::Full
-            | Meaning::Denied(_) => Fall::Broken(meaning.clone().into_error(Intent::Read, 0)),
-            Meaning::LeaseGone => Fall::Ended,
-            Meaning::TooLarge | Meaning::Compacted | Meaning::Refused(_) => return,
+    /// Marks the connection as failed if the error requires it.
+    fn fail(&self, mark: ConnectionId, failure: &Failure) {
+        let disconnect = match failure {
+            Failure::Broken(_)
+            | Failure::TimedOut(_)
+            | Failure::AuthExpired(_)
+            | Failure::Full
+            | Failure::Denied(_) => Disconnect::Broken(failure.clone().into_error(Intent::Read, 0)),
+            Failure::LeaseGone => Disconnect::Ended,
+            Failure::TooLarge | Failure::Compacted | Failure::Refused(_) => return,
         };
-        self.link.fail(mark, &fall);
+        self.link.fail(mark, &disconnect);
     }
 
-    /// Changes keys at once, if this session and this connection of it are still the current ones
-    /// and the `conditions` hold. `size` is that of the request in bytes.
+    /// Applies `writes` atomically if `conditions` hold and this session and connection are still
+    /// current. `size` is the request size in bytes.
     ///
-    /// The last incarnation of this name is written again each time. So there is a key of which this
-    /// process knows when it changed last, whatever else is written or deleted: an old copy of the store
-    /// is known by it.
+    /// Every transaction also rewrites the member's incarnation key, which is never deleted. If
+    /// that key later has an older revision, the store was restored from a backup.
     pub(crate) async fn change(
         &self,
         conditions: Vec<Compare>,
@@ -125,7 +125,7 @@ impl Shared {
         Ok(changed)
     }
 
-    /// Takes keys away. A store that is full takes this, and no other change.
+    /// Deletes keys without writing any, so that it also succeeds on a full store.
     pub(crate) async fn free(&self, deletes: Vec<TxnOp>) -> Result<Changed, MembershipError> {
         self.commit(Vec::new(), deletes, 0).await
     }
@@ -142,42 +142,43 @@ impl Shared {
         let link = TxnOp::get(self.keys.link(&self.me.name), None);
         let txn = Txn::new().when(when).and_then(writes).or_else([link]);
         let mut kv = connection.kv.clone();
-        let answer = match connection.answer(kv.txn(txn)).await {
-            Ok(answer) => answer,
-            Err(meaning) => {
-                self.fail(mark, &meaning);
-                return Err(meaning.into_error(Intent::Write, size));
+        let response = match connection.with_timeout(kv.txn(txn)).await {
+            Ok(response) => response,
+            Err(failure) => {
+                self.fail(mark, &failure);
+                return Err(failure.into_error(Intent::Write, size));
             }
         };
-        let revision = revision(answer.header());
+        let revision = revision(response.header());
         self.note_seen(revision);
-        let answers = answer.op_responses();
-        if answer.succeeded() {
-            if answers.iter().any(has_written) {
+        let responses = response.op_responses();
+        if response.succeeded() {
+            if responses.iter().any(has_written) {
                 self.written.fetch_max(revision, Ordering::AcqRel);
             }
-            return Ok(Changed::Done { revision, answers });
+            return Ok(Changed::Done { revision, responses });
         }
-        let Some(TxnOpResponse::Get(there)) = answers.first() else {
-            return Err(unavailable("the store gave an answer to another question"));
+        let Some(TxnOpResponse::Get(stored)) = responses.first() else {
+            return Err(unavailable("unexpected response from etcd"));
         };
-        let there = there.kvs().first();
-        match there.and_then(|kv| decode::<LinkMark>(kv.key(), kv.value())) {
-            Some(there) if there == mark => Ok(Changed::Refused),
-            Some(there) if there.boot == mark.boot && there.incarnation == mark.incarnation => {
-                let why = "an earlier connection has come late";
-                self.fail(mark, &Meaning::Broken(why.to_owned()));
+        let stored = stored.kvs().first();
+        match stored.and_then(|kv| decode::<ConnectionId>(kv.key(), kv.value())) {
+            Some(stored) if stored == mark => Ok(Changed::Refused),
+            Some(stored) if stored.boot == mark.boot && stored.incarnation == mark.incarnation => {
+                let why = "the write was rejected because its connection is no longer current";
+                self.fail(mark, &Failure::Broken(why.to_owned()));
                 Err(unavailable(why))
             }
             Some(_) | None => {
-                self.fail(mark, &Meaning::LeaseGone);
+                self.fail(mark, &Failure::LeaseGone);
                 Err(MembershipError::SessionEnded)
             }
         }
     }
 
-    /// That nobody else has this member's name, and that this is its last connection.
-    fn is_current(&self, mark: LinkMark) -> Compare {
+    /// Returns the condition that this session holds the name and that this is its latest
+    /// connection.
+    fn is_current(&self, mark: ConnectionId) -> Compare {
         Compare::value(self.keys.link(&self.me.name), CompareOp::Equal, encode(&mark))
     }
 
@@ -187,9 +188,9 @@ impl Shared {
         options: Option<GetOptions>,
     ) -> Result<GetResponse, MembershipError> {
         let (connection, mark) = self.link.connection()?;
-        connection.get(key, options).await.map_err(|meaning| {
-            self.fail(mark, &meaning);
-            meaning.into_error(Intent::Read, 0)
+        connection.get(key, options).await.map_err(|failure| {
+            self.fail(mark, &failure);
+            failure.into_error(Intent::Read, 0)
         })
     }
 
@@ -200,66 +201,66 @@ impl Shared {
     ) -> Result<Vec<TxnOpResponse>, MembershipError> {
         let (connection, mark) = self.link.connection()?;
         let mut kv = connection.kv.clone();
-        let answer: Result<TxnResponse, Meaning> =
-            connection.answer(kv.txn(Txn::new().and_then(reads))).await;
-        let answer = answer.map_err(|meaning| {
-            self.fail(mark, &meaning);
-            meaning.into_error(Intent::Read, 0)
+        let response: Result<TxnResponse, Failure> =
+            connection.with_timeout(kv.txn(Txn::new().and_then(reads))).await;
+        let response = response.map_err(|failure| {
+            self.fail(mark, &failure);
+            failure.into_error(Intent::Read, 0)
         })?;
-        Ok(answer.op_responses())
+        Ok(response.op_responses())
     }
 
-    /// A lease has ended, as a server of this term says.
+    /// Records that a lease ended in `term`, and warns if this delays claims.
     pub(crate) fn note_end(&self, of: &MemberId, lease: i64, term: u64) {
         let now = self.clock.now().mono;
-        let is_early = self.early_ends.note(lease, term, now, self.config.ttl);
-        // This member's own may have ended because it left.
+        let is_early = self.early_expiry.note(lease, term, now, self.config.ttl);
+        // Do not warn about this member's own lease, which also ends on a normal leave.
         if is_early && *of != self.me {
             tracing::warn!(
                 target: LOG, member = %of,
-                "a lease from before the servers' last change of leader has ended, which etcd below 3.4.31 and \
-                 3.5.13 may do too early: strict children wait one lease time longer to be started elsewhere"
+                "a lease granted under a previous etcd leader has expired, which etcd below 3.4.31 and \
+                 3.5.13 may do too early: failover of strict children is delayed by one lease period; upgrade etcd to avoid this"
             );
         }
     }
 
-    /// A revision that this process has seen: a store that shows a lower one has lost data.
+    /// Records an observed revision. If the store later reports a lower one, it has lost data.
     pub(crate) fn note_seen(&self, revision: i64) {
         let mut memory = lock(&self.memory);
         memory.revision = memory.revision.max(revision);
     }
 
-    /// The same of a snapshot.
+    /// Records a snapshot's revision and latest write, for data loss detection.
     pub(crate) fn note_snapshot(&self, snapshot: &Snapshot) {
         let mut memory = lock(&self.memory);
         memory.revision = memory.revision.max(snapshot.revision);
         memory.witnesses.seen.clone_from(&snapshot.newest);
     }
 
-    /// A change of a shared record that the feed told: a store without it has lost data.
+    /// Records a write received from the watch, for data loss detection.
     pub(crate) fn note_record(&self, kv: &KeyValue) {
         let mut memory = lock(&self.memory);
         Witnesses::note(&mut memory.witnesses.seen, kv.key(), kv.mod_revision());
     }
 }
 
-/// Whether an operation has changed a key. The answer to one that has not names the store's newest
-/// revision, which may be that of anybody's write, and no event of the scope need ever have it.
-fn has_written(answer: &TxnOpResponse) -> bool {
-    match answer {
+/// Returns whether an operation changed a key. If not, the response's revision may belong to a
+/// write outside the scope, which the watch will never deliver.
+fn has_written(response: &TxnOpResponse) -> bool {
+    match response {
         TxnOpResponse::Put(_) => true,
-        TxnOpResponse::Delete(answer) => answer.deleted() > 0,
-        TxnOpResponse::Txn(answer) => answer.op_responses().iter().any(has_written),
+        TxnOpResponse::Delete(response) => response.deleted() > 0,
+        TxnOpResponse::Txn(response) => response.op_responses().iter().any(has_written),
         TxnOpResponse::Get(_) => false,
     }
 }
 
-/// What became of a change.
+/// The outcome of a transaction.
 #[derive(Debug)]
 pub(crate) enum Changed {
     Done {
         revision: i64,
-        answers: Vec<TxnOpResponse>,
+        responses: Vec<TxnOpResponse>,
     },
     /// A condition did not hold.
     Refused,

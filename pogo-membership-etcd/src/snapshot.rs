@@ -1,4 +1,4 @@
-//! Everything in the scope as it stood at one revision.
+//! Reads a consistent snapshot of the scope at one revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,61 +13,63 @@ use pogo_core::{
 
 use crate::{
     connect::{Connection, revision},
-    error::Meaning,
-    keys::{Keys, Place},
+    error::Failure,
+    keys::{Keys, ParsedKey},
 };
 
-/// Keys in one answer, and how many fewer where one does not come in time: records may be large, and the way to
-/// the server slow.
+/// The initial page size in keys, and the factor by which it shrinks after a timeout. Large records
+/// or a slow network need smaller pages.
 const PAGE: i64 = 256;
 const SHRINK: i64 = 8;
-/// Records in one event.
+/// Maximum number of records in one event.
 const CHUNK: usize = 256;
 
-/// What stood in the scope.
+/// The contents of the scope at one revision.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
     pub(crate) revision: i64,
-    /// What stood at the key of the store's life.
+    /// The encoded store generation record.
     pub(crate) life: Option<Vec<u8>>,
-    /// The shared record that was changed last, and when.
+    /// The key and revision of the most recently written shared record.
     pub(crate) newest: Option<(Vec<u8>, i64)>,
-    /// Between `Reset` and `Synced`.
+    /// The events to emit between `Reset` and `Synced`.
     pub(crate) events: Vec<Event>,
     pub(crate) members: BTreeMap<MemberName, MemberId>,
-    /// The lease that each stands under.
+    /// The lease id of each member.
     pub(crate) leases: BTreeMap<MemberName, i64>,
-    pub(crate) heirs: BTreeSet<MemberName>,
-    /// What members had begun to report.
+    pub(crate) successors: BTreeSet<MemberName>,
+    /// Incomplete batches of owned records.
     pub(crate) reports: Reports,
 }
 
 impl Snapshot {
-    /// Reads it page by page, all at the revision of the first, which is no older than one that was `seen`.
+    /// Reads all pages at a single revision. Fails if the server is behind revision `seen`.
     pub(crate) async fn read(
         connection: &Connection,
         keys: &Keys,
         me: &MemberId,
         seen: i64,
-    ) -> Result<Self, Meaning> {
+    ) -> Result<Self, Failure> {
         let mut it = Self::default();
         let life = connection.get(keys.epoch(), None).await?;
         it.revision = revision(life.header());
         it.life = life.kvs().first().map(|kv| kv.value().to_vec());
         if it.revision < seen {
-            return Err(Meaning::Broken("the server is behind what was seen already".to_owned()));
+            return Err(Failure::Broken(
+                "the server is behind a revision that this member has already seen".to_owned(),
+            ));
         }
         it.read_range(connection, keys, "m/", &mut |it, kv| it.take_member(kv)).await?;
         it.read_range(connection, keys, "h/", &mut |it, kv| {
-            if let Some(Place::Heir(name)) = keys.place(kv.key()) {
-                it.heirs.insert(name);
+            if let Some(ParsedKey::Successor(name)) = keys.parse(kv.key()) {
+                it.successors.insert(name);
             }
         })
         .await?;
         let mut shared = Vec::new();
         it.read_range(connection, keys, "s/", &mut |it, kv| {
             Witnesses::note(&mut it.newest, kv.key(), kv.mod_revision());
-            if let Some(Place::Shared(key)) = keys.place(kv.key())
+            if let Some(ParsedKey::Shared(key)) = keys.parse(kv.key())
                 && let Some(record) = decode::<Record>(kv.key(), kv.value())
             {
                 shared.push((key, record));
@@ -99,7 +101,7 @@ impl Snapshot {
         keys: &Keys,
         kind: &str,
         take: &mut impl FnMut(&mut Self, &KeyValue),
-    ) -> Result<(), Meaning> {
+    ) -> Result<(), Failure> {
         let prefix = format!("{}{kind}", keys.scope());
         let end = end_of(prefix.as_bytes());
         let mut from = prefix.into_bytes();
@@ -107,18 +109,18 @@ impl Snapshot {
         loop {
             let options = GetOptions::new().with_range(end.clone()).with_limit(page);
             let options = options.with_revision(self.revision);
-            let answer = match connection.get(from.clone(), Some(options)).await {
-                Err(Meaning::Late(_)) if page > 1 => {
+            let response = match connection.get(from.clone(), Some(options)).await {
+                Err(Failure::TimedOut(_)) if page > 1 => {
                     page = (page / SHRINK).max(1);
                     continue;
                 }
-                answer => answer?,
+                response => response?,
             };
-            for kv in answer.kvs() {
+            for kv in response.kvs() {
                 take(self, kv);
             }
-            match answer.kvs().last() {
-                Some(last) if answer.more() => {
+            match response.kvs().last() {
+                Some(last) if response.more() => {
                     from = last.key().to_vec();
                     from.push(0);
                 }
@@ -142,7 +144,7 @@ impl Snapshot {
         owned: &mut BTreeMap<MemberName, BTreeMap<Key, Bytes>>,
         kv: &KeyValue,
     ) {
-        let Some(Place::Segment(name, incarnation)) = keys.place(kv.key()) else { return };
+        let Some(ParsedKey::Segment(name, incarnation)) = keys.parse(kv.key()) else { return };
         let is_current = self.members.get(&name).is_some_and(|id| id.incarnation == incarnation);
         if !is_current || name == me.name {
             return;
@@ -159,7 +161,7 @@ impl Snapshot {
     }
 }
 
-/// The first key after all that begin with `prefix`, which ends with no byte of all ones.
+/// Returns the exclusive end of the key range with this prefix. The prefix must not end in `0xff`.
 pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {

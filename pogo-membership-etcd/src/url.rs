@@ -1,4 +1,4 @@
-//! The backend by URL.
+//! Parsing of `etcd://` and `etcds://` URLs.
 
 use std::sync::Arc;
 
@@ -12,29 +12,29 @@ use pogo_net::calls::CallsUrl;
 
 use crate::{LOG, config::EtcdConfig, membership::EtcdMembership};
 
-/// Where a password may be given that stands in no file.
+/// The environment variable that holds the password if `password_file` is not set.
 const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 
-/// `etcd://HOST1,HOST2:2379/CLUSTER?PARAMETER=VALUE&...`, or `etcds://` to encrypt. The port is 2379
-/// and the cluster `pogo` where there is none. All parameters are optional:
+/// Opens URLs of the form `etcd://HOST1,HOST2:2379/CLUSTER?PARAMETER=VALUE&...`. Use `etcds://` for
+/// TLS. The port defaults to 2379 and the cluster to `pogo`. All parameters are optional, except
+/// that `etcds` requires `ca`.
 ///
-/// | parameter | |
+/// | Parameter | Meaning |
 /// |---|---|
-/// | `ttl=5s` | how long a member's lease lasts: whole seconds from 2s |
-/// | `user=NAME` | the user to log in as |
-/// | `password_file=FILE` | its password; else in the variable `POGO_ETCD_PASSWORD` |
-/// | `ca=FILE` | the CA of the servers' certificates, in PEM (`etcds`) |
-/// | `cert=FILE`, `key=FILE` | what the member shows the servers, in PEM (`etcds`) |
-/// | `domain=NAME` | the name in the servers' certificates, where that is not the host (`etcds`) |
-/// | `name=NAME` | the member's name; `auto` for the host's with a suffix where that is taken |
-/// | `new=yes` | the store is new: tokens of strict children may begin (first start only) |
-/// | `calls=HOST:PORT` | the address to listen on for what other members ask its children |
-/// | `calls_key=FILE` | the key for that, the same for all members |
-/// | `calls_advertise=HOST:PORT` | the address that others reach it by for that, where it is another |
+/// | `ttl=5s` | Lease TTL, in whole seconds from 2s to 600s |
+/// | `user=NAME` | User name |
+/// | `password_file=FILE` | Password file. Defaults to the value of `POGO_ETCD_PASSWORD` |
+/// | `ca=FILE` | CA certificates in PEM format (`etcds`) |
+/// | `cert=FILE`, `key=FILE` | Client certificate and key in PEM format (`etcds`) |
+/// | `domain=NAME` | Expected name in server certificates, if not the host name (`etcds`) |
+/// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
+/// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
+/// | `calls=HOST:PORT` | Listen address for calls from other members |
+/// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
+/// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
 ///
-/// `new=yes` is to be taken out again after the first start. Where it stays and the store is wiped,
-/// a fresh process that comes first takes it for new: it is granted claims at once, while others may still
-/// run what they held.
+/// Remove `new=yes` after the first start. If the store is wiped later, a new process with this
+/// setting can acquire claims immediately, while their previous holders are still running.
 #[derive(Debug)]
 pub struct EtcdOnly;
 
@@ -52,10 +52,10 @@ impl Backends for EtcdOnly {
 }
 
 impl EtcdConfig {
-    /// The settings and the cluster that a URL names, for what works on a store without joining.
+    /// Parses a URL into settings and a cluster name, for tools that use the store without joining.
     ///
     /// # Errors
-    /// [`BackendError`]; nothing was opened.
+    /// Returns [`BackendError`] if the URL is invalid.
     pub fn from_url(url: &str) -> Result<(Self, ClusterName), BackendError> {
         let parsed = parse(BackendUrl::parse(url)?)?;
         Ok((parsed.config, parsed.cluster))
@@ -80,16 +80,16 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
         }
     };
     let rest = url.rest().to_owned();
-    // A password may have a slash in it, so that a part of it would pass for a host and be shown.
+    // Check before splitting: part of a password with a slash could otherwise be printed as a host.
     if rest.contains('@') {
-        let why = "no user or password stands before the hosts: give `user` and `password_file`";
+        let why = "credentials are not allowed in the URL: set `user` and `password_file`";
         return Err(setting(&scheme, why));
     }
     let (hosts, cluster) = rest.split_once('/').unwrap_or((&rest, ""));
     let cluster = percent_decode(cluster)?;
     let cluster = ClusterName::new(if cluster.is_empty() { "pogo" } else { &cluster })?;
     if cluster.as_str().ends_with('/') {
-        // Stores have records of clusters that are called so.
+        // The slash cannot be stripped, because existing clusters may have such names.
         tracing::warn!(
             target: LOG,
             %cluster,
@@ -100,7 +100,7 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
     let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
     let calls = CallsUrl::take(&mut url);
-    // Before files are opened: a typing error may be in the name of their parameter.
+    // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
 
     let hosts = BackendUrl::hosts(hosts).map_err(|fault| setting(&scheme, &fault))?;
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn url_says_all_there_is_to_set() {
+    fn url_parameters_are_parsed() {
         let url = BackendUrl::parse("etcd://a,b:4001/shop?ttl=9s&new=yes&name=one").unwrap();
         let parsed = parse(url).unwrap();
         assert_eq!(parsed.config.endpoints, ["a:2379", "b:4001"]);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_secrets_are_read_and_named_where_they_cannot_be() {
+    fn password_file_is_read_and_named_in_errors() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, "\u{feff}secret\r\n").unwrap();
         let path = file.path().display();
@@ -169,27 +169,27 @@ mod tests {
     }
 
     #[test]
-    fn url_that_cannot_be_is_refused_and_says_what_to_do() {
-        for (url, said) in [
+    fn invalid_url_is_rejected_with_a_remedy() {
+        for (url, mentions) in [
             ("etcd://", "no endpoint is given"),
             ("etcd:///pogo", "no endpoint is given"),
-            ("etcd://u:p@a", "give `user` and `password_file`"),
+            ("etcd://u:p@a", "set `user` and `password_file`"),
             ("etcd://a?ttl=1s", "whole seconds from 2s"),
             ("etcd://a?ttl=5", "as in `5s`"),
-            ("etcd://a,b:99999", "\"b:99999\" has port 99999"),
+            ("etcd://a,b:99999", "port 99999 in \"b:99999\""),
             ("etcd://a?password_file=x", "needs `user`"),
             ("etcd://a?ca=x", "need `etcds://`"),
             ("etcds://a", "`ca` is missing"),
-            ("etcd://a?new=no", "its values are: yes"),
+            ("etcd://a?new=no", "expected one of: yes"),
             (
                 "etcd://a?tll=5s",
-                "known are: name, ttl, new, user, password_file, ca, cert, key, domain, calls, \
+                "expected one of: name, ttl, new, user, password_file, ca, cert, key, domain, calls, \
                  calls_key, calls_advertise",
             ),
-            ("redis://a", "known are: etcd, etcds"),
+            ("redis://a", "expected one of: etcd, etcds"),
         ] {
             let text = error(url);
-            assert!(text.contains(said), "{url}: {text}");
+            assert!(text.contains(mentions), "{url}: {text}");
         }
     }
 
@@ -199,7 +199,7 @@ mod tests {
             ["etcd://ann:secret@a", "etcd://ann:secret/b@a/shop", "etcd://ann:12/secret@a/shop"]
         {
             let text = error(url);
-            assert!(text.contains("give `user` and `password_file`"), "{url}: {text}");
+            assert!(text.contains("set `user` and `password_file`"), "{url}: {text}");
             assert!(!text.contains("secret") && !text.contains("ann"), "{url}: {text}");
         }
     }

@@ -1,6 +1,6 @@
-//! Claims: fields that are created once, each after the session that has it and the number for its token.
+//! Claims (locks) as hash fields. Each value starts with the holder's session id and token number.
 //!
-//! A replica that takes over may not know the last ones, so none is more than best effort.
+//! Claims are best-effort, because a promoted replica may lack the most recent ones.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use pogo_core::{
     membership::{ClaimOutcome, Claims, MembershipError},
     record::Key,
-    store::{Parts, decode, encode},
+    store::{AbortOnDrop, decode, encode},
 };
 
 use crate::{
@@ -19,14 +19,14 @@ use crate::{
     session::Shared,
 };
 
-/// Claims in one request.
-const AT_ONCE: usize = 500;
+/// Maximum number of claims per request.
+const MAX_BATCH: usize = 500;
 
-/// A session's claims.
+/// The Redis implementation of [`Claims`].
 #[derive(Debug)]
 pub(crate) struct RedisClaims {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) _parts: Arc<Parts>,
+    pub(crate) _task: Arc<AbortOnDrop>,
 }
 
 #[async_trait]
@@ -34,25 +34,25 @@ impl Claims for RedisClaims {
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
         if self.shared.entered.epoch.is_none() {
             return Err(unavailable(
-                "the epoch of this store's tokens is not known, so no claim can be granted: say that \
-                 the store is new with `new=yes` in the URL, or set the epoch with `pogo epoch`",
+                "the store's fencing token epoch is not known, so strict children cannot start: if \
+                 the store is new, add `new=yes` to the URL; otherwise set the epoch with `pogo epoch`",
             ));
         }
         let mut outcomes = Vec::with_capacity(keys.len());
         let owner = encode(&self.shared.me);
-        for keys in keys.chunks(AT_ONCE) {
+        for keys in keys.chunks(MAX_BATCH) {
             let arguments = std::iter::once(owner.clone()).chain(texts(keys));
-            let mut answer = self.shared.change(&ACQUIRE, arguments).await?;
+            let mut reply = self.shared.change(&ACQUIRE, arguments).await?;
             for _ in keys {
-                let there = answer.bytes().map_err(|it| it.into_error(Intent::Write))?;
-                outcomes.push(self.outcome(&there.unwrap_or_default())?);
+                let stored = reply.bytes().map_err(|it| it.into_error(Intent::Write))?;
+                outcomes.push(self.outcome(&stored.unwrap_or_default())?);
             }
         }
         Ok(outcomes)
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
-        for keys in keys.chunks(AT_ONCE) {
+        for keys in keys.chunks(MAX_BATCH) {
             self.shared.change(&RELEASE, texts(keys)).await?;
         }
         Ok(())
@@ -64,14 +64,14 @@ fn texts(keys: &[Key]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 impl RedisClaims {
-    fn outcome(&self, there: &[u8]) -> Result<ClaimOutcome, MembershipError> {
-        let odd = || unavailable("what stands for a claim was not written by pogo");
-        let (holder, rest) = there.split_at_checked(SESSION_BYTES).ok_or_else(odd)?;
-        let (number, owner) = parts(rest).ok_or_else(odd)?;
-        let token = self.shared.entered.token(number).ok_or_else(odd)?;
+    fn outcome(&self, stored: &[u8]) -> Result<ClaimOutcome, MembershipError> {
+        let unexpected = || unavailable("a stored claim is corrupt or was not written by pogo");
+        let (holder, rest) = stored.split_at_checked(SESSION_BYTES).ok_or_else(unexpected)?;
+        let (number, owner) = parts(rest).ok_or_else(unexpected)?;
+        let token = self.shared.entered.token(number).ok_or_else(unexpected)?;
         if holder == session(&self.shared.me).as_bytes() {
             return Ok(ClaimOutcome::Held { token });
         }
-        Ok(ClaimOutcome::HeldBy { owner: decode(b"claims", owner).ok_or_else(odd)?, token })
+        Ok(ClaimOutcome::HeldBy { owner: decode(b"claims", owner).ok_or_else(unexpected)?, token })
     }
 }

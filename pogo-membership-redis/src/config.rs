@@ -1,20 +1,30 @@
-//! Settings.
+//! Configuration of the Redis backend.
 
 use std::{fmt, time::Duration};
 
 use pogo_core::backend::Tls;
 use pogo_net::calls::CallsConfig;
 
-use crate::place::{Address, Servers};
+use crate::address::{Address, Servers};
 
-/// A lease that others notice the end of soon enough, and that a slow renewal does not end.
-const TTL: Duration = Duration::from_secs(5);
-/// Less than this, and one slow answer ends a strict child.
-const LEAST_TTL: Duration = Duration::from_secs(2);
-/// Longer than this, and a crash goes unnoticed for too long for any use of Pogo.
-const LONGEST_TTL: Duration = Duration::from_secs(600);
+/// The default lease TTL. It balances fast failure detection against tolerance of slow renewals.
+const DEFAULT_TTL: Duration = Duration::from_secs(5);
+/// The shortest accepted lease. With less, one slow response would stop strict children.
+const MIN_TTL: Duration = Duration::from_secs(2);
+/// The longest accepted lease. A longer one would leave crashes undetected for too long.
+const MAX_TTL: Duration = Duration::from_secs(600);
 
-/// Settings of [`RedisMembership`](crate::RedisMembership). `Debug` shows no secret.
+/// Settings of [`RedisMembership`](crate::RedisMembership). `Debug` redacts secrets.
+///
+/// # Examples
+/// ```
+/// use pogo_membership_redis::{RedisConfig, RedisMembership, Servers};
+///
+/// let servers = Servers::Sentinels { master: "mymaster".to_owned() };
+/// let config = RedisConfig::new(["sentinel-0", "sentinel-1"], servers)?.database(2);
+/// let backend = RedisMembership::new(config); // Pass this to `Builder::membership` in an `Arc`.
+/// # Ok::<(), pogo_membership_redis::RedisConfigError>(())
+/// ```
 #[derive(Clone)]
 pub struct RedisConfig {
     pub(crate) addresses: Vec<Address>,
@@ -28,32 +38,33 @@ pub struct RedisConfig {
     pub(crate) calls: Option<CallsConfig>,
 }
 
-/// A setting that cannot be.
+/// An invalid Redis setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RedisConfigError {
-    /// There is no server.
-    #[error("no server is given: name one, as in `redis://10.0.0.1:6379`")]
+    /// The address list is empty.
+    #[error("no server is given: specify one, as in `redis://10.0.0.1:6379`")]
     NoServer,
-    /// What is given is no address.
+    /// An address is not of the form `HOST` or `HOST:PORT`.
     #[error("server {address:?} is not HOST or HOST:PORT")]
     Address {
-        /// As it was given.
+        /// The invalid address.
         address: String,
     },
-    /// The lease time cannot be.
-    #[error("a lease of {ttl:?} cannot be: give 2s to 600s")]
+    /// The lease TTL is out of range.
+    #[error("invalid `ttl` {ttl:?}: must be from 2s to 600s")]
     Ttl {
-        /// As it was given.
+        /// The requested TTL.
         ttl: Duration,
     },
 }
 
 impl RedisConfig {
-    /// Servers as `HOST` or `HOST:PORT` (6379 where there is none, 26379 for sentinels), and what they are.
+    /// Creates settings for the given addresses and deployment type. Each address is `HOST` or
+    /// `HOST:PORT`. The default port is 6379, or 26379 for sentinels.
     ///
     /// # Errors
-    /// [`RedisConfigError`].
+    /// Returns [`RedisConfigError`] if the list is empty or an address is invalid.
     pub fn new<A: AsRef<str>>(
         addresses: impl IntoIterator<Item = A>,
         servers: Servers,
@@ -70,7 +81,7 @@ impl RedisConfig {
         Ok(Self {
             addresses,
             servers,
-            ttl: TTL,
+            ttl: DEFAULT_TTL,
             database: 0,
             credentials: None,
             sentinel_credentials: None,
@@ -80,33 +91,33 @@ impl RedisConfig {
         })
     }
 
-    /// How long a member's lease lasts from its last renewal; 5 s unless set. Renewed each quarter.
+    /// Sets the lease TTL, which defaults to 5 s. The lease is renewed at least four times per TTL.
     ///
     /// # Errors
-    /// [`RedisConfigError::Ttl`].
+    /// Returns [`RedisConfigError::Ttl`] unless `ttl` is between 2 s and 600 s.
     pub fn ttl(mut self, ttl: Duration) -> Result<Self, RedisConfigError> {
-        if !(LEAST_TTL..=LONGEST_TTL).contains(&ttl) {
+        if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
             return Err(RedisConfigError::Ttl { ttl });
         }
         self.ttl = ttl;
         Ok(self)
     }
 
-    /// The number of the database, 0 unless set. A Redis Cluster has no other.
+    /// Selects the database. Defaults to 0, the only one that Redis Cluster supports.
     #[must_use]
     pub const fn database(mut self, number: u16) -> Self {
         self.database = number;
         self
     }
 
-    /// The user to log in as, `default` where the server has passwords alone.
+    /// Sets the user name and password. Use the name `default` for password-only authentication.
     #[must_use]
     pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.credentials = Some((user.into(), password.into()));
         self
     }
 
-    /// The same for sentinels, which have users of their own.
+    /// Sets the user name and password for sentinels, which have their own users.
     #[must_use]
     pub fn sentinel_credentials(
         mut self,
@@ -117,37 +128,38 @@ impl RedisConfig {
         self
     }
 
-    /// Encrypts, and checks the server's certificate.
+    /// Enables TLS with server certificate verification.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
     }
 
-    /// The store is new to the cluster: where it has no epoch and nobody knows one, tokens may begin.
-    /// Without this, strict children wait in such a store for `pogo epoch`.
+    /// Declares the store new, which allows initializing the fencing token epoch if none is known.
+    /// Otherwise, strict children wait until an operator runs `pogo epoch`.
     ///
-    /// For the first start only: if the store is wiped later, a fresh process with this that comes
-    /// first is granted claims at once, while others may still run what they held.
+    /// Use this only for the first start. If the store is wiped later, a new process with this
+    /// setting can acquire claims immediately, while their previous holders are still running.
     #[must_use]
     pub const fn new_store(mut self) -> Self {
         self.is_new_store = true;
         self
     }
 
-    /// Where this member is asked for its children by others; without it nobody but itself can.
+    /// Enables the listener for calls from other members. Without it, this member's children can
+    /// only be called locally.
     #[must_use]
     pub fn calls(mut self, calls: CallsConfig) -> Self {
         self.calls = Some(calls);
         self
     }
 
-    /// How long a request may take; then its connection counts as broken.
-    pub(crate) fn patience(&self) -> Duration {
+    /// Returns the request timeout, after which the connection is considered broken.
+    pub(crate) fn request_timeout(&self) -> Duration {
         (self.ttl / 2).min(Duration::from_secs(2))
     }
 
-    /// The lease time as scripts have it.
+    /// Returns the lease TTL in milliseconds, as a script argument.
     pub(crate) fn ttl_millis(&self) -> String {
         self.ttl.as_millis().to_string()
     }

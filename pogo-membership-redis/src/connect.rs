@@ -1,4 +1,4 @@
-//! A connection to the server that takes changes.
+//! Finds the Redis primary and connects to it.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -12,26 +12,26 @@ use tokio::time::timeout;
 
 use crate::{
     LOG, NAME,
-    answer::Answer,
+    address::{Address, Servers},
     config::RedisConfig,
-    error::{Meaning, misconfigured, unavailable},
+    error::{Failure, misconfigured, unavailable},
     keys::Keys,
-    place::{Address, Servers},
-    scripts::SURVEY,
+    reply::Reply,
+    scripts::READ_GENERATION,
 };
 
-/// Nodes that send a member on to each other.
-const MOST_MOVES: u32 = 5;
+/// Maximum number of Redis Cluster redirects to follow.
+const MAX_REDIRECTS: u32 = 5;
 
-/// A client of one server, which has answered.
+/// An established connection to one server.
 #[derive(Clone)]
 pub(crate) struct Connection {
     client: MultiplexedConnection,
-    /// Which of the addresses it leads to, or was led by.
+    /// The index of the configured address through which the server was found.
     pub(crate) index: usize,
     address: Address,
     user: Option<String>,
-    patience: Duration,
+    request_timeout: Duration,
 }
 
 impl std::fmt::Debug for Connection {
@@ -41,7 +41,8 @@ impl std::fmt::Debug for Connection {
 }
 
 impl Connection {
-    /// Connects to the first server, from the `from`th on, that takes changes of these keys.
+    /// Tries the addresses in turn, starting at index `from`, until one leads to the primary for
+    /// `keys`.
     pub(crate) async fn open(
         config: &RedisConfig,
         from: usize,
@@ -53,21 +54,21 @@ impl Connection {
         for (index, address) in addresses.take(count) {
             match Self::open_by(config, index, address, keys).await {
                 Ok(connection) => return Ok(connection),
-                // What one server knows of users the others know, too.
+                // All servers share the same users, so trying another would not help.
                 Err(error @ MembershipError::Denied { .. }) => return Err(error),
                 Err(error) => {
-                    tracing::debug!(target: LOG, %address, %error, "no connection");
-                    // Of several that are out of reach and one that cannot serve, that one says more.
-                    let says_more =
+                    tracing::debug!(target: LOG, %address, %error, "cannot connect");
+                    // Prefer a configuration error, which is more useful than "unreachable".
+                    let is_more_useful =
                         matches!(error, MembershipError::Misconfigured { .. }) || failed.is_none();
-                    failed = if says_more { Some(error) } else { failed };
+                    failed = if is_more_useful { Some(error) } else { failed };
                 }
             }
         }
         Err(failed.unwrap_or_else(|| unavailable("no server")))
     }
 
-    /// The server that this address leads to.
+    /// Connects to the primary via `address`, asking the sentinel or following redirects as needed.
     async fn open_by(
         config: &RedisConfig,
         index: usize,
@@ -78,28 +79,29 @@ impl Connection {
             Servers::Sentinels { master } => primary(config, index, address, master).await?,
             Servers::Plain | Servers::Cluster => address.clone(),
         };
-        for _ in 0..MOST_MOVES {
-            let at = |meaning: Meaning| meaning.at(&address);
+        for _ in 0..MAX_REDIRECTS {
+            let at = |failure: Failure| failure.at(&address);
             let connection = Self::dial(config, index, &address, config.credentials.as_ref())
                 .await
                 .map_err(at)?;
-            // A replica refuses it, and so does a node that does not have the keys.
-            match connection.run(&SURVEY, keys, [b"0"]).await {
+            // This script fails on a replica, and on a cluster node that does not own the keys.
+            match connection.run(&READ_GENERATION, keys, [b"0"]).await {
                 Ok(_) => return Ok(connection),
-                Err(Meaning::Moved(node)) if config.servers == Servers::Cluster => {
+                Err(Failure::Moved(node)) if config.servers == Servers::Cluster => {
                     address = address.redirected(&node)?;
                 }
-                Err(meaning) => return Err(at(meaning)),
+                Err(failure) => return Err(at(failure)),
             }
         }
-        Err(unavailable("the nodes of the cluster send this member on to each other"))
+        Err(unavailable("too many Redis Cluster redirects: check the cluster's slot assignment"))
     }
 
-    /// Another connection to the same server, which has answered, too: its name may lead elsewhere by now.
-    pub(crate) async fn another(&self, config: &RedisConfig, keys: &Keys) -> Result<Self, Meaning> {
+    /// Opens a second connection to the same address. Checks again that it is the primary, because
+    /// DNS may have changed.
+    pub(crate) async fn another(&self, config: &RedisConfig, keys: &Keys) -> Result<Self, Failure> {
         let credentials = config.credentials.as_ref();
         let connection = Self::dial(config, self.index, &self.address, credentials).await?;
-        connection.run(&SURVEY, keys, [b"0"]).await?;
+        connection.run(&READ_GENERATION, keys, [b"0"]).await?;
         Ok(connection)
     }
 
@@ -108,139 +110,141 @@ impl Connection {
         index: usize,
         address: &Address,
         credentials: Option<&(String, String)>,
-    ) -> Result<Self, Meaning> {
-        let patience = config.patience();
+    ) -> Result<Self, Failure> {
+        let request_timeout = config.request_timeout();
         let user = credentials.map(|(user, _)| user.clone());
-        let meaning = |error: RedisError| Meaning::of(&error, user.as_deref());
-        // Its name and version would need one more right.
+        let failure = |error: RedisError| Failure::of(&error, user.as_deref());
+        // Skip `CLIENT SETINFO`, which would need an extra ACL permission.
         let mut login =
             RedisConnectionInfo::default().set_skip_set_lib_name().set_db(config.database.into());
         if let Some((user, password)) = credentials {
             login = login.set_password(password);
-            // Servers without users know nobody by name.
+            // Servers without ACLs reject a user name.
             if user != "default" {
                 login = login.set_username(user);
             }
         }
-        let client = client(config, address).map_err(meaning)?;
+        let client = client(config, address).map_err(failure)?;
         let info = client.get_connection_info().clone().set_redis_settings(login);
         let mut settings = AsyncConnectionConfig::new()
-            .set_connection_timeout(Some(patience))
+            .set_connection_timeout(Some(request_timeout))
             .set_response_timeout(None);
         if config.tls.is_some() {
-            settings = settings.set_dns_resolver(At(address.clone()));
+            settings = settings.set_dns_resolver(FixedResolver(address.clone()));
         }
-        let client = Client::open(info).map_err(meaning)?;
+        let client = Client::open(info).map_err(failure)?;
         let opening = client.get_multiplexed_async_connection_with_config(&settings);
-        // Logging in takes another answer.
-        let failed = match timeout(patience * 2, opening).await {
+        // Allow for a second round trip to authenticate.
+        let failed = match timeout(request_timeout * 2, opening).await {
             Ok(Ok(connection)) => {
                 return Ok(Self {
                     client: connection,
                     index,
                     address: address.clone(),
                     user,
-                    patience,
+                    request_timeout,
                 });
             }
-            Ok(Err(error)) if error.is_timeout() => Meaning::Late(patience),
-            Ok(Err(error)) => meaning(error),
-            Err(_late) => Meaning::Late(patience * 2),
+            Ok(Err(error)) if error.is_timeout() => Failure::TimedOut(request_timeout),
+            Ok(Err(error)) => failure(error),
+            Err(_late) => Failure::TimedOut(request_timeout * 2),
         };
-        if let Meaning::Late(within) = failed
+        if let Failure::TimedOut(within) = failed
             && config.tls.is_some()
         {
-            // One that does not encrypt waits for more.
+            // A plaintext server treats the TLS handshake as an incomplete command and waits.
             let why = "if the server does not speak TLS, use `redis://`";
-            return Err(Meaning::Broken(format!("no answer within {within:?}: {why}")));
+            return Err(Failure::Broken(format!("no response within {within:?}: {why}")));
         }
         Err(failed)
     }
 
-    /// Runs a script, and waits for its answer no longer than a request may take.
+    /// Runs a script with the request timeout, and converts its status code to a result.
     pub(crate) async fn run<A: AsRef<[u8]>>(
         &self,
         script: &Script,
         keys: &Keys,
         arguments: impl IntoIterator<Item = A>,
-    ) -> Result<Answer, Meaning> {
+    ) -> Result<Reply, Failure> {
         let mut call = script.prepare_invoke();
-        for key in &keys.given {
+        for key in &keys.script_keys {
             call.key(key);
         }
         for argument in arguments {
             call.arg(argument.as_ref());
         }
         let mut connection = self.client.clone();
-        let answer = timeout(self.patience, call.invoke_async::<Value>(&mut connection)).await;
-        let mut answer = Answer::of(self.answered(answer, self.patience)?)?;
-        match answer.text()?.as_deref() {
-            Some("ok") => Ok(answer),
-            Some("life" | "gone") => Err(Meaning::Gone),
-            Some("late") => Err(Meaning::Broken("an earlier connection has come late".to_owned())),
-            Some("settling") => Err(Meaning::Refused(
-                "claims wait for one lease time, as the store has lost data".to_owned(),
+        let reply =
+            timeout(self.request_timeout, call.invoke_async::<Value>(&mut connection)).await;
+        let mut reply = Reply::of(self.classify_reply(reply, self.request_timeout)?)?;
+        match reply.text()?.as_deref() {
+            Some("ok") => Ok(reply),
+            Some("life" | "gone") => Err(Failure::Gone),
+            Some("late") => Err(Failure::Broken(
+                "the write was rejected because its connection is no longer current".to_owned(),
             )),
-            Some("taken") => Err(Meaning::Taken),
-            other => Err(Meaning::Broken(format!(
-                "the server gave an answer to another question: {other:?}"
-            ))),
+            Some("settling") => Err(Failure::Refused(
+                "claims are delayed for one lease period because the store has lost data"
+                    .to_owned(),
+            )),
+            Some("taken") => Err(Failure::Conflict),
+            other => Err(Failure::Broken(format!("unexpected reply from Redis: {other:?}"))),
         }
     }
 
-    /// Asks for something, and waits for `longer` than a request may take.
-    pub(crate) async fn ask(&self, command: &Cmd, longer: Duration) -> Result<Value, Meaning> {
+    /// Sends a command, extending the request timeout by `longer`.
+    pub(crate) async fn query(&self, command: &Cmd, longer: Duration) -> Result<Value, Failure> {
         let mut connection = self.client.clone();
-        let patience = self.patience + longer;
-        let answer = timeout(patience, connection.send_packed_command(command)).await;
-        self.answered(answer, patience)
+        let request_timeout = self.request_timeout + longer;
+        let reply = timeout(request_timeout, connection.send_packed_command(command)).await;
+        self.classify_reply(reply, request_timeout)
     }
 
-    fn answered(
+    fn classify_reply(
         &self,
-        answer: Result<Result<Value, RedisError>, tokio::time::error::Elapsed>,
-        patience: Duration,
-    ) -> Result<Value, Meaning> {
-        match answer {
+        reply: Result<Result<Value, RedisError>, tokio::time::error::Elapsed>,
+        request_timeout: Duration,
+    ) -> Result<Value, Failure> {
+        match reply {
             Ok(Ok(Value::ServerError(error))) => {
-                Err(Meaning::of(&error.into(), self.user.as_deref()))
+                Err(Failure::of(&error.into(), self.user.as_deref()))
             }
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(Meaning::of(&error, self.user.as_deref())),
-            Err(_late) => Err(Meaning::Late(patience)),
+            Ok(Ok(reply)) => Ok(reply),
+            Ok(Err(error)) => Err(Failure::of(&error, self.user.as_deref())),
+            Err(_late) => Err(Failure::TimedOut(request_timeout)),
         }
     }
 }
 
-/// The primary, as a sentinel knows it.
+/// Asks a sentinel for the primary's address.
 async fn primary(
     config: &RedisConfig,
     index: usize,
     sentinel: &Address,
     master: &str,
 ) -> Result<Address, MembershipError> {
-    let at = |meaning: Meaning| meaning.at(&format_args!("sentinel {sentinel}"));
-    let denied = |meaning: Meaning| {
-        if matches!(meaning, Meaning::Denied(_)) {
-            let why = "wants another password than the server: set POGO_REDIS_SENTINEL_PASSWORD";
+    let at = |failure: Failure| failure.at(&format_args!("sentinel {sentinel}"));
+    let denied = |failure: Failure| {
+        if matches!(failure, Failure::Denied(_)) {
+            let why = "denied access and needs its own password: set POGO_REDIS_SENTINEL_PASSWORD";
             let reason = format!("sentinel {sentinel} {why}");
             return MembershipError::Denied { backend: NAME, reason };
         }
-        at(meaning)
+        at(failure)
     };
     // A sentinel has no databases.
     let own = RedisConfig { database: 0, ..config.clone() };
     let credentials = config.sentinel_credentials.as_ref();
     let connection = Connection::dial(&own, index, sentinel, credentials).await.map_err(denied)?;
-    let mut ask = redis::cmd("SENTINEL");
-    ask.arg("get-master-addr-by-name").arg(master);
-    let answer = connection.ask(&ask, Duration::ZERO).await.map_err(denied)?;
-    let mut answer = Answer::of(answer).map_err(at)?;
-    let (host, port) = (answer.text().map_err(at)?, answer.text().map_err(at)?);
+    let mut command = redis::cmd("SENTINEL");
+    command.arg("get-master-addr-by-name").arg(master);
+    let reply = connection.query(&command, Duration::ZERO).await.map_err(denied)?;
+    let mut reply = Reply::of(reply).map_err(at)?;
+    let (host, port) = (reply.text().map_err(at)?, reply.text().map_err(at)?);
     match (host, port.and_then(|port| port.parse().ok())) {
         (Some(host), Some(port)) => Ok(Address { host, port }),
         _ => Err(misconfigured(format!(
-            "sentinel {sentinel} knows no primary called {master:?}: give the name of its `sentinel monitor` in `master`"
+            "sentinel {sentinel} knows no primary called {master:?}: set `master` to the name used in `sentinel monitor`"
         ))),
     }
 }
@@ -250,9 +254,9 @@ fn client(config: &RedisConfig, address: &Address) -> Result<Client, RedisError>
         let place = ConnectionAddr::Tcp(address.host.clone(), address.port);
         return Client::open(place.into_connection_info()?);
     };
-    // Whoever uses this library may have chosen another.
+    // Respect a crypto provider that the application has installed.
     if rustls::crypto::CryptoProvider::get_default().is_none() {
-        // Somebody else may do the same just now.
+        // This fails harmlessly if another thread installs one first.
         drop(rustls::crypto::aws_lc_rs::default_provider().install_default());
     }
     let host = tls.domain.clone().unwrap_or_else(|| address.host.clone());
@@ -268,10 +272,11 @@ fn client(config: &RedisConfig, address: &Address) -> Result<Client, RedisError>
     )
 }
 
-/// The address of a server, whatever the name in its certificate is.
-struct At(Address);
+/// A resolver that always returns the configured address, so that the TLS server name can differ
+/// from it.
+struct FixedResolver(Address);
 
-impl AsyncDNSResolver for At {
+impl AsyncDNSResolver for FixedResolver {
     fn resolve<'a, 'b: 'a>(
         &'a self,
         _name: &'b str,

@@ -1,50 +1,50 @@
-//! What the server's errors mean for a member.
+//! Classification of Redis errors.
 //!
-//! A request that got no answer may have run. So writes end as `Ambiguous` and reads as `Unavailable`, but for what
-//! the server has refused.
+//! A request without a response may still have been applied. Failed writes therefore map to
+//! `Ambiguous` unless the server rejected them. Failed reads map to `Unavailable`.
 
 use std::time::Duration;
 
-use pogo_core::{membership::MembershipError, store::Fall};
+use pogo_core::{membership::MembershipError, store::Disconnect};
 use redis::{ErrorKind, RedisError};
 
 use crate::NAME;
 
-/// What is to be done about a server without room.
-pub(crate) const FULL: &str = "the server's memory is full (OOM): raise its `maxmemory`, or delete what else is in it. What \
-     runs goes on; nothing new can be started";
+/// The message for a server that is out of memory.
+pub(crate) const FULL: &str = "the server's memory is full (OOM): raise its `maxmemory`, or delete other data. Running \
+     children continue, but new ones cannot be started";
 
-/// Whether a request would have changed something.
+/// Whether a request is a read or a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     Read,
     Write,
 }
 
-/// What an error means.
+/// A Redis error, classified by how it must be handled.
 #[derive(Debug, Clone)]
-pub(crate) enum Meaning {
-    /// The connection is of no use any more, for this reason.
+pub(crate) enum Failure {
+    /// The connection is unusable, for the given reason.
     Broken(String),
-    /// There was no answer within this time.
-    Late(Duration),
-    /// The member has no access.
+    /// The request timed out after this duration.
+    TimedOut(Duration),
+    /// Authentication or authorization failed.
     Denied(String),
-    /// The server cannot be used as it is set up.
+    /// The server's configuration is unsuitable.
     Misconfigured(String),
     /// The server refused the request, which did not run.
     Refused(String),
     /// The keys are on another node of a Redis Cluster.
     Moved(String),
-    /// The session is over: the store lives another life, or the member is gone.
+    /// The session has ended, because the store generation changed or the member was removed.
     Gone,
-    /// Somebody else was faster.
-    Taken,
-    /// The server has no room for anything new.
+    /// Another client made a conflicting change first.
+    Conflict,
+    /// The server is out of memory.
     Full,
 }
 
-impl Meaning {
+impl Failure {
     pub(crate) fn of(error: &RedisError, user: Option<&str>) -> Self {
         if let Some((node, _)) = error.redirect_node() {
             return Self::Moved(node.to_owned());
@@ -54,41 +54,41 @@ impl Meaning {
             _ => error.to_string(),
         };
         let who = user.map_or_else(|| "this member".to_owned(), |user| format!("user {user:?}"));
-        let said = |part: &str| text.contains(part);
-        if said("NOPERM") {
+        let mentions = |part: &str| text.contains(part);
+        if mentions("NOPERM") {
             return Self::Denied(format!(
-                "{who} has not all the rights that it needs ({text}): docs/redis.md has the `ACL SETUSER` that does"
+                "{who} lacks a required permission ({text}): see docs/redis.md for the `ACL SETUSER` command"
             ));
         }
-        if said("NOAUTH") || said("Authentication required") {
+        if mentions("NOAUTH") || mentions("Authentication required") {
             return Self::Denied(
-                "the server asks for a password: give `password_file`, or set POGO_REDIS_PASSWORD"
+                "the server requires a password: set `password_file`, or set POGO_REDIS_PASSWORD"
                     .to_owned(),
             );
         }
-        if said("max number of clients") {
+        if mentions("max number of clients") {
             return Self::Broken(
-                "the server has as many clients as it takes: raise its `maxclients`".to_owned(),
+                "the server has reached its connection limit: raise its `maxclients`".to_owned(),
             );
         }
-        if said("protected mode") {
+        if mentions("protected mode") {
             return Self::Misconfigured(
-                "the server takes nobody from another machine (protected mode): give it a password"
+                "the server rejects remote clients (protected mode): set a password on the server"
                     .to_owned(),
             );
         }
-        if said("without any password configured") {
+        if mentions("without any password configured") {
             return Self::Denied(
-                "the server has no password, and one is given: leave it out, or set one there"
+                "the server has no password, but one was given: remove it, or set one on the server"
                     .to_owned(),
             );
         }
-        if said("WRONGPASS")
-            || said("invalid password")
+        if mentions("WRONGPASS")
+            || mentions("invalid password")
             || error.kind() == ErrorKind::AuthenticationFailed
         {
             return Self::Denied(format!(
-                "the name or the password of {who} is wrong: see `user` and `password_file`, or the variable \
+                "the name or the password of {who} is wrong: check `user` and `password_file`, or the variable \
                  POGO_REDIS_PASSWORD"
             ));
         }
@@ -101,29 +101,29 @@ impl Meaning {
         })
     }
 
-    /// What a server says that cannot do now what it otherwise does.
+    /// Classifies errors caused by the server's state, such as being full, read-only or loading.
     fn of_state(text: &str) -> Option<Self> {
-        let said = |part: &str| text.contains(part);
-        Some(if said("OOM ") {
+        let mentions = |part: &str| text.contains(part);
+        Some(if mentions("OOM ") {
             Self::Full
-        } else if said("READONLY") {
+        } else if mentions("READONLY") {
             Self::Broken(
-                "the server is a replica, which takes no changes: name the primary, or use `redis+sentinel://`".to_owned(),
+                "the server is a replica and is read-only: use the primary's address, or use `redis+sentinel://`".to_owned(),
             )
-        } else if said("MISCONF") {
+        } else if mentions("MISCONF") {
             Self::Refused(
-                "the server cannot save to its disk, and takes no changes until it can (MISCONF): see its log".to_owned(),
+                "the server cannot save to its disk, and rejects writes until it can (MISCONF): see its log".to_owned(),
             )
-        } else if said("NOREPLICAS") {
+        } else if mentions("NOREPLICAS") {
             Self::Refused(
-                "the server takes no changes while it has too few replicas (min-replicas-to-write)"
+                "the server rejects writes while it has too few replicas (min-replicas-to-write)"
                     .to_owned(),
             )
-        } else if said("unknown command") || said("cluster support disabled") {
-            Self::Misconfigured(format!("the server does not have what is needed: {text}"))
+        } else if mentions("unknown command") || mentions("cluster support disabled") {
+            Self::Misconfigured(format!("the server does not support a required command: {text}"))
         } else if ["LOADING", "CLUSTERDOWN", "TRYAGAIN", "MASTERDOWN", "BUSY "]
             .into_iter()
-            .any(said)
+            .any(mentions)
         {
             Self::Broken(text.to_owned())
         } else {
@@ -131,35 +131,35 @@ impl Meaning {
         })
     }
 
-    /// The error that a member sees.
+    /// Converts this to a [`MembershipError`].
     pub(crate) fn into_error(self, intent: Intent) -> MembershipError {
         match self {
             Self::Broken(reason) if intent == Intent::Write => ambiguous(reason),
-            Self::Late(within) if intent == Intent::Write => {
-                ambiguous(format!("no answer within {within:?}"))
+            Self::TimedOut(within) if intent == Intent::Write => {
+                ambiguous(format!("no response within {within:?}"))
             }
-            Self::Late(within) => unavailable(format!("no answer within {within:?}")),
+            Self::TimedOut(within) => unavailable(format!("no response within {within:?}")),
             Self::Broken(reason) | Self::Refused(reason) => unavailable(reason),
             Self::Moved(node) => misconfigured(format!(
-                "it is a node of a Redis Cluster, and node {node} has the keys: use `redis+cluster://`"
+                "the server is a node of a Redis Cluster, and node {node} has the keys: use `redis+cluster://`"
             )),
             Self::Denied(reason) => MembershipError::Denied { backend: NAME, reason },
             Self::Misconfigured(reason) => misconfigured(reason),
             Self::Gone => MembershipError::SessionEnded,
-            Self::Taken => unavailable("somebody else was faster"),
+            Self::Conflict => unavailable("another client made a conflicting change; retry"),
             Self::Full => unavailable(FULL),
         }
     }
 
-    /// What becomes of a connection after it.
-    pub(crate) fn fall(self) -> Fall {
+    /// Converts this to the reason for abandoning the connection.
+    pub(crate) fn disconnect_reason(self) -> Disconnect {
         if matches!(self, Self::Gone) {
-            return Fall::Ended;
+            return Disconnect::Ended;
         }
-        Fall::Broken(self.into_error(Intent::Read))
+        Disconnect::Broken(self.into_error(Intent::Read))
     }
 
-    /// The error of a read, and from where it is.
+    /// Converts this to a read error that names the server.
     pub(crate) fn at(self, place: &impl std::fmt::Display) -> MembershipError {
         let error = self.into_error(Intent::Read);
         if let MembershipError::Unavailable { reason, .. } = error {
@@ -169,17 +169,17 @@ impl Meaning {
     }
 }
 
-/// An error of the connection, and what to do about it.
+/// Appends a suggested remedy to a connection error.
 fn with_hint(text: String) -> String {
     let has = |part: &str| text.contains(part);
     let hint = if has("UnknownIssuer") || has("BadSignature") {
-        "the server's certificate is not signed by the CA in `ca`: give the right file"
+        "the server's certificate is not signed by the CA in `ca`: check that file"
     } else if has("NotValidForName") {
-        "the server's certificate is for another name: give that in `domain`"
+        "the server's certificate is for another name: set `domain` to that name"
     } else if has("Expired") {
         "the server's certificate has expired"
     } else if has("CertificateRequired") || has("HandshakeFailure") {
-        "the server asks for a certificate: give `cert` and `key`"
+        "the server requires a client certificate: set `cert` and `key`"
     } else if has("InvalidContentType") || has("tls handshake eof") {
         "the server does not speak TLS: use `redis://`, or `rediss://` with one that does"
     } else if has("broken pipe") || has("Connection reset") || has("unexpected end of file") {
@@ -192,12 +192,12 @@ fn with_hint(text: String) -> String {
     format!("{text}; {hint}")
 }
 
-/// The request did not run.
+/// Creates the error for a request that was not applied.
 pub(crate) fn unavailable(reason: impl Into<String>) -> MembershipError {
     MembershipError::Unavailable { backend: NAME, reason: reason.into() }
 }
 
-/// The request may have run.
+/// Creates the error for a request whose outcome is unknown.
 fn ambiguous(reason: impl Into<String>) -> MembershipError {
     MembershipError::Ambiguous { backend: NAME, reason: reason.into() }
 }

@@ -1,6 +1,7 @@
-//! What happens in the scope: a snapshot, and the log that goes on from it.
+//! Turns a snapshot and the following change log (a Redis stream) into membership events.
 //!
-//! Entries have dense numbers, so that one which is missing shows: the log was cut, or somebody else wrote there.
+//! Log entries are numbered consecutively. A gap means that the log was trimmed or modified by
+//! another program.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,65 +9,64 @@ use pogo_core::{
     id::{MemberId, MemberName},
     membership::{DownReason, Event, MemberInfo},
     record::{Key, Record},
-    store::{Fall, Presence, Reports, Segment, Sender, Told, decode},
+    store::{Disconnect, FeedItem, Presence, Reports, Segment, Sender, decode},
 };
 use redis::{Value, cmd};
 
 use crate::{
-    answer::{Answer, only_stream, pairs},
     connect::Connection,
-    error::{Meaning, unavailable},
+    error::{Failure, unavailable},
     keys::{Keys, SESSION_BYTES, session},
     records::record,
+    reply::{Reply, only_stream, pairs},
     session::Shared,
-    snapshot::{Overtaken, Snapshot},
+    snapshot::{LogTrimmed, Snapshot},
 };
 
-/// Entries that are read at a time, and how many fewer where they do not come in time.
+/// The number of entries per read, and the factor by which it shrinks after a timeout.
 const ENTRIES: usize = 64;
 const SHRINK: usize = 8;
-/// For how long the server holds a question for news. A connection that says nothing for longer may be ended by
-/// what stands between.
-const WAIT: Duration = Duration::from_secs(10);
-/// Snapshots that what happened meanwhile overtook, before the connection is held to be of no use.
-const OVERTAKEN: u32 = 5;
+/// How long `XREAD` blocks. Proxies may close a connection that is idle for longer.
+const BLOCK_FOR: Duration = Duration::from_secs(10);
+/// How often a snapshot interrupted by log trimming is retried before reconnecting.
+const MAX_SNAPSHOT_RETRIES: u32 = 5;
 
-/// An entry of the log.
+/// An entry in the change log.
 #[derive(Debug)]
 pub(crate) struct Entry {
     pub(crate) number: i64,
-    /// When it was written, as the server says.
+    /// The server time at which the entry was written.
     pub(crate) at: String,
     pub(crate) changes: Vec<Change>,
 }
 
-/// One thing that happened.
+/// One change within a log entry.
 #[derive(Debug)]
 pub(crate) enum Change {
     Up(MemberInfo),
     Down { name: MemberName, session: String, why: DownReason },
     Shared(Key, i64, Record),
-    Said { name: MemberName, session: String, segment: Segment },
+    Published { name: MemberName, session: String, segment: Segment },
     Free(Key),
 }
 
-/// The entries after that one, at most so many; `None` where some are missing.
+/// Reads up to `limit` entries following entry `after`. Returns `None` if there is a gap.
 pub(crate) async fn entries(
     connection: &Connection,
     keys: &Keys,
     after: i64,
-    most: usize,
-) -> Result<Option<Vec<Entry>>, Meaning> {
-    let mut ask = cmd("XRANGE");
-    ask.arg(keys.log()).arg(format!("{after}-2")).arg("+").arg("COUNT").arg(most);
-    in_sequence(connection.ask(&ask, Duration::ZERO).await?, after)
+    limit: usize,
+) -> Result<Option<Vec<Entry>>, Failure> {
+    let mut command = cmd("XRANGE");
+    command.arg(keys.log()).arg(format!("{after}-2")).arg("+").arg("COUNT").arg(limit);
+    in_sequence(connection.query(&command, Duration::ZERO).await?, after)
 }
 
-/// Reads entries, of which the first is to come right after that one.
-fn in_sequence(answer: Value, after: i64) -> Result<Option<Vec<Entry>>, Meaning> {
-    let (mut parts, mut entries) = (Answer::of(answer)?, Vec::new());
+/// Parses entries. Returns `None` unless they are numbered consecutively from `after + 1`.
+fn in_sequence(reply: Value, after: i64) -> Result<Option<Vec<Entry>>, Failure> {
+    let (mut parts, mut entries) = (Reply::of(reply)?, Vec::new());
     while let Some(entry) = parts.next() {
-        let mut entry = Answer::of(entry)?;
+        let mut entry = Reply::of(entry)?;
         let id = entry.text()?.unwrap_or_default();
         let number =
             id.split('-').next().and_then(|number| number.parse().ok()).unwrap_or_default();
@@ -115,7 +115,7 @@ fn change(what: &[u8], value: &[u8]) -> Option<Change> {
         }
         b'>' => {
             let (session, segment) = value.split_at_checked(SESSION_BYTES)?;
-            Some(Change::Said {
+            Some(Change::Published {
                 name: name()?,
                 session: text(session),
                 segment: decode(what, segment)?,
@@ -126,12 +126,12 @@ fn change(what: &[u8], value: &[u8]) -> Option<Change> {
     }
 }
 
-/// Where a member's feed is.
+/// A session's position in the change log, which is preserved across reconnections.
 #[derive(Debug)]
 pub(crate) struct Feed {
     sender: Sender,
-    /// The last entry that was told; `None` where a snapshot comes first.
-    told: Option<i64>,
+    /// The last entry emitted, or `None` if a new snapshot is needed.
+    emitted: Option<i64>,
     members: BTreeMap<MemberName, MemberId>,
     reports: Reports,
 }
@@ -140,62 +140,62 @@ pub(crate) struct Feed {
 enum Ended {
     /// Entries are missing.
     Gap,
-    /// There was no answer in time.
-    Late(Duration),
-    Fell(Fall),
+    /// The read timed out.
+    TimedOut(Duration),
+    Disconnected(Disconnect),
 }
 
-impl From<Meaning> for Ended {
-    fn from(meaning: Meaning) -> Self {
-        if let Meaning::Late(within) = meaning {
-            Self::Late(within)
+impl From<Failure> for Ended {
+    fn from(failure: Failure) -> Self {
+        if let Failure::TimedOut(within) = failure {
+            Self::TimedOut(within)
         } else {
-            Self::Fell(meaning.fall())
+            Self::Disconnected(failure.disconnect_reason())
         }
     }
 }
 
 impl Feed {
     pub(crate) fn new(sender: Sender) -> Self {
-        Self { sender, told: None, members: BTreeMap::new(), reports: Reports::default() }
+        Self { sender, emitted: None, members: BTreeMap::new(), reports: Reports::default() }
     }
 
-    /// Tells a snapshot that was read; what it does not name is gone.
-    pub(crate) fn tell_snapshot(&mut self, mut snapshot: Snapshot, rolled_back: bool) {
-        self.tell(Event::Reset { rolled_back });
+    /// Emits a snapshot between `Reset` and `Synced`.
+    pub(crate) fn emit_snapshot(&mut self, mut snapshot: Snapshot, rolled_back: bool) {
+        self.emit(Event::Reset { rolled_back });
         for event in snapshot.events() {
-            self.tell(event);
+            self.emit(event);
         }
         self.members =
             snapshot.members.into_values().map(|info| (info.id.name.clone(), info.id)).collect();
         self.reports = snapshot.reports;
-        self.told = Some(snapshot.entry);
-        self.sender.send(Told::UpTo(snapshot.entry));
-        self.tell(Event::Synced);
+        self.emitted = Some(snapshot.entry);
+        self.sender.send(FeedItem::UpTo(snapshot.entry));
+        self.emit(Event::Synced);
     }
 
-    /// For news that come from elsewhere.
-    pub(crate) fn teller(&self) -> Sender {
+    /// Returns a sender for events from other sources, such as health changes.
+    pub(crate) fn event_sender(&self) -> Sender {
         self.sender.clone()
     }
 
-    pub(crate) fn tell_end(&self) {
-        self.tell(Event::Evicted);
+    pub(crate) fn emit_evicted(&self) {
+        self.emit(Event::Evicted);
     }
 
-    /// Follows what happens until the connection is of no use any more, and says why.
-    pub(crate) async fn follow(&mut self, shared: &Shared, connection: &Connection) -> Fall {
-        let (mut overtaken, mut most) = (0, ENTRIES);
+    /// Emits changes until the connection fails or the session ends, and returns the reason.
+    pub(crate) async fn follow(&mut self, shared: &Shared, connection: &Connection) -> Disconnect {
+        let (mut overtaken, mut limit) = (0, ENTRIES);
         loop {
-            // Questions for news hold up whatever is asked after them.
+            // Use a separate connection, because a blocking `XREAD` delays all later commands.
             let reader = match connection.another(&shared.config, &shared.keys).await {
                 Ok(reader) => reader,
-                Err(meaning) => return meaning.fall(),
+                Err(failure) => return failure.disconnect_reason(),
             };
-            if self.told.is_none() {
+            if self.emitted.is_none() {
                 match Snapshot::read(&reader, &shared.keys, &shared.me).await {
                     Ok(Ok(snapshot)) if snapshot.life != shared.entered.life.value() => {
-                        return Fall::Ended;
+                        return Disconnect::Ended;
                     }
                     Ok(Ok(snapshot))
                         if snapshot
@@ -203,58 +203,60 @@ impl Feed {
                             .get(&shared.me.name)
                             .is_some_and(|info| info.id == shared.me) =>
                     {
-                        shared.note_told(snapshot.entry, snapshot.written_at.as_deref());
-                        self.tell_snapshot(snapshot, false);
+                        shared.note_emitted(snapshot.entry, snapshot.written_at.as_deref());
+                        self.emit_snapshot(snapshot, false);
                     }
-                    Ok(Ok(_without_me)) => return Fall::Ended,
-                    Ok(Err(Overtaken)) if overtaken < OVERTAKEN => {
+                    Ok(Ok(_without_me)) => return Disconnect::Ended,
+                    Ok(Err(LogTrimmed)) if overtaken < MAX_SNAPSHOT_RETRIES => {
                         overtaken += 1;
                         continue;
                     }
-                    Ok(Err(Overtaken)) => {
-                        return Fall::Broken(unavailable("more happens than can be read"));
+                    Ok(Err(LogTrimmed)) => {
+                        return Disconnect::Broken(unavailable(
+                            "cannot complete a snapshot: the change log is trimmed faster than it can be read",
+                        ));
                     }
-                    Err(meaning) => return meaning.fall(),
+                    Err(failure) => return failure.disconnect_reason(),
                 }
             }
-            match self.read(shared, &reader, most).await {
-                Ended::Gap => self.told = None,
-                Ended::Late(_) if most > 1 => most = (most / SHRINK).max(1),
-                Ended::Late(within) => return Meaning::Late(within).fall(),
-                Ended::Fell(fall) => return fall,
+            match self.read(shared, &reader, limit).await {
+                Ended::Gap => self.emitted = None,
+                Ended::TimedOut(_) if limit > 1 => limit = (limit / SHRINK).max(1),
+                Ended::TimedOut(within) => return Failure::TimedOut(within).disconnect_reason(),
+                Ended::Disconnected(disconnect) => return disconnect,
             }
         }
     }
 
-    async fn read(&mut self, shared: &Shared, reader: &Connection, most: usize) -> Ended {
+    async fn read(&mut self, shared: &Shared, reader: &Connection, limit: usize) -> Ended {
         loop {
             self.sender.has_room().await;
-            let Some(told) = self.told else { return Ended::Gap };
+            let Some(emitted) = self.emitted else { return Ended::Gap };
             let newest = shared.newest();
-            let mut ask = cmd("XREAD");
-            ask.arg("COUNT").arg(most).arg("BLOCK").arg(WAIT.as_millis().to_string());
-            ask.arg("STREAMS").arg(shared.keys.log()).arg(format!("{told}-2"));
-            let answer = match reader.ask(&ask, WAIT).await {
-                Ok(answer) => answer,
-                Err(meaning) => return meaning.into(),
+            let mut command = cmd("XREAD");
+            command.arg("COUNT").arg(limit).arg("BLOCK").arg(BLOCK_FOR.as_millis().to_string());
+            command.arg("STREAMS").arg(shared.keys.log()).arg(format!("{emitted}-2"));
+            let reply = match reader.query(&command, BLOCK_FOR).await {
+                Ok(reply) => reply,
+                Err(failure) => return failure.into(),
             };
-            match news(answer, told) {
-                // There is nothing after that entry, and yet there was.
-                Ok(Some(entries)) if entries.is_empty() && newest > told => return Ended::Gap,
+            match parse_xread(reply, emitted) {
+                // A renewal reported newer entries, but the log no longer has them.
+                Ok(Some(entries)) if entries.is_empty() && newest > emitted => return Ended::Gap,
                 Ok(Some(entries)) => {
                     for entry in entries {
-                        if let Err(fall) = self.apply(shared, entry) {
-                            return Ended::Fell(fall);
+                        if let Err(disconnect) = self.apply(shared, entry) {
+                            return Ended::Disconnected(disconnect);
                         }
                     }
                 }
                 Ok(None) => return Ended::Gap,
-                Err(meaning) => return meaning.into(),
+                Err(failure) => return failure.into(),
             }
         }
     }
 
-    fn apply(&mut self, shared: &Shared, entry: Entry) -> Result<(), Fall> {
+    fn apply(&mut self, shared: &Shared, entry: Entry) -> Result<(), Disconnect> {
         let (mut records, mut free) = (Vec::new(), Vec::new());
         for change in entry.changes {
             match change {
@@ -265,38 +267,38 @@ impl Feed {
                 Change::Free(key) => free.push(key),
                 Change::Up(info) => self.up(shared, info)?,
                 Change::Down { name, session, why } => self.down(shared, &name, &session, why)?,
-                Change::Said { name, session: by, segment } => {
+                Change::Published { name, session: by, segment } => {
                     if let Some(owner) =
                         self.members.get(&name).filter(|id| session(id) == by).cloned()
                         && owner != shared.me
                         && let Some(updates) = self.reports.read(&name, segment)
                         && !updates.is_empty()
                     {
-                        self.tell(Event::Owned(owner, updates));
+                        self.emit(Event::Owned(owner, updates));
                     }
                 }
             }
         }
         if !records.is_empty() {
-            self.tell(Event::Shared(records));
+            self.emit(Event::Shared(records));
         }
         if !free.is_empty() {
-            self.tell(Event::ClaimFree(free));
+            self.emit(Event::ClaimFree(free));
         }
-        shared.note_told(entry.number, Some(&entry.at));
-        self.told = Some(entry.number);
-        self.sender.send(Told::UpTo(entry.number));
+        shared.note_emitted(entry.number, Some(&entry.at));
+        self.emitted = Some(entry.number);
+        self.sender.send(FeedItem::UpTo(entry.number));
         Ok(())
     }
 
-    fn up(&mut self, shared: &Shared, info: MemberInfo) -> Result<(), Fall> {
+    fn up(&mut self, shared: &Shared, info: MemberInfo) -> Result<(), Disconnect> {
         if let Some(known) =
             self.members.get(&info.id.name).filter(|known| **known != info.id).cloned()
         {
             self.down(shared, &known.name, &session(&known), DownReason::Replaced)?;
         }
         self.members.insert(info.id.name.clone(), info.id.clone());
-        self.tell(Event::MemberUp(info));
+        self.emit(Event::MemberUp(info));
         Ok(())
     }
 
@@ -306,27 +308,27 @@ impl Feed {
         name: &MemberName,
         by: &str,
         why: DownReason,
-    ) -> Result<(), Fall> {
+    ) -> Result<(), Disconnect> {
         let Some(id) = self.members.get(name).filter(|id| session(id) == by).cloned() else {
             return Ok(());
         };
         self.members.remove(name);
         self.reports.forget(name);
         if id == shared.me {
-            return Err(Fall::Ended);
+            return Err(Disconnect::Ended);
         }
-        self.tell(Event::MemberDown(id, why));
+        self.emit(Event::MemberDown(id, why));
         Ok(())
     }
 
-    fn tell(&self, event: Event) {
-        self.sender.send(Told::Event(event));
+    fn emit(&self, event: Event) {
+        self.sender.send(FeedItem::Event(event));
     }
 }
 
-/// The entries in an answer to `XREAD`; none where there was no news.
-fn news(answer: Value, after: i64) -> Result<Option<Vec<Entry>>, Meaning> {
-    in_sequence(only_stream(answer)?, after)
+/// Parses the entries of an `XREAD` reply. Returns `None` if there is a gap.
+fn parse_xread(reply: Value, after: i64) -> Result<Option<Vec<Entry>>, Failure> {
+    in_sequence(only_stream(reply)?, after)
 }
 
 #[cfg(test)]
@@ -345,16 +347,17 @@ mod tests {
     }
 
     #[test]
-    fn entry_that_is_missing_shows() {
-        let read = |ids: &[&str], after| news(stream(ids), after).unwrap().map(|it| it.len());
+    fn gap_in_the_log_is_detected() {
+        let read =
+            |ids: &[&str], after| parse_xread(stream(ids), after).unwrap().map(|it| it.len());
         assert_eq!(read(&["8-1", "9-1"], 7), Some(2));
         assert_eq!(read(&["9-1"], 7), None, "what came next was cut off");
         assert_eq!(read(&["8-1", "10-1"], 7), None);
-        assert_eq!(news(Value::Nil, 7).unwrap().map(|it| it.len()), Some(0), "no news");
+        assert_eq!(parse_xread(Value::Nil, 7).unwrap().map(|it| it.len()), Some(0), "no news");
     }
 
     #[test]
-    fn what_another_program_wrote_is_not_there() {
+    fn invalid_log_fields_are_ignored() {
         for what in [&b""[..], b"+", b"-a", b"/k", b">a", b"?x"] {
             assert!(change(what, b"hello").is_none() || what == b"-a", "{what:?}");
         }

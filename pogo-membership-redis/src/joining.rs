@@ -1,4 +1,5 @@
-//! Joining: the store's life (R18), the name (R13), the lease, and the first snapshot.
+//! Joining: checks the store generation (R18), takes a name (R13) and a lease, and reads the first
+//! snapshot.
 
 use std::{
     sync::{Arc, Mutex, atomic::AtomicI64},
@@ -9,8 +10,8 @@ use pogo_core::{
     id::{Incarnation, MemberId, MemberName},
     membership::{Join, MemberInfo, MemberStatus, MembershipError, NameChoice, Session},
     store::{
-        Entered, Events, Link, LinkMark, Log, Parts, Presence, Renewed, Witnesses, channel, decode,
-        encode, lock,
+        AbortOnDrop, ConnectionId, Events, JoinedGeneration, LastRenewal, Link, Log, Presence,
+        Witnesses, channel, decode, encode, lock,
     },
     time::Clock,
 };
@@ -21,47 +22,47 @@ use crate::{
     claims::RedisClaims,
     config::RedisConfig,
     connect::Connection,
-    error::{Intent, Meaning, unavailable},
+    error::{Failure, Intent, unavailable},
     feed::Feed,
+    generation::{self, RetainedState},
     keys::{Keys, last, mark, session},
-    life::{self, Remembered},
-    link,
+    out_of_memory::OomState,
     presence::{RedisPresence, RedisRecords},
-    room::Room,
-    scripts::{BEAT, JOIN, LOOK},
+    reconnect,
+    scripts::{JOIN, LOOKUP_MEMBER, RENEW_LEASE},
     server::Server,
     session::Shared,
     snapshot::Snapshot,
 };
 
-/// How often the lease of whoever has a name is looked at.
-const LOOK_EACH: Duration = Duration::from_millis(200);
-/// Renewals that show that somebody lives: one may have been on its way when its member died.
-const ALIVE: u32 = 2;
-/// Claims of members that are gone are freed in slices; no join or leave waits for more of them.
-const MOST_SLICES: u32 = 200;
-/// Snapshots that what happened meanwhile overtook, before a join is given up.
-const OVERTAKEN: u32 = 5;
+/// The interval for polling the lease of a name's current holder.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The number of renewals that prove the holder alive. One may have been in flight when it crashed.
+const RENEWALS_TO_PROVE_ALIVE: u32 = 2;
+/// Maximum number of batches of departed members' claims to release in one cleanup.
+const MAX_RELEASE_BATCHES: u32 = 200;
+/// Maximum number of snapshot attempts during a join.
+const MAX_SNAPSHOT_RETRIES: u32 = 5;
 
 /// One attempt to join.
 pub(crate) struct Attempt<'a> {
     config: &'a RedisConfig,
     join: &'a Join,
     keys: Keys,
-    memory: Arc<Mutex<Remembered>>,
+    memory: Arc<Mutex<RetainedState>>,
     connection: Arc<Connection>,
-    entered: Entered,
+    entered: JoinedGeneration,
     pub(crate) server: Server,
 }
 
-/// Who has a name.
+/// The current holder of a member name.
 struct Holder {
     info: MemberInfo,
-    /// When its lease ends, as the server counts.
+    /// The lease expiry time, on the server's lease clock.
     ends: String,
 }
 
-/// What a look at a name finds.
+/// The result of looking up a member name.
 struct Found {
     holder: Option<Holder>,
     last: Option<Incarnation>,
@@ -71,19 +72,19 @@ impl<'a> Attempt<'a> {
     pub(crate) async fn begin(
         config: &'a RedisConfig,
         join: &'a Join,
-        memory: Arc<Mutex<Remembered>>,
+        memory: Arc<Mutex<RetainedState>>,
     ) -> Result<Self, MembershipError> {
         let keys = Keys::new(&join.cluster, &join.scope);
-        let from = usize::try_from(life::random()? >> 32).unwrap_or_default();
+        let from = usize::try_from(generation::random()? >> 32).unwrap_or_default();
         let connection = Connection::open(config, from, &keys).await?;
         let server = Server::of(&connection).await?;
         let known = lock(&memory).clone();
         let now = join.clock.now().wall;
-        let entered = life::enter(&connection, &keys, config, &known, now).await?;
+        let entered = generation::enter(&connection, &keys, config, &known, now).await?;
         Ok(Self { config, join, keys, memory, connection: Arc::new(connection), entered, server })
     }
 
-    /// Joins; nothing stays behind where that fails.
+    /// Joins the cluster. On failure, removes any partial registration.
     pub(crate) async fn join(self) -> Result<Session, MembershipError> {
         loop {
             let (name, last) = self.choose_name().await?;
@@ -93,8 +94,8 @@ impl<'a> Attempt<'a> {
             let id = MemberId { name, incarnation, boot: self.join.boot };
             let metadata = Arc::new(self.join.metadata.clone());
             let info = MemberInfo { id, status: MemberStatus::Joining, metadata };
-            let link = LinkMark { boot: self.join.boot, incarnation, number: 1 };
-            let renewed = Renewed::new(self.join.clock.now().mono);
+            let link = ConnectionId { boot: self.join.boot, incarnation, number: 1 };
+            let renewed = LastRenewal::new(self.join.clock.now().mono);
             let arguments = [
                 self.entered.life.value(),
                 info.id.name.as_str().as_bytes().to_vec(),
@@ -103,14 +104,14 @@ impl<'a> Attempt<'a> {
                 encode(&Presence::Here(info.clone())),
             ];
             let joined = match self.connection.run(&JOIN, &self.keys, arguments.clone()).await {
-                Ok(mut answer) => answer.number().map_err(read_error)?,
-                // All is looked at again.
-                Err(Meaning::Taken) => continue,
-                Err(Meaning::Gone) => return Err(another_life()),
-                Err(meaning) => return Err(meaning.into_error(Intent::Write)),
+                Ok(mut reply) => reply.number().map_err(read_error)?,
+                // Another process took the name first, so start over.
+                Err(Failure::Conflict) => continue,
+                Err(Failure::Gone) => return Err(generation_changed()),
+                Err(failure) => return Err(failure.into_error(Intent::Write)),
             };
             let [life, name, mark, ttl, _] = arguments;
-            // It may take longer than a lease lasts.
+            // Reading the snapshot may take longer than the lease TTL.
             let snapshot = tokio::select! {
                 snapshot = self.snapshot(&info.id) => snapshot,
                 error = self.renewing(&renewed, [life, name, mark, ttl]) => Err(error),
@@ -122,7 +123,7 @@ impl<'a> Attempt<'a> {
                 }
                 Err(error) => {
                     if let Err(why) = self.evict(&info.id).await {
-                        tracing::debug!(target: LOG, %why, "what was begun will run out by itself");
+                        tracing::debug!(target: LOG, %why, "cannot clean up after a failed join; its lease will expire");
                     }
                     Err(error)
                 }
@@ -130,69 +131,69 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// A name that nobody has any more, and the last incarnation under it.
+    /// Finds a free name, and returns it with the last incarnation that used it.
     async fn choose_name(&self) -> Result<(MemberName, Option<Incarnation>), MembershipError> {
         let choice = &self.join.name;
         let mut number = 1;
         loop {
             let name = choice.nth(number)?;
-            let found = self.look(&name, "").await?;
+            let found = self.lookup(&name, "").await?;
             let Some(holder) = found.holder else { return Ok((name, found.last)) };
             if holder.info.id.boot == self.join.boot {
                 return Ok((name, self.evict(&holder.info.id).await?.last));
             }
             if matches!(choice, NameChoice::Exactly(_)) {
-                return Ok((name.clone(), self.outlive(&name, holder).await?));
+                return Ok((name.clone(), self.wait_for_expiry(&name, holder).await?));
             }
             number += 1;
         }
     }
 
-    /// Waits until the lease of whoever has the name has run out, or finds that it is renewed.
-    async fn outlive(
+    /// Waits for the holder's lease to expire. Fails with `NameTaken` if it keeps being renewed.
+    async fn wait_for_expiry(
         &self,
         name: &MemberName,
         first: Holder,
     ) -> Result<Option<Incarnation>, MembershipError> {
         let (mut seen, mut renewals) = (first.ends, 0);
         loop {
-            let found = self.look(name, "heir").await?;
+            let found = self.lookup(name, "heir").await?;
             let Some(holder) = found.holder else { return Ok(found.last) };
             if holder.ends != seen {
                 renewals += 1;
                 seen = holder.ends;
             }
-            if renewals == ALIVE {
+            if renewals == RENEWALS_TO_PROVE_ALIVE {
                 return Err(MembershipError::NameTaken { name: name.clone() });
             }
-            sleep(LOOK_EACH).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn look(&self, name: &MemberName, wish: &str) -> Result<Found, MembershipError> {
-        self.look_at(name, wish, "").await
+    async fn lookup(&self, name: &MemberName, action: &str) -> Result<Found, MembershipError> {
+        self.run_lookup(name, action, "").await
     }
 
-    /// Ends a session of this process, if it still has its name.
+    /// Ends an earlier session of this process, if that session still holds the name.
     async fn evict(&self, id: &MemberId) -> Result<Found, MembershipError> {
-        self.look_at(&id.name, "evict", &session(id)).await
+        self.run_lookup(&id.name, "evict", &session(id)).await
     }
 
-    async fn look_at(
+    async fn run_lookup(
         &self,
         name: &MemberName,
-        wish: &str,
-        whom: &str,
+        action: &str,
+        session_id: &str,
     ) -> Result<Found, MembershipError> {
         let ttl = self.config.ttl_millis();
-        let arguments = [name.as_str(), &ttl, wish, whom];
-        let mut answer =
-            self.connection.run(&LOOK, &self.keys, arguments).await.map_err(read_error)?;
-        let _left = answer.number().map_err(read_error)?;
-        let (shows, ends) =
-            (answer.bytes().map_err(read_error)?, answer.text().map_err(read_error)?);
-        let last = answer.text().map_err(read_error)?;
-        let info = shows.and_then(|shows| match decode(b"members", &shows) {
+        let arguments = [name.as_str(), &ttl, action, session_id];
+        let mut reply =
+            self.connection.run(&LOOKUP_MEMBER, &self.keys, arguments).await.map_err(read_error)?;
+        let _left = reply.number().map_err(read_error)?;
+        let (registration, ends) =
+            (reply.bytes().map_err(read_error)?, reply.text().map_err(read_error)?);
+        let last = reply.text().map_err(read_error)?;
+        let info = registration.and_then(|registration| match decode(b"members", &registration) {
             Some(Presence::Here(info)) => Some(info),
             Some(Presence::Left(_)) | None => None,
         });
@@ -204,29 +205,31 @@ impl<'a> Attempt<'a> {
     }
 
     async fn snapshot(&self, me: &MemberId) -> Result<Snapshot, MembershipError> {
-        // Its answers are large, and the lease is renewed meanwhile.
+        // Use a separate connection, so that large replies do not delay lease renewals.
         let reader = self.connection.another(self.config, &self.keys).await.map_err(read_error)?;
-        for _ in 0..OVERTAKEN {
+        for _ in 0..MAX_SNAPSHOT_RETRIES {
             if let Ok(snapshot) =
                 Snapshot::read(&reader, &self.keys, me).await.map_err(read_error)?
             {
                 return if snapshot.life == self.entered.life.value() {
                     Ok(snapshot)
                 } else {
-                    Err(another_life())
+                    Err(generation_changed())
                 };
             }
         }
-        Err(unavailable("more happens than can be read"))
+        Err(unavailable(
+            "cannot complete a snapshot: the change log is trimmed faster than it can be read",
+        ))
     }
 
-    async fn renewing(&self, renewed: &Renewed, arguments: [Vec<u8>; 4]) -> MembershipError {
+    async fn renewing(&self, renewed: &LastRenewal, arguments: [Vec<u8>; 4]) -> MembershipError {
         loop {
             sleep(self.config.ttl / 4).await;
             let sent = self.join.clock.now().mono;
-            match self.connection.run(&BEAT, &self.keys, &arguments).await {
+            match self.connection.run(&RENEW_LEASE, &self.keys, &arguments).await {
                 Ok(_) => renewed.acknowledge(sent),
-                Err(meaning) => return read_error(meaning),
+                Err(failure) => return read_error(failure),
             }
         }
     }
@@ -246,8 +249,8 @@ impl<'a> Attempt<'a> {
     fn session(
         &self,
         info: MemberInfo,
-        link: LinkMark,
-        renewed: Renewed,
+        link: ConnectionId,
+        renewed: LastRenewal,
         joined: i64,
         snapshot: Snapshot,
     ) -> Session {
@@ -263,21 +266,21 @@ impl<'a> Attempt<'a> {
             info: Mutex::new(info),
             memory: Arc::clone(&self.memory),
             link: Link::new(crate::NAME, Arc::clone(&self.connection), link),
-            room: Room::new(sender.clone()),
+            oom: OomState::new(sender.clone()),
             written: AtomicI64::new(joined),
             newest: AtomicI64::new(0),
         });
         let mut feed = Feed::new(sender);
-        feed.tell_snapshot(snapshot, self.entered.rolled_back);
-        let task = link::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), link);
-        let parts = Arc::new(Parts(tokio::spawn(task).abort_handle()));
+        feed.emit_snapshot(snapshot, self.entered.rolled_back);
+        let task = reconnect::run(Arc::clone(&shared), feed, Arc::clone(&self.connection), link);
+        let parts = Arc::new(AbortOnDrop(tokio::spawn(task).abort_handle()));
         let presence = RedisPresence {
             shared: Arc::clone(&shared),
             log: tokio::sync::Mutex::new(Log::default()),
-            _parts: Arc::clone(&parts),
+            _task: Arc::clone(&parts),
         };
-        let records = RedisRecords { shared: Arc::clone(&shared), _parts: Arc::clone(&parts) };
-        let claims = RedisClaims { shared: Arc::clone(&shared), _parts: Arc::clone(&parts) };
+        let records = RedisRecords { shared: Arc::clone(&shared), _task: Arc::clone(&parts) };
+        let claims = RedisClaims { shared: Arc::clone(&shared), _task: Arc::clone(&parts) };
         Session {
             me,
             presence: Arc::new(presence),
@@ -288,18 +291,19 @@ impl<'a> Attempt<'a> {
     }
 }
 
-/// Frees the claims of members that are gone, of which there may be many. Nobody has to: renewals do the same.
+/// Releases the claims of departed members, in batches. This is only an optimization, because lease
+/// renewals release them too.
 pub(crate) async fn free_claims(
     connection: &Connection,
     keys: &Keys,
     config: &RedisConfig,
     name: &MemberName,
 ) {
-    let until = Instant::now() + config.patience();
-    for _ in 0..MOST_SLICES {
+    let until = Instant::now() + config.request_timeout();
+    for _ in 0..MAX_RELEASE_BATCHES {
         let ttl = config.ttl_millis();
-        let looked = connection.run(&LOOK, keys, [name.as_str(), &ttl, ""]).await;
-        let left = looked.and_then(|mut answer| answer.number());
+        let result = connection.run(&LOOKUP_MEMBER, keys, [name.as_str(), &ttl, ""]).await;
+        let left = result.and_then(|mut reply| reply.number());
         if left.is_ok_and(|left| left > 0) && Instant::now() < until {
             continue;
         }
@@ -307,10 +311,10 @@ pub(crate) async fn free_claims(
     }
 }
 
-fn another_life() -> MembershipError {
-    unavailable("the store began another life during the join")
+fn generation_changed() -> MembershipError {
+    unavailable("the store was reset or its epoch changed during the join")
 }
 
-fn read_error(meaning: Meaning) -> MembershipError {
-    meaning.into_error(Intent::Read)
+fn read_error(failure: Failure) -> MembershipError {
+    failure.into_error(Intent::Read)
 }

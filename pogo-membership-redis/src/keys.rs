@@ -1,35 +1,37 @@
-//! Where things stand in the server.
+//! The layout of Pogo's keys in Redis.
 //!
-//! All keys of a cluster have one hash tag, so that one node of a Redis Cluster has them all.
+//! All keys of a Pogo cluster share one hash tag, so that Redis Cluster stores them on one node.
 //!
-//! | key after `{pogo:CLUSTER}:v1:` | type | what |
+//! | Key after `{pogo:CLUSTER}:v1:` | Type | Content |
 //! |---|---|---|
-//! | `epoch` | string | which life of the store this is, and the epoch of its tokens (R18) |
-//! | `settling` | string, for one lease time | no claim is granted while it stands |
-//! | `SCOPE:shared` | hash | shared records, each after the number of the entry that last wrote it |
-//! | `SCOPE:meta` | hash | the number of the newest entry, the time that leases count in, the last token |
-//! | `SCOPE:members` | hash | what each member shows of itself |
-//! | `SCOPE:beats` | sorted set | when each member's lease ends |
-//! | `SCOPE:links` | hash | each member's session and connection: what an earlier one sent late is refused |
-//! | `SCOPE:heirs` | hash | who waits to replace the member of a name |
-//! | `SCOPE:last:NAME` | string | the last incarnation under a name (R13), after the number of its last entry |
-//! | `SCOPE:said:SESSION` | hash | what a member reports, in segments |
-//! | `SCOPE:claims` | hash | claims: who has each, and the number for its token |
-//! | `SCOPE:held:SESSION`, `SCOPE:gone` | sets | the claims of a session; sessions whose claims are to be freed |
-//! | `SCOPE:log`, `SCOPE:sizes` | stream, list | what happened, and how much that takes |
+//! | `epoch` | string | The store generation and fencing token epoch (R18) |
+//! | `settling` | string, for one TTL | Blocks all claims while it exists |
+//! | `SCOPE:shared` | hash | Shared records, each prefixed with the number of the log entry that wrote it |
+//! | `SCOPE:meta` | hash | The latest log entry number, the lease clock and the last token |
+//! | `SCOPE:members` | hash | Each member's registration |
+//! | `SCOPE:beats` | sorted set | Each member's lease expiry time |
+//! | `SCOPE:links` | hash | Each member's connection id, used to reject late writes from older connections |
+//! | `SCOPE:heirs` | hash | Names that a new process is waiting to take over |
+//! | `SCOPE:last:NAME` | string | The last log entry number and incarnation under a name (R13) |
+//! | `SCOPE:segments:SESSION` | hash | The segments of a member's log of owned records |
+//! | `SCOPE:claims` | hash | The holder and token number of each claim |
+//! | `SCOPE:held:SESSION` | set | The claims of a session |
+//! | `SCOPE:gone` | set | Ended sessions whose claims have yet to be released |
+//! | `SCOPE:log`, `SCOPE:sizes` | stream, list | The change log and the size of each entry |
 //!
-//! What stands from `members` on goes a day after the last renewal.
+//! The keys from `members` downwards expire one day after the last renewal.
 
 use pogo_core::{
     id::{ClusterName, MemberId, MemberName, Scope},
-    store::LinkMark,
+    store::ConnectionId,
 };
 
 /// The keys of one scope in one cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
-    /// The three that scripts are given: all others follow from the last.
-    pub(crate) given: [String; 3],
+    /// The `KEYS` of every script: `epoch`, `settling` and `meta`. Scripts derive all other keys
+    /// from the last.
+    pub(crate) script_keys: [String; 3],
     scope: String,
 }
 
@@ -37,9 +39,9 @@ impl Keys {
     pub(crate) fn new(cluster: &ClusterName, scope: &Scope) -> Self {
         let cluster = format!("{{pogo:{}}}:v1:", escape(cluster.as_str()));
         let scope = format!("{cluster}{}:", escape(scope.as_str()));
-        let given =
+        let script_keys =
             [format!("{cluster}epoch"), format!("{cluster}settling"), format!("{scope}meta")];
-        Self { given, scope }
+        Self { script_keys, scope }
     }
 
     pub(crate) fn members(&self) -> String {
@@ -58,30 +60,31 @@ impl Keys {
         format!("{}log", self.scope)
     }
 
-    pub(crate) fn said(&self, member: &MemberId) -> String {
+    pub(crate) fn segments(&self, member: &MemberId) -> String {
         format!("{}said:{}", self.scope, session(member))
     }
 }
 
-/// The name of a member's stay, of [`SESSION_BYTES`].
+/// Returns the member's session id, which is [`SESSION_BYTES`] long.
 pub(crate) fn session(member: &MemberId) -> String {
     format!("{:016x}-{:032x}", member.incarnation.get(), member.boot.bits())
 }
 
-/// What [`session`] takes.
+/// The length of a [`session`] id in bytes.
 pub(crate) const SESSION_BYTES: usize = 49;
 
-/// A session and its connection, as scripts compare them.
-pub(crate) fn mark(member: &MemberId, link: LinkMark) -> String {
+/// Returns the connection id that scripts compare: the session id and the connection number.
+pub(crate) fn mark(member: &MemberId, link: ConnectionId) -> String {
     format!("{}-{}", session(member), link.number)
 }
 
-/// What stands for the last write under a name, for [`SURVEY`](crate::scripts::SURVEY).
+/// Returns the scope-relative key that records a member's last write, for
+/// [`READ_GENERATION`](crate::scripts::READ_GENERATION).
 pub(crate) fn last(name: &MemberName) -> String {
     format!("last:{name}")
 }
 
-/// `text` without what ends a hash tag or a part of a key.
+/// Percent-encodes the characters that delimit hash tags and key components.
 fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
@@ -115,14 +118,15 @@ mod tests {
     #[test]
     fn all_keys_of_a_cluster_have_one_tag() {
         let keys = keys("a}b", "c");
-        let all = keys.given.iter().cloned().chain([keys.members(), keys.shared(), keys.log()]);
+        let all =
+            keys.script_keys.iter().cloned().chain([keys.members(), keys.shared(), keys.log()]);
         for key in all {
             assert!(key.starts_with("{pogo:a%7Db}:"), "{key}");
         }
     }
 
     #[test]
-    fn session_is_as_long_as_scripts_take_it() {
+    fn session_id_has_the_length_that_scripts_expect() {
         for (incarnation, boot) in [(0, 0), (u64::MAX, u128::MAX)] {
             let member = MemberId {
                 name: MemberName::new("a").unwrap(),

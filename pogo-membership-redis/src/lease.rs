@@ -1,90 +1,98 @@
-//! The lease: renewed each quarter of its time (R16), and at once when another's ends, so that its end is told then.
+//! Lease renewal, four times per TTL (R16). A member also renews when another member's lease is due
+//! to expire, because the renewal script is what detects expiry.
 
 use std::{convert::Infallible, time::Duration};
 
-use pogo_core::store::LinkMark;
+use pogo_core::store::ConnectionId;
 use redis::cmd;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::{LOG, connect::Connection, error::Meaning, scripts::BEAT, session::Shared};
+use crate::{LOG, connect::Connection, error::Failure, scripts::RENEW_LEASE, session::Shared};
 
-/// Between two renewals at most: they also tell that the connection is whole.
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+/// Maximum interval between renewals, which also serve as connection health checks.
+const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 
-/// What the server said to a renewal.
-struct Beat {
-    /// Somebody who is gone has claims that are still to be freed.
+/// The server's response to a renewal.
+struct Heartbeat {
+    /// Whether departed members still have claims to release.
     has_more: bool,
-    /// When the next lease ends.
+    /// The time until the earliest lease of any member expires.
     next: Duration,
 }
 
-async fn beat(shared: &Shared, connection: &Connection, link: LinkMark) -> Result<Beat, Meaning> {
+async fn heartbeat(
+    shared: &Shared,
+    connection: &Connection,
+    link: ConnectionId,
+) -> Result<Heartbeat, Failure> {
     let sent = shared.clock.now().mono;
-    let arguments = shared.head(link).into_iter().chain([shared.config.ttl_millis().into_bytes()]);
-    let mut answer = connection.run(&BEAT, &shared.keys, arguments).await?;
+    let arguments =
+        shared.session_args(link).into_iter().chain([shared.config.ttl_millis().into_bytes()]);
+    let mut reply = connection.run(&RENEW_LEASE, &shared.keys, arguments).await?;
     shared.renewed.acknowledge(sent);
-    let (newest, left, next) = (answer.number()?, answer.number()?, answer.number()?);
+    let (newest, left, next) = (reply.number()?, reply.number()?, reply.number()?);
     shared.note_newest(newest);
     let next = Duration::from_millis(u64::try_from(next).unwrap_or_default());
-    Ok(Beat { has_more: left > 0, next })
+    Ok(Heartbeat { has_more: left > 0, next })
 }
 
-/// Between two renewals.
-fn pause(shared: &Shared) -> Duration {
-    (shared.config.ttl / 4).min(LONGEST_PAUSE)
+/// Returns the interval between renewals.
+fn renewal_interval(shared: &Shared) -> Duration {
+    (shared.config.ttl / 4).min(MAX_RENEWAL_INTERVAL)
 }
 
-/// Renews the lease until that fails; says why it did.
+/// Renews the lease periodically until a renewal fails, and returns that error.
 pub(crate) async fn keep_alive(
     shared: &Shared,
     connection: &Connection,
-    link: LinkMark,
-) -> Meaning {
+    link: ConnectionId,
+) -> Failure {
     let mut due = Instant::now();
     loop {
-        let beat = match beat(shared, connection, link).await {
-            Ok(beat) => beat,
-            Err(meaning) => return meaning,
+        let heartbeat = match heartbeat(shared, connection, link).await {
+            Ok(heartbeat) => heartbeat,
+            Err(failure) => return failure,
         };
-        if shared.room.is_full() && !pogo_core::mutant::planted("full Redis is full for ever") {
-            // Nothing more, and yet it is refused where there is no room.
+        if shared.oom.is_full() && !pogo_core::mutant::planted("full Redis is full for ever") {
+            // Probe with an empty append. It changes nothing but fails while the server is out of
+            // memory.
             let key = shared.keys.last(&shared.me.name);
-            if connection.ask(cmd("APPEND").arg(key).arg(""), Duration::ZERO).await.is_ok() {
-                shared.room.is_back();
+            if connection.query(cmd("APPEND").arg(key).arg(""), Duration::ZERO).await.is_ok() {
+                shared.oom.set_recovered();
             }
         }
         let now = Instant::now();
-        if beat.has_more {
+        if heartbeat.has_more {
             continue;
         }
         if due <= now {
-            // After a pause there is nothing to catch up with.
-            due = (due + pause(shared)).max(now);
+            // Skip renewals that were missed while the process was paused.
+            due = (due + renewal_interval(shared)).max(now);
         }
-        // A moment later: the server counts in milliseconds.
-        sleep_until(due.min(now + beat.next + Duration::from_millis(1))).await;
+        // Add a millisecond to allow for the server's clock resolution.
+        sleep_until(due.min(now + heartbeat.next + Duration::from_millis(1))).await;
     }
 }
 
-/// Renews the lease over connections of its own wherever the present one is late with it, or there is none: one
-/// answer that does not come ends no strict child.
-pub(crate) async fn stand_in(shared: &Shared) -> Infallible {
+/// Renews the lease on a separate connection whenever the regular renewal is overdue, so that one
+/// lost response does not stop strict children.
+pub(crate) async fn renew_as_fallback(shared: &Shared) -> Infallible {
     let config = &shared.config;
-    let patience = pause(shared) + config.ttl / 8;
+    let overdue_after = renewal_interval(shared) + config.ttl / 8;
     loop {
-        let due = shared.renewed.sent() + patience;
+        let due = shared.renewed.sent() + overdue_after;
         let now = shared.clock.now().mono;
         if now < due {
             sleep(due.since(now)).await;
             continue;
         }
-        let link = LinkMark { boot: shared.me.boot, incarnation: shared.me.incarnation, number: 0 };
+        let link =
+            ConnectionId { boot: shared.me.boot, incarnation: shared.me.incarnation, number: 0 };
         let renewed = match Connection::open(config, 0, &shared.keys).await {
-            Ok(connection) => beat(shared, &connection, link).await.is_ok(),
+            Ok(connection) => heartbeat(shared, &connection, link).await.is_ok(),
             Err(_) => false,
         };
-        tracing::debug!(target: LOG, member = %shared.me, renewed, "the usual renewal is late");
+        tracing::debug!(target: LOG, member = %shared.me, renewed, "lease renewal is overdue; tried a fallback connection");
         if !renewed {
             sleep(config.ttl / 8).await;
         }

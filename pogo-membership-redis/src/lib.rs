@@ -1,27 +1,31 @@
-//! Pogo's membership over Redis and Valkey: `redis://HOST:6379/CLUSTER`.
+//! The Redis and Valkey membership backend for Pogo: `redis://HOST:6379/CLUSTER`.
 //!
-//! A member is an entry of a hash with a deadline in the server's time, which scripts move on and look at; what
-//! it reports stands beside it as a log of changes; what outlives members are fields of another hash, written by
-//! compare-and-set; a claim is a field that is created once. A stream with dense numbers tells what happens. See
-//! `keys.rs` for the layout, `life.rs` for what happens when the server loses data, and `link.rs` for how a
-//! connection breaks and comes back.
+//! * Each member registers in a hash and keeps a log of its owned records. Lua scripts renew and
+//!   expire its lease using the server's clock.
+//! * Shared records are hash fields, written with compare-and-set.
+//! * A claim (lock) is a hash field that is set only if absent.
+//! * A stream of consecutively numbered entries delivers all changes.
+//!
+//! See [`RedisOnly`] for the URL parameters and [`RedisConfig`] for configuration in code. In the
+//! source, `keys.rs` has the key layout, `generation.rs` handles data loss, and `reconnect.rs`
+//! handles broken connections.
 
-mod answer;
+mod address;
 mod claims;
 mod config;
 mod connect;
 mod error;
 mod feed;
+mod generation;
 mod joining;
 mod keys;
 mod lease;
-mod life;
-mod link;
 mod membership;
-mod place;
+mod out_of_memory;
 mod presence;
+mod reconnect;
 mod records;
-mod room;
+mod reply;
 mod scripts;
 mod server;
 mod session;
@@ -29,10 +33,10 @@ mod snapshot;
 mod url;
 
 pub use self::{
+    address::Servers,
     config::{RedisConfig, RedisConfigError},
-    life::Epoch,
+    generation::Epoch,
     membership::RedisMembership,
-    place::Servers,
     server::ServerTraffic,
     url::RedisOnly,
 };
@@ -43,7 +47,7 @@ pub use pogo_core::{
 };
 pub use pogo_net::calls::{CallsConfig, CallsConfigError};
 
-/// The backend's name for people.
+/// The backend's display name.
 const NAME: &str = "redis";
-/// Under which its lines of the log stand, whatever module writes them.
+/// The `tracing` target of all log messages from this crate.
 const LOG: &str = "pogo::redis";

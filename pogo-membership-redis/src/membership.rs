@@ -1,4 +1,4 @@
-//! The backend.
+//! The Redis implementation of [`Membership`].
 
 use std::{
     collections::BTreeMap,
@@ -15,42 +15,44 @@ use pogo_core::{
 use pogo_net::calls::Calls;
 
 use crate::{
-    LOG, NAME, config::RedisConfig, connect::Connection, joining::Attempt, keys::Keys,
-    life::Remembered, server::Server,
+    LOG, NAME, config::RedisConfig, connect::Connection, generation::RetainedState,
+    joining::Attempt, keys::Keys, server::Server,
 };
 
-/// The largest value of a record: a state with what goes around it.
+/// Maximum size of a record value. It fits a child's state plus overhead.
 pub(crate) const MAX_VALUE_BYTES: usize = 1024 * 1024 + 64 * 1024;
-/// Members look at the moment at which a lease ends; this is for machines that are busy.
-const SWEEP: Duration = Duration::from_millis(500);
-/// How long an addition to the view settles at most: an entry reaches all readers well before.
+/// A margin for detecting an expired lease on a busy machine. Members normally check at the moment
+/// of expiry.
+const EXPIRY_MARGIN: Duration = Duration::from_millis(500);
+/// Maximum wait for membership views to converge. A log entry normally reaches all readers much
+/// sooner.
 const VIEW_SETTLE: Duration = Duration::from_secs(1);
 
-/// What a process remembers between its sessions, by who it was in which scope.
-type Memories = BTreeMap<(ClusterName, Scope, BootId), Arc<Mutex<Remembered>>>;
+/// The state that each supervisor in this process retains between sessions.
+type RetainedStates = BTreeMap<(ClusterName, Scope, BootId), Arc<Mutex<RetainedState>>>;
 
-/// Membership over Redis or Valkey.
+/// The Redis and Valkey membership backend. See [`RedisConfig`] for an example.
 #[derive(Debug)]
 pub struct RedisMembership {
     config: RedisConfig,
-    memories: Mutex<Memories>,
-    /// What the server said last of what it saves.
+    retained: Mutex<RetainedStates>,
+    /// The durability that the server last reported.
     durability: Mutex<Option<Durability>>,
     calls: Calls,
 }
 
 impl RedisMembership {
-    /// The backend with these settings; nothing is opened before the first join.
+    /// Creates the backend. It does not connect until the first join.
     pub const fn new(config: RedisConfig) -> Self {
-        let memories = Mutex::new(BTreeMap::new());
-        Self { config, memories, durability: Mutex::new(None), calls: Calls::new(NAME) }
+        let retained = Mutex::new(BTreeMap::new());
+        Self { config, retained, durability: Mutex::new(None), calls: Calls::new(NAME) }
     }
 
-    /// Asks the server what it keeps, which [`capabilities`](Membership::capabilities) tell from then on; a join does
-    /// the same.
+    /// Queries the server's persistence settings and updates the
+    /// [`capabilities`](Membership::capabilities). A join also does this.
     ///
     /// # Errors
-    /// [`MembershipError`]; nothing was changed.
+    /// Returns [`MembershipError`] if the server is unreachable or unsuitable.
     pub async fn learn(&self, cluster: &ClusterName) -> Result<Capabilities, MembershipError> {
         let keys = Keys::new(cluster, &Scope::new("any")?);
         let connection = Connection::open(&self.config, 0, &keys).await?;
@@ -58,9 +60,9 @@ impl RedisMembership {
         Ok(self.capabilities())
     }
 
-    fn remembered(&self, join: &Join) -> Arc<Mutex<Remembered>> {
+    fn remembered(&self, join: &Join) -> Arc<Mutex<RetainedState>> {
         let key = (join.cluster.clone(), join.scope.clone(), join.boot);
-        Arc::clone(lock(&self.memories).entry(key).or_default())
+        Arc::clone(lock(&self.retained).entry(key).or_default())
     }
 }
 
@@ -70,11 +72,11 @@ impl Membership for RedisMembership {
         NAME
     }
 
-    /// What acknowledged writes survive is known after the first join: `Server` until then, and where the server
-    /// does not say.
+    /// Reports `Durability::Server` until a join or `learn` has read the server's persistence
+    /// settings.
     fn capabilities(&self) -> Capabilities {
         let ttl = self.config.ttl;
-        let mut it = Capabilities::least(ttl + SWEEP, VIEW_SETTLE);
+        let mut it = Capabilities::least(ttl + EXPIRY_MARGIN, VIEW_SETTLE);
         it.durability = lock(&self.durability).unwrap_or(Durability::Server);
         it.compare_and_set = Guarantee::BestEffort;
         it.claims = Guarantee::BestEffort;

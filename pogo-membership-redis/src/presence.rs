@@ -1,4 +1,4 @@
-//! A member's own presence, and its shared records.
+//! The Redis implementations of the `Presence` and `SharedRecords` traits.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -7,42 +7,42 @@ use bytes::Bytes;
 use pogo_core::{
     id::MemberId,
     membership::{
-        MemberStatus, MembershipError, OwnedUpdate, Presence as Seam, Put, PutOutcome,
+        MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi, Put, PutOutcome,
         SharedRecords,
     },
     record::{Key, Record},
-    store::{Log, Parts, Presence, Segment, Table, decode, encode, lock, put},
+    store::{AbortOnDrop, Log, Presence, Segment, Table, decode, encode, lock, put},
     time::Timestamp,
 };
 use redis::cmd;
 use tokio::sync::Mutex;
 
 use crate::{
-    answer::{Pair, pairs},
     error::Intent,
     joining::free_claims,
     membership::MAX_VALUE_BYTES,
-    scripts::{SAY, SHOW},
+    reply::{Pair, pairs},
+    scripts::{PUBLISH, SET_STATUS},
     session::Shared,
 };
 
-/// A session's presence.
+/// Publishes a member's status and owned records to Redis.
 #[derive(Debug)]
 pub(crate) struct RedisPresence {
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Mutex<Log>,
-    pub(crate) _parts: Arc<Parts>,
+    pub(crate) _task: Arc<AbortOnDrop>,
 }
 
 #[async_trait]
-impl Seam for RedisPresence {
+impl PresenceApi for RedisPresence {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
         let mut info = lock(&self.shared.info).clone();
         if info.status == status {
             return Ok(());
         }
         info.status = status;
-        self.shared.tell(&SHOW, [encode(&Presence::Here(info.clone()))]).await?;
+        self.shared.change_and_track(&SET_STATUS, [encode(&Presence::Here(info.clone()))]).await?;
         *lock(&self.shared.info) = info;
         Ok(())
     }
@@ -54,9 +54,9 @@ impl Seam for RedisPresence {
         check_size(batch.iter().filter_map(|update| update.value.as_ref()))?;
         let mut log = self.log.lock().await;
         let parts = log.append(batch);
-        self.say(&mut log, parts, None).await?;
+        self.write_segments(&mut log, parts, None).await?;
         if let Some((first, all)) = log.repeat() {
-            self.say(&mut log, all, Some(first)).await?;
+            self.write_segments(&mut log, all, Some(first)).await?;
             log.repeated(first);
         }
         Ok(())
@@ -67,10 +67,11 @@ impl Seam for RedisPresence {
         member: &MemberId,
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
-        let answer = self.shared.ask(cmd("HGETALL").arg(self.shared.keys.said(member))).await?;
-        let said = pairs(answer).map_err(|it| it.into_error(Intent::Read))?;
+        let reply =
+            self.shared.query(cmd("HGETALL").arg(self.shared.keys.segments(member))).await?;
+        let segments = pairs(reply).map_err(|it| it.into_error(Intent::Read))?;
         let mut found: Vec<Option<Bytes>> = vec![None; keys.len()];
-        for segment in in_order(said) {
+        for segment in in_order(segments) {
             for update in segment.updates {
                 let wanted = keys.iter().zip(&mut found).filter(|(key, _)| **key == update.key);
                 wanted.for_each(|(_, slot)| slot.clone_from(&update.value));
@@ -85,8 +86,8 @@ impl Seam for RedisPresence {
 
     async fn leave(&self) -> Result<(), MembershipError> {
         let shared = &self.shared;
-        let mut answer = shared.tell(&SHOW, [Vec::new()]).await?;
-        if answer.number().is_ok_and(|left| left > 0)
+        let mut reply = shared.change_and_track(&SET_STATUS, [Vec::new()]).await?;
+        if reply.number().is_ok_and(|left| left > 0)
             && let Ok((connection, _)) = shared.link.connection()
         {
             free_claims(&connection, &shared.keys, &shared.config, &shared.me.name).await;
@@ -97,8 +98,8 @@ impl Seam for RedisPresence {
 }
 
 impl RedisPresence {
-    /// Writes segments; with the last of them those before `keep_from` go.
-    async fn say(
+    /// Appends segments. The last request also deletes the segments before `keep_from`.
+    async fn write_segments(
         &self,
         log: &mut Log,
         parts: Vec<Vec<u8>>,
@@ -110,28 +111,28 @@ impl RedisPresence {
             let keep = keep_from.filter(|_| at == last).map(number).unwrap_or_default();
             let arguments =
                 [kind.into(), keep.into_bytes(), number(log.number()).into_bytes(), part];
-            self.shared.tell(&SAY, arguments).await?;
+            self.shared.change_and_track(&PUBLISH, arguments).await?;
         }
         Ok(())
     }
 }
 
-/// A segment's number, as the server compares it.
+/// Formats a segment number as fixed-width hex, so that it sorts correctly as a string.
 fn number(number: u64) -> String {
     format!("{number:016x}")
 }
 
-/// What a member has said, in the order in which it did.
-pub(crate) fn in_order(said: Vec<Pair>) -> impl Iterator<Item = Segment> {
-    let said: BTreeMap<Vec<u8>, Vec<u8>> = said.into_iter().collect();
-    said.into_iter().filter_map(|(number, text)| decode(&number, &text))
+/// Decodes a member's log segments in write order.
+pub(crate) fn in_order(segments: Vec<Pair>) -> impl Iterator<Item = Segment> {
+    let segments: BTreeMap<Vec<u8>, Vec<u8>> = segments.into_iter().collect();
+    segments.into_iter().filter_map(|(number, text)| decode(&number, &text))
 }
 
-/// A session's shared records.
+/// Reads and writes shared records in Redis.
 #[derive(Debug)]
 pub(crate) struct RedisRecords {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) _parts: Arc<Parts>,
+    pub(crate) _task: Arc<AbortOnDrop>,
 }
 
 #[async_trait]
@@ -142,12 +143,12 @@ impl SharedRecords for RedisRecords {
     }
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
-        let standings = Table::read(&*self.shared, keys).await?;
-        Ok(standings.into_iter().map(|standing| standing.record).collect())
+        let records = Table::read(&*self.shared, keys).await?;
+        Ok(records.into_iter().map(|stored_record| stored_record.record).collect())
     }
 }
 
-/// Refuses a batch with a value above the limit before anything of it is sent.
+/// Rejects a batch that contains an oversized value, before any of it is sent.
 fn check_size<'a>(values: impl Iterator<Item = &'a Bytes>) -> Result<(), MembershipError> {
     let len = values.map(Bytes::len).max().unwrap_or_default();
     if len > MAX_VALUE_BYTES {

@@ -1,43 +1,44 @@
-//! Shared records: each a field of one hash, after the number of the entry that last wrote it.
+//! Shared records as fields of one hash. Each value is prefixed with its revision: the number of
+//! the log entry that wrote it.
 
 use async_trait::async_trait;
 use pogo_core::{
     membership::MembershipError,
     record::{Key, Record},
-    store::{Standing, Table, Write, decode},
+    store::{StoredRecord, Table, Write, decode},
 };
 use redis::cmd;
 
 use crate::{
     NAME,
-    answer::{Answer, bytes},
     error::Intent,
+    reply::{Reply, bytes},
     scripts::PUT,
     session::Shared,
 };
 
-/// Records in one request: the server does nothing else meanwhile.
-const AT_ONCE: usize = 250;
-/// Bytes in one request.
-const LARGEST_REQUEST: usize = 4 * 1024 * 1024;
-/// Of a number before a record.
-const NUMBER: usize = 16;
+/// Maximum number of records per request, which limits how long the server is blocked.
+const MAX_BATCH: usize = 250;
+/// Maximum request size in bytes.
+const MAX_REQUEST_BYTES: usize = 4 * 1024 * 1024;
+/// The length of the revision prefix in hex digits.
+const REVISION_DIGITS: usize = 16;
 
-/// What a field holds: the number of its entry, and the record.
+/// Splits a stored value into its revision and its payload.
 pub(crate) fn parts(value: &[u8]) -> Option<(i64, &[u8])> {
-    let (number, record) = value.split_at_checked(NUMBER)?;
+    let (number, record) = value.split_at_checked(REVISION_DIGITS)?;
     Some((i64::from_str_radix(std::str::from_utf8(number).ok()?, 16).ok()?, record))
 }
 
-/// What a field holds, as far as Pogo wrote it.
+/// Decodes a stored value into its revision and record. Returns `None` if it is invalid.
 pub(crate) fn record(key: &Key, value: &[u8]) -> Option<(i64, Record)> {
     let (number, record) = parts(value)?;
     Some((number, decode(key.as_str().as_bytes(), record)?))
 }
 
-fn standing(key: &Key, value: Option<&[u8]>) -> Standing {
-    let Some((revision, record)) = value.and_then(parts) else { return Standing::default() };
-    Standing { record: decode(key.as_str().as_bytes(), record), revision }
+fn stored_record(key: &Key, value: Option<&[u8]>) -> StoredRecord {
+    let Some((revision, record)) = value.and_then(parts) else { return StoredRecord::default() };
+    StoredRecord { record: decode(key.as_str().as_bytes(), record), revision }
 }
 
 #[async_trait]
@@ -46,37 +47,37 @@ impl Table for Shared {
         NAME
     }
 
-    async fn read(&self, keys: &[Key]) -> Result<Vec<Standing>, MembershipError> {
-        let mut standings = Vec::with_capacity(keys.len());
-        for keys in keys.chunks(AT_ONCE) {
-            let mut ask = cmd("HMGET");
-            ask.arg(self.keys.shared());
+    async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
+        let mut records = Vec::with_capacity(keys.len());
+        for keys in keys.chunks(MAX_BATCH) {
+            let mut command = cmd("HMGET");
+            command.arg(self.keys.shared());
             for key in keys {
-                ask.arg(key.as_str());
+                command.arg(key.as_str());
             }
-            let odd = |it: crate::error::Meaning| it.into_error(Intent::Read);
-            let mut answer = Answer::of(self.ask(&ask).await?).map_err(odd)?;
+            let unexpected = |it: crate::error::Failure| it.into_error(Intent::Read);
+            let mut reply = Reply::of(self.query(&command).await?).map_err(unexpected)?;
             for key in keys {
-                let value = answer.bytes().map_err(odd)?;
-                standings.push(standing(key, value.as_deref()));
+                let value = reply.bytes().map_err(unexpected)?;
+                records.push(stored_record(key, value.as_deref()));
             }
         }
-        Ok(standings)
+        Ok(records)
     }
 
     fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize {
         let mut total = 0;
         let fits = |size: &usize| {
             total += size;
-            total <= LARGEST_REQUEST
+            total <= MAX_REQUEST_BYTES
         };
-        sizes.take(AT_ONCE).take_while(fits).count()
+        sizes.take(MAX_BATCH).take_while(fits).count()
     }
 
     async fn write(
         &self,
         writes: &[&mut Write<'_>],
-    ) -> Result<Vec<Option<Standing>>, MembershipError> {
+    ) -> Result<Vec<Option<StoredRecord>>, MembershipError> {
         let arguments = writes.iter().flat_map(|write| {
             let read = match write.revision() {
                 0 => String::new(),
@@ -85,15 +86,15 @@ impl Table for Shared {
             [write.key().as_str().as_bytes().to_vec(), read.into_bytes(), write.value.clone()]
         });
         let arguments: Vec<_> = arguments.collect();
-        let mut answer = self.tell(&PUT, arguments).await?;
+        let mut reply = self.change_and_track(&PUT, arguments).await?;
         let mut refused = Vec::with_capacity(writes.len());
         for write in writes {
-            refused.push(match answer.next() {
+            refused.push(match reply.next() {
                 Some(redis::Value::Int(_)) => None,
                 other => {
                     let value = bytes(other.unwrap_or_default())
                         .map_err(|it| it.into_error(Intent::Write))?;
-                    Some(standing(write.key(), value.as_deref()))
+                    Some(stored_record(write.key(), value.as_deref()))
                 }
             });
         }
@@ -109,8 +110,8 @@ mod tests {
     fn field_is_read_as_its_number_and_its_record() {
         assert_eq!(parts(b"00000000000000ffabc"), Some((255, &b"abc"[..])));
         assert_eq!(parts(b"00000000000000ff"), Some((255, &b""[..])));
-        for odd in [&b""[..], b"ff", b"another program's value"] {
-            assert_eq!(parts(odd), None);
+        for unexpected in [&b""[..], b"ff", b"another program's value"] {
+            assert_eq!(parts(unexpected), None);
         }
     }
 }

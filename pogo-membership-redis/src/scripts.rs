@@ -1,4 +1,4 @@
-//! What the server does at once: scripts, each with what all share before it.
+//! The Lua scripts that Redis executes atomically. Each is prefixed with `common.lua`.
 
 use std::sync::LazyLock;
 
@@ -17,25 +17,25 @@ macro_rules! scripts {
 
 scripts! {
     /// Renews a lease.
-    BEAT: "scripts/beat.lua",
-    /// Looks who has a name.
-    LOOK: "scripts/look.lua",
-    /// Joins.
+    RENEW_LEASE: "scripts/renew_lease.lua",
+    /// Looks up the holder of a member name.
+    LOOKUP_MEMBER: "scripts/lookup_member.lua",
+    /// Registers a member under a free name.
     JOIN: "scripts/join.lua",
-    /// Makes a connection the member's only one.
-    LINK: "scripts/link.lua",
-    /// Shows something else of a member, or that it left.
-    SHOW: "scripts/show.lua",
-    /// Appends to what a member reports.
-    SAY: "scripts/say.lua",
+    /// Registers a member's new connection, fencing its older ones.
+    REGISTER_CONNECTION: "scripts/register_connection.lua",
+    /// Updates a member's status, or removes the member when it leaves.
+    SET_STATUS: "scripts/set_status.lua",
+    /// Appends to a member's log of owned records.
+    PUBLISH: "scripts/publish.lua",
     /// Writes shared records.
     PUT: "scripts/put.lua",
-    /// Asks for claims.
+    /// Acquires claims.
     ACQUIRE: "scripts/acquire.lua",
-    /// Gives claims back.
+    /// Releases claims.
     RELEASE: "scripts/release.lua",
-    /// Shows how the store stands.
-    SURVEY: "scripts/survey.lua",
-    /// Begins a life of the store.
-    BEGIN: "scripts/begin.lua",
+    /// Reads the state needed to detect data loss.
+    READ_GENERATION: "scripts/read_generation.lua",
+    /// Starts a new store generation.
+    SET_GENERATION: "scripts/set_generation.lua",
 }

@@ -1,4 +1,4 @@
-//! What a server is, as far as it says so: a managed one may say little.
+//! Reads a server's version, settings and traffic from `INFO`. Managed services may omit fields.
 
 use std::time::Duration;
 
@@ -10,50 +10,51 @@ use redis::{Value, cmd};
 
 use crate::{
     LOG,
-    answer::bytes,
     config::RedisConfig,
     connect::Connection,
-    error::{Intent, Meaning, misconfigured},
+    error::{Failure, Intent, misconfigured},
     keys::Keys,
+    reply::bytes,
 };
 
-/// Streams and scripts that may write whatever the time is came with 5, users with 6.
-const LEAST_VERSION: u32 = 6;
+/// The minimum major version. Redis 5 added streams and writes after `TIME` in scripts, and Redis 6
+/// added ACLs.
+const MIN_VERSION: u32 = 6;
 
-/// A server's word of itself.
+/// The properties that a server reports in `INFO`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Server {
-    /// What acknowledged writes survive, where that is known.
+    /// The durability of acknowledged writes, if known.
     pub(crate) durability: Option<Durability>,
 }
 
 impl Server {
-    /// Asks it.
+    /// Queries and validates the server's settings.
     ///
     /// # Errors
-    /// `Misconfigured`, where members could not rest on it.
+    /// Returns `Misconfigured` if the server is too old or evicts keys.
     pub(crate) async fn of(connection: &Connection) -> Result<Self, MembershipError> {
         Self::check(info(connection).await?.as_deref())
     }
 
-    /// Reads the answer to `INFO`; `None` where the server gives none to this user.
+    /// Validates an `INFO` reply. `info` is `None` if this user may not run the command.
     ///
     /// # Errors
-    /// `Misconfigured`, where members could not rest on it.
+    /// Returns `Misconfigured` if the server is too old or evicts keys.
     fn check(info: Option<&str>) -> Result<Self, MembershipError> {
         let Some(info) = info else {
             tracing::info!(
                 target: LOG,
-                "the server does not say how it is set up: see yourself that it evicts nothing and saves to its disk"
+                "cannot read the server's settings with INFO: make sure that eviction is disabled and persistence is enabled"
             );
             return Ok(Self::default());
         };
         let field = |name: &str| field(info, name);
         if let Some(version) = field("redis_version") {
             let major = version.split('.').next().and_then(|major| major.parse::<u32>().ok());
-            if major.is_some_and(|major| major < LEAST_VERSION) {
+            if major.is_some_and(|major| major < MIN_VERSION) {
                 return Err(misconfigured(format!(
-                    "the server is version {version}, which lacks what is needed: run Redis {LEAST_VERSION} or later, or Valkey"
+                    "the server is version {version}, which is too old: run Redis {MIN_VERSION} or later, or Valkey"
                 )));
             }
         }
@@ -61,8 +62,8 @@ impl Server {
             && !pogo_core::mutant::planted("server that evicts is taken")
         {
             return Err(misconfigured(format!(
-                "the server deletes keys where its memory is full (maxmemory-policy {policy}), members and children \
-                 among them: set `maxmemory-policy noeviction`"
+                "the server evicts keys when its memory is full (maxmemory-policy {policy}), which can delete members \
+                 and children: set `maxmemory-policy noeviction`"
             )));
         }
         let durability = field("aof_enabled").map(|aof| match aof {
@@ -73,16 +74,16 @@ impl Server {
     }
 }
 
-/// What a server says of itself; `None` where it says nothing to this user.
+/// Runs `INFO`. Returns `None` if the command is denied or disabled.
 async fn info(connection: &Connection) -> Result<Option<String>, MembershipError> {
-    let read_error = |meaning: Meaning| meaning.into_error(Intent::Read);
-    match connection.ask(&cmd("INFO"), Duration::ZERO).await {
+    let read_error = |failure: Failure| failure.into_error(Intent::Read);
+    match connection.query(&cmd("INFO"), Duration::ZERO).await {
         Ok(Value::VerbatimString { text, .. }) => Ok(Some(text)),
-        Ok(answer) => {
-            Ok(bytes(answer).map_err(read_error)?.and_then(|it| String::from_utf8(it).ok()))
+        Ok(reply) => {
+            Ok(bytes(reply).map_err(read_error)?.and_then(|it| String::from_utf8(it).ok()))
         }
-        Err(Meaning::Denied(_) | Meaning::Refused(_) | Meaning::Misconfigured(_)) => Ok(None),
-        Err(meaning) => Err(read_error(meaning)),
+        Err(Failure::Denied(_) | Failure::Refused(_) | Failure::Misconfigured(_)) => Ok(None),
+        Err(failure) => Err(read_error(failure)),
     }
 }
 
@@ -91,23 +92,23 @@ fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     lines.find_map(|(field, value)| (field == name).then_some(value.trim()))
 }
 
-/// What a server has exchanged with all its clients since it started.
+/// A server's total network traffic with all clients since it started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServerTraffic {
-    /// Bytes that it received.
+    /// Bytes received by the server.
     pub received: u64,
-    /// Bytes that it sent.
+    /// Bytes sent by the server.
     pub sent: u64,
-    /// How often there was something to read.
+    /// The number of socket reads that the server processed.
     pub messages: u64,
 }
 
 impl ServerTraffic {
-    /// Asks the server; `None` where it does not say.
+    /// Reads the server's traffic counters. Returns `None` if it does not report them.
     ///
     /// # Errors
-    /// [`MembershipError`].
+    /// Returns [`MembershipError`] if the server cannot be queried.
     pub async fn read(
         config: &RedisConfig,
         cluster: &ClusterName,
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_that_members_cannot_rest_on_is_refused_with_what_to_do() {
+    fn unsuitable_server_is_rejected_with_a_remedy() {
         let error = |info: &str| Server::check(Some(info)).unwrap_err().to_string();
         let old = error("# Server\r\nredis_version:4.0.14\r\n");
         assert!(old.contains("4.0.14") && old.contains("Redis 6 or later"), "{old}");
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_does_not_say_is_not_known() {
+    fn durability_is_unknown_unless_reported() {
         assert_eq!(Server::check(None).unwrap().durability, None);
         assert_eq!(Server::check(Some("")).unwrap().durability, None);
         let saves = "redis_version:7.2.4\r\nmaxmemory_policy:noeviction\r\naof_enabled:1\r\n";

@@ -1,4 +1,4 @@
-//! What the parts of a session share, and how they change the store.
+//! The shared state of a session, and its read and write operations.
 
 use std::sync::{
     Arc, Mutex,
@@ -9,37 +9,37 @@ use pogo_core::{
     id::MemberId,
     membership::{MemberInfo, MembershipError},
     record::Key,
-    store::{Entered, Link, LinkMark, Renewed, Witnesses, Written, lock},
+    store::{ConnectionId, JoinedGeneration, LastRenewal, Link, Witnesses, Written, lock},
     time::Clock,
 };
 use redis::Script;
 
 use crate::{
-    answer::Answer,
     config::RedisConfig,
     connect::Connection,
-    error::{Intent, Meaning},
+    error::{Failure, Intent},
+    generation::RetainedState,
     keys::{Keys, last, mark},
-    life::Remembered,
-    room::Room,
+    out_of_memory::OomState,
+    reply::Reply,
 };
 
-/// A stay in the cluster, as all its parts see it.
+/// State shared by a session's handles and its background task.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) config: RedisConfig,
     pub(crate) keys: Keys,
     pub(crate) me: MemberId,
-    pub(crate) entered: Entered,
+    pub(crate) entered: JoinedGeneration,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) renewed: Renewed,
+    pub(crate) renewed: LastRenewal,
     pub(crate) info: Mutex<MemberInfo>,
-    pub(crate) memory: Arc<Mutex<Remembered>>,
+    pub(crate) memory: Arc<Mutex<RetainedState>>,
     pub(crate) link: Link<Connection>,
-    pub(crate) room: Room,
-    /// The newest entry of its own that was acknowledged.
+    pub(crate) oom: OomState,
+    /// The log entry number of the session's latest acknowledged write.
     pub(crate) written: AtomicI64,
-    /// The newest entry that a renewal told of.
+    /// The latest log entry number reported by a renewal.
     pub(crate) newest: AtomicI64,
 }
 
@@ -50,8 +50,8 @@ impl Written for Shared {
 }
 
 impl Shared {
-    /// What each script of this session is told first.
-    pub(crate) fn head(&self, link: LinkMark) -> Vec<Vec<u8>> {
+    /// Returns the leading script arguments: store generation, member name and connection id.
+    pub(crate) fn session_args(&self, link: ConnectionId) -> Vec<Vec<u8>> {
         vec![
             self.entered.life.value(),
             self.me.name.as_str().as_bytes().to_vec(),
@@ -59,54 +59,58 @@ impl Shared {
         ]
     }
 
-    /// Changes the store with a script, if this session and this connection of it are still the current ones.
-    /// Returns the rest of the answer.
+    /// Runs a write script, which fails unless this session and connection are still current.
+    /// Returns the reply after its status code.
     pub(crate) async fn change(
         &self,
         script: &Script,
         arguments: impl IntoIterator<Item = Vec<u8>>,
-    ) -> Result<Answer, MembershipError> {
+    ) -> Result<Reply, MembershipError> {
         let (connection, link) = self.link.connection()?;
-        let arguments = self.head(link).into_iter().chain(arguments);
-        let answer = connection.run(script, &self.keys, arguments).await;
-        answer.map_err(|meaning| self.failed(link, meaning, Intent::Write))
+        let arguments = self.session_args(link).into_iter().chain(arguments);
+        let reply = connection.run(script, &self.keys, arguments).await;
+        reply.map_err(|failure| self.failed(link, failure, Intent::Write))
     }
 
-    /// The same of a script that returns the number of its entry first.
-    pub(crate) async fn tell(
+    /// Like [`change`](Self::change), for a script that returns a log entry number. Records that
+    /// number as the session's latest write.
+    pub(crate) async fn change_and_track(
         &self,
         script: &Script,
         arguments: impl IntoIterator<Item = Vec<u8>>,
-    ) -> Result<Answer, MembershipError> {
-        let mut answer = self.change(script, arguments).await?;
-        let entry = answer.number().map_err(|it| it.into_error(Intent::Write))?;
+    ) -> Result<Reply, MembershipError> {
+        let mut reply = self.change(script, arguments).await?;
+        let entry = reply.number().map_err(|it| it.into_error(Intent::Write))?;
         if entry > 0 {
             self.written.fetch_max(entry, Ordering::AcqRel);
             let own = last(&self.me.name).into_bytes();
             let mut memory = lock(&self.memory);
             Witnesses::note(&mut memory.known.witnesses.own, &own, entry);
         }
-        Ok(answer)
+        Ok(reply)
     }
 
-    /// Reads something over the session's connection.
-    pub(crate) async fn ask(&self, command: &redis::Cmd) -> Result<redis::Value, MembershipError> {
+    /// Sends a read command on the session's connection.
+    pub(crate) async fn query(
+        &self,
+        command: &redis::Cmd,
+    ) -> Result<redis::Value, MembershipError> {
         let (connection, link) = self.link.connection()?;
-        let answer = connection.ask(command, std::time::Duration::ZERO).await;
-        answer.map_err(|meaning| self.failed(link, meaning, Intent::Read))
+        let reply = connection.query(command, std::time::Duration::ZERO).await;
+        reply.map_err(|failure| self.failed(link, failure, Intent::Read))
     }
 
-    fn failed(&self, link: LinkMark, meaning: Meaning, intent: Intent) -> MembershipError {
-        if matches!(meaning, Meaning::Full) {
-            self.room.has_ended();
-        } else if !matches!(meaning, Meaning::Refused(_)) {
-            self.link.fail(link, &meaning.clone().fall());
+    fn failed(&self, link: ConnectionId, failure: Failure, intent: Intent) -> MembershipError {
+        if matches!(failure, Failure::Full) {
+            self.oom.set_full();
+        } else if !matches!(failure, Failure::Refused(_)) {
+            self.link.fail(link, &failure.clone().disconnect_reason());
         }
-        meaning.into_error(intent)
+        failure.into_error(intent)
     }
 
-    /// What the feed has told: a store that has less has lost data.
-    pub(crate) fn note_told(&self, entry: i64, at: Option<&str>) {
+    /// Records the latest log entry received, for data loss detection.
+    pub(crate) fn note_emitted(&self, entry: i64, at: Option<&str>) {
         let mut memory = lock(&self.memory);
         if entry >= memory.known.revision {
             memory.known.revision = entry;
@@ -118,12 +122,12 @@ impl Shared {
         self.newest.fetch_max(entry, Ordering::AcqRel);
     }
 
-    /// The newest entry that there is, as far as a renewal told.
+    /// Returns the latest log entry number reported by a renewal.
     pub(crate) fn newest(&self) -> i64 {
         self.newest.load(Ordering::Acquire)
     }
 
-    /// The last change of a shared record.
+    /// Records a write to a shared record, for data loss detection.
     pub(crate) fn note_record(&self, key: &Key, entry: i64) {
         let key = format!("/{key}").into_bytes();
         Witnesses::note(&mut lock(&self.memory).known.witnesses.seen, &key, entry);

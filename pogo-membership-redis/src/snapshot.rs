@@ -1,8 +1,8 @@
-//! Everything in the scope, as it stood when an entry of the log was the newest.
+//! Reads a consistent snapshot of the scope.
 //!
-//! The server cannot be asked how it was, and reading takes many requests. So the log's entries since the first of
-//! them are applied to what was read: what they changed stands as the last of them has it, and the rest stood all the
-//! while.
+//! Reading takes many requests, and Redis cannot read at a past revision. The log entries written
+//! during the read are therefore replayed over the result, which makes it consistent as of the last
+//! entry.
 
 use std::collections::BTreeMap;
 
@@ -16,58 +16,58 @@ use pogo_core::{
 use redis::cmd;
 
 use crate::{
-    answer::{Answer, pairs},
     connect::Connection,
-    error::Meaning,
+    error::Failure,
     feed::{Change, Entry, entries},
     keys::Keys,
     presence::in_order,
     records::record,
+    reply::{Reply, pairs},
 };
 
-/// Records in one event.
+/// Maximum number of records in one event.
 const CHUNK: usize = 256;
-/// What one answer is to hold, and how many records are asked for first.
+/// The target page size in bytes, and the initial and maximum number of records per page.
 const PAGE_BYTES: usize = 1024 * 1024;
 const PAGE: usize = 64;
 const LARGEST_PAGE: usize = 2_000;
-/// Entries of the log that are read at a time.
+/// The number of log entries per read.
 const ENTRIES: usize = 64;
 
-/// What stood in the scope.
+/// The contents of the scope as of one log entry.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
-    /// The newest entry, and when it was written.
+    /// The number and timestamp of the last log entry included.
     pub(crate) entry: i64,
     pub(crate) written_at: Option<String>,
-    /// What stood for the store's life.
+    /// The encoded store generation record.
     pub(crate) life: Vec<u8>,
     pub(crate) members: BTreeMap<MemberName, MemberInfo>,
     shared: BTreeMap<Key, (i64, Record)>,
     owned: BTreeMap<MemberName, BTreeMap<Key, Bytes>>,
-    /// What members had begun to report.
+    /// Incomplete batches of owned records.
     pub(crate) reports: Reports,
 }
 
-/// The log has lost what came after the first part that was read.
+/// Log entries needed to complete the snapshot were trimmed while it was being read.
 #[derive(Debug)]
-pub(crate) struct Overtaken;
+pub(crate) struct LogTrimmed;
 
 impl Snapshot {
-    /// Reads it; `Overtaken` where so much happened meanwhile that it is to be read again.
+    /// Reads a snapshot. On `LogTrimmed`, the caller must start over.
     pub(crate) async fn read(
         connection: &Connection,
         keys: &Keys,
         me: &MemberId,
-    ) -> Result<Result<Self, Overtaken>, Meaning> {
+    ) -> Result<Result<Self, LogTrimmed>, Failure> {
         let mut it = Self::default();
         let now = std::time::Duration::ZERO;
-        let entry = connection.ask(cmd("HGET").arg(&keys.given[2]).arg("seq"), now).await?;
-        let entry = crate::answer::bytes(entry)?.and_then(|it| String::from_utf8(it).ok());
+        let entry = connection.query(cmd("HGET").arg(&keys.script_keys[2]).arg("seq"), now).await?;
+        let entry = crate::reply::bytes(entry)?.and_then(|it| String::from_utf8(it).ok());
         it.entry = entry.and_then(|it| it.parse().ok()).unwrap_or_default();
-        let members = connection.ask(cmd("HGETALL").arg(keys.members()), now).await?;
-        for (name, shows) in pairs(members)? {
-            if let Some(Presence::Here(info)) = decode(&name, &shows) {
+        let members = connection.query(cmd("HGETALL").arg(keys.members()), now).await?;
+        for (name, registration) in pairs(members)? {
+            if let Some(Presence::Here(info)) = decode(&name, &registration) {
                 it.members.insert(info.id.name.clone(), info);
             }
         }
@@ -75,14 +75,14 @@ impl Snapshot {
         let others: Vec<MemberId> =
             it.members.values().map(|info| info.id.clone()).filter(|id| id != me).collect();
         for id in others {
-            let said = connection.ask(cmd("HGETALL").arg(keys.said(&id)), now).await?;
-            for segment in in_order(pairs(said)?) {
+            let segments = connection.query(cmd("HGETALL").arg(keys.segments(&id)), now).await?;
+            for segment in in_order(pairs(segments)?) {
                 it.report(&id.name, segment);
             }
         }
         loop {
             let Some(entries) = entries(connection, keys, it.entry, ENTRIES).await? else {
-                return Ok(Err(Overtaken));
+                return Ok(Err(LogTrimmed));
             };
             if entries.is_empty() {
                 break;
@@ -91,21 +91,22 @@ impl Snapshot {
                 it.apply(entry, me);
             }
         }
-        let life = connection.ask(cmd("GET").arg(&keys.given[0]), now).await?;
-        it.life = crate::answer::bytes(life)?.unwrap_or_default();
+        let life = connection.query(cmd("GET").arg(&keys.script_keys[0]), now).await?;
+        it.life = crate::reply::bytes(life)?.unwrap_or_default();
         Ok(Ok(it))
     }
 
-    async fn read_shared(&mut self, connection: &Connection, keys: &Keys) -> Result<(), Meaning> {
+    async fn read_shared(&mut self, connection: &Connection, keys: &Keys) -> Result<(), Failure> {
         let (mut cursor, mut page) = ("0".to_owned(), PAGE);
         loop {
-            let mut ask = cmd("HSCAN");
-            ask.arg(keys.shared()).arg(&cursor).arg("COUNT").arg(page);
-            let mut answer = Answer::of(connection.ask(&ask, std::time::Duration::ZERO).await?)?;
-            cursor = answer.text()?.unwrap_or_default();
-            let found = pairs(answer.next().unwrap_or_default())?;
+            let mut command = cmd("HSCAN");
+            command.arg(keys.shared()).arg(&cursor).arg("COUNT").arg(page);
+            let mut reply =
+                Reply::of(connection.query(&command, std::time::Duration::ZERO).await?)?;
+            cursor = reply.text()?.unwrap_or_default();
+            let found = pairs(reply.next().unwrap_or_default())?;
             let bytes: usize = found.iter().map(|(_, value)| value.len()).sum();
-            // As many as one answer is to hold, going by these.
+            // Size the next page by the average record size of this one.
             page = (found.len().max(1) * PAGE_BYTES / bytes.max(1)).clamp(1, LARGEST_PAGE);
             for (key, value) in found {
                 let key = Key::new(String::from_utf8_lossy(&key).into_owned());
@@ -150,7 +151,7 @@ impl Snapshot {
                 Change::Shared(key, number, record) => {
                     self.shared.insert(key, (number, record));
                 }
-                Change::Said { name, session, segment } => {
+                Change::Published { name, session, segment } => {
                     let is_this = |info: &MemberInfo| crate::keys::session(&info.id) == session;
                     if name != me.name && self.members.get(&name).is_some_and(is_this) {
                         self.report(&name, segment);
@@ -166,13 +167,13 @@ impl Snapshot {
         self.reports.forget(name);
     }
 
-    /// The shared record that was changed last, and by which entry.
+    /// Returns the key and revision of the most recently written shared record.
     pub(crate) fn newest(&self) -> Option<(Vec<u8>, i64)> {
         let newest = self.shared.iter().max_by_key(|(_, (entry, _))| *entry);
         newest.map(|(key, (entry, _))| (format!("/{key}").into_bytes(), *entry))
     }
 
-    /// What is told between `Reset` and `Synced`.
+    /// Takes the events to emit between `Reset` and `Synced`.
     pub(crate) fn events(&mut self) -> Vec<Event> {
         let mut events: Vec<Event> = self.members.values().cloned().map(Event::MemberUp).collect();
         let shared: Vec<(Key, Record)> = std::mem::take(&mut self.shared)

@@ -1,4 +1,4 @@
-//! The backend by URL.
+//! Parsing of `redis://` URLs and their TLS, Sentinel and Cluster variants.
 
 use std::sync::Arc;
 
@@ -10,36 +10,41 @@ use pogo_core::{
 };
 use pogo_net::calls::CallsUrl;
 
-use crate::{config::RedisConfig, membership::RedisMembership, place::Servers};
+use crate::{address::Servers, config::RedisConfig, membership::RedisMembership};
 
-/// Where passwords may be given that stand in no file.
+/// The environment variables that can hold the server and sentinel passwords.
 const PASSWORD: &str = "POGO_REDIS_PASSWORD";
 const SENTINEL_PASSWORD: &str = "POGO_REDIS_SENTINEL_PASSWORD";
-/// What the primary of sentinels is called where nobody has called it anything else.
+/// The default name of the primary that sentinels monitor.
 const MASTER: &str = "mymaster";
 
-/// `redis://HOST:6379/CLUSTER?PARAMETER=VALUE&...`, or `rediss://` to encrypt; `redis+sentinel://HOST1,HOST2/CLUSTER`
-/// for the primary that sentinels know, `redis+cluster://HOST1,HOST2/CLUSTER` for the node of a Redis Cluster; both
-/// also as `rediss+...`. The port is 6379, that of sentinels 26379. A number in the place of the cluster is that of a
-/// database, as elsewhere; `USER:PASSWORD@` may stand before the hosts. All parameters are optional:
+/// Opens Redis URLs:
 ///
-/// | parameter | |
+/// * `redis://HOST:6379/CLUSTER?PARAMETER=VALUE&...` for a standalone server;
+/// * `redis+sentinel://HOST1,HOST2/CLUSTER` for Sentinel;
+/// * `redis+cluster://HOST1,HOST2/CLUSTER` for Redis Cluster.
+///
+/// Replace `redis` with `rediss` for TLS. The port defaults to 6379, or 26379 for sentinels. A
+/// numeric path selects a database instead of a cluster name. `USER:PASSWORD@` may precede the
+/// hosts. All parameters are optional.
+///
+/// | Parameter | Meaning |
 /// |---|---|
-/// | `cluster=NAME` | the cluster, `pogo` unless given |
-/// | `ttl=5s` | how long a member's lease lasts: whole seconds from 2s |
-/// | `user=NAME` | the user to log in as |
-/// | `password_file=FILE` | its password; else in the variable `POGO_REDIS_PASSWORD` |
-/// | `master=NAME` | what sentinels call the primary, `mymaster` unless given (`redis+sentinel`) |
-/// | `ca=FILE` | the CA of the servers' certificates, in PEM; those that the machine trusts unless given (`rediss`) |
-/// | `cert=FILE`, `key=FILE` | what the member shows the servers, in PEM (`rediss`) |
-/// | `domain=NAME` | the name in the servers' certificates, where that is not the host (`rediss`) |
-/// | `name=NAME` | the member's name; `auto` for the host's with a suffix where that is taken |
-/// | `new=yes` | the store is new: tokens of strict children may begin (first start only) |
-/// | `calls=HOST:PORT` | the address to listen on for what other members ask its children |
-/// | `calls_key=FILE` | the key for that, the same for all members |
-/// | `calls_advertise=HOST:PORT` | the address that others reach it by for that, where it is another |
+/// | `cluster=NAME` | Cluster name. Defaults to `pogo` |
+/// | `ttl=5s` | Lease TTL, in whole seconds from 2s to 600s |
+/// | `user=NAME` | User name |
+/// | `password_file=FILE` | Password file. Defaults to the value of `POGO_REDIS_PASSWORD` |
+/// | `master=NAME` | Name of the primary. Defaults to `mymaster` (`redis+sentinel`) |
+/// | `ca=FILE` | CA certificates in PEM format. Defaults to the system's trust store (`rediss`) |
+/// | `cert=FILE`, `key=FILE` | Client certificate and key in PEM format (`rediss`) |
+/// | `domain=NAME` | Expected name in server certificates, if not the host name (`rediss`) |
+/// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
+/// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
+/// | `calls=HOST:PORT` | Listen address for calls from other members |
+/// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
+/// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
 ///
-/// Sentinels with a password have it in the variable `POGO_REDIS_SENTINEL_PASSWORD`.
+/// If the sentinels require a password, set `POGO_REDIS_SENTINEL_PASSWORD`.
 #[derive(Debug)]
 pub struct RedisOnly;
 
@@ -56,10 +61,10 @@ impl Backends for RedisOnly {
 }
 
 impl RedisConfig {
-    /// The settings and the cluster that a URL names, for what works on a store without joining.
+    /// Parses a URL into settings and a cluster name, for tools that use the store without joining.
     ///
     /// # Errors
-    /// [`BackendError`]; nothing was opened.
+    /// Returns [`BackendError`] if the URL is invalid.
     pub fn from_url(url: &str) -> Result<(Self, ClusterName), BackendError> {
         let parsed = parse(BackendUrl::parse(url)?)?;
         Ok((parsed.config, parsed.cluster))
@@ -73,7 +78,7 @@ struct Parsed {
     naming: Naming,
 }
 
-/// What stands between `://` and `?`.
+/// The parsed part of a URL between `://` and `?`.
 struct Rest<'a> {
     login: Option<(String, String)>,
     hosts: &'a str,
@@ -87,7 +92,7 @@ impl<'a> Rest<'a> {
             Some((login, rest)) => {
                 let (user, password) = login.split_once(':').unwrap_or((login, ""));
                 if password.is_empty() {
-                    let why = "before `@` stands no password: write `USER:PASSWORD@`, or better give `user` and \
+                    let why = "the password before `@` is missing: write `USER:PASSWORD@`, or preferably set `user` and \
                                `password_file`";
                     return Err(setting(scheme, why));
                 }
@@ -106,7 +111,7 @@ impl<'a> Rest<'a> {
     }
 }
 
-/// What a scheme says of the servers, and a parameter of sentinels.
+/// Determines the deployment type from the scheme and the `master` parameter.
 fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> {
     let (kind, form) = scheme.split_once('+').unwrap_or((scheme, ""));
     let servers = match (kind, form) {
@@ -122,10 +127,7 @@ fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> 
         }
     };
     if master.is_some() && !matches!(servers, Servers::Sentinels { .. }) {
-        return Err(setting(
-            scheme,
-            "`master` is what sentinels call the primary: use `redis+sentinel://`",
-        ));
+        return Err(setting(scheme, "`master` applies only to Sentinel: use `redis+sentinel://`"));
     }
     Ok(servers)
 }
@@ -137,20 +139,20 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let rest = Rest::of(&scheme, &rest)?;
     let cluster = match (url.take("cluster"), rest.cluster) {
         (Some(one), Some(other)) if one != other => {
-            let why = format!("the cluster is called {one:?} and {other:?}: give one name");
+            let why = format!("conflicting cluster names {one:?} and {other:?}: give one name");
             return Err(setting(&scheme, &why));
         }
         (one, other) => one.or(other),
     };
     let cluster = ClusterName::new(cluster.as_deref().unwrap_or("pogo"))?;
     if servers == Servers::Cluster && rest.database != 0 {
-        return Err(setting(&scheme, "a Redis Cluster has no databases but 0"));
+        return Err(setting(&scheme, "Redis Cluster supports only database 0"));
     }
     let (name, naming) = url.member()?;
     let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
     let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
     let calls = CallsUrl::take(&mut url);
-    // Before files are opened: a typing error may be in the name of their parameter.
+    // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
 
     let hosts = BackendUrl::hosts(rest.hosts).map_err(|fault| setting(&scheme, &fault))?;
@@ -159,7 +161,8 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     if let Some(ttl) = ttl {
         config = config.ttl(ttl).map_err(|error| setting(&scheme, &error))?;
     }
-    // A server without users has passwords alone. What stands in the URL is meant for it, unlike a variable.
+    // A password without a user is for `default`. Credentials in the URL take precedence over the
+    // environment variable.
     let login = if rest.login.is_some() { login } else { login.or_as("default", PASSWORD) };
     if let Some((user, password)) = login.read(&scheme, PASSWORD)?.or(rest.login) {
         config = config.credentials(user, password);
@@ -226,9 +229,9 @@ mod tests {
     }
 
     #[test]
-    fn password_stands_before_the_host_or_in_a_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("password");
+    fn password_is_read_from_the_url_or_a_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("password");
         fs::write(&file, "s3cret\r\n").unwrap();
         let file = file.display();
         for (url, user) in [
@@ -245,15 +248,15 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_the_cause() {
+    fn invalid_url_is_rejected_with_the_cause() {
         for (url, part) in [
             ("redis://", "no server is given"),
             ("redis://a:99999", "99999"),
             ("redis://a/shop?cluster=other", "give one name"),
             ("redis://a?master=m", "redis+sentinel://"),
-            ("redis+cluster://a/3", "no databases"),
+            ("redis+cluster://a/3", "only database 0"),
             ("redis://a?ttl=1s", "2s to 600s"),
-            ("redis://a?ttl=soon", "give it as in `5s`"),
+            ("redis://a?ttl=soon", "whole seconds, as in `5s`"),
             ("redis://a?tls=yes", "no parameter \"tls\""),
             ("redis://a?ca=/x", "`rediss://`"),
             ("redis+tls://a", "redis+sentinel"),

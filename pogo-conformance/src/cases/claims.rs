@@ -1,4 +1,4 @@
-//! Exclusive rights, their tokens, and how long they last (R16, R18).
+//! Cases for claims (locks), fencing tokens and lease deadlines (R16, R18).
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::{
     world::World,
 };
 
-/// Gets a claim that is free.
+/// Acquires a claim that must be free, and returns its token.
 pub(crate) async fn holds(member: &Member, key: &str) -> Outcome<FencingToken> {
     let outcome = member.acquire(key).await?;
     token(&outcome).ok_or_else(|| {
@@ -28,7 +28,7 @@ const fn token(outcome: &ClaimOutcome) -> Option<FencingToken> {
     if let ClaimOutcome::Held { token } = outcome { Some(*token) } else { None }
 }
 
-/// Asks for a claim that another holds.
+/// Checks that acquiring a held claim returns its holder and token.
 async fn is_refused(member: &Member, key: &str, holder: &Member, token: FencingToken) -> Outcome {
     let outcome = member.acquire(key).await?;
     let expected = ClaimOutcome::HeldBy { owner: holder.me.clone(), token };
@@ -36,8 +36,8 @@ async fn is_refused(member: &Member, key: &str, holder: &Member, token: FencingT
     Ok(())
 }
 
-/// Asks until it gets the claim.
-pub(crate) async fn comes_to_hold(
+/// Retries until the member acquires the claim.
+pub(crate) async fn acquire_eventually(
     world: &World,
     member: &Member,
     key: &str,
@@ -45,7 +45,7 @@ pub(crate) async fn comes_to_hold(
     let what = format!("{} gets {key:?}", member.me.name);
     world
         .eventually(&what, async || match member.try_acquire(key).await? {
-            // Claims may have to wait, as after a loss of data.
+            // Claims can be temporarily unavailable, for example after data loss.
             Err(error) if error.is_retryable() => Ok(None),
             outcome => Ok(token(&outcome?)),
         })
@@ -66,10 +66,10 @@ pub(crate) async fn claim_has_one_owner_among_many_racers(world: &World) -> Outc
         let [(winner, token)] = held.as_slice() else {
             return Err(Failure::new(format!("{} of 20 hold {key:?}", held.len())));
         };
-        let told = ClaimOutcome::HeldBy { owner: winner.me.clone(), token: *token };
+        let received = ClaimOutcome::HeldBy { owner: winner.me.clone(), token: *token };
         let wrong =
-            outcomes.iter().find(|it| **it != told && !matches!(it, ClaimOutcome::Held { .. }));
-        ensure!(wrong.is_none(), "a loser was told {wrong:?}, not {told:?}");
+            outcomes.iter().find(|it| **it != received && !matches!(it, ClaimOutcome::Held { .. }));
+        ensure!(wrong.is_none(), "a losing member received {wrong:?}, not {received:?}");
     }
     Ok(())
 }
@@ -83,12 +83,15 @@ pub(crate) async fn token_grows_with_every_grant(world: &World) -> Outcome {
         last = Some(token);
         member.release("claim/a").await?;
     }
-    // Also past the death of a holder.
+    // Tokens must also increase after a holder crashes.
     let [one, two] = members;
     let held = holds(&one, "claim/a").await?;
     one.crash().await;
-    let next = comes_to_hold(world, &two, "claim/a").await?;
-    ensure!(Some(held) > last && next > held, "{last:?}, then {held}, then {next}");
+    let next = acquire_eventually(world, &two, "claim/a").await?;
+    ensure!(
+        Some(held) > last && next > held,
+        "tokens must increase: {last:?}, then {held}, then {next}"
+    );
     Ok(())
 }
 
@@ -107,7 +110,7 @@ pub(crate) async fn claim_is_freed_by_release_leave_and_crash(world: &World) -> 
                 None
             }
         };
-        // Who was refused is told, and need not ask again and again.
+        // A waiting member must be notified, so that it need not poll.
         waiter
             .sees(&format!("{key:?} free"), |model| {
                 model.freed.len() == nth + 1 && model.freed.contains(&Key::new(key.as_str()))
@@ -118,15 +121,15 @@ pub(crate) async fn claim_is_freed_by_release_leave_and_crash(world: &World) -> 
     Ok(())
 }
 
-/// A holder that is cut off, until another gets its claim: the deadline that it last gave while it
-/// was connected, the one that it gave at the end, and when the other got the claim.
-async fn outlive(world: &World) -> Outcome<(Timestamp, Timestamp, Timestamp)> {
+/// Isolates a claim's holder until another member acquires the claim. Returns the holder's lease
+/// deadline before and after the isolation, and the time of the new grant.
+async fn isolate_holder(world: &World) -> Outcome<(Timestamp, Timestamp, Timestamp)> {
     let [one, two] = world.members(["one", "two"]).await?;
     let token = holds(&one, "claim/a").await?;
     is_refused(&two, "claim/a", &one, token).await?;
     let connected = deadline(&one)?;
     world.cut_off(&one).await?;
-    let next = comes_to_hold(world, &two, "claim/a").await?;
+    let next = acquire_eventually(world, &two, "claim/a").await?;
     let granted = world.now();
     ensure!(next > token, "the next token is {next} after {token}");
     let cut_off = deadline(&one)?;
@@ -139,11 +142,14 @@ async fn outlive(world: &World) -> Outcome<(Timestamp, Timestamp, Timestamp)> {
 }
 
 fn deadline(member: &Member) -> Outcome<Timestamp> {
-    member.presence.lease_deadline().ok_or_else(|| Failure::new("a session without its lease"))
+    member
+        .presence
+        .lease_deadline()
+        .ok_or_else(|| Failure::new("the session has no lease deadline"))
 }
 
 pub(crate) async fn claim_is_not_freed_before_the_deadline_of_its_holder(world: &World) -> Outcome {
-    let (connected, _, granted) = outlive(world).await?;
+    let (connected, _, granted) = isolate_holder(world).await?;
     ensure!(
         connected <= granted,
         "granted {:?} before the deadline that the holder was given",
@@ -153,7 +159,7 @@ pub(crate) async fn claim_is_not_freed_before_the_deadline_of_its_holder(world: 
 }
 
 pub(crate) async fn holder_that_is_cut_off_passes_its_deadline_first(world: &World) -> Outcome {
-    let (_, cut_off, granted) = outlive(world).await?;
+    let (_, cut_off, granted) = isolate_holder(world).await?;
     ensure!(
         cut_off <= granted,
         "granted {:?} before the deadline in which the holder believes",
@@ -167,7 +173,7 @@ pub(crate) async fn refusal_names_the_holder(world: &World) -> Outcome {
     for holder in [&one, &two] {
         let token = holds(holder, "claim/a").await?;
         is_refused(&three, "claim/a", holder, token).await?;
-        // Only the holder gives a claim back.
+        // A release by another member must have no effect.
         three.release("claim/a").await?;
         is_refused(&three, "claim/a", holder, token).await?;
         holder.release("claim/a").await?;
@@ -183,7 +189,7 @@ pub(crate) async fn holder_that_asks_again_keeps_its_token(world: &World) -> Out
         ensure!(again == token, "the token was {token} and is {again}");
     }
     is_refused(&two, "claim/a", &one, token).await?;
-    // Also when it asks for more than that, in one go.
+    // The token must also be unchanged when the claim is part of a batch.
     let claims = one.claims.as_ref().ok_or_else(|| Failure::new("the session has no claims"))?;
     let outcomes = claims.acquire(&["claim/b", "claim/a", "claim/c"].map(Key::new)).await?;
     ensure!(
@@ -196,7 +202,7 @@ pub(crate) async fn holder_that_asks_again_keeps_its_token(world: &World) -> Out
 pub(crate) async fn backend_without_claims_says_so(world: &World) -> Outcome {
     let one = world.join("one").await?;
     ensure!(world.promises.claims == Guarantee::None, "claims are {}", world.promises.claims);
-    ensure!(one.claims.is_none(), "and the session has some");
+    ensure!(one.claims.is_none(), "the session has claims although none are advertised");
     Ok(())
 }
 
@@ -208,9 +214,13 @@ pub(crate) async fn lease_deadline_never_goes_back_and_stands_when_cut_off(
     let mut last = deadline(&one)?;
     let mut sample = |what: &str| -> Outcome<Timestamp> {
         let (now, next) = (world.now(), deadline(&one)?);
-        ensure!(next >= last, "{what}: it goes back by {:?}", last.since(next));
-        // A margin that the backend keeps for itself may make it shorter, nothing longer.
-        ensure!(next <= now + ttl, "{what}: {:?} ahead with a lease of {ttl:?}", next.since(now));
+        ensure!(next >= last, "{what}: the lease deadline moved back by {:?}", last.since(next));
+        // A safety margin may shorten the deadline, but it must never exceed one TTL.
+        ensure!(
+            next <= now + ttl,
+            "{what}: the deadline is {:?} ahead with a lease of {ttl:?}",
+            next.since(now)
+        );
         last = next;
         Ok(next)
     };
@@ -227,16 +237,23 @@ pub(crate) async fn lease_deadline_never_goes_back_and_stands_when_cut_off(
     ensure!(alive, "a connected member has a deadline in the past");
 
     world.cut_off(&one).await?;
-    // A renewal may be on its way; it was sent before the cut.
+    // A renewal sent before the isolation may still be acknowledged.
     let cut = world.now();
     world
         .eventually("the deadline passes", async || {
             let next = sample("while it is cut off")?;
-            ensure!(next <= cut + ttl, "it still advances {:?} after", next.since(cut));
+            ensure!(
+                next <= cut + ttl,
+                "the lease deadline still advances, to {:?} after the isolation",
+                next.since(cut)
+            );
             Ok((world.now() > next).then_some(()))
         })
         .await?;
     let passed = world.now().since(cut);
-    ensure!(passed <= ttl + ttl / 10 + world.slack + Duration::from_secs(1), "after {passed:?}");
+    ensure!(
+        passed <= ttl + ttl / 10 + world.slack + Duration::from_secs(1),
+        "the lease expired only after {passed:?}"
+    );
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What the store and the network do to members, and who may notice.
+//! Cases for network failures, store outages, data loss and authentication.
 
 use std::time::Duration;
 
@@ -7,22 +7,22 @@ use pogo_core::{
     record::{Key, Record},
 };
 
-use super::claims::{comes_to_hold, holds};
+use super::claims::{acquire_eventually, holds};
 use crate::{
     failure::{Failure, Outcome, ensure},
+    ground_truth::Fate,
     member::Member,
     model::Model,
-    truth::Fate,
     world::{World, new_boot},
 };
 
 pub(crate) async fn short_cut_kills_nobody(world: &World) -> Outcome {
     let [one, two, three] = world.members(["one", "two", "three"]).await?;
-    // One second, or what the detection window leaves of it.
+    // Keep the disconnection well below the detection window.
     let cut = Duration::from_secs(1).min(world.detection() / 4);
     world.cluster.cut_off(&three.me.name).await?;
     let record = world.record(&one, b"meanwhile");
-    world.all_the_while(cut, "nobody is reported", || true).await?;
+    world.holds_throughout(cut, "no member is reported down", || true).await?;
     world.cluster.reconnect(&three.me.name).await?;
     one.writes("spec/a", &record).await?;
     three.sees_record("spec/a", &record).await?;
@@ -31,8 +31,8 @@ pub(crate) async fn short_cut_kills_nobody(world: &World) -> Outcome {
         reader.sees_owned(&three.me, "r", Some(b"after")).await?;
     }
     world
-        .all_the_while(world.detection() + world.slack, "all are up", || {
-            [&one, &two, &three].into_iter().all(|it| it.told(|model| model.downs.is_empty()))
+        .holds_throughout(world.detection() + world.slack, "all are up", || {
+            [&one, &two, &three].into_iter().all(|it| it.view(|model| model.downs.is_empty()))
         })
         .await
 }
@@ -43,28 +43,28 @@ pub(crate) async fn outage_of_the_store_degrades_and_kills_nobody(world: &World)
     one.publish("r", Some(b"before")).await?;
     two.sees_owned(&one.me, "r", Some(b"before")).await?;
     world.cluster.set_outage(true).await?;
-    all_see(&members, "that the store is away", Model::is_degraded).await?;
+    all_see(&members, "that the store is unavailable", Model::is_degraded).await?;
     is_refused(one).await?;
     let length = world.detection().max(world.lease()) * 2;
     let length = if world.is_paused { length.max(Duration::from_secs(60)) } else { length };
-    world.all_the_while(length, "nobody is reported", || true).await?;
+    world.holds_throughout(length, "no member is reported down", || true).await?;
     world.cluster.set_outage(false).await?;
     all_see(&members, "that the store is back", |model| !model.is_degraded()).await?;
     let record = world.record(one, b"value");
     one.writes("spec/a", &record).await?;
     two.sees_record("spec/a", &record).await?;
-    // Everybody has the full time again to show that it lives.
+    // Failure timeouts must start over after an outage.
     let all_are_up = |model: &Model| model.downs.is_empty() && model.members.len() == members.len();
     world
-        .all_the_while(world.detection() + world.slack, "all are up", || {
-            members.iter().all(|it| it.told(all_are_up))
+        .holds_throughout(world.detection() + world.slack, "all are up", || {
+            members.iter().all(|it| it.view(all_are_up))
         })
         .await
 }
 
-async fn all_see(members: &[Member], what: &str, is_so: impl Fn(&Model) -> bool) -> Outcome {
+async fn all_see(members: &[Member], what: &str, condition: impl Fn(&Model) -> bool) -> Outcome {
     for member in members {
-        member.sees(what, &is_so).await?;
+        member.sees(what, &condition).await?;
     }
     Ok(())
 }
@@ -76,13 +76,13 @@ async fn is_refused(member: &Member) -> Outcome {
     }
 }
 
-/// Joins again as the same process, as the supervisor does after an eviction; else keeps its stay.
-async fn back(world: &World, member: Member) -> Outcome<Member> {
+/// Waits for the member to detect data loss. If it was evicted, rejoins as a supervisor would.
+async fn rejoin_after_loss(world: &World, member: Member) -> Outcome<Member> {
     let is_told = |model: &Model| {
         model.evicted || model.ended || (model.resets.iter().any(|it| *it) && model.is_synced())
     };
     member.sees("that the store has lost data", is_told).await?;
-    if member.told(|model| !model.evicted && !model.ended) {
+    if member.view(|model| !model.evicted && !model.ended) {
         return Ok(member);
     }
     let (name, boot) = (member.me.name.clone(), member.me.boot);
@@ -91,12 +91,12 @@ async fn back(world: &World, member: Member) -> Outcome<Member> {
     world.join_with(world.joining(name.as_str(), boot)?).await
 }
 
-/// Puts back what the snapshot of a store that was rolled back does not have.
+/// Checks that the rollback was reported, then writes a lost record back.
 async fn put_back(member: &Member, key: &str, record: &Record) -> Outcome {
-    let rolled_back = member.told(|model| model.resets.iter().any(|it| *it));
+    let rolled_back = member.view(|model| model.resets.iter().any(|it| *it));
     ensure!(
         rolled_back,
-        "{} knew {key:?} and is not told that the store was rolled back",
+        "{} knew {key:?} and is not notified that the store was rolled back",
         member.me.name
     );
     let outcome = member.put(key, record).await?;
@@ -108,21 +108,25 @@ async fn put_back(member: &Member, key: &str, record: &Record) -> Outcome {
     Ok(())
 }
 
-/// Both were told what the store has lost: they put it back, and a newcomer finds it.
-async fn make_good(
+/// Has both members restore the lost records, and checks that a new member sees them.
+async fn restore_records(
     world: &World,
     [one, two]: [Member; 2],
     known: &[(&str, &Record)],
 ) -> Outcome<Member> {
-    let members: [Member; 2] = tokio::try_join!(back(world, one), back(world, two))?.into();
+    let members: [Member; 2] =
+        tokio::try_join!(rejoin_after_loss(world, one), rejoin_after_loss(world, two))?.into();
     for member in &members {
         for (key, record) in known {
             put_back(member, key, record).await?;
         }
     }
-    // Who never knew anything is told of a store like any other.
+    // A new process must not be notified of a rollback.
     let three = world.join("three").await?;
-    ensure!(three.told(|model| model.resets == [false]), "a new process is to put back something");
+    ensure!(
+        three.view(|model| model.resets == [false]),
+        "a new process must receive one snapshot, without a rollback"
+    );
     for (key, record) in known {
         three.sees_record(key, record).await?;
     }
@@ -132,8 +136,8 @@ async fn make_good(
     Ok(three)
 }
 
-/// From here on anything may be told of them.
-fn lose_sight_of(world: &World, members: [&Member; 2]) {
+/// Marks the members as faulted, so that reporting them as down is not a violation.
+fn mark_faulted(world: &World, members: [&Member; 2]) {
     for member in members {
         world.truth.set_fate(&member.me, Fate::Harmed);
     }
@@ -146,12 +150,12 @@ pub(crate) async fn wiped_store_is_filled_again_from_memory(world: &World) -> Ou
     two.writes("spec/b", &tombstone).await?;
     let has_claims = world.promises.claims > Guarantee::None;
     let before = if has_claims { Some(holds(&one, "claim/a").await?) } else { None };
-    lose_sight_of(world, [&one, &two]);
+    mark_faulted(world, [&one, &two]);
     world.cluster.wipe().await?;
     let known = [("spec/a", &record), ("spec/b", &tombstone)];
-    let three = make_good(world, [one, two], &known).await?;
+    let three = restore_records(world, [one, two], &known).await?;
     if let Some(before) = before {
-        let token = comes_to_hold(world, &three, "claim/a").await?;
+        let token = acquire_eventually(world, &three, "claim/a").await?;
         ensure!(token > before, "after the wipe the token is {token}, before it was {before}");
     }
     Ok(())
@@ -166,22 +170,22 @@ pub(crate) async fn older_backup_is_noticed_and_made_good(world: &World) -> Outc
     two.writes("spec/b", &new).await?;
     two.sees_record("spec/a", &newer).await?;
     one.sees_record("spec/b", &new).await?;
-    lose_sight_of(world, [&one, &two]);
+    mark_faulted(world, [&one, &two]);
     world.cluster.restore().await?;
-    make_good(world, [one, two], &[("spec/a", &newer), ("spec/b", &new)]).await.map(drop)
+    restore_records(world, [one, two], &[("spec/a", &newer), ("spec/b", &new)]).await.map(drop)
 }
 
 pub(crate) async fn wrong_credentials_are_denied(world: &World) -> Outcome {
     let one = world.join("one").await?;
     let intruder = world.cluster.intruder().await?;
     let asked = intruder.join(world.joining("intruder", new_boot())?);
-    let answer = tokio::time::timeout(world.patience(), asked).await;
+    let answer = tokio::time::timeout(world.step_timeout(), asked).await;
     match answer {
         Ok(Err(MembershipError::Denied { reason, .. })) if !reason.is_empty() => {}
-        other => return Err(Failure::new(format!("an intruder gets {other:?}"))),
+        other => return Err(Failure::new(format!("a join with wrong credentials gets {other:?}"))),
     }
     one.writes("spec/a", &world.record(&one, b"still works")).await?;
-    let up = one.told(|model| model.members.len());
+    let up = one.view(|model| model.members.len());
     ensure!(up <= 1, "{up} members are up");
     Ok(())
 }

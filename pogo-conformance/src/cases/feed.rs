@@ -1,4 +1,4 @@
-//! The feed itself: its start, its gaps, and that it keeps up.
+//! Cases for the event stream: snapshots, gaps and behaviour under load.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use super::owned::in_order;
 use crate::{
     failure::{Failure, Outcome, ensure},
+    ground_truth::Fate,
     member::Member,
-    truth::Fate,
     world::{World, new_boot},
 };
 
@@ -23,11 +23,11 @@ pub(crate) async fn feed_starts_with_a_whole_snapshot(world: &World) -> Outcome 
     let mut session = world.session(world.joining("two", new_boot())?).await??;
     let mut events = Vec::new();
     loop {
-        let next = timeout(world.patience(), session.events.next()).await;
+        let next = timeout(world.step_timeout(), session.events.next()).await;
         match next {
             Ok(Some(event)) => events.push(event),
             Ok(None) | Err(_) => {
-                return Err(Failure::new(format!("no end of the first snapshot: {events:?}")));
+                return Err(Failure::new(format!("the first snapshot never ended: {events:?}")));
             }
         }
         if events.last() == Some(&Event::Synced) {
@@ -46,11 +46,11 @@ pub(crate) async fn feed_starts_with_a_whole_snapshot(world: &World) -> Outcome 
         let is_up = |event: &Event| matches!(event, Event::MemberUp(info) if info.id == *id);
         ensure!(events.iter().any(is_up), "{id:?} is not in the first snapshot: {events:?}");
     }
-    // From here on it is quiet: nothing of the snapshot comes a second time.
+    // No further snapshot may follow in a steady state.
     world.truth.set_fate(&session.me, Fate::Harmed);
     let mut later = Vec::new();
     world
-        .all_the_while(world.detection() / 2, "nothing follows", || {
+        .holds_throughout(world.detection() / 2, "nothing follows", || {
             while let Some(Some(event)) = session.events.next().now_or_never() {
                 later.push(event);
             }
@@ -59,7 +59,7 @@ pub(crate) async fn feed_starts_with_a_whole_snapshot(world: &World) -> Outcome 
         .await
 }
 
-/// Values under a few keys, which say in which order they were written.
+/// The load: increasing values written to a few keys, so that reordering is detectable.
 const KEYS: u32 = 20;
 const ROUNDS: u32 = 300;
 
@@ -96,8 +96,8 @@ pub(crate) async fn nothing_is_lost_or_told_twice_under_load(world: &World) -> O
             let last = |key: u32| (ROUNDS - KEYS + key).to_be_bytes();
             who.sees("the last of each owned record", |model| {
                 (0..KEYS).all(|key| {
-                    let told = model.owned_value(&writer.me, &Key::new(format!("r/{key}")));
-                    told.is_some_and(|it| it.as_ref() == last(key))
+                    let received = model.owned_value(&writer.me, &Key::new(format!("r/{key}")));
+                    received.is_some_and(|it| it.as_ref() == last(key))
                 })
             })
             .await?;
@@ -107,18 +107,18 @@ pub(crate) async fn nothing_is_lost_or_told_twice_under_load(world: &World) -> O
             }
         }
     }
-    let downs = reader.told(|model| model.downs.clone());
+    let downs = reader.view(|model| model.downs.clone());
     ensure!(downs.is_empty(), "{downs:?}");
     Ok(())
 }
 
 fn no_repetition(reader: &Member, owner: &Member, key: &str) -> Outcome {
     let key = (owner.me.boot, Key::new(key));
-    let (told, snapshots) = reader
-        .told(|model| (model.history.get(&key).cloned().unwrap_or_default(), model.snapshots));
-    let twice = told.windows(2).filter(|pair| matches!(pair, [a, b] if a == b)).count();
-    // A snapshot may say again what was said.
-    ensure!(twice < snapshots, "{} was told {key:?} {twice} times too often", reader.me.name);
+    let (received, snapshots) = reader
+        .view(|model| (model.history.get(&key).cloned().unwrap_or_default(), model.snapshots));
+    let twice = received.windows(2).filter(|pair| matches!(pair, [a, b] if a == b)).count();
+    // Each additional snapshot may repeat a value once.
+    ensure!(twice < snapshots, "{} received {key:?} {twice} times too often", reader.me.name);
     Ok(())
 }
 
@@ -127,21 +127,21 @@ pub(crate) async fn gap_makes_a_new_snapshot_and_no_false_leave(world: &World) -
     one.publish("kept", Some(b"kept")).await?;
     one.publish("removed", Some(b"there")).await?;
     two.sees_owned(&one.me, "removed", Some(b"there")).await?;
-    let resets = two.told(|model| model.resets.len());
+    let resets = two.view(|model| model.resets.len());
     world.cluster.lose_feed(&two.me.name).await?;
     let record = world.record(&three, b"in the gap");
     one.publish("removed", None).await?;
     three.writes("spec/a", &record).await?;
 
     two.sees("a new snapshot", |model| model.resets.len() > resets && model.is_synced()).await?;
-    let rolled_back = two.told(|model| model.resets.iter().any(|it| *it));
-    ensure!(!rolled_back, "the store is said to be rolled back");
+    let rolled_back = two.view(|model| model.resets.iter().any(|it| *it));
+    ensure!(!rolled_back, "a rollback was reported although no data was lost");
     two.sees_record("spec/a", &record).await?;
     two.sees_owned(&one.me, "kept", Some(b"kept")).await?;
     two.sees_owned(&one.me, "removed", None).await?;
-    let (downs, up) = two.told(|model| (model.downs.clone(), model.members.len()));
+    let (downs, up) = two.view(|model| (model.downs.clone(), model.members.len()));
     ensure!(downs.is_empty() && up == 3, "{up} members are up, {downs:?}");
-    // And it goes on.
+    // Events must continue after the new snapshot.
     one.publish("after", Some(b"after")).await?;
     two.sees_owned(&one.me, "after", Some(b"after")).await
 }
@@ -154,17 +154,19 @@ pub(crate) async fn slow_reader_stays_a_member(world: &World) -> Outcome {
     one.sees("the slow one", |model| model.is_up(&me)).await?;
     let began = tokio::time::Instant::now();
     let mut round = 0_u32;
-    // Long enough for its silence to be noticed, and more than fits into any buffer of events.
+    // Publish for longer than the detection window, and enough to fill event buffers.
     while began.elapsed() < world.detection() * 3 || round < 2_000 {
         one.publish("r", Some(&round.to_be_bytes())).await?;
         round += 1;
         if round.is_multiple_of(100) {
-            world.all_the_while(world.detection() / 20, "nobody is reported", || true).await?;
+            world
+                .holds_throughout(world.detection() / 20, "no member is reported down", || true)
+                .await?;
         }
     }
-    let downs = one.told(|model| model.downs_of(&me));
-    ensure!(downs.is_empty(), "the slow reader is told to be {downs:?}");
-    // What it asks for is answered, whatever waits to be read.
+    let downs = one.view(|model| model.downs_of(&me));
+    ensure!(downs.is_empty(), "the slow reader is reported as {downs:?}");
+    // Requests must complete even while events are unread.
     slow.presence.publish(vec![]).await?;
     let reader = Member::new(world, slow);
     reader.publish("alive", Some(b"alive")).await?;

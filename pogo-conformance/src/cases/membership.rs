@@ -1,4 +1,4 @@
-//! Who is there: joins, names, statuses, and the ways to go.
+//! Cases for joins, member names, statuses, leaves and crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 use crate::{
     failure::{Failure, Outcome, ensure},
+    ground_truth::Fate,
     model::Model,
-    truth::Fate,
     world::{World, member_name, new_boot},
 };
 
@@ -71,7 +71,7 @@ pub(crate) async fn status_goes_from_joining_to_active_to_draining(world: &World
             two.set_status(*last).await?;
         }
         one.sees(&format!("two's statuses as {wanted:?}"), |model| {
-            model.statuses.get(&two.me.boot).is_some_and(|told| told == wanted)
+            model.statuses.get(&two.me.boot).is_some_and(|received| received == wanted)
         })
         .await?;
     }
@@ -85,18 +85,24 @@ pub(crate) async fn leave_is_told_as_left_and_once(world: &World) -> Outcome {
     for reader in [&one, &two] {
         reader.sees_down(&gone, DownReason::Left).await?;
     }
-    // The process ends, too; that is no second end of the member.
+    // Exiting after a leave must not produce a second `MemberDown`.
     three.crash().await;
     world
-        .all_the_while(world.detection() + world.slack, "one end is told", || {
-            [&one, &two].into_iter().all(|it| it.told(|m| m.downs_of(&gone) == [DownReason::Left]))
-        })
+        .holds_throughout(
+            world.detection() + world.slack,
+            "the leave is reported exactly once",
+            || {
+                [&one, &two]
+                    .into_iter()
+                    .all(|it| it.view(|m| m.downs_of(&gone) == [DownReason::Left]))
+            },
+        )
         .await
 }
 
 pub(crate) async fn crash_is_told_as_failed_within_the_promised_time(world: &World) -> Outcome {
     let [one, two, three] = world.members(["one", "two", "three"]).await?;
-    // Nothing of the process gets out any more, not even that its connections are closed.
+    // Isolate the member first, so that others cannot see its connections close.
     world.cut_off(&three).await?;
     let began = Instant::now();
     let gone = three.crash().await;
@@ -124,11 +130,11 @@ pub(crate) async fn live_member_is_never_reported_failed(world: &World) -> Outco
             member.writes("record", &world.record(member, &value)).await?;
         }
         round += 1;
-        world.all_the_while(window / 20, "nobody is reported", || true).await?;
+        world.holds_throughout(window / 20, "no member is reported down", || true).await?;
     }
     for member in members {
-        let downs = member.told(|model| model.downs.clone());
-        ensure!(downs.is_empty(), "{} was told {downs:?}", member.me.name);
+        let downs = member.view(|model| model.downs.clone());
+        ensure!(downs.is_empty(), "{} received {downs:?}", member.me.name);
     }
     Ok(())
 }
@@ -137,7 +143,7 @@ pub(crate) async fn rejoin_has_a_higher_incarnation(world: &World) -> Outcome {
     let one = world.join("one").await?;
     let mut last = None;
     let boot = new_boot();
-    // The same process twice, then another one.
+    // Join twice as the same process, then as a new one.
     for boot in [boot, boot, new_boot()] {
         let two = world.join_with(world.joining("two", boot)?).await?;
         one.sees_up(&two).await?;
@@ -163,15 +169,18 @@ pub(crate) async fn name_of_a_live_member_is_taken(world: &World) -> Outcome {
     ensure!(third.me.name.as_str() == "two-2", "the suffixed name is {:?}", third.me.name);
     one.sees_up(&third).await?;
     for member in [&one, &third] {
-        let (up, downs) = member.told(|model| (model.is_up(&two.me), model.downs_of(&two.me)));
-        ensure!(up && downs.is_empty(), "the refused one harmed two: up {up}, {downs:?}");
+        let (up, downs) = member.view(|model| (model.is_up(&two.me), model.downs_of(&two.me)));
+        ensure!(
+            up && downs.is_empty(),
+            "a rejected join affected the name's holder: up {up}, {downs:?}"
+        );
     }
     two.writes("record", &world.record(&two, b"still works")).await
 }
 
 pub(crate) async fn restart_under_the_same_name_replaces_the_former(world: &World) -> Outcome {
     let [one, former] = world.members(["one", "two"]).await?;
-    // The same process joins again before it has noticed that it was given up: its former stay ends.
+    // A rejoin by the same process must end its previous session.
     world.truth.set_fate(&former.me, Fate::Replaced);
     let second = world.join_with(world.joining("two", former.me.boot)?).await?;
     ensure!(
@@ -184,11 +193,11 @@ pub(crate) async fn restart_under_the_same_name_replaces_the_former(world: &Worl
     former.sees("its end", |model| model.evicted || model.ended).await?;
     ensure!(
         former.put("record", &world.record(&former, b"late")).await.is_err(),
-        "it still writes"
+        "a replaced session can still write"
     );
     former.crash().await;
 
-    // Another process of that name: the former one is gone.
+    // A new process must be able to take the name after the old one crashes.
     let gone = second.crash().await;
     let third = world
         .eventually("a restarted member has its name again", async || {
@@ -201,9 +210,12 @@ pub(crate) async fn restart_under_the_same_name_replaces_the_former(world: &Worl
         .await?;
     third.set_status(MemberStatus::Active).await?;
     one.sees_up(&third).await?;
-    one.sees("one end of the former", |model| model.downs_of(&gone).len() == 1).await?;
-    let reasons = one.told(|model| model.downs_of(&gone));
-    ensure!(!reasons.contains(&DownReason::Left), "it did not leave: {reasons:?}");
+    one.sees("exactly one MemberDown for the old process", |model| {
+        model.downs_of(&gone).len() == 1
+    })
+    .await?;
+    let reasons = one.view(|model| model.downs_of(&gone));
+    ensure!(!reasons.contains(&DownReason::Left), "a crash was reported as a leave: {reasons:?}");
     Ok(())
 }
 
@@ -214,16 +226,17 @@ pub(crate) async fn member_that_was_given_up_learns_of_it(world: &World) -> Outc
         reader.sees_down(&three.me, DownReason::Failed).await?;
     }
     world.reconnect(&three).await?;
-    // Where there is a store it was evicted; without, the others take it back as it is.
+    // A store evicts the member. A peer-to-peer backend may let its session continue.
     let is_back = || {
         let members = [&one, &two];
-        members.into_iter().all(|member| member.told(|model| model.is_up(&three.me)))
+        members.into_iter().all(|member| member.view(|model| model.is_up(&three.me)))
     };
-    let is_over = || three.told(|model| model.evicted);
+    let is_over = || three.view(|model| model.evicted);
     world
-        .eventually("the member that was given up is evicted, or back", async || {
-            Ok((is_back() || is_over()).then_some(()))
-        })
+        .eventually(
+            "the member that was declared failed is evicted or reported up again",
+            async || Ok((is_back() || is_over()).then_some(())),
+        )
         .await?;
     if is_over() {
         let refused = three.put("record", &world.record(&three, b"late")).await;
@@ -259,7 +272,7 @@ pub(crate) async fn many_members_that_join_at_once_see_each_other(world: &World)
 
 pub(crate) async fn dropped_session_is_a_crash(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
-    // One part keeps a session alive.
+    // Holding any one part of a session must keep it alive.
     let records = std::sync::Arc::clone(&two.records);
     let gone = two.me.clone();
     two.publish("report", Some(b"runs")).await?;
@@ -280,9 +293,9 @@ async fn drop_all_but(
     two.crash().await;
     world.truth.set_fate(&gone, Fate::Unharmed);
     let still = world.detection() + world.slack;
-    world.all_the_while(still, "two is up", || one.told(|model| model.is_up(&gone))).await?;
+    world.holds_throughout(still, "two is up", || one.view(|model| model.is_up(&gone))).await?;
     let read = records.get(&[Key::new("nothing")]).await;
-    ensure!(read.is_ok(), "the part that is left does not work: {read:?}");
+    ensure!(read.is_ok(), "the session's remaining handle does not work: {read:?}");
     world.truth.set_fate(&gone, Fate::Harmed);
     Ok(())
 }
@@ -294,12 +307,12 @@ pub(crate) async fn clusters_and_scopes_on_one_server_stay_apart(world: &World) 
     let mut in_other_scope = world.joining("other", new_boot())?;
     in_other_scope.scope = Scope::new("other")?;
 
-    let mut strangers = Vec::new();
+    let mut outsiders = Vec::new();
     for join in [elsewhere, in_other_scope] {
-        let stranger = world.join_with(join).await?;
-        stranger.writes("spec/a", &world.record(&stranger, b"theirs")).await?;
-        stranger.publish("report", Some(b"theirs")).await?;
-        strangers.push(stranger);
+        let outsider = world.join_with(join).await?;
+        outsider.writes("spec/a", &world.record(&outsider, b"theirs")).await?;
+        outsider.publish("report", Some(b"theirs")).await?;
+        outsiders.push(outsider);
     }
     let record = world.record(&ours, b"ours");
     ours.writes("spec/b", &record).await?;
@@ -310,15 +323,15 @@ pub(crate) async fn clusters_and_scopes_on_one_server_stay_apart(world: &World) 
 
     for (who, expected) in [(&ours, 2), (&two, 2)] {
         let members: BTreeMap<_, _> =
-            who.told(|m| m.members.values().map(|it| (it.id.clone(), it.status)).collect());
-        ensure!(members.len() == expected, "{} sees strangers: {members:?}", who.me.name);
+            who.view(|m| m.members.values().map(|it| (it.id.clone(), it.status)).collect());
+        ensure!(members.len() == expected, "{} sees foreign members: {members:?}", who.me.name);
         let read = who.read("spec/a").await?;
-        ensure!(read.is_none(), "{} reads a stranger's record: {read:?}", who.me.name);
+        ensure!(read.is_none(), "{} reads a foreign record: {read:?}", who.me.name);
     }
-    for stranger in &strangers {
-        ensure!(stranger.read("spec/b").await?.is_none(), "a stranger reads our record");
-        let seen = stranger.told(|model| model.members.len());
-        ensure!(seen <= 1, "a stranger sees {seen} members");
+    for outsider in &outsiders {
+        ensure!(outsider.read("spec/b").await?.is_none(), "a foreign member reads our record");
+        let seen = outsider.view(|model| model.members.len());
+        ensure!(seen <= 1, "a foreign member sees {seen} members");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The cases, by what they are about.
+//! The conformance cases, grouped by topic.
 
 pub(crate) mod claims;
 pub(crate) mod faults;

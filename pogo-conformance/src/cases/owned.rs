@@ -1,4 +1,4 @@
-//! Records that go with their owner.
+//! Cases for owned records, which are removed when their member's session ends.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use pogo_core::{
 
 use crate::{
     failure::{Outcome, ensure},
+    ground_truth::Fate,
     harness::Means,
     member::Member,
-    truth::Fate,
     world::{World, new_boot},
 };
 
@@ -61,7 +61,7 @@ pub(crate) async fn change_sets_and_removes_and_leaves_the_rest(world: &World) -
             reader.sees_owned(&one.me, key, value.map(<[u8; 1]>::as_slice)).await?;
         }
     }
-    // Within a batch the last word counts.
+    // Within a batch, the last update of a key wins.
     one.publish_all(vec![update("a", b"3"), gone("a"), gone("c"), update("c", b"4")]).await??;
     two.sees_owned(&one.me, "c", Some(b"4")).await?;
     two.sees_owned(&one.me, "a", None).await
@@ -79,12 +79,13 @@ pub(crate) async fn last_of_many_publications_stands(world: &World) -> Outcome {
     three.sees_owned(&one.me, "r", Some(&last.to_be_bytes())).await
 }
 
-/// A reader may be told of some values only, but never of an earlier one after a later one.
+/// Checks that the reader never received an older value after a newer one. Skipping values is
+/// allowed.
 pub(crate) fn in_order(reader: &Member, owner: &MemberId, key: &str) -> Outcome {
     let key = (owner.boot, Key::new(key));
-    let told = reader.told(|model| model.history.get(&key).cloned().unwrap_or_default());
-    let back = told.windows(2).find(|pair| matches!(pair, [a, b] if a > b));
-    ensure!(back.is_none(), "{} was told {key:?} in the order {back:?}", reader.me.name);
+    let received = reader.view(|model| model.history.get(&key).cloned().unwrap_or_default());
+    let back = received.windows(2).find(|pair| matches!(pair, [a, b] if a > b));
+    ensure!(back.is_none(), "{} received {key:?} in the order {back:?}", reader.me.name);
     Ok(())
 }
 
@@ -103,7 +104,7 @@ pub(crate) async fn records_vanish_with_their_owner(world: &World) -> Outcome {
     let four = world.join("four").await?;
     for gone in [&left, &crashed] {
         for reader in [&one, &four] {
-            ensure!(!reader.told(|model| model.is_up(gone)), "{gone:?} is up");
+            ensure!(!reader.view(|model| model.is_up(gone)), "{gone:?} is up");
             let read = reader.read_owned(gone, &[Key::new("r")]).await?;
             let is_gone = read.as_ref().map_or(true, |values| values == &[None]);
             ensure!(is_gone, "{} reads of {gone:?}: {read:?}", reader.me.name);
@@ -119,9 +120,9 @@ pub(crate) async fn write_of_an_old_incarnation_never_appears(world: &World) -> 
     let second = world.join_with(world.joining("two", former.me.boot)?).await?;
     second.publish("new", Some(b"new")).await?;
     one.sees_owned(&second.me, "new", Some(b"new")).await?;
-    // Its former stay is over, and does not know it perhaps.
+    // The previous session has ended, but may not know that yet.
     let late = former.publish("late", Some(b"late")).await;
-    ensure!(late.is_err(), "a stay that is over publishes");
+    ensure!(late.is_err(), "an ended session can still publish");
     former.crash().await;
 
     second.publish("last", Some(b"last")).await?;
@@ -147,7 +148,7 @@ async fn nothing_is_left_of_a_process_that_is_gone(world: &World, one: &Member) 
     let keys = ["old", "new", "last", "third"].map(Key::new);
     let read = one.read_owned(&third.me, &keys).await??;
     let expected = [None, None, None, Some(Bytes::from_static(b"third"))];
-    ensure!(read == expected, "of the third stay, {read:?} is read");
+    ensure!(read == expected, "the third session's records are read as {read:?}");
     Ok(())
 }
 
@@ -161,16 +162,16 @@ pub(crate) async fn late_joiner_gets_all_in_its_first_snapshot(world: &World) ->
         records.push((key, record));
     }
     let three = world.enter(world.joining("three", new_boot())?).await?;
-    three.told(|model| {
+    three.view(|model| {
         ensure!(model.is_up(&one.me) && model.is_up(&two.me), "{}", model.describe());
         for (key, record) in &records {
-            let told = model.shared.get(&Key::new(key.as_str()));
-            ensure!(told == Some(record), "the snapshot has {key:?} as {told:?}");
+            let received = model.shared.get(&Key::new(key.as_str()));
+            ensure!(received == Some(record), "the snapshot has {key:?} as {received:?}");
         }
         for (nth, owner) in [&one, &two].into_iter().cycle().take(50).enumerate() {
-            let told = model.owned_value(&owner.me, &Key::new(key_of(nth)));
-            let is_there = told.is_some_and(|it| it.as_ref() == key_of(nth).as_bytes());
-            ensure!(is_there, "the snapshot has {} as {told:?}", key_of(nth));
+            let received = model.owned_value(&owner.me, &Key::new(key_of(nth)));
+            let is_there = received.is_some_and(|it| it.as_ref() == key_of(nth).as_bytes());
+            ensure!(is_there, "the snapshot has {} as {received:?}", key_of(nth));
         }
         Ok(())
     })
@@ -189,15 +190,15 @@ pub(crate) async fn direct_read_equals_the_feed(world: &World) -> Outcome {
         batch.push(OwnedUpdate { key: Key::new("c"), value });
         one.publish_all(batch).await??;
         two.sees_owned(&one.me, "a", Some(&[round])).await?;
-        let told: Vec<Option<Bytes>> =
-            two.told(|m| keys.iter().map(|key| m.owned_value(&one.me, key).cloned()).collect());
+        let received: Vec<Option<Bytes>> =
+            two.view(|m| keys.iter().map(|key| m.owned_value(&one.me, key).cloned()).collect());
         let read = two.read_owned(&one.me, &keys).await??;
-        ensure!(read == told, "round {round}: the feed says {told:?} and a read {read:?}");
+        ensure!(read == received, "round {round}: the feed says {received:?} and a read {read:?}");
     }
     let mine = one.read_owned(&one.me, &keys).await??;
     let theirs = two.read_owned(&one.me, &keys).await??;
     ensure!(mine == theirs, "its owner reads {mine:?} and another {theirs:?}");
-    ensure!(two.read_owned(&one.me, &[]).await??.is_empty(), "no key was asked for");
+    ensure!(two.read_owned(&one.me, &[]).await??.is_empty(), "a read of no keys returned values");
     Ok(())
 }
 
@@ -216,7 +217,7 @@ pub(crate) async fn many_small_publications_take_bounded_room(world: &World) -> 
     let before = if can_measure { world.cluster.stored_bytes().await? } else { 0 };
     publish_all(20, 1_000).await?;
     if can_measure {
-        // Compacting may be put off, not for ever.
+        // Compaction may be delayed, but must happen eventually.
         let bound = before * 4 + 64 * 1024;
         world
             .eventually(&format!("at most {bound} bytes are stored"), async || {
@@ -224,9 +225,9 @@ pub(crate) async fn many_small_publications_take_bounded_room(world: &World) -> 
             })
             .await?;
     }
-    // A newcomer reads what there is, not what there was.
+    // A new member must receive the current records, not their history.
     let two = world.join("two").await?;
-    let (entries, owned) = two.told(|model| {
+    let (entries, owned) = two.view(|model| {
         (model.snapshot_entries, model.owned.get(&one.me.boot).map_or(0, BTreeMap::len))
     });
     ensure!(owned == 20, "{owned} of 20 records are in the snapshot");

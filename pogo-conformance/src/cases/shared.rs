@@ -1,4 +1,4 @@
-//! Records that outlive their writer, and their order (R2).
+//! Cases for shared records: durability and last-writer-wins ordering (R2).
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -14,7 +14,7 @@ use crate::{
     world::{World, new_boot, record_at},
 };
 
-/// Waits until everybody was told and everybody reads the same record.
+/// Waits until every member reads `record` at `key`.
 async fn agree(world: &World, members: &[&Member], key: &str, record: &Record) -> Outcome {
     for member in members {
         world
@@ -28,10 +28,10 @@ async fn agree(world: &World, members: &[&Member], key: &str, record: &Record) -
 
 pub(crate) async fn record_that_was_put_is_read_by_others(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
-    ensure!(two.read("spec/a").await?.is_none(), "what was never put is there");
+    ensure!(two.read("spec/a").await?.is_none(), "a key that was never written has a record");
     let record = world.record(&one, b"value");
     one.writes("spec/a", &record).await?;
-    // Acknowledged is readable at once, by everybody.
+    // An acknowledged write must be immediately readable by all members.
     for member in [&one, &two] {
         let read = member.read("spec/a").await?;
         ensure!(read.as_ref() == Some(&record), "{} reads {read:?}", member.me.name);
@@ -52,7 +52,7 @@ pub(crate) async fn newer_record_wins_in_any_order(world: &World) -> Outcome {
     );
     agree(world, &[&one, &two, &three], "spec/a", &newer).await?;
 
-    // At the same time, from both sides, again and again.
+    // Repeat with concurrent writers.
     for round in 0..10 {
         let key = format!("spec/{round}");
         let (first, second) = (world.record(&one, b"first"), world.record(&two, b"second"));
@@ -76,7 +76,7 @@ pub(crate) async fn writer_breaks_a_tie_of_time(world: &World) -> Outcome {
         agree(world, &[&one, &two, &three], key, &high).await?;
         three.sees_record(key, &high).await?;
     }
-    // A later stage of one write comes after an earlier one.
+    // For equal versions, the later stage wins.
     let live = world.record(&one, b"job");
     let mut done = live.clone();
     done.stamp.stage = Stage::Done;
@@ -103,7 +103,7 @@ pub(crate) async fn tombstone_beats_an_older_record(world: &World) -> Outcome {
             "an older record over a tombstone gets {outcome:?}"
         );
     }
-    // A tombstone of what nobody knows stays, too.
+    // A tombstone must be stored even for a key that never existed.
     let early = world.record(&one, b"early");
     let unknown = world.tombstone(&two);
     two.writes("spec/b", &unknown).await?;
@@ -155,7 +155,7 @@ pub(crate) async fn record_survives_a_restart_of_everything(world: &World) -> Ou
     found_again(world, &record, &tombstone).await
 }
 
-/// Two members write, and are gone.
+/// Writes a record and a tombstone, then stops all members.
 async fn write_two(world: &World) -> Outcome<(Record, Record)> {
     let [one, two] = world.members(["one", "two"]).await?;
     let record = world.record(&one, b"kept");
@@ -172,9 +172,9 @@ async fn write_two(world: &World) -> Outcome<(Record, Record)> {
 async fn found_again(world: &World, record: &Record, tombstone: &Record) -> Outcome {
     let three = world.join("three").await?;
     for (key, record) in [("spec/a", record), ("spec/b", tombstone)] {
-        let (told, read) =
-            (three.told(|model| model.shared.get(&Key::new(key)).cloned()), three.read(key).await?);
-        ensure!(told.as_ref() == Some(record), "{key:?} is in the snapshot as {told:?}");
+        let (received, read) =
+            (three.view(|model| model.shared.get(&Key::new(key)).cloned()), three.read(key).await?);
+        ensure!(received.as_ref() == Some(record), "{key:?} is in the snapshot as {received:?}");
         ensure!(read.as_ref() == Some(record), "{key:?} is read as {read:?}");
     }
     Ok(())
@@ -182,9 +182,9 @@ async fn found_again(world: &World, record: &Record, tombstone: &Record) -> Outc
 
 pub(crate) async fn compare_and_set_has_one_winner(world: &World) -> Outcome {
     let members = world.members(["one", "two", "three", "four"]).await?;
-    let mut stands: Option<Record> = None;
+    let mut stored: Option<Record> = None;
     for round in 0..5 {
-        let expect = stands.as_ref().map_or(Expect::Absent, |it| Expect::Exactly(it.stamp));
+        let expect = stored.as_ref().map_or(Expect::Absent, |it| Expect::Exactly(it.stamp));
         let racers: Vec<(&Member, Record)> = (0..12)
             .zip(members.iter().cycle())
             .map(|(nth, member)| (member, world.record(member, &[round, nth])))
@@ -205,14 +205,14 @@ pub(crate) async fn compare_and_set_has_one_winner(world: &World) -> Outcome {
                 || **outcome == PutOutcome::Stale { current: Some((*winner).clone()) }
         };
         let odd: Vec<_> = outcomes.iter().filter(|outcome| !is_refusal(outcome)).collect();
-        ensure!(odd.is_empty(), "losers of round {round} were told {odd:?}");
-        stands = Some((*winner).clone());
+        ensure!(odd.is_empty(), "losers of round {round} received {odd:?}");
+        stored = Some((*winner).clone());
     }
-    // What is not there is not exactly anything, and what is there is not absent.
+    // `Exactly` must fail on a missing key, and `Absent` on an existing one.
     let [one, two, ..] = &members;
     let stamp = world.record(one, b"never put").stamp;
     for (key, expect, current) in
-        [("spec/b", Expect::Exactly(stamp), None), ("spec/a", Expect::Absent, stands)]
+        [("spec/b", Expect::Exactly(stamp), None), ("spec/a", Expect::Absent, stored)]
     {
         let outcome = two.put_expecting(key, &world.record(two, b"new"), expect).await?;
         ensure!(outcome == PutOutcome::Stale { current }, "{expect:?} at {key:?}: {outcome:?}");
@@ -223,21 +223,21 @@ pub(crate) async fn compare_and_set_has_one_winner(world: &World) -> Outcome {
 pub(crate) async fn batch_has_one_outcome_for_each_record(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
     let older = world.record(&two, b"older");
-    let there = world.record(&one, b"there");
-    one.writes("spec/b", &there).await?;
-    two.sees_record("spec/b", &there).await?;
+    let existing = world.record(&one, b"there");
+    one.writes("spec/b", &existing).await?;
+    two.sees_record("spec/b", &existing).await?;
     let put = |key: &str, record: &Record| Put {
         key: Key::new(key),
         record: record.clone(),
         expect: Expect::Newer,
     };
     let (new, gone) = (world.record(&two, b"new"), world.tombstone(&two));
-    let stale = PutOutcome::Stale { current: Some(there.clone()) };
+    let stale = PutOutcome::Stale { current: Some(existing.clone()) };
     let batch = [
         (put("spec/a", &new), PutOutcome::Applied),
         (put("spec/b", &older), stale),
         (put("spec/c", &gone), PutOutcome::Applied),
-        (put("spec/b", &there), PutOutcome::Applied),
+        (put("spec/b", &existing), PutOutcome::Applied),
     ];
     let (puts, expected): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
     let outcomes = two.put_all(puts).await??;
@@ -281,23 +281,23 @@ pub(crate) async fn record_above_the_limit_is_too_large(world: &World) -> Outcom
     let refused = one.publish_all(updates.into()).await?;
     ensure!(is_too_large(&refused, max), "a publish of {} bytes gets {refused:?}", max + 1);
 
-    // Nothing was changed, and the session works on.
+    // A rejected batch must change nothing and leave the session usable.
     ensure!(two.read("spec/small").await?.is_none(), "a part of the refused batch was put");
     one.publish("after", Some(b"after")).await?;
     two.sees_owned(&one.me, "after", Some(b"after")).await?;
-    let small = two.told(|model| model.owned_value(&one.me, &Key::new("small")).cloned());
+    let small = two.view(|model| model.owned_value(&one.me, &Key::new("small")).cloned());
     ensure!(small.is_none(), "a part of the refused batch was published");
     Ok(())
 }
 
 fn is_too_large<T>(answer: &Result<T, MembershipError>, max: usize) -> bool {
-    matches!(answer, Err(MembershipError::TooLarge { len, max: told }) if *len > max && *told == max)
+    matches!(answer, Err(MembershipError::TooLarge { len, max: received }) if *len > max && *received == max)
 }
 
 pub(crate) async fn any_key_and_any_value_come_back_unchanged(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
     let every_byte: Vec<u8> = (0..=255).collect();
-    // Above the longest that the supervisor makes of an id.
+    // This is longer than any key that a supervisor creates.
     let long = "k".repeat(512);
     let keys =
         ["", " ", "a b", "../up", "/", "*", "ключ/\u{1f511}", "line\nend\r\0", "{tag}%2F:", &long];
@@ -315,7 +315,7 @@ pub(crate) async fn any_key_and_any_value_come_back_unchanged(world: &World) -> 
     // An empty value is not a tombstone.
     let three = world.join("three").await?;
     three.sees("all of them", |model| model.shared.len() == keys.len()).await?;
-    let gone = three.told(|model| model.shared.values().filter(|it| it.value.is_none()).count());
+    let gone = three.view(|model| model.shared.values().filter(|it| it.value.is_none()).count());
     ensure!(gone == 0, "{gone} empty values have become tombstones");
     Ok(())
 }
@@ -323,7 +323,7 @@ pub(crate) async fn any_key_and_any_value_come_back_unchanged(world: &World) -> 
 pub(crate) async fn repeating_a_request_changes_nothing(world: &World) -> Outcome {
     let [one, two] = world.members(["one", "two"]).await?;
     let record = world.record(&one, b"value");
-    // As after an answer that was lost. The reader's laws hold that no write is told twice.
+    // Retry as if the response was lost. The reader checks that no write is delivered twice.
     for _ in 0..3 {
         one.writes("spec/a", &record).await?;
         one.publish("report", Some(b"runs")).await?;
@@ -333,7 +333,7 @@ pub(crate) async fn repeating_a_request_changes_nothing(world: &World) -> Outcom
         let outcome = one.put_expecting("spec/a", &record, expect).await?;
         ensure!(
             outcome == PutOutcome::Applied,
-            "the record that stands already, expecting {expect:?}: {outcome:?}"
+            "rewriting the stored record, expecting {expect:?}: {outcome:?}"
         );
     }
     let last = world.record(&one, b"last");
@@ -344,11 +344,11 @@ pub(crate) async fn repeating_a_request_changes_nothing(world: &World) -> Outcom
     repeated_join_is_one_member(world, &two).await
 }
 
-/// The answer to a join was lost: the same process asks again, and is there once.
+/// Checks that retrying a join, as after a lost response, registers the member only once.
 async fn repeated_join_is_one_member(world: &World, two: &Member) -> Outcome {
     let boot = new_boot();
     let three = world.join_with(world.joining("three", boot)?).await?;
-    world.truth.set_fate(&three.me, crate::truth::Fate::Replaced);
+    world.truth.set_fate(&three.me, crate::ground_truth::Fate::Replaced);
     let again = world.join_with(world.joining("three", boot)?).await?;
     two.sees_up(&again).await?;
     two.sees("three members", |model| model.members.len() == 3).await

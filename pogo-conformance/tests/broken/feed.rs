@@ -1,4 +1,4 @@
-//! A feed with a flaw.
+//! Injects bugs into a session's event stream.
 
 use std::{
     pin::Pin,
@@ -21,7 +21,7 @@ use super::Flaw;
 
 type Events = Pin<Box<dyn Stream<Item = Event> + Send>>;
 
-/// Changes what the feed of `me` says.
+/// Wraps the events of `me` so that they exhibit `flaw`.
 pub(super) fn with(
     flaw: Option<Flaw>,
     me: MemberId,
@@ -39,7 +39,7 @@ pub(super) fn with(
         })
         .flatten();
     match flaw {
-        Some(Flaw::TellsDeathsLate) => told.then(late).boxed(),
+        Some(Flaw::ReportsFailuresLate) => told.then(late).boxed(),
         Some(Flaw::HidesEvictions) => told.chain(stream::pending()).boxed(),
         _ => told.boxed(),
     }
@@ -93,8 +93,8 @@ impl Spoiler {
             (Flaw::CallsALeaveAFailure, Event::MemberDown(_, reason)) => {
                 *reason = DownReason::Failed;
             }
-            (Flaw::TellsEachEndTwice, Event::MemberDown(..))
-            | (Flaw::TellsWritesTwice, Event::Shared(_)) => return vec![event.clone(), event],
+            (Flaw::DuplicatesMemberDown, Event::MemberDown(..))
+            | (Flaw::DuplicatesWrites, Event::Shared(_)) => return vec![event.clone(), event],
             (
                 Flaw::RepeatsIncarnations,
                 Event::MemberUp(MemberInfo { id, .. })
@@ -131,11 +131,11 @@ impl Spoiler {
                     |info: &MemberInfo| Event::MemberDown(info.id.clone(), DownReason::Failed);
                 return self.others.iter().map(down).chain([event]).collect();
             }
-            (Flaw::TellsOwnRecords, Event::Owned(..)) => {
+            (Flaw::EchoesOwnRecords, Event::Owned(..)) => {
                 let update = OwnedUpdate { key: Key::new("r"), value: None };
                 return vec![event, Event::Owned(self.me.clone(), vec![update])];
             }
-            (Flaw::GoesOnAfterItsEnd, Event::Evicted) => return vec![event, Event::Synced],
+            (Flaw::EmitsAfterEviction, Event::Evicted) => return vec![event, Event::Synced],
             _ => {}
         }
         vec![event]

@@ -1,5 +1,5 @@
-//! The suite can fail: a sound backend with one flaw is caught by the case that is about it, and
-//! for the right reason.
+//! Checks that the suite detects bugs: each injected bug must fail the expected case with the
+//! expected message.
 
 mod feed;
 mod session;
@@ -18,15 +18,15 @@ use pogo_core::{
 use self::session::Flawed;
 use crate::memory::Memory;
 
-/// What is wrong with it.
+/// A bug to inject into a correct backend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Flaw {
     HidesItself,
     LosesMetadata,
     NeverDrains,
     CallsALeaveAFailure,
-    TellsEachEndTwice,
-    TellsDeathsLate,
+    DuplicatesMemberDown,
+    ReportsFailuresLate,
     KillsTheLiving,
     RepeatsIncarnations,
     SharesNames,
@@ -40,7 +40,7 @@ enum Flaw {
     LosesOutcomes,
     HasNoLimit,
     MangleValues,
-    TellsWritesTwice,
+    DuplicatesWrites,
     LosesEvents,
     NeverRemoves,
     TakesWritesOfTheEvicted,
@@ -61,26 +61,26 @@ enum Flaw {
     HidesRollbacks,
     KillsAllAfterAnOutage,
     HidesOutages,
-    TellsOwnRecords,
-    GoesOnAfterItsEnd,
+    EchoesOwnRecords,
+    EmitsAfterEviction,
     Panics,
 }
 
-/// The case that catches each flaw, and a part of what it says.
+/// Each bug, the case that must detect it, and a fragment of the expected failure message.
 const CAUGHT: &[(Flaw, &str, &str)] = &[
     (Flaw::HidesItself, "joined_member_sees_itself", "does not see itself"),
     (Flaw::LosesMetadata, "metadata_reaches_the_others_unchanged", "two's metadata"),
     (Flaw::NeverDrains, "status_goes_from_joining_to_active_to_draining", "Draining"),
     (Flaw::CallsALeaveAFailure, "leave_is_told_as_left_and_once", "Failed, and is Left"),
-    (Flaw::TellsEachEndTwice, "leave_is_told_as_left_and_once", "down twice"),
-    (Flaw::TellsDeathsLate, "crash_is_told_as_failed_within_the_promised_time", "the death of"),
-    (Flaw::TellsDeathsLate, "dropped_session_is_a_crash", "the death of"),
+    (Flaw::DuplicatesMemberDown, "leave_is_told_as_left_and_once", "down twice"),
+    (Flaw::ReportsFailuresLate, "crash_is_told_as_failed_within_the_promised_time", "the death of"),
+    (Flaw::ReportsFailuresLate, "dropped_session_is_a_crash", "the death of"),
     (Flaw::KillsTheLiving, "live_member_is_never_reported_failed", "Failed, and is Unharmed"),
     (Flaw::RepeatsIncarnations, "rejoin_has_a_higher_incarnation", "is up again"),
     (Flaw::SharesNames, "name_of_a_live_member_is_taken", "a second \"two\" gets"),
     (Flaw::HidesEvictions, "member_that_was_given_up_learns_of_it", "never"),
     (Flaw::HidesEvictions, "restart_under_the_same_name_replaces_the_former", "its end"),
-    (Flaw::MixesScopes, "clusters_and_scopes_on_one_server_stay_apart", "stranger"),
+    (Flaw::MixesScopes, "clusters_and_scopes_on_one_server_stay_apart", "foreign"),
     (Flaw::IgnoresLeaves, "leave_is_told_as_left_and_once", "does not see three Left"),
     (Flaw::LosesTheDeadsRecords, "record_survives_its_writer", "reads \"spec/a\""),
     (Flaw::LosesTheDeadsRecords, "record_survives_all_members", "is read as None"),
@@ -91,15 +91,15 @@ const CAUGHT: &[(Flaw, &str, &str)] = &[
     (Flaw::HasNoLimit, "record_above_the_limit_is_too_large", "gets Ok"),
     (Flaw::MangleValues, "any_key_and_any_value_come_back_unchanged", "is read as"),
     (Flaw::MangleValues, "record_that_was_put_is_read_by_others", "reads"),
-    (Flaw::TellsWritesTwice, "repeating_a_request_changes_nothing", "told twice"),
-    (Flaw::TellsWritesTwice, "nothing_is_lost_or_told_twice_under_load", "told twice"),
+    (Flaw::DuplicatesWrites, "repeating_a_request_changes_nothing", "delivered twice"),
+    (Flaw::DuplicatesWrites, "nothing_is_lost_or_told_twice_under_load", "delivered twice"),
     (Flaw::LosesEvents, "nothing_is_lost_or_told_twice_under_load", "does not see the last"),
     (Flaw::LosesEvents, "ten_thousand_records_are_seen_by_all", "10000 records"),
     (Flaw::NeverRemoves, "change_sets_and_removes_and_leaves_the_rest", "\"b\" with None"),
     (
         Flaw::TakesWritesOfTheEvicted,
         "write_of_an_old_incarnation_never_appears",
-        "is over publishes",
+        "ended session can still publish",
     ),
     (Flaw::SnapshotsNoReports, "late_joiner_gets_all_in_its_first_snapshot", "as None"),
     (Flaw::SnapshotsHistory, "many_small_publications_take_bounded_room", "entries"),
@@ -128,17 +128,21 @@ const CAUGHT: &[(Flaw, &str, &str)] = &[
     ),
     (Flaw::StartsWithoutReset, "feed_starts_with_a_whole_snapshot", "the feed starts with"),
     (Flaw::LeavesOutOfSnapshots, "gap_makes_a_new_snapshot_and_no_false_leave", "leaves out"),
-    (Flaw::HidesRollbacks, "wiped_store_is_filled_again_from_memory", "is not told"),
+    (Flaw::HidesRollbacks, "wiped_store_is_filled_again_from_memory", "is not notified"),
     (Flaw::HidesRollbacks, "older_backup_is_noticed_and_made_good", "has lost data"),
     (Flaw::KillsAllAfterAnOutage, "outage_of_the_store_degrades_and_kills_nobody", "Unharmed"),
     (Flaw::KillsAllAfterAnOutage, "short_cut_kills_nobody", "Unharmed"),
-    (Flaw::HidesOutages, "outage_of_the_store_degrades_and_kills_nobody", "is away"),
-    (Flaw::TellsOwnRecords, "direct_read_equals_the_feed", "its own records"),
-    (Flaw::GoesOnAfterItsEnd, "restart_under_the_same_name_replaces_the_former", "follows Evicted"),
+    (Flaw::HidesOutages, "outage_of_the_store_degrades_and_kills_nobody", "is unavailable"),
+    (Flaw::EchoesOwnRecords, "direct_read_equals_the_feed", "its own records"),
+    (
+        Flaw::EmitsAfterEviction,
+        "restart_under_the_same_name_replaces_the_former",
+        "follows Evicted",
+    ),
     (Flaw::Panics, "two_members_see_each_other", "a panic: on purpose"),
 ];
 
-/// `memory://` with a flaw.
+/// A harness for the in-memory backend with an optional injected bug.
 #[derive(Debug)]
 struct Broken(Option<Flaw>);
 
@@ -232,12 +236,12 @@ fn wrapper_without_a_flaw_passes_the_cases_that_catch_flaws() {
     assert_eq!(report.rows().count(), names.len());
 }
 
-/// Leases are promised; nothing that this harness does can show what they are worth.
+/// A harness that cannot inject faults, and so cannot test the backend's lease guarantees.
 #[derive(Debug)]
-struct Meansless;
+struct NoFaults;
 
 #[async_trait]
-impl Harness for Meansless {
+impl Harness for NoFaults {
     async fn cluster(
         &self,
         cluster: &ClusterName,
@@ -252,8 +256,8 @@ impl Harness for Meansless {
 }
 
 #[test]
-fn promise_that_the_harness_cannot_show_fails_and_is_not_skipped() {
-    let report = run(&Meansless, |case| (36..=48).contains(&case.number));
+fn untestable_guarantee_fails_instead_of_being_skipped() {
+    let report = run(&NoFaults, |case| (36..=48).contains(&case.number));
     let unshown = [
         "claim_is_not_freed_before_the_deadline_of_its_holder",
         "holder_that_is_cut_off_passes_its_deadline_first",

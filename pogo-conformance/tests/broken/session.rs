@@ -1,4 +1,4 @@
-//! A session with a flaw in what it does for those who ask.
+//! Injects bugs into a session's request handling.
 
 use std::sync::{
     Arc,
@@ -19,7 +19,7 @@ use pogo_core::{
 
 use super::{Flaw, feed};
 
-/// A backend with a flaw.
+/// A wrapper that injects a bug into a correct backend.
 #[derive(Debug)]
 pub(super) struct Flawed {
     pub(super) sound: Arc<dyn Membership>,
@@ -88,7 +88,7 @@ impl Membership for Flawed {
     }
 }
 
-/// All parts of a session.
+/// Implements a session's presence, records and claims, with the injected bug.
 #[derive(Debug)]
 struct Part {
     flaw: Option<Flaw>,
@@ -97,7 +97,7 @@ struct Part {
     records: Arc<dyn SharedRecords>,
     claims: Option<Arc<dyn Claims>>,
     clock: Arc<dyn Clock>,
-    /// How many deaths its feed told of.
+    /// The number of member failures that the session has seen.
     death: Arc<AtomicU64>,
     ttl: std::time::Duration,
 }
@@ -122,7 +122,7 @@ impl Presence for Part {
             batch.retain(|update| update.value.is_some());
         }
         if self.has(Flaw::PublishesBackwards) {
-            // An old value once more, before the new one.
+            // Publish an older value again before the new one.
             let old = |update: &OwnedUpdate| {
                 let last = update.value.as_ref()?.last()?.checked_sub(3)?;
                 let mut value = update.value.as_ref()?.to_vec();
@@ -187,7 +187,7 @@ impl SharedRecords for Part {
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
         let mut got = self.records.get(keys).await?;
-        // Nobody is there to say so to somebody who comes after the death of all.
+        // Member "three" joins after all others have died, so it never sees a failure event.
         let alone = self.me.name.as_str() == "three";
         if self.has(Flaw::LosesTheDeadsRecords) && (alone || self.death.load(Ordering::Relaxed) > 0)
         {

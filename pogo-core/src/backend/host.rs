@@ -1,18 +1,18 @@
-//! Addresses as people write them: `host`, `host:port`, `[::1]:port`.
+//! Parsing of `host`, `host:port` and `[::1]:port` addresses.
 
 use std::{fmt, net::Ipv6Addr, str::FromStr};
 
-/// A host by name or address, and perhaps a port; `PORT` is the one where none is given.
+/// A host name or IP address with an optional port. `PORT` is the default port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HostPort<const PORT: u16> {
-    /// Its name or its address, an IPv6 one without brackets.
+    /// The host name or IP address. IPv6 addresses have no brackets.
     pub host: String,
-    /// The port, where one is given.
+    /// The port, if one was specified.
     pub port: Option<u16>,
 }
 
 impl<const PORT: u16> HostPort<PORT> {
-    /// The port, or `PORT`.
+    /// Returns the specified port or the default, `PORT`.
     pub const fn port(&self) -> u16 {
         match self.port {
             Some(port) => port,
@@ -21,7 +21,7 @@ impl<const PORT: u16> HostPort<PORT> {
     }
 }
 
-/// A text that is no host with or without a port.
+/// The string is not a valid host with an optional port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("is not `HOST`, `HOST:PORT` or `[IPV6]:PORT`")]
 pub struct NoHostPort;
@@ -50,7 +50,7 @@ impl<const PORT: u16> FromStr for HostPort<PORT> {
         if host.is_empty() || host.len() > 255 || !host.chars().all(is_host) {
             return Err(NoHostPort);
         }
-        // `parse` would take a sign.
+        // Check the digits first, because `parse` accepts a leading `+`.
         let number = |port: &str| {
             let digits = port.bytes().all(|byte| byte.is_ascii_digit());
             if digits { port.parse().ok() } else { None }
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_host_is_refused() {
+    fn invalid_addresses_are_rejected() {
         for text in [
             "",
             ":1",

@@ -1,4 +1,4 @@
-//! The key that the processes of a cluster share: 32 bytes, in a file that only they can read.
+//! The cluster's 32-byte pre-shared key.
 
 use std::{
     fmt, io,
@@ -7,50 +7,61 @@ use std::{
 
 use super::{BackendUrl, random};
 
-/// The secret of a cluster. Who has it takes part, and nobody else can read or forge what peers
-/// say. `Debug` does not show it.
+/// A cluster's pre-shared key. Any process with the key can join. Without it, peer traffic can be
+/// neither read nor forged. `Debug` redacts it.
+///
+/// # Examples
+/// ```
+/// use pogo_core::backend::key::Key;
+///
+/// let key = Key::generate()?;
+/// assert_eq!(Key::from_text(&key.to_text())?, key);
+/// # Ok::<(), pogo_core::backend::key::KeyError>(())
+/// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key([u8; Self::BYTES]);
 
-/// A key that cannot be had. The message shows none of it.
+/// A key could not be read or generated. Messages never include key material.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyError {
-    /// The text is no key.
-    #[error("no key: expected {} hex digits, or 32 bytes in base64, and found {found}", Key::BYTES * 2)]
+    /// The string is not a valid key.
+    #[error("no valid key: expected {} hex digits or 32 bytes in base64, found {found}", Key::BYTES * 2)]
     Malformed {
-        /// What the text is instead.
+        /// A description of the input, without its content.
         found: String,
     },
     /// The file cannot be read.
     #[error("cannot read the key file {}: {source}", path.display())]
     Unreadable {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The file holds no key.
-    #[error("the key file {} holds {source}", path.display())]
+    /// The file does not contain a valid key.
+    #[error("the key file {} contains {source}", path.display())]
     NoKey {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
-        /// What it holds.
+        /// The parse error.
         source: Box<Self>,
     },
-    /// A key stands where the name of its file belongs.
-    #[error("a key stands in the place of a file's name: put it into a file, and name that")]
+    /// The key itself was given instead of the path of a key file.
+    #[error(
+        "expected the path of a key file, not the key itself: put it into a file and pass its path"
+    )]
     InPlace,
-    /// The operating system gave no random bytes.
-    #[error("the operating system gives no random bytes: {0}")]
+    /// The operating system's random number generator failed.
+    #[error("cannot get random bytes from the operating system: {0}")]
     NoRandomness(String),
 }
 
 impl Key {
-    /// The length of a key.
+    /// The length of a key in bytes.
     pub const BYTES: usize = 32;
 
-    /// What a key file may have at most, white space included.
+    /// Maximum size of a key file in bytes, including white space.
     const FILE_BYTES: u64 = 1024;
 
     /// Makes a key from its bytes.
@@ -58,26 +69,26 @@ impl Key {
         Self(bytes)
     }
 
-    /// A new key from the operating system's randomness.
+    /// Generates a random key.
     ///
     /// # Errors
-    /// [`KeyError::NoRandomness`].
+    /// Returns [`KeyError::NoRandomness`] if the system's random number generator fails.
     pub fn generate() -> Result<Self, KeyError> {
         random().map(Self).map_err(|error| KeyError::NoRandomness(error.to_string()))
     }
 
-    /// Reads a key from text: 64 hex digits, or base64, in one line or several; white space and
-    /// quotes around it do not count.
+    /// Parses a key from 64 hex digits or base64. White space, line breaks and surrounding quotes
+    /// are ignored.
     ///
     /// # Errors
-    /// [`KeyError::Malformed`].
+    /// Returns [`KeyError::Malformed`] for any other input.
     pub fn from_text(text: &str) -> Result<Self, KeyError> {
-        // Tools that print bytes as hex digits break their lines.
+        // Hex dump tools wrap their output.
         let text: String = BackendUrl::plain(text).split_whitespace().collect();
         hex(&text).or_else(|| base64(&text)).map(Self).ok_or_else(|| KeyError::Malformed {
             found: match text.len() {
                 0 => "nothing".to_owned(),
-                len => format!("a text of {len} bytes that is neither"),
+                len => format!("{len} bytes of other text"),
             },
         })
     }
@@ -85,7 +96,8 @@ impl Key {
     /// Reads a key from a file.
     ///
     /// # Errors
-    /// [`KeyError`]; it names the file and shows nothing of its content.
+    /// Returns [`KeyError`] if the file is unreadable or invalid. The error never includes its
+    /// content.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
         if path.to_str().is_some_and(|text| Self::from_text(text).is_ok()) && !path.exists() {
             return Err(KeyError::InPlace);
@@ -94,22 +106,22 @@ impl Key {
         let no_key = |source| KeyError::NoKey { path: path.to_owned(), source: Box::new(source) };
         let text = match BackendUrl::read_text(path, Self::FILE_BYTES) {
             Ok(text) => text,
-            // Bytes as they are, most likely.
+            // The file probably contains raw bytes.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(no_key(KeyError::Malformed { found: "what is no text".to_owned() }));
+                return Err(no_key(KeyError::Malformed { found: "binary data".to_owned() }));
             }
             Err(error) => return Err(unreadable(error)),
         };
         Self::from_text(&text).map_err(no_key)
     }
 
-    /// The key as text, for its file: 64 hex digits.
+    /// Encodes the key as 64 hex digits, the format of a key file.
     pub fn to_text(&self) -> String {
         let digit = |value: u8| char::from_digit(u32::from(value), 16).unwrap_or_default();
         self.0.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
     }
 
-    /// The secret itself, for those who make seals of it.
+    /// Returns the raw secret, for deriving encryption keys.
     pub const fn bytes(&self) -> &[u8; Self::BYTES] {
         &self.0
     }
@@ -134,7 +146,7 @@ fn hex(text: &str) -> Option<[u8; Key::BYTES]> {
     bytes?.try_into().ok()
 }
 
-/// The standard alphabet, with or without the padding.
+/// Decodes standard base64, with or without padding.
 fn base64(text: &str) -> Option<[u8; Key::BYTES]> {
     let text = match text.strip_suffix('=') {
         Some(text) if text.len() == 43 => text,
@@ -158,7 +170,7 @@ fn base64(text: &str) -> Option<[u8; Key::BYTES]> {
             bytes.push(u8::try_from((bits >> held) & 0xff).ok()?);
         }
     }
-    // Bits that stand for nothing must be zero, so that each key has one text.
+    // Unused trailing bits must be zero, so that the encoding is canonical.
     let left_over = bits & ((1 << held) - 1);
     if left_over == 0 { bytes.try_into().ok() } else { None }
 }
@@ -188,14 +200,14 @@ mod tests {
     }
 
     #[test]
-    fn generated_keys_differ_and_survive_their_text() {
+    fn generated_keys_differ_and_round_trip() {
         let (one, other) = (Key::generate().unwrap(), Key::generate().unwrap());
         assert!(one != other);
         assert_eq!(Key::from_text(&one.to_text()).unwrap(), one);
     }
 
     #[test]
-    fn what_is_no_key_is_refused_without_showing_it() {
+    fn invalid_key_is_rejected_without_being_printed() {
         let long = format!("{HEX}00");
         let dirty = BASE64.replace("h8=", "h9=");
         for text in
@@ -223,8 +235,8 @@ mod tests {
             assert!(error.contains(&file.path().display().to_string()), "{error}");
             error
         };
-        assert!(refusal(b"no key").contains("holds no key: expected 64 hex digits"));
-        assert!(refusal(&[0xb7; 32]).contains("found what is no text"));
+        assert!(refusal(b"no key").contains("contains no valid key: expected 64 hex digits"));
+        assert!(refusal(&[0xb7; 32]).contains("found binary data"));
         assert!(refusal(&[b'a'; 2000]).contains("2000 bytes, and at most 1024"));
     }
 

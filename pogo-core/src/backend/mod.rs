@@ -1,14 +1,14 @@
-//! Backends by URL.
+//! Opening membership backends by URL.
 //!
-//! The core knows no backend but `memory://`, so what a URL means is a type parameter of the
-//! handle: whoever puts a supervisor together implements [`Backends`] once, and its users change
-//! the URL and nothing else.
+//! The core includes only `memory://`. Other crates add URL schemes by implementing [`Backends`],
+//! which is a type parameter of the supervisor. Applications then switch backends by changing only
+//! the URL.
 
-mod given;
 mod host;
 pub mod key;
 mod secrets;
 mod url;
+mod user_input;
 
 use std::{io, sync::Arc};
 
@@ -23,29 +23,29 @@ use crate::{
     memory::MemoryBackend,
 };
 
-/// The backends that can be named by URL.
+/// A set of backends that can be opened by URL.
 pub trait Backends: 'static {
-    /// Makes the backend that `url` names.
+    /// Creates the backend described by `url`.
     ///
     /// # Errors
-    /// [`BackendError`]; nothing was opened.
+    /// Returns [`BackendError`] if the URL is invalid or its scheme is not supported.
     fn open(url: &str) -> Result<Backend, BackendError>;
 }
 
-/// A backend, and what its URL says of the member.
+/// A backend and the member settings from its URL.
 #[derive(Debug, Clone)]
 pub struct Backend {
     /// The backend.
     pub membership: Arc<dyn Membership>,
-    /// The cluster, where the URL names one.
+    /// The cluster name, if the URL has one.
     pub cluster: Option<ClusterName>,
-    /// The member's name, where the URL gives one.
+    /// The member name, if the URL has one.
     pub name: Option<MemberName>,
-    /// What to do where a live member has the name.
+    /// How to handle a member name that is already in use.
     pub naming: Naming,
 }
 
-/// What happens at a join where a live member has the name.
+/// How a join handles a name that a live member already uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Naming {
@@ -55,74 +55,74 @@ pub enum Naming {
     Suffixed,
 }
 
-/// A URL that names no backend. Nothing was opened.
+/// A backend URL is invalid or unsupported. Nothing was opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackendError {
     /// The scheme is unknown.
-    #[error("unknown backend {scheme:?}; known are: {known}")]
+    #[error("unknown backend {scheme:?}; expected one of: {known}")]
     UnknownScheme {
-        /// The scheme.
+        /// The URL scheme.
         scheme: String,
-        /// The schemes that are known.
+        /// The supported schemes.
         known: String,
     },
-    /// The scheme is known, and its backend is not part of this build.
+    /// The backend for this scheme was not enabled at build time.
     #[error("{scheme} is not part of this build: build with the feature `{feature}`")]
     NotBuiltIn {
-        /// The scheme.
+        /// The URL scheme.
         scheme: String,
-        /// The feature of `pogo` that adds it.
+        /// The cargo feature of `pogo` that enables the backend.
         feature: &'static str,
     },
-    /// A part of the URL is not acceptable; the message shows no secret.
+    /// A setting in the URL is invalid. The message contains no secrets.
     #[error("{scheme}: {reason}")]
     Setting {
-        /// The scheme.
+        /// The URL scheme.
         scheme: String,
-        /// What is wrong with which, and what to do.
+        /// The invalid setting and how to correct it.
         reason: String,
     },
     /// A parameter is unknown.
-    #[error("{scheme} has no parameter {parameter:?}; known are: {known}")]
+    #[error("{scheme} has no parameter {parameter:?}; expected one of: {known}")]
     UnknownParameter {
-        /// The scheme.
+        /// The URL scheme.
         scheme: String,
-        /// The parameter.
+        /// The name of the unknown parameter.
         parameter: String,
-        /// The parameters that are known.
+        /// The supported parameters.
         known: String,
     },
-    /// It is no URL; the message shows none of it, for it may hold secrets.
+    /// The URL cannot be parsed. The message omits the URL because it may contain secrets.
     #[error("not a backend URL: {reason}")]
     Malformed {
-        /// What is wrong.
+        /// A description of the syntax error.
         reason: String,
     },
-    /// A name in it is not acceptable.
+    /// A cluster or member name in the URL is invalid.
     #[error(transparent)]
     Id(#[from] IdError),
 }
 
 impl BackendError {
-    /// What is wrong with a part of a URL with this scheme; `reason` shows no secret.
+    /// Creates a [`BackendError::Setting`]. `reason` must not contain secrets.
     pub fn setting(scheme: &str, reason: &(impl ToString + ?Sized)) -> Self {
         Self::Setting { scheme: scheme.to_owned(), reason: reason.to_string() }
     }
 }
 
-/// Random bytes of the operating system.
+/// Returns random bytes from the operating system.
 ///
 /// # Errors
-/// Where it gives none.
+/// Fails if the system's random number generator is unavailable.
 pub fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
     Ok(bytes)
 }
 
-/// `memory://CLUSTER?name=NAME`: all members in this process. The cluster defaults to `pogo`, and a
-/// name that is taken gets a suffix.
+/// Supports only `memory://CLUSTER?name=NAME`, which connects members within one process. The
+/// cluster defaults to `pogo`. A member name that is already in use gets a suffix.
 #[derive(Debug)]
 pub struct MemoryOnly;
 
@@ -134,7 +134,7 @@ impl Backends for MemoryOnly {
             return Err(BackendError::UnknownScheme { scheme, known });
         }
         let (name, _) = url.member()?;
-        // As people end a URL; nobody but members of this process is in the cluster.
+        // Accept a trailing slash.
         let cluster = percent_decode(url.rest().trim_end_matches('/'))?;
         url.finish()?;
         let cluster = ClusterName::new(if cluster.is_empty() { "pogo" } else { &cluster })?;

@@ -1,15 +1,15 @@
-//! What a URL says of who logs in and how the connection is encrypted; secrets stand in files or in
-//! variables, never in the URL.
+//! Login and TLS parameters of a backend URL. Secrets are read from files or environment variables,
+//! never from the URL.
 
 use std::{env, fs, io, path::Path};
 
 use super::{BackendError, BackendUrl};
 
-/// What a file that a URL names may have at most, a bundle of all well-known CAs among them.
+/// Maximum size of a password or certificate file. It is large enough for a full CA bundle.
 const FILE_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Who logs in: `user=NAME`, and `password_file=FILE` or a variable. `Debug` shows no secret, as there is
-/// none yet.
+/// The login parameters of a URL: `user=NAME` and `password_file=FILE`. The password itself is not
+/// stored here, so `Debug` cannot reveal it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
     user: Option<String>,
@@ -17,12 +17,13 @@ pub struct Login {
 }
 
 impl Login {
-    /// Takes the parameters of a URL.
+    /// Extracts the login parameters from `url`.
     pub fn take(url: &mut BackendUrl) -> Self {
         Self { user: url.take("user"), file: url.take("password_file") }
     }
 
-    /// The same, as `user` where only a password is given, in the file or in `variable`.
+    /// Uses `user` as the default user name if a password is given, either in a file or in the
+    /// environment variable `variable`.
     #[must_use]
     pub fn or_as(mut self, user: &str, variable: &str) -> Self {
         let has_password = self.file.is_some() || env::var(variable).is_ok_and(|it| !it.is_empty());
@@ -32,10 +33,11 @@ impl Login {
         self
     }
 
-    /// User and password, where somebody logs in; without a file the password is in `variable`.
+    /// Returns the user name and password, or `None` if no user is set. Without a password file,
+    /// reads the environment variable `variable`.
     ///
     /// # Errors
-    /// [`BackendError::Setting`].
+    /// Returns [`BackendError::Setting`] if the login is incomplete or the file is unreadable.
     pub fn read(
         self,
         scheme: &str,
@@ -52,14 +54,14 @@ impl Login {
             None => env::var(variable).ok().filter(|password| !password.is_empty()),
         };
         let password = password.ok_or_else(|| {
-            let why = "a password is missing: name a file in `password_file`, or set";
+            let why = "a password is missing: set `password_file` or the environment variable";
             BackendError::setting(scheme, &format!("{why} {variable}"))
         })?;
         Ok(Some((user, password.trim_end_matches(['\r', '\n']).to_owned())))
     }
 }
 
-/// The files of an encrypted connection: `ca=FILE`, `cert=FILE`, `key=FILE`, and `domain=NAME`.
+/// The TLS parameters of a URL: `ca=FILE`, `cert=FILE`, `key=FILE` and `domain=NAME`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
     ca: Option<String>,
@@ -68,38 +70,38 @@ pub struct TlsFiles {
     domain: Option<String>,
 }
 
-/// How to encrypt. `Debug` shows no key.
+/// TLS client settings. `Debug` redacts the private key.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Tls {
-    /// Who signed the servers' certificates, in PEM.
+    /// The CA certificates used to verify servers, in PEM format.
     pub ca: Option<Vec<u8>>,
     /// The member's certificate and key, in PEM.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
-    /// The name in the servers' certificates, where that is not the host.
+    /// The expected name in server certificates, if it differs from the host name.
     pub domain: Option<String>,
 }
 
 impl Tls {
-    /// Checks the servers' certificates.
+    /// Creates settings that verify the server, with no custom CA or client certificate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The CA of the server's certificate, in PEM.
+    /// Sets the CA certificates used to verify servers, in PEM format.
     #[must_use]
     pub fn ca_pem(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.ca = Some(pem.into());
         self
     }
 
-    /// What this member shows a server that asks for a certificate (mutual TLS), in PEM.
+    /// Sets the client certificate and private key for mutual TLS, in PEM format.
     #[must_use]
     pub fn identity_pem(mut self, cert: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         self.identity = Some((cert.into(), key.into()));
         self
     }
 
-    /// The name that the server's certificate must have, where that is not the endpoint's host.
+    /// Sets the expected name in server certificates. Defaults to the endpoint's host name.
     #[must_use]
     pub fn domain(mut self, name: impl Into<String>) -> Self {
         self.domain = Some(name.into());
@@ -118,7 +120,7 @@ impl std::fmt::Debug for Tls {
 }
 
 impl TlsFiles {
-    /// Takes the parameters of a URL.
+    /// Extracts the TLS parameters from `url`.
     pub fn take(url: &mut BackendUrl) -> Self {
         Self {
             ca: url.take("ca"),
@@ -128,22 +130,22 @@ impl TlsFiles {
         }
     }
 
-    /// Reads the files.
+    /// Loads the certificate and key files. `ca` is required.
     ///
     /// # Errors
-    /// [`BackendError::Setting`].
+    /// Returns [`BackendError::Setting`] if a parameter is missing or a file is unreadable.
     pub fn read(self, scheme: &str) -> Result<Tls, BackendError> {
         if self.ca.is_none() {
-            let missing = "`ca` is missing: name the file of the servers' CA";
+            let missing = "`ca` is missing: set it to the path of the CA certificate";
             return Err(BackendError::setting(scheme, missing));
         }
         self.read_or_trust(scheme)
     }
 
-    /// Reads the files; without a CA those that this machine trusts are meant.
+    /// Loads the certificate and key files. Without `ca`, the system's trust store applies.
     ///
     /// # Errors
-    /// [`BackendError::Setting`].
+    /// Returns [`BackendError::Setting`] if a parameter is missing or a file is unreadable.
     pub fn read_or_trust(self, scheme: &str) -> Result<Tls, BackendError> {
         let ca = self.ca.map(|ca| read(scheme, "ca", &ca)).transpose()?;
         let identity = match (self.cert, self.key) {
@@ -152,30 +154,30 @@ impl TlsFiles {
             }
             (None, None) => None,
             _ => {
-                let why = "`cert` and `key` belong together: give both or neither";
+                let why = "`cert` and `key` must be used together: set both or neither";
                 return Err(BackendError::setting(scheme, why));
             }
         };
         Ok(Tls { ca, identity, domain: self.domain })
     }
 
-    /// Checks that there is none, for a connection that is not encrypted; `encrypted` is the scheme of one
-    /// that is.
+    /// Rejects TLS parameters on a plaintext URL.
     ///
     /// # Errors
-    /// [`BackendError::Setting`].
+    /// Returns [`BackendError::Setting`] if any is set. The message suggests the scheme
+    /// `encrypted`.
     pub fn refuse(self, scheme: &str, encrypted: &str) -> Result<(), BackendError> {
         if self.ca.or(self.cert).or(self.key).or(self.domain).is_none() {
             return Ok(());
         }
-        let why = format!("certificates need `{encrypted}://` in the place of `{scheme}://`");
+        let why = format!("certificates need `{encrypted}://` instead of `{scheme}://`");
         Err(BackendError::setting(scheme, &why))
     }
 }
 
 fn read(scheme: &str, parameter: &str, file: &str) -> Result<Vec<u8>, BackendError> {
     let text = match BackendUrl::read_text(Path::new(file), FILE_BYTES) {
-        // Between certificates there may stand anything.
+        // A PEM file may have arbitrary bytes between certificates.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => fs::read(file),
         text => text.map(String::into_bytes),
     };

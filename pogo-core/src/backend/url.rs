@@ -1,15 +1,26 @@
-//! Backend URLs: `SCHEME://REST?PARAMETER=VALUE&...`.
+//! Parsing of backend URLs: `SCHEME://REST?PARAMETER=VALUE&...`.
 //!
-//! Stricter than the web's URLs where a typing error would go unnoticed (every parameter once, none
-//! unknown) and wider where backends need it: the rest may be a list of hosts or a multiaddress.
-//! People type them and copy them into files: what surrounds a URL or a value in it is no part of it.
+//! Unknown and duplicate parameters are rejected, to catch typos. Unlike in a web URL, `REST` may
+//! be a list of hosts or a multiaddress. White space and quotes around the URL or a value are
+//! ignored.
 
 use std::{collections::BTreeMap, fmt, io, path::Path, time::Duration};
 
-use super::{BackendError, Naming, given};
+use super::{BackendError, Naming, user_input};
 use crate::id::MemberName;
 
-/// A parsed backend URL. `Debug` shows neither the rest nor values, which may hold secrets.
+/// A parsed backend URL. `Debug` omits the address and parameter values, which may contain secrets.
+///
+/// # Examples
+/// ```
+/// use pogo_core::backend::BackendUrl;
+///
+/// let mut url = BackendUrl::parse("etcd://a,b/prod?ttl=5s")?;
+/// assert_eq!((url.scheme(), url.rest()), ("etcd", "a,b/prod"));
+/// assert_eq!(url.seconds("ttl")?.map(|ttl| ttl.as_secs()), Some(5));
+/// url.finish()?; // Fails if the URL has other parameters.
+/// # Ok::<(), pogo_core::backend::BackendError>(())
+/// ```
 #[derive(Clone, PartialEq, Eq)]
 pub struct BackendUrl {
     scheme: String,
@@ -19,20 +30,22 @@ pub struct BackendUrl {
 }
 
 impl BackendUrl {
-    /// Parses `url`; names and values of parameters are percent-decoded, the rest is not.
+    /// Parses `url`. Only parameter names and values are percent-decoded.
     ///
-    /// Blanks and quotes around the URL or a value do not count, nor do capitals in the scheme. What
-    /// is percent-encoded is meant as it stands.
+    /// The scheme is case-insensitive. White space and quotes around the URL or a value are
+    /// ignored, unless they are percent-encoded.
     ///
     /// # Errors
-    /// [`BackendError::Malformed`].
+    /// Returns [`BackendError::Malformed`] on a syntax error.
     pub fn parse(url: &str) -> Result<Self, BackendError> {
         let (scheme, tail) = Self::plain(url)
             .split_once("://")
-            .ok_or_else(|| malformed("`://` is missing, as in `memory://pogo`"))?;
+            .ok_or_else(|| malformed("`://` is missing; expected a URL such as `memory://pogo`"))?;
         let is_scheme = |c: char| c.is_ascii_alphanumeric() || "+-.".contains(c);
         if scheme.is_empty() || !scheme.chars().all(is_scheme) {
-            return Err(malformed("what stands before `://` is no scheme, as in `memory://pogo`"));
+            return Err(malformed(
+                "invalid scheme before `://`; expected a URL such as `memory://pogo`",
+            ));
         }
         let (rest, query) = tail.split_once('?').unwrap_or((tail, ""));
         let mut parameters = BTreeMap::new();
@@ -42,62 +55,62 @@ impl BackendUrl {
             let name = percent_decode(Self::plain(name))?;
             let value = percent_decode(Self::plain(value))?;
             if parameters.insert(name.clone(), value).is_some() {
-                return Err(malformed(&format!("parameter {name:?} stands twice")));
+                return Err(malformed(&format!("parameter {name:?} is given twice")));
             }
         }
         let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.trim().to_owned());
         Ok(Self { scheme, rest, parameters, known: Vec::new() })
     }
 
-    /// `text` without the blanks, quotes and unseen marks around it that a value is copied with.
+    /// Strips surrounding white space, quotes and invisible characters from `text`.
     pub fn plain(text: &str) -> &str {
-        given::plain(text)
+        user_input::plain(text)
     }
 
-    /// What is wrong with the port of `HOST:PORT`, where it is a number that no port can be.
+    /// Returns an error message if the port in `HOST:PORT` is numeric but out of range.
     pub fn port_fault(address: &str) -> Option<String> {
-        given::port_fault(address)
+        user_input::port_fault(address)
     }
 
-    /// The text of a file that a person wrote and a URL or an option names: UTF-8 or UTF-16, with or
-    /// without a byte-order mark.
+    /// Reads a user-supplied text file in UTF-8 or UTF-16, with or without a byte-order mark.
     ///
     /// # Errors
-    /// What the system says; that the file has more than `limit` bytes, which is told before it is
-    /// read; or which line is in another encoding.
+    /// Fails on an I/O error, if the file is larger than `limit` bytes, or if it uses another
+    /// encoding. The size is checked before reading.
     pub fn read_text(path: &Path, limit: u64) -> io::Result<String> {
-        given::read_text(path, limit)
+        user_input::read_text(path, limit)
     }
 
-    /// The text that `source` gives, as [`read_text`](Self::read_text) reads a file's.
+    /// Like [`read_text`](Self::read_text), but reads from `source`.
     ///
     /// # Errors
-    /// As there; of what has no length as much is read as may be.
+    /// Fails in the same cases. Reading stops as soon as the input exceeds `limit`.
     pub fn read_text_from(source: impl io::Read, limit: u64) -> io::Result<String> {
-        given::read_from(source, limit)
+        user_input::read_from(source, limit)
     }
 
-    /// What stands before `://`.
+    /// Returns the scheme, in lower case.
     pub fn scheme(&self) -> &str {
         &self.scheme
     }
 
-    /// What stands between `://` and `?`, as written.
+    /// Returns the part between `://` and `?`, without decoding it.
     pub fn rest(&self) -> &str {
         &self.rest
     }
 
-    /// Takes the value of a parameter; [`finish`](Self::finish) then knows it.
+    /// Removes and returns a parameter, and registers its name as supported for
+    /// [`finish`](Self::finish).
     pub fn take(&mut self, parameter: &'static str) -> Option<String> {
         self.known.push(parameter);
         self.parameters.remove(parameter)
     }
 
-    /// Takes `name=NAME`: the member's name, and what to do where it is taken. `auto` is the host's, with a
-    /// suffix where need be.
+    /// Extracts `name=NAME` and returns the member name and conflict policy. `name=auto` selects
+    /// the host name, with a suffix if that name is in use.
     ///
     /// # Errors
-    /// [`BackendError::Id`].
+    /// Returns [`BackendError::Id`] if the name is invalid.
     pub fn member(&mut self) -> Result<(Option<MemberName>, Naming), BackendError> {
         match self.take("name") {
             None => Ok((None, Naming::Exact)),
@@ -106,10 +119,10 @@ impl BackendUrl {
         }
     }
 
-    /// Takes the value of a parameter that has a few, whatever their case.
+    /// Extracts a parameter that must match one of `values`, ignoring case.
     ///
     /// # Errors
-    /// [`BackendError::Setting`], which lists them.
+    /// Returns [`BackendError::Setting`], listing the allowed values, if none matches.
     pub fn choice<T: Clone>(
         &mut self,
         parameter: &'static str,
@@ -122,26 +135,26 @@ impl BackendUrl {
         }
         let known: Vec<_> = values.iter().map(|(name, _)| *name).collect();
         let known = known.join(", ");
-        let why = format!("`{parameter}` is {given:?}; its values are: {known}");
+        let why = format!("invalid `{parameter}` {given:?}; expected one of: {known}");
         Err(BackendError::setting(&self.scheme, &why))
     }
 
-    /// Takes a time in whole seconds, as in `5s`.
+    /// Extracts a duration in whole seconds, such as `5s`.
     ///
     /// # Errors
-    /// [`BackendError::Setting`].
+    /// Returns [`BackendError::Setting`] for any other format.
     pub fn seconds(&mut self, parameter: &'static str) -> Result<Option<Duration>, BackendError> {
         let Some(given) = self.take(parameter) else { return Ok(None) };
         let seconds = given.strip_suffix(['s', 'S']).and_then(|it| it.trim_end().parse().ok());
-        let why = || format!("`{parameter}` is {given:?}: give it as in `5s`");
+        let why = || format!("invalid `{parameter}` {given:?}: expected whole seconds, as in `5s`");
         let otherwise = || BackendError::setting(&self.scheme, &why());
         seconds.map(Duration::from_secs).map(Some).ok_or_else(otherwise)
     }
 
-    /// The parts of a list of hosts, as people write them: a blank after a comma, a comma at the end.
+    /// Splits a comma-separated host list, allowing spaces and a trailing comma.
     ///
     /// # Errors
-    /// What is wrong with a port.
+    /// Returns a message if a port is out of range.
     pub fn hosts(text: &str) -> Result<Vec<&str>, String> {
         let hosts: Vec<_> =
             text.split(',').map(Self::plain).filter(|host| !host.is_empty()).collect();
@@ -151,10 +164,10 @@ impl BackendUrl {
         }
     }
 
-    /// Checks that every parameter was taken.
+    /// Checks that every parameter has been extracted.
     ///
     /// # Errors
-    /// [`BackendError::UnknownParameter`], which lists the known ones.
+    /// Returns [`BackendError::UnknownParameter`], which lists the supported parameters.
     pub fn finish(self) -> Result<(), BackendError> {
         match self.parameters.into_keys().next() {
             None => Ok(()),
@@ -176,10 +189,10 @@ impl fmt::Debug for BackendUrl {
     }
 }
 
-/// `text` with each `%XX` as the byte that it stands for.
+/// Decodes the `%XX` escapes in `text`.
 ///
 /// # Errors
-/// [`BackendError::Malformed`] where two hexadecimal digits are missing or the result is no UTF-8.
+/// Returns [`BackendError::Malformed`] if an escape is incomplete or the result is not valid UTF-8.
 pub fn percent_decode(text: &str) -> Result<String, BackendError> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
@@ -191,7 +204,7 @@ pub fn percent_decode(text: &str) -> Result<String, BackendError> {
         };
         bytes.push(decoded.ok_or_else(|| malformed("`%` is not followed by two hex digits"))?);
     }
-    String::from_utf8(bytes).map_err(|_bytes| malformed("what is percent-encoded is not UTF-8"))
+    String::from_utf8(bytes).map_err(|_bytes| malformed("a percent-encoded value is not UTF-8"))
 }
 
 fn hex(digit: Option<u8>) -> Option<u8> {
@@ -230,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_surrounds_a_url_and_its_values_is_no_part_of_them() {
+    fn space_and_quotes_around_url_and_values_are_ignored() {
         let url = " \"Gossip://0.0.0.0:7946 ? seeds = a:1, b & key='my key' &x=%20\"\n";
         let mut url = BackendUrl::parse(url).unwrap();
         assert_eq!((url.scheme(), url.rest()), ("gossip", "0.0.0.0:7946"));
@@ -245,11 +258,11 @@ mod tests {
         assert_eq!(url.take("name"), None);
         assert_eq!(url.take("cluster"), None);
         let error = url.finish().unwrap_err().to_string();
-        assert_eq!(error, "x has no parameter \"nmae\"; known are: name, cluster");
+        assert_eq!(error, "x has no parameter \"nmae\"; expected one of: name, cluster");
     }
 
     #[test]
-    fn what_is_no_backend_url_is_refused() {
+    fn malformed_urls_are_rejected() {
         for url in
             ["", "memory", "://a", "m m://a", "x://?a", "x://?a=1&a=2", "x://?a=%2", "x://?a=%ff"]
         {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Doubling delays between two bounds; the caller gives the randomness.
+/// Exponential backoff with jitter. The caller supplies the randomness.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
     first: Duration,
@@ -11,13 +11,13 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// Delays from `first` to `longest`.
+    /// Creates a backoff that doubles from `first` up to `longest`.
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, longest, tries: 0 }
     }
 
-    /// The next delay, spread over its upper half by `random` so that members do not retry in
-    /// step; without the spread, delays never shrink from one try to the next.
+    /// Returns the next delay. `random` selects a value between half and all of the nominal delay,
+    /// so that members do not retry in lockstep.
     pub fn next_delay(&mut self, random: u64) -> Duration {
         let full = self.first.saturating_mul(1 << self.tries.min(20)).min(self.longest);
         self.tries = self.tries.saturating_add(1);
@@ -31,7 +31,7 @@ impl Backoff {
         self.tries = 0;
     }
 
-    /// How many delays were given since the last success.
+    /// Returns the number of delays since the last reset.
     pub const fn tries(&self) -> u32 {
         self.tries
     }

@@ -1,16 +1,16 @@
-//! What a backend can promise; the supervisor refuses to start on less than was asked for.
+//! The guarantees of a backend. A supervisor refuses to start if its settings need stronger ones.
 
 use std::{fmt, time::Duration};
 
-/// The strength of a promise.
+/// The consistency level of a backend operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Guarantee {
-    /// Not offered.
+    /// The operation is not supported.
     None,
-    /// Holds unless the store itself loses acknowledged writes.
+    /// The operation is consistent unless the store loses acknowledged writes.
     BestEffort,
-    /// Holds always.
+    /// The operation is always linearizable.
     Linearizable,
 }
 
@@ -24,43 +24,43 @@ impl fmt::Display for Guarantee {
     }
 }
 
-/// What an acknowledged write survives.
+/// The failures that an acknowledged write survives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Durability {
-    /// As long as one member that acknowledged it lives.
+    /// The write survives as long as one member that acknowledged it is running.
     Members,
-    /// The death of every member, not of the process or server that keeps it.
+    /// The write survives the loss of all members, but not of the process or server that stores it.
     Server,
-    /// A restart of everything.
+    /// The write survives a restart of all members and servers.
     Disk,
 }
 
-/// A backend's promises and limits.
+/// A backend's guarantees and limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
-    /// What acknowledged writes survive.
+    /// The durability of acknowledged writes.
     pub durability: Durability,
-    /// Strength of `Expect::Absent` and `Expect::Exactly`.
+    /// The consistency of conditional writes (`Expect::Absent` and `Expect::Exactly`).
     pub compare_and_set: Guarantee,
-    /// Strength of claims.
+    /// The consistency of claims (lease-backed locks).
     pub claims: Guarantee,
     /// The largest value of a record, in bytes.
     pub max_value_bytes: usize,
-    /// The longest time from a member's death to `MemberDown` at the others.
+    /// The maximum time from a member's crash until other members receive `MemberDown`.
     pub detection: Duration,
-    /// How long an addition to the view settles at most.
+    /// The maximum time to wait for membership views to converge after a member is added.
     pub view_settle: Duration,
     /// How long a member's lease lasts from its last renewal; `None` without leases.
     pub lease_ttl: Option<Duration>,
-    /// Whether round trips to other members are told, which quorum children rest on where there
-    /// are no leases.
+    /// Whether the backend reports peer probe results. Quorum mode needs them if there are no
+    /// leases.
     pub contacts: bool,
 }
 
 impl Capabilities {
-    /// A backend that offers nothing but membership and last-writer-wins records.
+    /// Returns the minimal capabilities: membership and last-writer-wins records only.
     pub const fn least(detection: Duration, view_settle: Duration) -> Self {
         Self {
             durability: Durability::Members,

@@ -2,80 +2,82 @@
 
 use crate::id::{IdError, MemberName};
 
-/// Why a backend did not do what it was asked.
+/// The reason why a backend request failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum MembershipError {
-    /// It cannot be reached; the request did not run. Retry later.
+    /// The backend is unreachable. The request was not applied and can be retried.
     #[error("{backend} is unavailable: {reason}")]
     Unavailable {
         /// The backend's name.
         backend: &'static str,
-        /// What was seen.
+        /// The underlying error.
         reason: String,
     },
-    /// No answer came; the request may have run. Every request is safe to repeat.
-    #[error("{backend} gave no answer: {reason}")]
+    /// No response arrived, so the outcome is unknown. All requests are idempotent and can be
+    /// retried.
+    #[error("{backend} did not respond: {reason}")]
     Ambiguous {
         /// The backend's name.
         backend: &'static str,
-        /// What was seen.
+        /// The underlying error.
         reason: String,
     },
-    /// The credentials are not accepted or do not suffice. Nothing was changed.
+    /// Authentication or authorization failed. Nothing was changed.
     #[error("{backend} denied access: {reason}")]
     Denied {
         /// The backend's name.
         backend: &'static str,
-        /// What was seen, without secrets.
+        /// The underlying error, without secrets.
         reason: String,
     },
-    /// It cannot work as it is set up. Nothing was changed; never retried.
-    #[error("{backend} cannot work like this: {reason}")]
+    /// The backend is misconfigured. Nothing was changed, and the request is not retried.
+    #[error("{backend} is misconfigured: {reason}")]
     Misconfigured {
         /// The backend's name.
         backend: &'static str,
-        /// What is in the way, and what to do.
+        /// The problem and how to correct it.
         reason: String,
     },
     /// A record is above the backend's limit. Nothing was changed; never retried.
     #[error("record of {len} bytes is above the limit of {max} bytes")]
     TooLarge {
-        /// Its length in bytes.
+        /// The size of the record in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
     },
-    /// A live member has the name. Nothing was changed.
-    #[error("a live member is called {name:?}: set another `name` for this one")]
+    /// A live member already uses this name. Nothing was changed.
+    #[error("member name {name:?} is already in use: set another `name` for this member")]
     NameTaken {
-        /// The name.
+        /// The requested member name.
         name: MemberName,
     },
     /// This member's wall clock is too far ahead of the cluster's. Nothing was changed.
-    #[error("wall clock is {ahead_ms} ms ahead of the cluster's: set it right and start again")]
+    #[error("wall clock is {ahead_ms} ms ahead of the cluster's: correct the clock and restart")]
     ClockAhead {
-        /// How far, in milliseconds.
+        /// The clock offset in milliseconds.
         ahead_ms: u64,
     },
     /// The session has ended; join again.
     #[error("the session has ended")]
     SessionEnded,
-    /// The backend does not offer this.
-    #[error("{backend} does not offer {what}")]
+    /// The backend does not support the operation.
+    #[error("{backend} does not support {what}")]
     Unsupported {
         /// The backend's name.
         backend: &'static str,
-        /// What was asked for.
+        /// The unsupported operation.
         what: &'static str,
     },
-    /// A name derived for the join is not acceptable. Nothing was changed.
+    /// A generated member name is invalid, for example too long with its suffix. Nothing was
+    /// changed.
     #[error(transparent)]
     Name(#[from] IdError),
 }
 
 impl MembershipError {
-    /// Whether the same request may succeed later.
+    /// Returns whether the same request may succeed later.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Ambiguous { .. } | Self::SessionEnded)
     }

@@ -1,4 +1,4 @@
-//! The feed of a session.
+//! The events that a backend session emits.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -11,73 +11,76 @@ use crate::{
     spec::Labels,
 };
 
-/// What happens in the cluster, in an order in which each member's own reports and views keep
-/// theirs.
+/// A change in the cluster, reported by the backend. Each member's updates arrive in the order in
+/// which it published them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// A full snapshot follows up to `Synced`; what it does not name is gone.
+    /// Starts a full snapshot, which ends with `Synced`. Anything missing from the snapshot no
+    /// longer exists.
     Reset {
-        /// The store came back empty or older: what it does not name is put back, not dropped.
+        /// Whether the store was wiped or restored from a backup. If so, members write missing
+        /// records back instead of dropping them.
         rolled_back: bool,
     },
     /// The snapshot is complete.
     Synced,
-    /// A member is there, or its status or metadata changed. A rejoin under the same boot id has
-    /// a higher incarnation.
+    /// A member joined, or its status or metadata changed. After a rejoin, the boot id is the same
+    /// and the incarnation is higher.
     MemberUp(MemberInfo),
-    /// A member is gone, and its owned records with it.
+    /// A member left or failed. Its owned records are removed with it.
     MemberDown(MemberId, DownReason),
     /// Shared records were written.
     Shared(Vec<(Key, Record)>),
-    /// Shared records were collected for good.
+    /// Shared records were garbage-collected.
     SharedGone(Vec<Key>),
-    /// A member, oneself never, published owned records.
+    /// Another member published owned records. A member never receives its own.
     Owned(MemberId, Vec<OwnedUpdate>),
-    /// Claims were freed.
+    /// Claims were released and can be acquired again.
     ClaimFree(Vec<Key>),
-    /// The session has ended: the others hold this member to be gone. Nothing follows.
+    /// The cluster has removed this member and its session has ended. This is the last event.
     Evicted,
     /// The backend's health as this member sees it.
     Health(Health),
-    /// A member died while this one was joining, and had published this: whoever had joined saw it die. It comes
-    /// within the first snapshot, after what is there.
+    /// A member failed while this one was joining. Carries its last owned records. Sent only in the
+    /// first snapshot, after the live state.
     Lost(MemberId, Vec<OwnedUpdate>),
-    /// A process of which this member knows nothing is held to be dead, or nobody answered who could tell: it may
-    /// be the former bearer of its name, and only cut off. It comes within the first snapshot.
+    /// An unknown process was declared failed, or no peer could be reached to rule that out. It may
+    /// be an isolated process that still runs under this member's name. Sent only in the first
+    /// snapshot.
     StrangerLost,
 }
 
-/// One owned record set or removed.
+/// A write to or removal of an owned record, which exists only as long as its member's session.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnedUpdate {
-    /// Which.
+    /// The record's key.
     pub key: Key,
-    /// Its value; `None` removes it.
+    /// The new value, or `None` to remove the record.
     pub value: Option<Bytes>,
 }
 
 /// A member as the others see it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberInfo {
-    /// Who.
+    /// The member's identity.
     pub id: MemberId,
-    /// How far it is in its stay.
+    /// The member's lifecycle status.
     pub status: MemberStatus,
-    /// What placement needs of it.
+    /// The member's placement attributes.
     pub metadata: Arc<MemberMetadata>,
 }
 
-/// What a member brings for placement.
+/// The attributes that a member advertises for placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberMetadata {
-    /// Its share of children relative to others; 0 is an observer.
+    /// The member's relative share of children. A member with weight 0 runs none.
     pub weight: u16,
-    /// For `require`.
+    /// Labels that a child's spec can require.
     pub labels: Labels,
-    /// The kinds that it can run.
+    /// The child kinds that the member can run.
     pub kinds: BTreeSet<Kind>,
-    /// The application's version, for people and `prefer`.
+    /// The application version, for display.
     pub version: String,
 }
 
@@ -87,16 +90,16 @@ impl Default for MemberMetadata {
     }
 }
 
-/// How far a member is in its stay.
+/// The lifecycle status of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum MemberStatus {
-    /// Joined, its first snapshot not yet read; owns nothing.
+    /// The member has not yet read its first snapshot, and owns no children.
     Joining,
-    /// Takes part.
+    /// The member takes part in placement.
     Active,
-    /// Is leaving; owns nothing, its children move away.
+    /// The member is leaving, and its children are moving to other members.
     Draining,
 }
 
@@ -115,11 +118,11 @@ impl fmt::Display for MemberStatus {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum DownReason {
-    /// It said so.
+    /// The member left gracefully.
     Left,
-    /// It is held to be dead or unreachable.
+    /// The member was declared dead or unreachable.
     Failed,
-    /// A newer start under its name took its place.
+    /// A newer incarnation with the same name replaced the member.
     Replaced,
 }
 
@@ -130,9 +133,9 @@ pub enum DownReason {
 pub enum Health {
     /// Reads and writes work.
     Healthy,
-    /// Unreachable or refusing; retried all the while.
+    /// The backend is unreachable or rejects requests. The member keeps retrying.
     Degraded {
-        /// What was seen, for people.
+        /// A human-readable description of the problem.
         reason: String,
     },
 }

@@ -1,8 +1,9 @@
-//! The seam between the supervisor and what its members know of each other.
+//! The interface between the supervisor and its membership backend.
 //!
-//! A backend implements [`Membership`]; joining gives a [`Session`]: presence, shared records,
-//! perhaps claims, and one feed of [`Event`]s. There are no member-to-member messages:
-//! everything that members tell each other travels as records through this seam.
+//! A backend implements [`Membership`]. Joining returns a [`Session`], which provides presence,
+//! shared records, optional claims (locks) and a stream of [`Event`]s. Members coordinate only
+//! through records. Calls to children use separate streams, and no placement decision depends on
+//! them.
 
 mod backoff;
 mod capabilities;
@@ -38,49 +39,51 @@ use crate::{
     time::{Clock, Timestamp},
 };
 
-/// The key of the owned record that says where the process of a member is reached for calls, on backends that do not
-/// know it themselves: an address as text. The node passes over it.
+/// The key of the owned record that holds a member's address for calls, as a string. Used by
+/// backends that do not track addresses themselves. The node ignores it.
 pub const CALLS_ADDRESS: &str = "c";
 
-/// A backend: made from configuration, joined once per supervisor and again after an eviction.
+/// A membership backend. Each supervisor joins it once, and again after an eviction.
 #[async_trait]
+#[doc(alias = "backend")]
 pub trait Membership: Debug + Send + Sync + 'static {
-    /// Its name for people, as in the URL's scheme.
+    /// Returns the backend's display name, which matches its URL scheme.
     fn name(&self) -> &'static str;
 
-    /// What it can promise.
+    /// Returns the backend's guarantees and limits.
     fn capabilities(&self) -> Capabilities;
 
-    /// Whether `join` waits for others without end, because its configuration says so; else
-    /// a join that has not returned soon after [`Join::within`] is given up.
+    /// Returns whether `join` is configured to wait indefinitely for other members. If not, the
+    /// supervisor abandons a join shortly after [`Join::within`].
     fn waits_for_others(&self) -> bool {
         false
     }
 
-    /// Joins the cluster; returns after a first snapshot was read.
+    /// Joins the cluster. Returns once the first snapshot has been read.
     ///
     /// # Errors
-    /// [`MembershipError`]; nothing of the attempt stays behind.
+    /// Returns [`MembershipError`] if the join fails. A failed join leaves nothing behind.
     ///
     /// # Cancel safety
-    /// Dropping the future abandons the attempt; what it left behind ends as a crashed member's.
+    /// Dropping the future abandons the attempt. Any partial state is cleaned up as for a crashed
+    /// member.
     async fn join(&self, join: Join) -> Result<Session, MembershipError>;
 }
 
-/// What a member brings to a join.
+/// The parameters of a join.
 #[derive(Debug, Clone)]
 pub struct Join {
-    /// All that share the backend.
+    /// The cluster to join.
     pub cluster: ClusterName,
-    /// The namespace within it.
+    /// The namespace within the cluster.
     pub scope: Scope,
-    /// The stable name wished for, and what to do when a live member has it.
+    /// The requested member name, and how to handle a conflict.
     pub name: NameChoice,
-    /// This process start; the same at a rejoin.
+    /// The id of this process start. It stays the same on a rejoin.
     pub boot: BootId,
-    /// What the others need to place children.
+    /// The attributes that other members need for placement.
     pub metadata: MemberMetadata,
-    /// How long to look for the cluster; a backend that can form one alone does so then.
+    /// How long to search for an existing cluster. After that, a backend may form a new one.
     pub within: Duration,
     /// The clock in which deadlines are given.
     pub clock: Arc<dyn Clock>,
@@ -89,32 +92,33 @@ pub struct Join {
 /// The member name that a join asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NameChoice {
-    /// This name, or [`MembershipError::NameTaken`].
+    /// Use exactly this name, or fail with [`MembershipError::NameTaken`].
     Exactly(MemberName),
-    /// This name, with the lowest free suffix `-2`, `-3`... where a live member has it.
+    /// If this name is in use, append the lowest free suffix: `-2`, `-3` and so on.
     Suffixed(MemberName),
 }
 
 impl NameChoice {
-    /// The name wished for.
+    /// Returns the requested name, without a suffix.
     pub const fn wished(&self) -> &MemberName {
         let (Self::Exactly(name) | Self::Suffixed(name)) = self;
         name
     }
 
-    /// The name to be tried as the `number`th, from 1 on.
+    /// Returns the candidate name for attempt `number`. Attempt 1 has no suffix.
     ///
     /// # Errors
-    /// [`IdError`] where the suffix makes it too long.
+    /// Returns [`IdError`] if the suffix makes the name too long.
     pub fn nth(&self, number: u64) -> Result<MemberName, IdError> {
         let name = self.wished();
         if number <= 1 { Ok(name.clone()) } else { MemberName::new(format!("{name}-{number}")) }
     }
 
-    /// The first name that is not taken by a live member of another start.
+    /// Returns the first candidate name for which `is_taken` is false.
     ///
     /// # Errors
-    /// `NameTaken` where only one would do, `Name` where the suffix makes it too long.
+    /// Returns `NameTaken` if an exact name is in use, or `Name` if the suffix makes the name too
+    /// long.
     pub fn choose(
         &self,
         mut is_taken: impl FnMut(&MemberName) -> bool,
@@ -133,17 +137,18 @@ impl NameChoice {
     }
 }
 
-/// One stay in the cluster. Dropping every part of it is a crash, not a leave.
+/// A membership session, from join to leave or eviction. If all its parts are dropped without a
+/// leave, other members see a crash.
 pub struct Session {
-    /// Who this member is.
+    /// This member's identity.
     pub me: MemberId,
-    /// Its own presence and owned records.
+    /// Publishes this member's status and owned records.
     pub presence: Arc<dyn Presence>,
-    /// Records shared by all.
+    /// Reads and writes cluster-wide records.
     pub records: Arc<dyn SharedRecords>,
-    /// Claims, where the backend has them.
+    /// Lease-backed locks, if the backend supports them.
     pub claims: Option<Arc<dyn Claims>>,
-    /// What happens in the cluster, from `Reset` on.
+    /// The stream of cluster events, which starts with `Reset`.
     pub events: Pin<Box<dyn futures_core::Stream<Item = Event> + Send>>,
 }
 
@@ -153,61 +158,67 @@ impl Debug for Session {
     }
 }
 
-/// A member's own presence.
+/// Manages a member's status, lease and owned records. Owned records are removed when the session
+/// ends.
 #[async_trait]
 pub trait Presence: Debug + Send + Sync + 'static {
-    /// Tells the others this member's status.
+    /// Publishes this member's status.
     ///
     /// # Errors
-    /// [`MembershipError`]; the status may be repeated safely.
+    /// Returns [`MembershipError`] on failure. The request is idempotent.
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError>;
 
-    /// Publishes a batch of owned records, in the order of calls and whole.
+    /// Publishes a batch of owned records. Batches are delivered atomically and in call order.
     ///
     /// # Errors
-    /// [`MembershipError`]; the batch may be repeated safely.
+    /// Returns [`MembershipError`] on failure. The request is idempotent.
     async fn publish(&self, batch: Vec<OwnedUpdate>) -> Result<(), MembershipError>;
 
-    /// Reads owned records of a live member; `None` for what it does not have.
+    /// Reads owned records of a live member. Missing keys yield `None`.
     ///
     /// # Errors
-    /// [`MembershipError`]; nothing was changed.
+    /// Returns [`MembershipError`] if the read fails.
     async fn owned(
         &self,
         member: &MemberId,
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError>;
 
-    /// Until when others must hold this member to be alive, in the join's clock: the time at which
-    /// the last acknowledged renewal was sent, and [`Capabilities::lease_ttl`]. It never goes
-    /// back. `None` without leases.
+    /// Returns the time until which this member's lease is guaranteed to be valid, or `None`
+    /// without leases.
+    ///
+    /// This is the send time of the last acknowledged renewal plus [`Capabilities::lease_ttl`], on
+    /// [`Join::clock`]. It never decreases.
     fn lease_deadline(&self) -> Option<Timestamp>;
 
-    /// The last round trip to each other member, as the time at which the probe was sent that it
-    /// answered, in the join's clock. A member that holds this one to be down has not
-    /// answered. Empty on backends with leases, and while nobody asked to
-    /// [`probe_all`](Self::probe_all).
+    /// Returns, for each other member, the send time of the last probe that it acknowledged, on
+    /// [`Join::clock`]. Responses from a member that considers this one down do not count.
+    ///
+    /// The result is empty on backends with leases, and unless [`probe_all`](Self::probe_all) is
+    /// enabled.
     fn contacts(&self) -> Vec<(BootId, Timestamp)> {
         Vec::new()
     }
 
-    /// Whether every other member is to be probed each quarter of the detection window, because
-    /// there are children that need a quorum. Nothing to do on backends with leases.
+    /// Enables or disables probing every member four times per detection window, which quorum mode
+    /// needs. Does nothing on backends with leases.
     fn probe_all(&self, _on: bool) {}
 
-    /// Where the processes of members are reached, for people; empty where the backend does not know.
+    /// Returns the members' network addresses, for display. Empty if the backend does not know
+    /// them.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     async fn addresses(&self) -> Vec<(BootId, String)> {
         Vec::new()
     }
 
-    /// Opens a stream to the process of another member, for what its children are asked. The future
-    /// does not keep the session alive.
+    /// Opens a stream to another member, for calls to its children. The future does not keep the
+    /// session alive.
     ///
     /// # Errors
-    /// [`MembershipError`]; `Unsupported` where members of this backend have no way to each other.
+    /// Returns [`MembershipError`] on failure, or `Unsupported` if the backend cannot connect
+    /// members directly.
     ///
     /// # Cancel safety
     /// Dropping the future leaves nothing open.
@@ -218,86 +229,92 @@ pub trait Presence: Debug + Send + Sync + 'static {
         async { Err(unsupported) }.boxed()
     }
 
-    /// The streams that others open to this member, from now on; `None` where they cannot. They do not
-    /// keep the session alive.
+    /// Starts accepting streams from other members. Returns `None` if the backend does not support
+    /// streams. The streams do not keep the session alive.
     #[cfg(feature = "runtime")]
     fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
         None
     }
 
-    /// Leaves: the others see [`DownReason::Left`], once.
+    /// Leaves the cluster. Other members receive [`DownReason::Left`] exactly once.
     ///
     /// # Errors
-    /// [`MembershipError`]; the member then ends as a crashed one.
+    /// Returns [`MembershipError`] on failure. Other members then see a crash.
     async fn leave(&self) -> Result<(), MembershipError>;
 }
 
 /// Records that outlive their writer.
 #[async_trait]
 pub trait SharedRecords: Debug + Send + Sync + 'static {
-    /// Writes each record where its expectation holds; one outcome per record, in order.
+    /// Writes each record if its precondition holds. Returns one outcome per record, in order.
     ///
     /// # Errors
-    /// [`MembershipError`] where the batch as a whole had no answer.
+    /// Returns [`MembershipError`] if the whole batch failed or got no response.
     async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError>;
 
-    /// Reads records from the backend itself; `None` for what was never written or was collected.
+    /// Reads records directly from the backend. Keys that were never written or were
+    /// garbage-collected yield `None`.
     ///
     /// # Errors
-    /// [`MembershipError`]; nothing was changed.
+    /// Returns [`MembershipError`] if the read fails.
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError>;
 }
 
-/// Exclusive rights that live as long as the session.
+/// Exclusive locks with fencing tokens. A lock is held until it is released or the session ends.
 #[async_trait]
+#[doc(alias = "lock")]
 pub trait Claims: Debug + Send + Sync + 'static {
-    /// Asks for claims; one outcome per key, in order. Holding one already gives the same token.
+    /// Tries to acquire claims, and returns one outcome per key, in order. Acquiring a claim that
+    /// this session holds returns the same token.
     ///
     /// # Errors
-    /// [`MembershipError`]; with `Ambiguous` some may be held now.
+    /// Returns [`MembershipError`] on failure. After `Ambiguous`, some of the claims may be held.
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError>;
 
-    /// Gives claims back; those not held are passed over.
+    /// Releases claims, ignoring those that this session does not hold.
     ///
     /// # Errors
-    /// [`MembershipError`]; may be repeated safely.
+    /// Returns [`MembershipError`] on failure. The request is idempotent.
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError>;
 }
 
 /// One record to write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Put {
-    /// Where.
+    /// The key to write.
     pub key: Key,
-    /// What.
+    /// The new record.
     pub record: Record,
-    /// When.
+    /// The precondition of the write.
     pub expect: Expect,
 }
 
-/// The condition of a write.
+/// The precondition of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias("precondition", "compare_and_set"))]
 pub enum Expect {
-    /// The record there is older in the order of writes, or there is none.
+    /// The stored record must be older or absent (last writer wins).
     Newer,
-    /// There is none.
+    /// No record may exist at the key.
     Absent,
-    /// The record there is exactly this one.
+    /// The stored record must have exactly this stamp (compare-and-set).
     Exactly(Stamp),
 }
 
 impl Put {
-    /// What becomes of this write where `there` stands; `None` where it is to be made.
-    pub fn judge(&self, there: Option<&Record>) -> Option<PutOutcome> {
-        self.expect.judge(&self.record, there)
+    /// Checks this write against the stored record. Returns `None` if the write should proceed, or
+    /// its outcome if it is stale or already applied.
+    pub fn judge(&self, stored: Option<&Record>) -> Option<PutOutcome> {
+        self.expect.judge(&self.record, stored)
     }
 }
 
 impl Expect {
-    /// What becomes of a write of `record` where `there` stands; `None` where it is to be made.
-    pub fn judge(self, record: &Record, there: Option<&Record>) -> Option<PutOutcome> {
-        let stamp = there.map(|there| there.stamp);
+    /// Checks a write of `record` against the stored record. Returns `None` if the write should
+    /// proceed, or its outcome if it is stale or already applied.
+    pub fn judge(self, record: &Record, stored: Option<&Record>) -> Option<PutOutcome> {
+        let stamp = stored.map(|stored| stored.stamp);
         if stamp == Some(record.stamp) {
             return Some(PutOutcome::Applied);
         }
@@ -306,41 +323,41 @@ impl Expect {
             Self::Absent => stamp.is_none(),
             Self::Exactly(expected) => stamp == Some(expected),
         };
-        let is_newer = there.is_none_or(|there| record.supersedes(there));
-        let stale = || PutOutcome::Stale { current: there.cloned() };
+        let is_newer = stored.is_none_or(|stored| record.supersedes(stored));
+        let stale = || PutOutcome::Stale { current: stored.cloned() };
         (!(is_expected && is_newer)).then(stale)
     }
 }
 
-/// What became of one write.
+/// The outcome of one write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PutOutcome {
-    /// It stands (also where exactly this record stood already).
+    /// The record was written, or was already stored.
     Applied,
-    /// The expectation did not hold; this is there now.
+    /// The precondition failed, so nothing was written.
     Stale {
-        /// The record that is there, if any.
+        /// The currently stored record, if any.
         current: Option<Record>,
     },
-    /// It may or may not stand; repeating it is safe.
+    /// The record may or may not have been written. Retrying is safe.
     Ambiguous,
 }
 
-/// What became of one claim asked for.
+/// The outcome of an attempt to acquire a claim.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ClaimOutcome {
-    /// It is held, with this token.
+    /// This session holds the claim.
     Held {
-        /// Higher than every token granted before for this claim.
+        /// The fencing token, greater than every token granted earlier for this claim.
         token: FencingToken,
     },
-    /// Another session holds it.
+    /// Another session holds the claim.
     HeldBy {
-        /// The holder.
+        /// The member that holds the claim.
         owner: MemberId,
-        /// Its token.
+        /// The holder's fencing token.
         token: FencingToken,
     },
 }
@@ -356,14 +373,14 @@ mod tests {
         Record { stamp, value: Some(b"v".to_vec().into()) }
     }
 
-    fn judged(standing: Option<u64>, put: u64, expect: Expect) -> Option<PutOutcome> {
-        let standing = standing.map(record);
+    fn judged(stored: Option<u64>, put: u64, expect: Expect) -> Option<PutOutcome> {
+        let stored = stored.map(record);
         let put = Put { key: Key::new("k"), record: record(put), expect };
-        put.judge(standing.as_ref())
+        put.judge(stored.as_ref())
     }
 
     #[test]
-    fn write_is_judged_by_what_stands_there() {
+    fn precondition_is_checked_against_the_stored_record() {
         let stale = |hlc: u64| Some(PutOutcome::Stale { current: Some(record(hlc)) });
         assert_eq!(judged(None, 3, Expect::Newer), None);
         assert_eq!(judged(Some(2), 3, Expect::Newer), None);

@@ -1,4 +1,5 @@
-//! Sessions that take whatever they are asked in one place, as those before a thread or a model do.
+//! Session operations as request and response values, for backends that handle them all in one
+//! function.
 
 use std::fmt::Debug;
 
@@ -10,13 +11,13 @@ use super::{
 };
 use crate::record::{Key, Record};
 
-/// What a member asks of its session.
+/// A request from a member to its backend session.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum MembershipRequest {
     /// [`Presence::set_status`](super::Presence::set_status).
     SetStatus(MemberStatus),
-    /// [`Presence::publish`](super::Presence::publish); never more than one is open.
+    /// [`Presence::publish`](super::Presence::publish). At most one is in flight.
     Publish(Vec<OwnedUpdate>),
     /// [`SharedRecords::put`].
     Put(Vec<Put>),
@@ -30,43 +31,45 @@ pub enum MembershipRequest {
     Leave,
 }
 
-/// The answer to a request.
+/// The response to a [`MembershipRequest`].
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[doc(alias = "response")]
 pub enum Answer {
-    /// To a status, a batch of owned records, a release or a leave.
+    /// A `SetStatus`, `Publish`, `Release` or `Leave` request succeeded.
     Done,
-    /// To a put: one outcome per record, in order.
+    /// The response to `Put`: one outcome per record, in order.
     Put(Vec<PutOutcome>),
-    /// To a get: one record per key, in order.
+    /// The response to `Get`: one record per key, in order.
     Got(Vec<Option<Record>>),
-    /// To a request for claims: one outcome per key, in order.
+    /// The response to `Acquire`: one outcome per key, in order.
     Acquired(Vec<ClaimOutcome>),
-    /// To any of them.
+    /// The request failed.
     Failed(MembershipError),
 }
 
-/// A session that answers requests in one place: that makes it [`SharedRecords`] and [`Claims`].
+/// A handler for all session requests. Implementing it also implements [`SharedRecords`] and
+/// [`Claims`].
 #[async_trait]
 pub trait Answers: Debug + Send + Sync + 'static {
-    /// The answer to `request`, in the form that it asks for.
+    /// Executes `request` and returns the matching response variant.
     async fn answer(&self, request: MembershipRequest) -> Answer;
 
-    /// Asks for what is answered without a value.
+    /// Executes a request that returns no value.
     ///
     /// # Errors
-    /// [`MembershipError`], as the request has it.
+    /// Returns the request's [`MembershipError`].
     async fn done(&self, request: MembershipRequest) -> Result<(), MembershipError> {
         match self.answer(request).await {
             Answer::Done => Ok(()),
             Answer::Failed(error) => Err(error),
-            Answer::Put(_) | Answer::Got(_) | Answer::Acquired(_) => Err(OTHER_FORM),
+            Answer::Put(_) | Answer::Got(_) | Answer::Acquired(_) => Err(UNEXPECTED_RESPONSE),
         }
     }
 }
 
-/// An answer in another form than was asked for.
-const OTHER_FORM: MembershipError =
+/// The error for a response variant that does not match its request.
+const UNEXPECTED_RESPONSE: MembershipError =
     MembershipError::Unsupported { backend: "this backend", what: "this request" };
 
 #[async_trait]
@@ -75,7 +78,7 @@ impl<T: Answers> SharedRecords for T {
         match self.answer(MembershipRequest::Put(batch)).await {
             Answer::Put(outcomes) => Ok(outcomes),
             Answer::Failed(error) => Err(error),
-            Answer::Done | Answer::Got(_) | Answer::Acquired(_) => Err(OTHER_FORM),
+            Answer::Done | Answer::Got(_) | Answer::Acquired(_) => Err(UNEXPECTED_RESPONSE),
         }
     }
 
@@ -83,7 +86,7 @@ impl<T: Answers> SharedRecords for T {
         match self.answer(MembershipRequest::Get(keys.to_vec())).await {
             Answer::Got(records) => Ok(records),
             Answer::Failed(error) => Err(error),
-            Answer::Done | Answer::Put(_) | Answer::Acquired(_) => Err(OTHER_FORM),
+            Answer::Done | Answer::Put(_) | Answer::Acquired(_) => Err(UNEXPECTED_RESPONSE),
         }
     }
 }
@@ -94,7 +97,7 @@ impl<T: Answers> Claims for T {
         match self.answer(MembershipRequest::Acquire(keys.to_vec())).await {
             Answer::Acquired(outcomes) => Ok(outcomes),
             Answer::Failed(error) => Err(error),
-            Answer::Done | Answer::Put(_) | Answer::Got(_) => Err(OTHER_FORM),
+            Answer::Done | Answer::Put(_) | Answer::Got(_) => Err(UNEXPECTED_RESPONSE),
         }
     }
 

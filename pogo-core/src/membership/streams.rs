@@ -1,7 +1,7 @@
-//! Streams between the processes of two members, beside the records.
+//! Direct streams between members, used for calls to children.
 //!
-//! What children are asked goes over them and never over what carries the records, so that large or slow
-//! requests delay nothing that members know of each other.
+//! They are separate from record replication, so that large or slow calls cannot delay membership
+//! updates.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::id::BootId;
 
-/// Bytes in both directions, in their order. Who is at the other end was proved before.
+/// An ordered, bidirectional byte stream whose peer has already been authenticated.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Duplex for T {}
@@ -26,44 +26,48 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Duplex for T {}
 /// A stream between two members.
 pub type Stream = Box<dyn Duplex>;
 
-/// A stream that has come, to be taken up where it will be read: sockets belong to a runtime.
+/// An accepted stream. Call the closure on the runtime that will use the stream, because a socket
+/// is bound to one runtime.
 pub type Incoming = Box<dyn FnOnce() -> io::Result<Stream> + Send>;
 
-/// The form of the greeting.
+/// The version of the handshake.
 const VERSION: u8 = 1;
-/// The member is here, and has the stream.
-const TAKEN: u8 = 0;
-/// No such member is here (any more).
+/// Handshake response: the member accepted the stream.
+const ACCEPTED: u8 = 0;
+/// Handshake response: the member is unknown or cannot accept the stream.
 const UNKNOWN: u8 = 1;
-/// Whoever opens a stream says for whom within this time.
-const GREETS_WITHIN: Duration = Duration::from_secs(2);
-/// Streams that wait for a member to take them.
-const WAITING: usize = 64;
+/// The timeout for each handshake message.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of streams waiting to be accepted by one member.
+const ACCEPT_BACKLOG: usize = 64;
 
-/// Hands the streams that come to a process to those of its members that they are for.
+/// Routes incoming streams to the members that run in this process.
 #[derive(Default)]
 pub struct Switchboard(Mutex<BTreeMap<BootId, mpsc::Sender<Incoming>>>);
 
 impl Switchboard {
-    /// The streams for a member, from now on; they end with the next call for the same one.
+    /// Registers a member and returns its incoming streams. Replaces any earlier registration of
+    /// that member.
     pub fn plug_in(&self, member: BootId) -> mpsc::Receiver<Incoming> {
-        let (sender, streams) = mpsc::channel(WAITING);
+        let (sender, streams) = mpsc::channel(ACCEPT_BACKLOG);
         let mut members = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         members.retain(|_, sender| !sender.is_closed());
         members.insert(member, sender);
         streams
     }
 
-    /// Gives a member a stream; whether it is here and takes it.
+    /// Delivers a stream to a member. Returns `false` if the member is unknown or its queue is
+    /// full.
     pub fn hand_over(&self, member: BootId, stream: Incoming) -> bool {
         let members = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        members.get(&member).is_some_and(|line| line.try_send(stream).is_ok())
+        members.get(&member).is_some_and(|sender| sender.try_send(stream).is_ok())
     }
 
-    /// Takes a stream to the member that it asks for, in the form that `pass` gives it; whether it is here.
+    /// Performs the server side of the handshake, converts the stream with `pass` and delivers it
+    /// to the requested member. Returns whether the member accepted it.
     ///
     /// # Errors
-    /// Where the stream breaks or says nothing in time.
+    /// Fails on an I/O error or a handshake timeout.
     ///
     /// # Cancel safety
     /// Dropping the future closes the stream.
@@ -72,18 +76,18 @@ impl Switchboard {
         mut stream: S,
         pass: impl FnOnce(S) -> io::Result<Incoming> + Send,
     ) -> io::Result<bool> {
-        let mut greeting = [0; 17];
-        timeout(GREETS_WITHIN, stream.read_exact(&mut greeting)).await??;
-        let [version, member @ ..] = greeting;
+        let mut handshake = [0; 17];
+        timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut handshake)).await??;
+        let [version, member @ ..] = handshake;
         let member = BootId::from_random(u128::from_le_bytes(member));
         let members = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let line = members().get(&member).filter(|_| version == VERSION).cloned();
-        let place = line.as_ref().and_then(|line| line.try_reserve().ok());
-        stream.write_all(&[if place.is_some() { TAKEN } else { UNKNOWN }]).await?;
+        let sender = members().get(&member).filter(|_| version == VERSION).cloned();
+        let slot = sender.as_ref().and_then(|sender| sender.try_reserve().ok());
+        stream.write_all(&[if slot.is_some() { ACCEPTED } else { UNKNOWN }]).await?;
         stream.flush().await?;
-        let is_here = place.is_some();
-        if let Some(place) = place {
-            place.send(pass(stream)?);
+        let is_here = slot.is_some();
+        if let Some(slot) = slot {
+            slot.send(pass(stream)?);
         }
         Ok(is_here)
     }
@@ -95,23 +99,25 @@ impl fmt::Debug for Switchboard {
     }
 }
 
-/// Asks for a member at the other end of a stream, which a [`Switchboard`] answers.
+/// Performs the client side of the handshake, asking the remote [`Switchboard`] for `member`.
 ///
 /// # Errors
-/// Where the member is not there, or the stream breaks.
+/// Fails if the member is not there, or on an I/O error or timeout.
 ///
 /// # Cancel safety
 /// Dropping the future closes the stream.
 pub async fn ask_for(member: BootId, mut stream: Stream) -> io::Result<Stream> {
-    let mut greeting = [VERSION; 17];
-    if let Some(place) = greeting.last_chunk_mut() {
-        *place = member.bits().to_le_bytes();
+    let mut handshake = [VERSION; 17];
+    if let Some(slot) = handshake.last_chunk_mut() {
+        *slot = member.bits().to_le_bytes();
     }
-    stream.write_all(&greeting).await?;
+    stream.write_all(&handshake).await?;
     stream.flush().await?;
-    match timeout(GREETS_WITHIN, stream.read_u8()).await?? {
-        TAKEN => Ok(stream),
-        _ => Err(io::Error::new(io::ErrorKind::NotFound, "the member is not there any more")),
+    match timeout(HANDSHAKE_TIMEOUT, stream.read_u8()).await?? {
+        ACCEPTED => Ok(stream),
+        _ => {
+            Err(io::Error::new(io::ErrorKind::NotFound, "the member is no longer at this address"))
+        }
     }
 }
 

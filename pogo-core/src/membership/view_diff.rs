@@ -1,16 +1,16 @@
-//! What a new snapshot no longer names.
+//! Mark-and-sweep detection of entries that are missing from a new snapshot.
 //!
-//! Compaction, a trimmed stream, a flush, a restore from backup and a healed partition all reach
-//! the supervisor as `Reset`, a snapshot, `Synced`. Applying the snapshot's entries as ordinary
-//! changes and sweeping what was not named makes no false joins or leaves, and needs no second
-//! copy of the world.
+//! After a compaction, trimmed stream, flush, restore or healed partition, the backend sends
+//! `Reset`, a snapshot and `Synced`. The snapshot's entries are applied as ordinary changes, and
+//! unmarked entries are then removed. This causes no spurious joins or leaves, and needs no second
+//! copy of the state.
 
 use std::collections::BTreeSet;
 
 use super::Event;
 use crate::{id::BootId, record::Key};
 
-/// Marks what a running snapshot names.
+/// Tracks which members and records appear in the snapshot being received.
 #[derive(Debug, Clone, Default)]
 pub struct ViewDiff {
     marks: Option<Marks>,
@@ -24,18 +24,18 @@ struct Marks {
     owned: BTreeSet<(BootId, Key)>,
 }
 
-/// The end of a snapshot: answers what it did not name.
+/// A completed snapshot, used to test which known entries no longer exist.
 #[derive(Debug, Clone)]
 pub struct Gone {
     marks: Marks,
 }
 
 impl ViewDiff {
-    /// Takes note of `event`; returns the finished snapshot at its `Synced`.
+    /// Marks the entries in `event`. Returns the completed snapshot on `Synced`.
     pub fn observe(&mut self, event: &Event) -> Option<Gone> {
         match event {
             Event::Reset { rolled_back } => {
-                // A snapshot that restarts before its end keeps the graver cause.
+                // If a snapshot restarts, remember that the interrupted one reported a rollback.
                 let rolled_back =
                     *rolled_back || self.marks.as_ref().is_some_and(|marks| marks.rolled_back);
                 self.marks = Some(Marks { rolled_back, ..Marks::default() });
@@ -78,41 +78,42 @@ impl ViewDiff {
         None
     }
 
-    /// The backend has answered that it has this record: a snapshot that is being read may be older than that.
+    /// Marks a record that a backend response confirmed, because the snapshot in progress may
+    /// predate it.
     pub(crate) fn observe_answered(&mut self, key: &Key) {
         if let Some(marks) = &mut self.marks {
             marks.shared.insert(key.clone());
         }
     }
 
-    /// Whether a snapshot is being read of a store that came back empty or older.
+    /// Returns whether the snapshot in progress follows a wipe or restore of the store.
     pub(crate) fn is_rolled_back(&self) -> bool {
         self.marks.as_ref().is_some_and(|marks| marks.rolled_back)
     }
 
-    /// Whether a snapshot is being read that has not named this member so far.
+    /// Returns whether a snapshot is in progress and has not yet included this member.
     pub fn lacks(&self, boot: BootId) -> bool {
         self.marks.as_ref().is_some_and(|marks| !marks.members.contains(&boot))
     }
 }
 
 impl Gone {
-    /// Whether the store came back empty or older.
+    /// Returns whether the store was wiped or restored from a backup.
     pub const fn rolled_back(&self) -> bool {
         self.marks.rolled_back
     }
 
-    /// Whether the snapshot did not name this member.
+    /// Returns whether this member is missing from the snapshot.
     pub fn member(&self, boot: BootId) -> bool {
         !self.marks.members.contains(&boot)
     }
 
-    /// Whether the snapshot did not name this shared record.
+    /// Returns whether this shared record is missing from the snapshot.
     pub fn shared(&self, key: &Key) -> bool {
         !self.marks.shared.contains(key)
     }
 
-    /// Whether the snapshot did not name this owned record.
+    /// Returns whether this owned record is missing from the snapshot.
     pub fn owned(&self, owner: BootId, key: &Key) -> bool {
         !self.marks.owned.contains(&(owner, key.clone()))
     }

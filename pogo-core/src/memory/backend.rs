@@ -1,8 +1,7 @@
-//! The async seam before a [`Hub`], for supervisors of one process.
+//! The async [`Membership`] implementation on top of a [`Hub`].
 //!
-//! All time is that of the first member's clock, also for the faults that a test switches on: the
-//! test's thread may have a paused clock, which jumps. A session lives as long as one of its parts:
-//! when the last is dropped, the others see a crash.
+//! All timing, including that of injected faults, uses the first member's clock, because the test's
+//! own clock may be paused. When the last part of a session is dropped, other members see a crash.
 
 use std::{
     collections::BTreeMap,
@@ -28,64 +27,80 @@ use crate::{
     time::{Clock, Now, Timestamp, WallTime},
 };
 
-/// The in-process backend: supervisors that share one form a cluster for each name and scope.
+/// The in-memory backend. Supervisors that share an instance form one cluster per cluster name and
+/// scope.
+///
+/// # Examples
+/// ```
+/// use std::sync::Arc;
+/// use pogo_core::memory::MemoryBackend;
+/// use pogo_core::runtime::{MemoryOnly, Supervisor};
+///
+/// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+/// let backend = Arc::new(MemoryBackend::isolated());
+/// let member = || Supervisor::<MemoryOnly>::builder("jobs").membership(backend.clone());
+/// let a = member().name("a").start().await?;
+/// let b = member().name("b").start().await?;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 pub struct MemoryBackend {
-    places: Arc<Mutex<Places>>,
+    hubs: Arc<Mutex<SharedHubs>>,
     config: HubConfig,
 }
 
-type Places = BTreeMap<(ClusterName, Scope), Arc<Place>>;
+type SharedHubs = BTreeMap<(ClusterName, Scope), Arc<SharedHub>>;
 
-/// One hub, and who waits for it.
+/// A [`Hub`] shared between tasks, with change notification.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct SharedHub {
     hub: Mutex<Hub>,
     changed: Notify,
-    /// Of the first member that joined, and what it showed then.
+    /// The first member's clock, and its reading when that member joined.
     clock: OnceLock<(Arc<dyn Clock>, Timestamp)>,
-    /// Who takes streams for calls.
+    /// Routes call streams to members.
     switchboard: Switchboard,
 }
 
 impl MemoryBackend {
-    /// The backend that all users of this function in the process share.
+    /// Returns the process-wide backend that `memory://` URLs use.
     pub fn shared() -> Self {
         static SHARED: OnceLock<MemoryBackend> = OnceLock::new();
         SHARED.get_or_init(Self::isolated).clone()
     }
 
-    /// A backend of one's own, shared by its clones only.
+    /// Creates a backend that is shared only with its clones.
     pub fn isolated() -> Self {
         Self::with_config(HubConfig::default())
     }
 
-    /// As [`MemoryBackend::isolated`], with other promises or another pace.
+    /// Like [`MemoryBackend::isolated`], with custom capabilities and timing.
     pub fn with_config(config: HubConfig) -> Self {
-        Self { places: Arc::default(), config }
+        Self { hubs: Arc::default(), config }
     }
 
-    /// Faults to switch on in one cluster and scope.
+    /// Returns a handle for injecting faults into one cluster and scope.
     pub fn faults(&self, cluster: &ClusterName, scope: &Scope) -> Faults {
-        Faults::new(self.place(cluster, scope))
+        Faults::new(self.shared_hub(cluster, scope))
     }
 
-    fn place(&self, cluster: &ClusterName, scope: &Scope) -> Arc<Place> {
-        let mut places = lock(&self.places);
-        let place = places.entry((cluster.clone(), scope.clone())).or_insert_with(|| {
-            Arc::new(Place {
+    fn shared_hub(&self, cluster: &ClusterName, scope: &Scope) -> Arc<SharedHub> {
+        let mut hubs = lock(&self.hubs);
+        let shared_hub = hubs.entry((cluster.clone(), scope.clone())).or_insert_with(|| {
+            Arc::new(SharedHub {
                 hub: Mutex::new(Hub::new(self.config.clone())),
                 changed: Notify::new(),
                 clock: OnceLock::new(),
                 switchboard: Switchboard::default(),
             })
         });
-        Arc::clone(place)
+        Arc::clone(shared_hub)
     }
 }
 
-impl Place {
-    /// Does something to the hub and wakes whoever may see a change.
+impl SharedHub {
+    /// Runs `act` on the hub, then wakes all event readers.
     pub(super) fn with<T>(&self, wall: WallTime, act: impl FnOnce(&mut Hub, Now) -> T) -> T {
         let done = {
             let mut hub = lock(&self.hub);
@@ -95,22 +110,22 @@ impl Place {
         done
     }
 
-    /// Whether two members are on one island.
+    /// Returns whether two members are on the same side of any partition.
     pub(super) fn is_connected(&self, [one, other]: &[MemberName; 2]) -> bool {
         let hub = lock(&self.hub);
-        hub.islands.of(one) == hub.islands.of(other)
+        hub.sides.of(one) == hub.sides.of(other)
     }
 
-    /// Time stands still until somebody joins.
+    /// Returns the time since the first join, or zero before it.
     fn now(&self) -> Timestamp {
         let since = |(clock, start): &(Arc<dyn Clock>, Timestamp)| clock.now().mono.since(*start);
         self.clock.get().map_or(Timestamp::ZERO, |clock| Timestamp::from_start(since(clock)))
     }
 
-    /// The next event of a session; `None` when it has ended.
+    /// Waits for a session's next event. Returns `None` once the session has ended.
     async fn next_event(&self, session: SessionId) -> Option<Event> {
         loop {
-            // Registered before the look, so that no change in between is missed.
+            // Register before checking, so that a concurrent change is not missed.
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
             let wait = {
@@ -122,7 +137,7 @@ impl Place {
                 if !hub.is_open(session) {
                     return None;
                 }
-                // Not other sessions' events: one that nobody reads would keep all awake.
+                // Ignore other sessions' events: an overdue, unread one would cause a busy loop.
                 let due = hub.next_event_at(session).into_iter().chain(hub.next_deadline()).min();
                 due.map(|at| at.since(now))
             };
@@ -148,61 +163,61 @@ impl Membership for MemoryBackend {
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        let place = self.place(&join.cluster, &join.scope);
-        place.clock.get_or_init(|| (Arc::clone(&join.clock), join.clock.now().mono));
-        let (session, me) = place.with(join.clock.now().wall, |hub, now| {
+        let shared_hub = self.shared_hub(&join.cluster, &join.scope);
+        shared_hub.clock.get_or_init(|| (Arc::clone(&join.clock), join.clock.now().mono));
+        let (session, me) = shared_hub.with(join.clock.now().wall, |hub, now| {
             hub.join(now, &join.name, join.boot, join.metadata)
         })?;
-        let alive = Arc::new(Alive { place, session });
+        let guard = Arc::new(SessionGuard { shared_hub, session });
         let (clock, boot) = (join.clock, me.boot);
-        let parts = Parts { alive: Arc::clone(&alive), clock, me: me.name.clone(), boot };
+        let parts = SessionHandle { guard: Arc::clone(&guard), clock, me: me.name.clone(), boot };
         let parts = Arc::new(parts);
         let claims = self.config.claims.then(|| Arc::clone(&parts) as Arc<dyn Claims>);
-        let events = stream::unfold(alive, |alive| async move {
-            let event = alive.place.next_event(alive.session).await?;
-            Some((event, alive))
+        let events = stream::unfold(guard, |guard| async move {
+            let event = guard.shared_hub.next_event(guard.session).await?;
+            Some((event, guard))
         });
         let presence: Arc<dyn Presence> = Arc::clone(&parts) as Arc<dyn Presence>;
         Ok(Session { me, presence, records: parts, claims, events: events.boxed() })
     }
 }
 
-/// A session; its end without a leave is a crash that the others notice at once.
+/// Keeps a session open. If it is dropped without a leave, other members immediately see a crash.
 #[derive(Debug)]
-struct Alive {
-    place: Arc<Place>,
+struct SessionGuard {
+    shared_hub: Arc<SharedHub>,
     session: SessionId,
 }
 
-impl Drop for Alive {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
-        // A crash needs no wall time. After a leave or an eviction there is nothing left to end.
+        // `crash` ignores wall time, and does nothing after a leave or eviction.
         let wall = WallTime::default();
-        self.place.with(wall, |hub, now| hub.crash(now, self.session, Crash::Noticed));
+        self.shared_hub.with(wall, |hub, now| hub.crash(now, self.session, Crash::Noticed));
     }
 }
 
-/// The parts of a session that answer requests.
+/// Implements a session's presence, records and claims.
 #[derive(Debug)]
-struct Parts {
-    alive: Arc<Alive>,
+struct SessionHandle {
+    guard: Arc<SessionGuard>,
     clock: Arc<dyn Clock>,
-    /// This member.
+    /// This member's name.
     me: MemberName,
     boot: BootId,
 }
 
 #[async_trait]
-impl Answers for Parts {
+impl Answers for SessionHandle {
     async fn answer(&self, request: MembershipRequest) -> Answer {
-        let Alive { place, session } = &*self.alive;
+        let SessionGuard { shared_hub, session } = &*self.guard;
         let wall = self.clock.now().wall;
-        place.with(wall, |hub, now| hub.request(now, *session, &request))
+        shared_hub.with(wall, |hub, now| hub.request(now, *session, &request))
     }
 }
 
 #[async_trait]
-impl Presence for Parts {
+impl Presence for SessionHandle {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
         self.done(MembershipRequest::SetStatus(status)).await
     }
@@ -216,16 +231,17 @@ impl Presence for Parts {
         member: &MemberId,
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
-        let Alive { place, session } = &*self.alive;
+        let SessionGuard { shared_hub, session } = &*self.guard;
         let wall = self.clock.now().wall;
-        place.with(wall, |hub, now| hub.owned(now.mono, *session, member, keys))
+        shared_hub.with(wall, |hub, now| hub.owned(now.mono, *session, member, keys))
     }
 
     fn lease_deadline(&self) -> Option<Timestamp> {
-        let Alive { place, session } = &*self.alive;
+        let SessionGuard { shared_hub, session } = &*self.guard;
         let now = self.clock.now();
-        // The hub counts from its own start, the supervisor from its.
-        place.with(now.wall, |hub, hub_now| {
+        // Convert the deadline from the hub's clock to the supervisor's. They have different
+        // origins.
+        shared_hub.with(now.wall, |hub, hub_now| {
             let deadline = hub.lease_deadline(hub_now.mono, *session)?;
             let over = hub_now.mono.since(deadline).as_nanos();
             let passed =
@@ -235,23 +251,23 @@ impl Presence for Parts {
     }
 
     fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {
-        let (place, boot) = (Arc::clone(&self.alive.place), to.boot);
+        let (shared_hub, boot) = (Arc::clone(&self.guard.shared_hub), to.boot);
         let pair = [self.me.clone(), to.name.clone()];
         async move {
-            let (ours, theirs) =
-                streams::pair(&place, &pair).ok_or_else(|| unavailable("it is cut off"))?;
+            let (ours, theirs) = streams::pair(&shared_hub, &pair)
+                .ok_or_else(|| unavailable("the member is on the other side of a partition"))?;
             let take_up = Box::new(move || Ok(theirs));
-            if place.switchboard.hand_over(boot, take_up) {
+            if shared_hub.switchboard.hand_over(boot, take_up) {
                 Ok(ours)
             } else {
-                Err(unavailable("the member is not there any more"))
+                Err(unavailable("the member is no longer running"))
             }
         }
         .boxed()
     }
 
     fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
-        Some(self.alive.place.switchboard.plug_in(self.boot))
+        Some(self.guard.shared_hub.switchboard.plug_in(self.boot))
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {
@@ -259,7 +275,7 @@ impl Presence for Parts {
     }
 }
 
-/// What a panic left behind is still whole: the hub changes by steps that do not panic.
+/// Locks the mutex, ignoring poisoning. Hub updates do not panic, so the state stays consistent.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

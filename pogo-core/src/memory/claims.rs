@@ -1,7 +1,8 @@
-//! Claims: one table for the whole hub, so that a grant is linearizable whatever is divided.
+//! In-memory claims (locks). There is one global table, so grants are linearizable even during a
+//! partition.
 //!
-//! A token is the epoch above the revision (R18); each grant takes the next revision, and the
-//! epoch rises where the store lost its data, so tokens grow for ever.
+//! A fencing token combines an epoch and a revision (R18). Each grant increments the revision and
+//! each data loss increments the epoch, so tokens always increase.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use crate::{
     record::Key,
 };
 
-/// Who holds what.
+/// The table of held claims.
 #[derive(Debug, Clone)]
 pub(super) struct Claims {
     epoch: u64,
@@ -35,7 +36,7 @@ impl Default for Claims {
 }
 
 impl Claims {
-    /// Grants the claim if it is free; the holder keeps its token.
+    /// Grants the claim if it is free. The current holder gets its existing token.
     pub(super) fn acquire(
         &mut self,
         session: SessionId,
@@ -65,7 +66,7 @@ impl Claims {
         freed
     }
 
-    /// Frees all that the session holds; returns them.
+    /// Releases all of the session's claims and returns their keys.
     pub(super) fn release_all(&mut self, session: SessionId) -> BTreeSet<Key> {
         let freed = self.by_session.remove(&session).unwrap_or_default();
         for key in &freed {
@@ -78,7 +79,7 @@ impl Claims {
         !self.held.contains_key(key)
     }
 
-    /// Begins a new epoch, as the store lost its count.
+    /// Starts a new epoch after a data loss has reset the revision.
     pub(super) const fn begin_epoch(&mut self) {
         self.epoch += 1;
         self.revision = 0;

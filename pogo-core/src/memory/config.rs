@@ -1,27 +1,28 @@
-//! What a hub promises and how fast it is.
+//! Configuration of the in-memory backend.
 
 use std::{ops::RangeInclusive, time::Duration};
 
 use crate::membership::{Capabilities, Durability, Guarantee};
 
-/// What the in-process backend promises, and its pace.
+/// The capabilities and timing of the in-memory backend.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HubConfig {
-    /// Whether claims are offered.
+    /// Whether claims (lease-backed locks) are supported.
     pub claims: bool,
-    /// Whether `Expect::Absent` and `Expect::Exactly` are kept; without, they act as `Newer`.
+    /// Whether `Expect::Absent` and `Expect::Exactly` are enforced. If not, they behave like
+    /// `Newer`.
     pub compare_and_set: bool,
-    /// The longest time from a silent death or a cut to `MemberDown` at the others.
+    /// The maximum time from a silent crash or partition until other members receive `MemberDown`.
     pub detection: Duration,
-    /// How long a claim outlives the contact with its holder.
+    /// How long a claim stays valid after its holder loses contact.
     pub lease_ttl: Duration,
-    /// How long starts wait at most, once a member was added, until all see the same members.
+    /// The maximum time that starts wait for membership views to converge after a member is added.
     pub view_settle: Duration,
-    /// Bounds of the time from a change to its event, drawn for each event and reader.
+    /// The range of event delivery delays, sampled separately for each event and reader.
     pub delay: RangeInclusive<Duration>,
     /// The largest value of a record, in bytes.
     pub max_value_bytes: usize,
-    /// Where the delays are drawn from.
+    /// The random seed for delivery delays.
     pub seed: u64,
 }
 
@@ -32,7 +33,8 @@ impl Default for HubConfig {
             compare_and_set: true,
             detection: Duration::from_secs(1),
             lease_ttl: Duration::from_secs(10),
-            // As for a store: agreement ends the wait long before, unless a member is starved.
+            // The same as for etcd and Redis. Views converge much sooner unless a member is starved
+            // of CPU.
             view_settle: Duration::from_secs(1),
             delay: Duration::ZERO..=Duration::ZERO,
             max_value_bytes: 1024 * 1024 + 64 * 1024,
@@ -42,7 +44,7 @@ impl Default for HubConfig {
 }
 
 impl HubConfig {
-    /// What it promises, as the seam says it.
+    /// Returns the capabilities of a backend with this configuration.
     pub const fn capabilities(&self) -> Capabilities {
         Capabilities {
             durability: Durability::Server,
@@ -51,7 +53,7 @@ impl HubConfig {
             max_value_bytes: self.max_value_bytes,
             detection: self.detection,
             view_settle: self.view_settle,
-            // The hub renews nothing else than the right to claims.
+            // This backend uses leases only for claims.
             lease_ttl: if self.claims { Some(self.lease_ttl) } else { None },
             contacts: false,
         }

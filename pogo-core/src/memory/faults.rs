@@ -1,4 +1,4 @@
-//! Faults that a test switches on: divisions, evictions, losses, outages.
+//! Fault injection: partitions, evictions, data loss and outages.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,8 +9,8 @@ use std::{
 use super::{
     feed::Channel,
     hub::Hub,
-    island::{Table, shared_events},
-    session::{Cut, SessionId},
+    partition::{Table, shared_events},
+    session::{PartitionedPeer, SessionId},
 };
 use crate::{
     id::MemberName,
@@ -19,31 +19,33 @@ use crate::{
     time::{Now, Timestamp},
 };
 
-/// The shared records of one moment.
+/// A point-in-time copy of the shared records.
 #[derive(Debug, Clone)]
 pub struct Backup(Table);
 
 impl Hub {
-    /// Divides the cluster: members of different groups hear nothing of each other, and after the
-    /// detection window hold each other to be dead. Names in no group share one more island. The
-    /// claims stay with the island of most members; of two, with that of the lowest name.
+    /// Partitions the cluster into `groups`. Members in no group form one more side.
+    ///
+    /// Members on different sides declare each other failed after the detection window. Only the
+    /// largest side can use claims. A tie goes to the side with the lowest member name.
     pub fn partition(&mut self, now: Now, groups: &[BTreeSet<MemberName>]) {
         self.advance(now.mono);
         self.regroup(now.mono, groups.to_vec());
     }
 
-    /// Ends a division: records merge by R2's order, and members hear what they missed of each
-    /// other.
+    /// Heals a partition. The newest version of each record wins (R2), and members receive the
+    /// updates that they missed.
     pub fn heal(&mut self, now: Now) {
         self.partition(now, &[]);
     }
 
-    /// Whether a division is in force.
+    /// Returns whether the cluster is partitioned.
+    #[doc(alias = "is_partitioned")]
     pub const fn is_divided(&self) -> bool {
-        self.islands.is_divided()
+        self.sides.is_divided()
     }
 
-    /// Ends a live member's session against its will.
+    /// Forcibly ends a live member's session.
     pub fn evict(&mut self, now: Now, member: &MemberName) {
         self.advance(now.mono);
         if let Some(session) = self.names.get(member).copied() {
@@ -51,8 +53,8 @@ impl Hub {
         }
     }
 
-    /// Loses all data: every session ends, and whoever knew the records is told to put them back
-    /// when it joins again (R15). Tokens go on above all that were granted (R18).
+    /// Erases all data and ends every session. Members restore the records when they rejoin (R15).
+    /// Fencing tokens keep increasing (R18).
     pub fn wipe(&mut self, now: Now) {
         self.advance(now.mono);
         self.lose_data(&Table::default());
@@ -61,22 +63,22 @@ impl Hub {
         }
     }
 
-    /// A copy of the shared records for [`Hub::roll_back`].
+    /// Returns a copy of the shared records for [`Hub::roll_back`].
     pub fn backup(&mut self) -> Backup {
-        Backup(self.islands.table(self.islands.authority).clone())
+        Backup(self.sides.table(self.sides.authority).clone())
     }
 
-    /// Puts an older copy in the place of the shared records. Sessions live on.
+    /// Restores the shared records from a backup. Sessions stay open.
     pub fn roll_back(&mut self, now: Now, backup: &Backup) {
         self.advance(now.mono);
         self.lose_data(&backup.0);
         for session in self.sessions.keys().copied().collect::<Vec<_>>() {
             self.resync(now.mono, session, true);
         }
-        self.alarms.extend(self.islands.next_collection());
+        self.alarms.extend(self.sides.next_collection());
     }
 
-    /// Loses what is on its way to a member: a snapshot follows instead.
+    /// Drops a member's undelivered events and sends it a snapshot instead.
     pub fn lose_events(&mut self, now: Now, member: &MemberName) {
         self.advance(now.mono);
         if let Some(session) = self.names.get(member).copied() {
@@ -84,97 +86,96 @@ impl Hub {
         }
     }
 
-    /// Changes how long events travel from now on.
+    /// Sets the delivery delay of future events.
     pub const fn set_delay(&mut self, delay: &RangeInclusive<Duration>) {
         (self.network.shortest, self.network.longest) = (*delay.start(), *delay.end());
     }
 
-    /// Begins or ends an outage of the whole store: nothing is read or written, nobody is
-    /// declared dead, and afterwards everybody has the full time again to show a sign of life
-    /// (R22).
+    /// Starts or ends a store outage. During it, all requests fail and no member is declared
+    /// failed. Afterwards, all failure timeouts start over (R22).
     pub fn set_outage(&mut self, now: Now, outage: bool) {
         self.advance(now.mono);
         if self.outage != outage {
             self.outage = outage;
             self.refresh_leases(now.mono);
-            self.tell_health(now.mono, |name, cut_off| !cut_off.contains(name), outage);
+            self.notify_health(now.mono, |name, cut_off| !cut_off.contains(name), outage);
             if !outage {
                 self.rearm(now.mono);
             }
         }
     }
 
-    /// Cuts a member off from the store, or lets it back. After the detection window its session
-    /// ends; it learns of that when it is back.
+    /// Disconnects a member from the store, or reconnects it. Its session ends after the detection
+    /// window, which it learns when it reconnects.
     pub fn set_member_outage(&mut self, now: Now, member: &MemberName, outage: bool) {
         let at = now.mono;
         self.advance(at);
         let changed =
             if outage { self.cut_off.insert(member.clone()) } else { self.cut_off.remove(member) };
-        let give_up_at = self.give_up_at(at);
+        let failure_deadline = self.failure_deadline(at);
         let session = self.names.get(member).and_then(|session| self.sessions.get_mut(session));
-        if let Some(stay) = session.filter(|stay| changed && !stay.dead) {
-            stay.given_up_at = outage.then_some(give_up_at);
-            self.alarms.extend(stay.given_up_at);
+        if let Some(state) = session.filter(|state| changed && !state.dead) {
+            state.fails_at = outage.then_some(failure_deadline);
+            self.alarms.extend(state.fails_at);
         }
         if changed {
             self.refresh_leases(at);
             if !self.outage {
-                self.tell_health(at, |name, _| name == member, outage);
+                self.notify_health(at, |name, _| name == member, outage);
             }
             self.sweep(at);
         }
     }
 
     fn lose_data(&mut self, left: &Table) {
-        self.islands.replace_all(left);
+        self.sides.replace_all(left);
         self.claims.begin_epoch();
         self.losses += 1;
     }
 
-    fn tell_health(
+    fn notify_health(
         &mut self,
         at: Timestamp,
         concerns: impl Fn(&MemberName, &BTreeSet<MemberName>) -> bool,
         outage: bool,
     ) {
         let health = if outage {
-            Health::Degraded { reason: "the store does not answer".to_owned() }
+            Health::Degraded { reason: "the store is not responding".to_owned() }
         } else {
             Health::Healthy
         };
-        for stay in self.sessions.values_mut().filter(|stay| !stay.dead) {
-            if concerns(&stay.id.name, &self.cut_off) {
-                stay.feed.push_health(at, health.clone());
+        for state in self.sessions.values_mut().filter(|state| !state.dead) {
+            if concerns(&state.id.name, &self.cut_off) {
+                state.feed.push_health(at, health.clone());
             }
         }
     }
 
-    /// Gives everybody the full time again, as the store could hear nobody.
+    /// Restarts all failure and lease timeouts, because no member could renew during the outage.
     fn rearm(&mut self, at: Timestamp) {
-        let give_up_at = self.give_up_at(at);
+        let failure_deadline = self.failure_deadline(at);
         let lease_until = at + self.config.lease_ttl;
-        self.alarms = BTreeSet::from([at, give_up_at, lease_until]);
-        for stay in self.sessions.values_mut() {
-            let cuts = stay.cuts.values_mut().map(|cut| &mut cut.given_up_at);
-            for deadline in cuts.chain([&mut stay.given_up_at]).filter_map(Option::as_mut) {
-                *deadline = give_up_at;
+        self.alarms = BTreeSet::from([at, failure_deadline, lease_until]);
+        for state in self.sessions.values_mut() {
+            let partitioned = state.partitioned.values_mut().map(|cut| &mut cut.fails_at);
+            for deadline in partitioned.chain([&mut state.fails_at]).filter_map(Option::as_mut) {
+                *deadline = failure_deadline;
             }
         }
         self.leases.values_mut().for_each(|until| *until = lease_until);
     }
 
     fn regroup(&mut self, at: Timestamp, groups: Vec<BTreeSet<MemberName>>) {
-        let live = self.sessions.values().filter(|stay| !stay.dead);
-        let live: Vec<MemberName> = live.map(|stay| stay.id.name.clone()).collect();
-        let news = self.islands.regroup(at, groups, &live);
+        let live = self.sessions.values().filter(|state| !state.dead);
+        let live: Vec<MemberName> = live.map(|state| state.id.name.clone()).collect();
+        let news = self.sides.regroup(at, groups, &live);
         let network = self.network;
-        for stay in self.sessions.values_mut() {
-            let old = stay.island;
-            stay.island = self.islands.of(&stay.id.name);
-            let unseen = news.get(&(old, stay.island)).filter(|_| !stay.dead);
+        for state in self.sessions.values_mut() {
+            let old = state.side;
+            state.side = self.sides.of(&state.id.name);
+            let unseen = news.get(&(old, state.side)).filter(|_| !state.dead);
             for event in unseen.into_iter().flat_map(|records| shared_events(records)) {
-                stay.feed.push(at, &network, Channel::Store, event);
+                state.feed.push(at, &network, Channel::Store, event);
             }
         }
         for reader in self.sessions.keys().copied().collect::<Vec<_>>() {
@@ -183,22 +184,23 @@ impl Hub {
         }
         self.refresh_leases(at);
         for session in self.sessions.keys().copied().collect::<Vec<_>>() {
-            self.tell_missed_claims(at, session);
+            self.notify_missed_claims(at, session);
         }
         self.alarms.insert(at);
     }
 
-    /// Lets a reader hear again those who are now on its island.
+    /// Resumes delivery to `reader` from members that are now on its side of the partition.
     fn reconnect(&mut self, at: Timestamp, reader: SessionId) {
-        let Some(stay) = self.sessions.get_mut(&reader) else { return };
-        let (near, away): (BTreeMap<SessionId, Cut>, _) = std::mem::take(&mut stay.cuts)
-            .into_iter()
-            .partition(|(_, cut)| self.islands.of(&cut.author.name) == stay.island);
-        stay.cuts = away;
+        let Some(state) = self.sessions.get_mut(&reader) else { return };
+        let (near, away): (BTreeMap<SessionId, PartitionedPeer>, _) =
+            std::mem::take(&mut state.partitioned)
+                .into_iter()
+                .partition(|(_, cut)| self.sides.of(&cut.author.name) == state.side);
+        state.partitioned = away;
         let network = self.network;
         for (author, cut) in near {
             let events = match self.sessions.get(&author) {
-                Some(author) if cut.given_up_at.is_none() => {
+                Some(author) if cut.fails_at.is_none() => {
                     let updates = author.owned_updates();
                     let owned =
                         (!updates.is_empty()).then(|| Event::Owned(author.id.clone(), updates));
@@ -206,37 +208,37 @@ impl Hub {
                 }
                 _ => cut.missed,
             };
-            if let Some(stay) = self.sessions.get_mut(&reader).filter(|stay| !stay.dead) {
+            if let Some(state) = self.sessions.get_mut(&reader).filter(|state| !state.dead) {
                 for event in &events {
-                    stay.hear(at, &network, (author, &cut.author), event);
+                    state.deliver(at, &network, (author, &cut.author), event);
                 }
             }
         }
     }
 
-    /// Cuts a reader off from those who are now on other islands.
+    /// Stops delivery to `reader` from members that are now on other sides of the partition.
     fn disconnect(&mut self, at: Timestamp, reader: SessionId) {
-        let given_up_at = self.give_up_at(at);
-        let Some(island) = self.sessions.get(&reader).map(|stay| stay.island) else { return };
-        let away = self.sessions.iter().filter(|(_, other)| other.island != island);
+        let fails_at = self.failure_deadline(at);
+        let Some(side) = self.sessions.get(&reader).map(|state| state.side) else { return };
+        let away = self.sessions.iter().filter(|(_, other)| other.side != side);
         let away: Vec<_> = away.map(|(session, other)| (*session, other.id.clone())).collect();
-        let Some(stay) = self.sessions.get_mut(&reader) else { return };
+        let Some(state) = self.sessions.get_mut(&reader) else { return };
         for (session, author) in away {
-            stay.cuts.entry(session).or_insert_with(|| {
-                self.alarms.insert(given_up_at);
-                Cut { author, given_up_at: Some(given_up_at), missed: Vec::new() }
+            state.partitioned.entry(session).or_insert_with(|| {
+                self.alarms.insert(fails_at);
+                PartitionedPeer { author, fails_at: Some(fails_at), missed: Vec::new() }
             });
         }
     }
 
-    /// Claims may have been freed while the one who waits for them was out of reach.
-    fn tell_missed_claims(&mut self, at: Timestamp, session: SessionId) {
-        let authority = self.islands.authority;
-        let Some(stay) = self.sessions.get(&session).filter(|s| s.island == authority) else {
+    /// Notifies a session of claims that were released while it was partitioned.
+    fn notify_missed_claims(&mut self, at: Timestamp, session: SessionId) {
+        let authority = self.sides.authority;
+        let Some(state) = self.sessions.get(&session).filter(|s| s.side == authority) else {
             return;
         };
-        let freed = stay.waiting.iter().filter(|key| self.claims.is_free(key));
+        let freed = state.waiting.iter().filter(|key| self.claims.is_free(key));
         let freed: Vec<Key> = freed.cloned().collect();
-        self.tell_free(at, session, freed);
+        self.notify_free(at, session, freed);
     }
 }

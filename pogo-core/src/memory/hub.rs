@@ -1,4 +1,4 @@
-//! The whole cluster's store and network as plain data.
+//! A deterministic model of a cluster's store and network.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,7 @@ use super::{
     claims::Claims,
     config::HubConfig,
     feed::Network,
-    island::Islands,
+    partition::Sides,
     session::{Ended, Session, SessionId},
 };
 use crate::{
@@ -15,10 +15,12 @@ use crate::{
     time::Timestamp,
 };
 
-/// One (cluster, scope): its members, records and claims, and the network between them.
+/// The state machine of the in-memory backend: the members, records, claims and network of one
+/// cluster and scope.
 ///
-/// Every method that takes the time first does what has fallen due by then. Nothing fires by
-/// itself: call [`Hub::advance`] and [`Hub::poll_event`] when [`Hub::poll_timeout`] has come.
+/// Methods that take the current time first process expired deadlines. There are no background
+/// timers: call [`Hub::advance`] and [`Hub::poll_event`] at the time returned by
+/// [`Hub::poll_timeout`].
 #[derive(Debug, Clone)]
 pub struct Hub {
     pub(super) config: HubConfig,
@@ -28,21 +30,21 @@ pub struct Hub {
     pub(super) ended: BTreeMap<SessionId, Ended>,
     pub(super) next_session: u64,
     pub(super) incarnations: BTreeMap<MemberName, Incarnation>,
-    pub(super) islands: Islands,
+    pub(super) sides: Sides,
     pub(super) claims: Claims,
-    /// Until when sessions without contact keep their claims.
+    /// The lease expiry times of disconnected sessions.
     pub(super) leases: BTreeMap<SessionId, Timestamp>,
-    /// How many losses of data each process was told of, by its boot id.
+    /// The number of data losses that each process has been notified of.
     pub(super) boots: BTreeMap<BootId, u64>,
     pub(super) losses: u64,
     pub(super) outage: bool,
     pub(super) cut_off: BTreeSet<MemberName>,
-    /// When a deadline may have passed; each is then looked up where it is kept.
+    /// The times at which to check for expired deadlines.
     pub(super) alarms: BTreeSet<Timestamp>,
 }
 
 impl Hub {
-    /// An empty hub.
+    /// Creates a hub with no members or records.
     pub fn new(config: HubConfig) -> Self {
         let (shortest, longest) = (*config.delay.start(), *config.delay.end());
         Self {
@@ -53,7 +55,7 @@ impl Hub {
             ended: BTreeMap::new(),
             next_session: 0,
             incarnations: BTreeMap::new(),
-            islands: Islands::default(),
+            sides: Sides::default(),
             claims: Claims::default(),
             leases: BTreeMap::new(),
             boots: BTreeMap::new(),
@@ -64,12 +66,12 @@ impl Hub {
         }
     }
 
-    /// What it promises.
+    /// Returns the configured capabilities.
     pub const fn capabilities(&self) -> Capabilities {
         self.config.capabilities()
     }
 
-    /// The next event of a session that is due.
+    /// Returns the session's next due event, if any.
     pub fn poll_event(&mut self, now: Timestamp, session: SessionId) -> Option<Event> {
         self.advance(now);
         if let Some(open) = self.sessions.get_mut(&session) {
@@ -90,44 +92,46 @@ impl Hub {
         event
     }
 
-    /// The earliest time at which a session has an event due or a deadline of the hub passes.
+    /// Returns the earliest time at which an event is due or a deadline expires.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         let sessions = self.sessions.keys().chain(self.ended.keys());
         sessions.filter_map(|id| self.next_event_at(*id)).chain(self.next_deadline()).min()
     }
 
-    /// The earliest time at which a deadline of the hub passes.
+    /// Returns the earliest failure detection, lease or garbage collection deadline.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         self.alarms.first().copied().filter(|_| !self.outage)
     }
 
-    /// When a session's next event is due.
+    /// Returns when the session's next event is due.
     pub fn next_event_at(&self, session: SessionId) -> Option<Timestamp> {
         let (feed, id) = match self.sessions.get(&session) {
             Some(open) => (&open.feed, &open.id),
             None => self.ended.get(&session).map(|ended| (&ended.feed, &ended.id))?,
         };
-        feed.next_at(self.is_held_off(&id.name))
+        feed.next_at(self.is_disconnected(&id.name))
     }
 
-    /// Whether the session may have more events.
+    /// Returns whether the session may receive more events.
     pub fn is_open(&self, session: SessionId) -> bool {
         self.sessions.contains_key(&session) || self.ended.contains_key(&session)
     }
 
-    /// Until when the session's claims are its own whatever happens; `None` without claims.
+    /// Returns the time until which the session's claims are guaranteed to be valid, or `None` if
+    /// claims are disabled.
     pub fn lease_deadline(&self, now: Timestamp, session: SessionId) -> Option<Timestamp> {
         let known = self.config.claims && self.is_open(session);
         let without_contact = self.leases.get(&session).copied();
         known.then(|| without_contact.unwrap_or_else(|| now + self.config.lease_ttl))
     }
 
-    /// Whether the store does not answer members of this name.
-    pub(super) fn is_held_off(&self, name: &MemberName) -> bool {
+    /// Returns whether the store is unreachable for this member.
+    pub(super) fn is_disconnected(&self, name: &MemberName) -> bool {
         self.outage || self.cut_off.contains(name)
     }
 
-    /// Does what has fallen due; during an outage nothing does, the store being frozen (R22).
+    /// Processes expired deadlines. Does nothing during an outage, so that an outage evicts no
+    /// member (R22).
     pub fn advance(&mut self, now: Timestamp) {
         while !self.outage && self.alarms.first().is_some_and(|alarm| *alarm <= now) {
             if let Some(alarm) = self.alarms.pop_first() {
@@ -136,12 +140,13 @@ impl Hub {
         }
     }
 
-    /// When to hold a member dead that fell silent at `at`: the news still has to travel.
-    pub(super) fn give_up_at(&self, at: Timestamp) -> Timestamp {
+    /// Returns when to declare a member failed that went silent at `at`. This leaves time to
+    /// deliver the event within the detection window.
+    pub(super) fn failure_deadline(&self, at: Timestamp) -> Timestamp {
         at + self.config.detection.saturating_sub(self.network.longest)
     }
 
-    /// Sends `event` about `author` to every other member, or to the author as well.
+    /// Sends an event about `author` to all other members, and optionally to `author` too.
     pub(super) fn announce(
         &mut self,
         at: Timestamp,
@@ -152,13 +157,13 @@ impl Hub {
         let network = self.network;
         for (id, reader) in &mut self.sessions {
             if !reader.dead && (*id != author.0 || to_author == ToAuthor::Yes) {
-                reader.hear(at, &network, author, event);
+                reader.deliver(at, &network, author, event);
             }
         }
     }
 }
 
-/// Whether the one an event is about hears of it too.
+/// Whether an event is also delivered to the member that it describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ToAuthor {
     Yes,

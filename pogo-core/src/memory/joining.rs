@@ -9,8 +9,8 @@ use super::{
     NAME,
     feed::Feed,
     hub::Hub,
-    island::{CHUNK, shared_events},
-    session::{Cut, Session, SessionId},
+    partition::{CHUNK, shared_events},
+    session::{PartitionedPeer, Session, SessionId},
 };
 use crate::{
     id::{BootId, MemberId, MemberName},
@@ -20,13 +20,12 @@ use crate::{
 };
 
 impl Hub {
-    /// Begins a stay. Its feed starts with a snapshot of this moment.
-    ///
-    /// The same boot id under the same name takes over its own former stay.
+    /// Starts a session, whose events begin with a snapshot. It replaces an earlier session with
+    /// the same name and boot id.
     ///
     /// # Errors
-    /// `NameTaken` where a live member has the name, `Unavailable` during an outage, `Name` where
-    /// the suffix makes it too long. Nothing was changed.
+    /// Returns `NameTaken` if a live member has the name, `Unavailable` during an outage, or `Name`
+    /// if a suffix makes the name too long. Nothing was changed.
     pub fn join(
         &mut self,
         now: Now,
@@ -36,8 +35,8 @@ impl Hub {
     ) -> Result<(SessionId, MemberId), MembershipError> {
         self.advance(now.mono);
         let chosen = name.choose(|name| self.is_taken(name, boot));
-        if chosen.as_ref().map_or(self.outage, |name| self.is_held_off(name)) {
-            return Err(unavailable("the store does not answer"));
+        if chosen.as_ref().map_or(self.outage, |name| self.is_disconnected(name)) {
+            return Err(unavailable("the store is not responding"));
         }
         let name = chosen?;
         if let Some(former) = self.names.get(&name).copied() {
@@ -52,40 +51,41 @@ impl Hub {
         self.next_session += 1;
         self.names.insert(name, session);
         self.open(now.mono, session, &id, metadata);
-        // A process that knew the records before a loss is to put them back, a new one is not.
+        // Only a process that saw the records before a data loss is asked to restore them.
         let knows = *self.boots.entry(boot).or_insert(self.losses);
         self.send_snapshot(now.mono, session, knows < self.losses);
         Ok((session, id))
     }
 
     fn open(&mut self, at: Timestamp, session: SessionId, id: &MemberId, metadata: MemberMetadata) {
-        let mut stay = Session {
+        let mut state = Session {
             id: id.clone(),
-            island: self.islands.of(&id.name),
+            side: self.sides.of(&id.name),
             status: MemberStatus::Joining,
             metadata: Arc::new(metadata),
             owned: BTreeMap::new(),
             feed: Feed::new(&self.network, &id.name),
             dead: false,
-            given_up_at: None,
-            cuts: BTreeMap::new(),
+            fails_at: None,
+            partitioned: BTreeMap::new(),
             is_reading: true,
             losses: self.losses,
             waiting: BTreeSet::new(),
         };
-        let up = Event::MemberUp(stay.info());
-        let unknown = |id: &MemberId| Cut { author: id.clone(), given_up_at: None, missed: vec![] };
+        let up = Event::MemberUp(state.info());
+        let unknown =
+            |id: &MemberId| PartitionedPeer { author: id.clone(), fails_at: None, missed: vec![] };
         for (other_session, other) in &mut self.sessions {
-            if other.island == stay.island {
+            if other.side == state.side {
                 if !other.dead {
-                    other.hear(at, &self.network, (session, id), &up);
+                    other.deliver(at, &self.network, (session, id), &up);
                 }
             } else {
-                other.cuts.insert(session, unknown(id));
-                stay.cuts.insert(*other_session, unknown(&other.id));
+                other.partitioned.insert(session, unknown(id));
+                state.partitioned.insert(*other_session, unknown(&other.id));
             }
         }
-        self.sessions.insert(session, stay);
+        self.sessions.insert(session, state);
         self.refresh_leases(at);
     }
 
@@ -94,13 +94,13 @@ impl Hub {
         holder.is_some_and(|holder| !holder.dead && holder.id.boot != boot)
     }
 
-    /// Sends all that there is behind what was sent before, and ahead of all that follows.
+    /// Queues a full snapshot, after all earlier events and before all later ones.
     pub(super) fn send_snapshot(&mut self, at: Timestamp, session: SessionId, rolled_back: bool) {
         let Some(reader) = self.sessions.get(&session) else { return };
-        let near = || self.sessions.iter().filter(|(_, other)| other.island == reader.island);
+        let near = || self.sessions.iter().filter(|(_, other)| other.side == reader.side);
         let mut events = vec![Event::Reset { rolled_back }];
         events.extend(near().map(|(_, member)| Event::MemberUp(member.info())));
-        events.extend(shared_events(&self.islands.snapshot(reader.island)));
+        events.extend(shared_events(&self.sides.snapshot(reader.side)));
         for (_, member) in near().filter(|(id, _)| **id != session) {
             let updates = member.owned_updates();
             let chunk = |part: &[_]| Event::Owned(member.id.clone(), part.to_vec());
@@ -111,27 +111,27 @@ impl Hub {
         if let Some(reader) = self.sessions.get_mut(&session) {
             reader.is_reading = true;
             reader.losses = self.losses;
-            reader.feed.push_fence(at, &network, events);
+            reader.feed.push_barrier(at, &network, events);
         }
     }
 
-    /// Loses what is on its way to a session and sends a snapshot in its place.
+    /// Replaces a session's undelivered events with a snapshot.
     pub(super) fn resync(&mut self, at: Timestamp, session: SessionId, rolled_back: bool) {
         let Some(reader) = self.sessions.get_mut(&session).filter(|reader| !reader.dead) else {
             return;
         };
-        let untold: Vec<Key> = reader.feed.lose_pending().into_iter().collect();
-        // What the snapshot does not name is gone for the reader: it needs no telling.
-        for cut in reader.cuts.values_mut() {
-            cut.given_up_at = None;
+        let undelivered: Vec<Key> = reader.feed.lose_pending().into_iter().collect();
+        // Unreachable members are missing from the snapshot, so no `MemberDown` is needed.
+        for cut in reader.partitioned.values_mut() {
+            cut.fails_at = None;
             cut.missed.clear();
         }
         self.send_snapshot(at, session, rolled_back);
-        self.tell_free(at, session, untold);
+        self.notify_free(at, session, undelivered);
     }
 }
 
-/// The request did not run.
+/// Creates the error for a request that was not applied.
 pub(super) fn unavailable(reason: &str) -> MembershipError {
     MembershipError::Unavailable { backend: NAME, reason: reason.to_owned() }
 }

@@ -1,4 +1,4 @@
-//! Who is gone, who finds out when, and what that frees.
+//! Failure detection, lease expiry and garbage collection.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,8 @@ use crate::{
 };
 
 impl Hub {
-    /// Ends a member's process without a farewell. A crash of which no word can get out is silent
-    /// whatever `how` says.
+    /// Simulates a process crash. If the member is disconnected, the crash is silent regardless of
+    /// `how`.
     pub fn crash(&mut self, now: Now, session: SessionId, how: Crash) {
         let at = now.mono;
         self.advance(at);
@@ -23,40 +23,42 @@ impl Hub {
             self.boots.remove(&ended.id.boot);
             return;
         }
-        let give_up_at = self.give_up_at(at);
-        let Some(stay) = self.sessions.get_mut(&session).filter(|stay| !stay.dead) else { return };
-        self.boots.remove(&stay.id.boot);
-        stay.dead = true;
-        stay.feed = Feed::new(&self.network, &stay.id.name);
-        let held_off = self.outage || self.cut_off.contains(&stay.id.name);
-        if how == Crash::Silent || held_off {
-            let deadline = *stay.given_up_at.get_or_insert(give_up_at);
+        let failure_deadline = self.failure_deadline(at);
+        let Some(state) = self.sessions.get_mut(&session).filter(|state| !state.dead) else {
+            return;
+        };
+        self.boots.remove(&state.id.boot);
+        state.dead = true;
+        state.feed = Feed::new(&self.network, &state.id.name);
+        let disconnected = self.outage || self.cut_off.contains(&state.id.name);
+        if how == Crash::Silent || disconnected {
+            let deadline = *state.fails_at.get_or_insert(failure_deadline);
             self.alarms.insert(deadline);
             self.refresh_leases(at);
             return;
         }
-        let has_contact = stay.island == self.islands.authority;
+        let has_contact = state.side == self.sides.authority;
         self.end_session(at, session, DownReason::Failed);
         if has_contact {
             self.free_claims(at, session);
         }
     }
 
-    /// Looks up every deadline that may have passed at `at`.
+    /// Processes all deadlines that have expired by `at`.
     pub(super) fn sweep(&mut self, at: Timestamp) {
         if self.outage {
             return;
         }
         let overdue = |deadline: Option<Timestamp>| deadline.is_some_and(|d| d <= at);
-        let silent = self.sessions.iter().filter(|(_, stay)| overdue(stay.given_up_at));
+        let silent = self.sessions.iter().filter(|(_, state)| overdue(state.fails_at));
         for session in silent.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.end_session(at, session, DownReason::Failed);
         }
         let network = self.network;
         for reader in self.sessions.values_mut().filter(|reader| !reader.dead) {
-            let cut = reader.cuts.iter().filter(|(_, cut)| overdue(cut.given_up_at));
+            let cut = reader.partitioned.iter().filter(|(_, cut)| overdue(cut.fails_at));
             for author in cut.map(|(id, _)| *id).collect::<Vec<_>>() {
-                reader.give_up(at, &network, author);
+                reader.declare_failed(at, &network, author);
             }
         }
         let expired = self.leases.iter().filter(|(_, until)| **until <= at);
@@ -70,30 +72,29 @@ impl Hub {
         self.collect(at);
     }
 
-    /// Closes a session. A process that lives on finds out by `Evicted`; its claims stay until
-    /// its lease has run out.
+    /// Ends a session. If its process is still running, it receives `Evicted`. Its claims remain
+    /// until the lease expires.
     pub(super) fn end_session(&mut self, at: Timestamp, session: SessionId, reason: DownReason) {
-        let Some(stay) = self.sessions.remove(&session) else { return };
-        self.names.remove(&stay.id.name);
-        let down = Event::MemberDown(stay.id.clone(), reason);
-        self.announce(at, (session, &stay.id), &down, ToAuthor::No);
+        let Some(state) = self.sessions.remove(&session) else { return };
+        self.names.remove(&state.id.name);
+        let down = Event::MemberDown(state.id.clone(), reason);
+        self.announce(at, (session, &state.id), &down, ToAuthor::No);
         let until = at + self.config.lease_ttl;
         let until = *self.leases.entry(session).or_insert(until);
         self.alarms.insert(until.max(at));
-        if !stay.dead {
-            let mut feed = stay.feed;
+        if !state.dead {
+            let mut feed = state.feed;
             feed.lose_pending();
             feed.push(at, &self.network, Channel::Store, Event::Evicted);
-            self.ended.insert(session, Ended { id: stay.id, feed });
+            self.ended.insert(session, Ended { id: state.id, feed });
         }
     }
 
-    /// Starts the lease's end for those without contact to the claims, and stops it for the
-    /// others.
+    /// Starts the lease countdown for disconnected sessions and cancels it for connected ones.
     pub(super) fn refresh_leases(&mut self, at: Timestamp) {
-        for (session, stay) in &self.sessions {
-            let reachable = !self.outage && !self.cut_off.contains(&stay.id.name);
-            if reachable && !stay.dead && stay.island == self.islands.authority {
+        for (session, state) in &self.sessions {
+            let reachable = !self.outage && !self.cut_off.contains(&state.id.name);
+            if reachable && !state.dead && state.side == self.sides.authority {
                 self.leases.remove(session);
             } else if !self.leases.contains_key(session) {
                 let until = at + self.config.lease_ttl;
@@ -103,50 +104,50 @@ impl Hub {
         }
     }
 
-    /// Frees all claims of a session whose right to them has ended.
+    /// Releases all of a session's claims and notifies the sessions waiting for them.
     pub(super) fn free_claims(&mut self, at: Timestamp, session: SessionId) {
         let freed = self.claims.release_all(session);
-        self.tell_all_free(at, &freed);
+        self.notify_all_free(at, &freed);
     }
 
-    pub(super) fn tell_all_free(&mut self, at: Timestamp, freed: &BTreeSet<Key>) {
+    pub(super) fn notify_all_free(&mut self, at: Timestamp, freed: &BTreeSet<Key>) {
         if freed.is_empty() {
             return;
         }
-        let authority = self.islands.authority;
-        let near = self.sessions.iter().filter(|(_, s)| s.island == authority);
+        let authority = self.sides.authority;
+        let near = self.sessions.iter().filter(|(_, s)| s.side == authority);
         for session in near.map(|(id, _)| *id).collect::<Vec<_>>() {
-            let mine = self.sessions.get(&session).map(|stay| freed & &stay.waiting);
-            self.tell_free(at, session, mine.into_iter().flatten().collect());
+            let mine = self.sessions.get(&session).map(|state| freed & &state.waiting);
+            self.notify_free(at, session, mine.into_iter().flatten().collect());
         }
     }
 
-    pub(super) fn tell_free(&mut self, at: Timestamp, session: SessionId, keys: Vec<Key>) {
-        let Some(stay) = self.sessions.get_mut(&session).filter(|s| !s.dead) else { return };
+    pub(super) fn notify_free(&mut self, at: Timestamp, session: SessionId, keys: Vec<Key>) {
+        let Some(state) = self.sessions.get_mut(&session).filter(|s| !s.dead) else { return };
         if !keys.is_empty() {
             for key in &keys {
-                stay.waiting.remove(key);
+                state.waiting.remove(key);
             }
-            stay.feed.push(at, &self.network, Channel::Store, Event::ClaimFree(keys));
+            state.feed.push(at, &self.network, Channel::Store, Event::ClaimFree(keys));
         }
     }
 
-    /// Drops old tombstones and completions once every member that could bring the old record
-    /// back has seen them (R19).
+    /// Removes expired tombstones and completions, but only while all members are connected. A
+    /// disconnected member could otherwise resurrect the old record (R19).
     fn collect(&mut self, at: Timestamp) {
-        let anyone_away = self.islands.is_divided()
+        let anyone_away = self.sides.is_divided()
             || !self.cut_off.is_empty()
-            || self.sessions.values().any(|stay| stay.given_up_at.is_some());
+            || self.sessions.values().any(|state| state.fails_at.is_some());
         if anyone_away {
             return;
         }
-        let gone = self.islands.table(self.islands.authority).collect(at);
+        let gone = self.sides.table(self.sides.authority).collect(at);
         if !gone.is_empty() {
             let network = self.network;
             for reader in self.sessions.values_mut() {
-                reader.feed.push_fence(at, &network, [Event::SharedGone(gone.clone())]);
+                reader.feed.push_barrier(at, &network, [Event::SharedGone(gone.clone())]);
             }
         }
-        self.alarms.extend(self.islands.next_collection());
+        self.alarms.extend(self.sides.next_collection());
     }
 }

@@ -1,35 +1,38 @@
-//! The in-process backend: every capability, and every fault that a test may want.
+//! The in-memory backend, with all capabilities and with fault injection for tests.
 //!
-//! [`Hub`] is the whole cluster's store and network as plain data: time is an argument and
-//! randomness a seed, so the simulator runs it under virtual time and a failure repeats exactly.
-//! With the feature `runtime`, `MemoryBackend` puts the async seam before it, for supervisors of
-//! one process.
+//! [`Hub`] models the store and network deterministically. It takes time and a random seed as
+//! arguments, so the simulator can replay a failure exactly. With the `runtime` feature,
+//! `MemoryBackend` wraps it for supervisors in one process.
 //!
-//! What it keeps: a write is acknowledged only once it stands (R3), each member's reports and views
-//! arrive whole and in order (R6), tokens grow for ever (R18), names follow R13, and an outage of
-//! the store kills nobody (R22).
+//! It guarantees that:
+//!
+//! * a write is acknowledged only after it is stored (R3);
+//! * each member's updates arrive atomically and in order (R6);
+//! * fencing tokens always increase (R18);
+//! * live members have distinct names (R13);
+//! * a store outage evicts no member (R22).
 
 #[cfg(feature = "runtime")]
 mod backend;
 mod claims;
 mod config;
+#[cfg(feature = "runtime")]
+mod fault_handle;
 mod faults;
 mod feed;
 mod hub;
-mod island;
 mod joining;
 mod liveness;
+mod partition;
 mod requests;
 mod session;
 #[cfg(feature = "runtime")]
 mod streams;
-#[cfg(feature = "runtime")]
-mod switches;
 #[cfg(test)]
 mod tests;
 
 #[cfg(feature = "runtime")]
-pub use self::{backend::MemoryBackend, switches::Faults};
+pub use self::{backend::MemoryBackend, fault_handle::Faults};
 pub use self::{
     config::HubConfig,
     faults::Backup,
@@ -37,5 +40,5 @@ pub use self::{
     session::{Crash, SessionId},
 };
 
-/// The backend's name for people.
+/// The backend's display name.
 const NAME: &str = "memory";

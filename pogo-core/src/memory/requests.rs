@@ -1,4 +1,4 @@
-//! What members ask of the hub; each request is applied whole and at once.
+//! Request handling. Each request is applied atomically and immediately.
 
 use bytes::Bytes;
 
@@ -20,7 +20,7 @@ use crate::{
 };
 
 impl Hub {
-    /// Does what a session asks; the way there and back is the caller's to model.
+    /// Executes a session's request. The caller simulates any request or response latency.
     pub fn request(&mut self, now: Now, session: SessionId, request: &MembershipRequest) -> Answer {
         self.advance(now.mono);
         let at = now.mono;
@@ -36,11 +36,11 @@ impl Hub {
         answer.unwrap_or_else(Answer::Failed)
     }
 
-    /// Reads owned records of a live member, as its readers will see them.
+    /// Reads owned records of a live member.
     ///
     /// # Errors
-    /// `Unavailable` where the store or the member cannot be asked, `SessionEnded` where the
-    /// session has; nothing was changed.
+    /// Returns `Unavailable` if the store or member is unreachable, or `SessionEnded` if the
+    /// caller's session has ended.
     pub fn owned(
         &mut self,
         now: Timestamp,
@@ -53,7 +53,7 @@ impl Hub {
         let reader = self.open_session(session)?;
         let owner = self.names.get(&member.name).and_then(|owner| self.sessions.get(owner));
         let owner = owner.filter(|owner| owner.id == *member);
-        if owner.is_some_and(|owner| owner.island != reader.island) {
+        if owner.is_some_and(|owner| owner.side != reader.side) {
             return Err(unavailable("the member cannot be reached"));
         }
         let value = |key| owner.and_then(|owner| owner.owned.get(key).cloned());
@@ -61,12 +61,14 @@ impl Hub {
     }
 
     fn check_open(&self, session: SessionId) -> Result<(), MembershipError> {
-        let open = self.sessions.get(&session).filter(|stay| !stay.dead);
+        let open = self.sessions.get(&session).filter(|state| !state.dead);
         let ended = self.ended.get(&session);
-        let name = open.map(|stay| &stay.id.name).or_else(|| ended.map(|stay| &stay.id.name));
+        let name = open.map(|state| &state.id.name).or_else(|| ended.map(|state| &state.id.name));
         match name {
-            // A member that reaches nobody cannot know either that its session has ended.
-            Some(name) if self.is_held_off(name) => Err(unavailable("the store does not answer")),
+            // A disconnected member cannot learn that its session has ended.
+            Some(name) if self.is_disconnected(name) => {
+                Err(unavailable("the store is not responding"))
+            }
             Some(_) if open.is_some() => Ok(()),
             Some(_) | None => Err(MembershipError::SessionEnded),
         }
@@ -87,10 +89,10 @@ impl Hub {
         session: SessionId,
         status: MemberStatus,
     ) -> Result<Answer, MembershipError> {
-        let stay = self.sessions.get_mut(&session).ok_or(MembershipError::SessionEnded)?;
-        if stay.status != status {
-            stay.status = status;
-            let (id, up) = (stay.id.clone(), Event::MemberUp(stay.info()));
+        let state = self.sessions.get_mut(&session).ok_or(MembershipError::SessionEnded)?;
+        if state.status != status {
+            state.status = status;
+            let (id, up) = (state.id.clone(), Event::MemberUp(state.info()));
             self.announce(at, (session, &id), &up, ToAuthor::Yes);
         }
         Ok(Answer::Done)
@@ -103,14 +105,14 @@ impl Hub {
         batch: &[OwnedUpdate],
     ) -> Result<Answer, MembershipError> {
         batch.iter().try_for_each(|update| self.check_size(update.value.as_ref()))?;
-        let stay = self.sessions.get_mut(&session).ok_or(MembershipError::SessionEnded)?;
+        let state = self.sessions.get_mut(&session).ok_or(MembershipError::SessionEnded)?;
         for OwnedUpdate { key, value } in batch {
             match value {
-                Some(value) => drop(stay.owned.insert(key.clone(), value.clone())),
-                None => drop(stay.owned.remove(key)),
+                Some(value) => drop(state.owned.insert(key.clone(), value.clone())),
+                None => drop(state.owned.remove(key)),
             }
         }
-        let id = stay.id.clone();
+        let id = state.id.clone();
         if !batch.is_empty() {
             let event = Event::Owned(id.clone(), batch.to_vec());
             self.announce(at, (session, &id), &event, ToAuthor::No);
@@ -126,9 +128,9 @@ impl Hub {
     ) -> Result<Answer, MembershipError> {
         puts.iter().try_for_each(|put| self.check_size(put.record.value.as_ref()))?;
         let writer = self.open_session(session)?;
-        let (island, name) = (writer.island, writer.id.name.clone());
+        let (side, name) = (writer.side, writer.id.name.clone());
         let cas = self.config.compare_and_set;
-        let table = self.islands.table(island);
+        let table = self.sides.table(side);
         let mut outcomes = Vec::with_capacity(puts.len());
         let mut written: Vec<(Key, Record)> = Vec::new();
         for put in puts {
@@ -139,12 +141,13 @@ impl Hub {
             }
         }
         if !written.is_empty() {
-            self.alarms.extend(self.islands.next_collection());
+            self.alarms.extend(self.sides.next_collection());
             let network = self.network;
             for (id, reader) in &mut self.sessions {
-                // A snapshot on its way does not name the write, which would then seem gone.
-                let is_told = *id != session || reader.is_reading;
-                if is_told && reader.island == island && !reader.dead {
+                // Echo the write if a snapshot is in flight. That snapshot lacks it and would make
+                // it look deleted.
+                let should_notify = *id != session || reader.is_reading;
+                if should_notify && reader.side == side && !reader.dead {
                     let event = Event::Shared(written.clone());
                     reader.feed.push(at, &network, Channel::Shared(name.clone()), event);
                 }
@@ -154,21 +157,21 @@ impl Hub {
     }
 
     fn read(&mut self, session: SessionId, keys: &[Key]) -> Result<Answer, MembershipError> {
-        let island = self.open_session(session)?.island;
-        let table = self.islands.table(island);
+        let side = self.open_session(session)?.side;
+        let table = self.sides.table(side);
         Ok(Answer::Got(keys.iter().map(|key| table.get(key).cloned()).collect()))
     }
 
     fn acquire(&mut self, session: SessionId, keys: &[Key]) -> Result<Answer, MembershipError> {
         self.check_claims(session)?;
-        let stay = self.sessions.get_mut(&session).ok_or(MembershipError::SessionEnded)?;
+        let state = self.sessions.get_mut(&session).ok_or(MembershipError::SessionEnded)?;
         let mut outcomes = Vec::with_capacity(keys.len());
         for key in keys {
-            let outcome = self.claims.acquire(session, &stay.id, key);
+            let outcome = self.claims.acquire(session, &state.id, key);
             if matches!(outcome, ClaimOutcome::HeldBy { .. }) {
-                stay.waiting.insert(key.clone());
+                state.waiting.insert(key.clone());
             } else {
-                stay.waiting.remove(key);
+                state.waiting.remove(key);
             }
             outcomes.push(outcome);
         }
@@ -183,7 +186,7 @@ impl Hub {
     ) -> Result<Answer, MembershipError> {
         self.check_claims(session)?;
         let freed = self.claims.release(session, keys);
-        self.tell_all_free(at, &freed);
+        self.notify_all_free(at, &freed);
         Ok(Answer::Done)
     }
 
@@ -191,15 +194,15 @@ impl Hub {
         if !self.config.claims {
             return Err(MembershipError::Unsupported { backend: NAME, what: "claims" });
         }
-        if self.open_session(session)?.island != self.islands.authority {
-            return Err(unavailable("the claims are on the other side of a division"));
+        if self.open_session(session)?.side != self.sides.authority {
+            return Err(unavailable("the claims are on the other side of a partition"));
         }
         Ok(())
     }
 
     fn leave(&mut self, at: Timestamp, session: SessionId) -> Result<Answer, MembershipError> {
-        let stay = self.open_session(session)?;
-        let (boot, has_contact) = (stay.id.boot, stay.island == self.islands.authority);
+        let state = self.open_session(session)?;
+        let (boot, has_contact) = (state.id.boot, state.side == self.sides.authority);
         self.boots.remove(&boot);
         self.end_session(at, session, DownReason::Left);
         self.ended.remove(&session);

@@ -1,4 +1,4 @@
-//! One member's stay as the hub sees it.
+//! The state of one membership session in the in-memory backend.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,53 +15,53 @@ use crate::{
     time::Timestamp,
 };
 
-/// Names a stay in a hub; never used again.
+/// Identifies a session of the in-memory backend. Ids are never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub(super) u64);
 
-/// How the others learn of a crash.
+/// How other members detect a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Crash {
-    /// At once, as by a closed connection.
+    /// The crash is detected immediately, as if a connection had closed.
     Noticed,
-    /// By its silence, after the detection window.
+    /// The crash is detected only after the detection window.
     Silent,
 }
 
-/// An open stay. One that crashed in silence is open until the others hold it to be dead.
+/// An open session. After a silent crash, it stays open until the failure is detected.
 #[derive(Debug, Clone)]
 pub(super) struct Session {
     pub(super) id: MemberId,
-    pub(super) island: usize,
+    pub(super) side: usize,
     pub(super) status: MemberStatus,
     pub(super) metadata: Arc<MemberMetadata>,
     pub(super) owned: BTreeMap<Key, Bytes>,
     pub(super) feed: Feed,
-    /// Its process is gone.
+    /// Whether the member's process has crashed.
     pub(super) dead: bool,
-    /// When the others hold it to be dead, where the hub hears nothing of it.
-    pub(super) given_up_at: Option<Timestamp>,
-    /// The members that it hears nothing of.
-    pub(super) cuts: BTreeMap<SessionId, Cut>,
-    /// A snapshot is on its way to it.
+    /// When the member will be declared failed, if it is currently silent.
+    pub(super) fails_at: Option<Timestamp>,
+    /// The members that a partition separates from this one.
+    pub(super) partitioned: BTreeMap<SessionId, PartitionedPeer>,
+    /// Whether a snapshot is still being delivered.
     pub(super) is_reading: bool,
-    /// How many losses of data its snapshot tells of.
+    /// The number of data losses as of the session's latest snapshot.
     pub(super) losses: u64,
-    /// Claims that it was told others hold.
+    /// The claims that this session tried to acquire while another held them.
     pub(super) waiting: BTreeSet<Key>,
 }
 
-/// A member on another island, as its reader sees it.
+/// A reader's view of a member on the other side of a partition.
 #[derive(Debug, Clone)]
-pub(super) struct Cut {
+pub(super) struct PartitionedPeer {
     pub(super) author: MemberId,
-    /// When the reader holds it to be dead; `None` once it does.
-    pub(super) given_up_at: Option<Timestamp>,
-    /// What the reader would have been told before that.
+    /// When the reader will declare the member failed, or `None` if it already has.
+    pub(super) fails_at: Option<Timestamp>,
+    /// The events to deliver if the partition heals before then.
     pub(super) missed: Vec<Event>,
 }
 
-/// A stay that the hub has ended and whose member does not know it yet.
+/// A session that has ended but has not yet received `Evicted`.
 #[derive(Debug, Clone)]
 pub(super) struct Ended {
     pub(super) id: MemberId,
@@ -77,7 +77,7 @@ impl Session {
         }
     }
 
-    /// All its owned records as updates.
+    /// Returns all of the session's owned records as updates.
     pub(super) fn owned_updates(&self) -> Vec<OwnedUpdate> {
         let value = |(key, value): (&Key, &Bytes)| OwnedUpdate {
             key: key.clone(),
@@ -86,8 +86,8 @@ impl Session {
         self.owned.iter().map(value).collect()
     }
 
-    /// Tells it something about `author`, now or, while they are cut off, when they meet again.
-    pub(super) fn hear(
+    /// Delivers an event about `author`, or buffers it while a partition separates them.
+    pub(super) fn deliver(
         &mut self,
         at: Timestamp,
         network: &Network,
@@ -95,19 +95,19 @@ impl Session {
         event: &Event,
     ) {
         let (session, id) = author;
-        match self.cuts.get_mut(&session) {
+        match self.partitioned.get_mut(&session) {
             None => {
                 self.feed.push(at, network, Channel::Member(id.name.clone()), event.clone());
             }
-            Some(cut) if cut.given_up_at.is_some() => cut.missed.push(event.clone()),
+            Some(cut) if cut.fails_at.is_some() => cut.missed.push(event.clone()),
             Some(_) => {}
         }
     }
 
-    /// Holds a member on another island to be dead.
-    pub(super) fn give_up(&mut self, at: Timestamp, network: &Network, author: SessionId) {
-        let Some(cut) = self.cuts.get_mut(&author) else { return };
-        cut.given_up_at = None;
+    /// Declares a member on the other side of a partition failed.
+    pub(super) fn declare_failed(&mut self, at: Timestamp, network: &Network, author: SessionId) {
+        let Some(cut) = self.partitioned.get_mut(&author) else { return };
+        cut.fails_at = None;
         cut.missed.clear();
         let down = Event::MemberDown(cut.author.clone(), DownReason::Failed);
         self.feed.push(at, network, Channel::Member(cut.author.name.clone()), down);

@@ -1,4 +1,4 @@
-//! Streams between members of one process, which break where a division is between them.
+//! In-memory streams between members. A partition breaks them.
 
 use std::{
     io,
@@ -9,35 +9,38 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
 
-use super::backend::Place;
+use super::backend::SharedHub;
 use crate::{id::MemberName, membership::Stream};
 
-/// What may be under way in each direction, in bytes.
-const UNDER_WAY: usize = 64 * 1024;
+/// The buffer size for each direction, in bytes.
+const BUFFER_BYTES: usize = 64 * 1024;
 
 /// One end of a stream between two members.
 struct End {
     stream: DuplexStream,
-    place: Arc<Place>,
+    shared_hub: Arc<SharedHub>,
     members: [MemberName; 2],
 }
 
-/// Both ends of a stream; `None` where the members are cut off from each other.
-pub(super) fn pair(place: &Arc<Place>, members: &[MemberName; 2]) -> Option<(Stream, Stream)> {
-    if !place.is_connected(members) {
+/// Creates both ends of a stream. Returns `None` if a partition separates the members.
+pub(super) fn pair(
+    shared_hub: &Arc<SharedHub>,
+    members: &[MemberName; 2],
+) -> Option<(Stream, Stream)> {
+    if !shared_hub.is_connected(members) {
         return None;
     }
-    let (ours, theirs) = duplex(UNDER_WAY);
+    let (ours, theirs) = duplex(BUFFER_BYTES);
     let end = |stream| {
-        let (place, members) = (Arc::clone(place), members.clone());
-        Box::new(End { stream, place, members }) as Stream
+        let (shared_hub, members) = (Arc::clone(shared_hub), members.clone());
+        Box::new(End { stream, shared_hub, members }) as Stream
     };
     Some((end(ours), end(theirs)))
 }
 
 impl End {
     fn check(&self) -> io::Result<()> {
-        let is_connected = self.place.is_connected(&self.members);
+        let is_connected = self.shared_hub.is_connected(&self.members);
         if is_connected { Ok(()) } else { Err(io::ErrorKind::ConnectionReset.into()) }
     }
 }

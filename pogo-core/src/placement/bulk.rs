@@ -1,18 +1,19 @@
-//! Many scores at once: one child on many members, and many children on one member.
+//! Vectorized scoring of one child against many members, and of many children against one member.
 //!
-//! Each loop is written once, in safe code, and compiled for several kinds of processors. So they cannot differ in
-//! their answers, and all that is unsafe is to call one that the processor does not have.
+//! Each loop is written once in safe code and compiled for several instruction sets, so all
+//! variants give the same result. Only the dispatch to a variant is unsafe.
 
 use super::{
     ChildKey, Keys, MemberKey, RoughScore,
     score::{halves, score_of_halves},
 };
 
-/// Scores that are taken without a branch between them.
+/// The number of scores computed in one branch-free block.
 const BLOCK: usize = 64;
 
-/// A set of instructions that this processor has.
+/// A SIMD instruction set that this CPU supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(alias = "simd")]
 pub struct Lanes(Set);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,14 +26,14 @@ enum Set {
 }
 
 impl Default for Lanes {
-    /// The widest.
+    /// Returns the widest supported instruction set.
     fn default() -> Self {
         Self::all().last().unwrap_or(Self(Set::Plain))
     }
 }
 
 impl Lanes {
-    /// All that this processor has, the plain one first and the widest last.
+    /// Returns all supported instruction sets, from the baseline to the widest.
     pub fn all() -> impl Iterator<Item = Self> {
         let sets = [
             (Set::Plain, true),
@@ -41,10 +42,10 @@ impl Lanes {
             #[cfg(target_arch = "x86_64")]
             (Set::Avx512, is_x86_feature_detected!("avx512f")),
         ];
-        sets.into_iter().filter_map(|(set, is_there)| is_there.then_some(Self(set)))
+        sets.into_iter().filter_map(|(set, is_supported)| is_supported.then_some(Self(set)))
     }
 
-    /// `plain`, `avx2` or `avx512`.
+    /// Returns `plain`, `avx2` or `avx512`.
     pub const fn name(self) -> &'static str {
         match self.0 {
             Set::Plain => "plain",
@@ -55,7 +56,8 @@ impl Lanes {
         }
     }
 
-    /// The place of the member with the highest score for `child`; of equal ones the first.
+    /// Returns the index of the member with the highest score for `child`. The first one wins a
+    /// tie.
     pub fn highest(self, child: ChildKey, members: &Keys<MemberKey>) -> Option<usize> {
         let child = halves(child.raw());
         let score = move |(low, high): (&u32, &u32)| score_of_halves(child, (*low, *high));
@@ -76,8 +78,10 @@ impl Lanes {
         )
     }
 
-    /// The places of the children that `newcomer` may take from their owners, whose `scores` for them are given:
-    /// all that it does take, and few others. It weighs at most `times` as much as any of those.
+    /// Returns the indices of children that may move to `newcomer`, given their current owners'
+    /// `scores`. The result has a few false positives and no false negatives.
+    ///
+    /// `times` is an upper bound on the ratio of the newcomer's weight to any owner's weight.
     pub fn contested(
         self,
         newcomer: MemberKey,
@@ -85,8 +89,8 @@ impl Lanes {
         children: &Keys<ChildKey>,
         scores: &[RoughScore],
     ) -> Vec<usize> {
-        // As fractions it needs a score above s^times, which is at least 1 - times (1 - s). Twice that distance
-        // leaves room for the roundings of the logarithm.
+        // With scores as fractions, the newcomer must beat s^times, which is at least 1 - times
+        // (1 - s). Doubling that distance allows for rounding in the logarithm.
         let shift = if times > 1 { (times - 1).ilog2() + 2 } else { 0 };
         let newcomer = halves(newcomer.0);
         let is_contested = move |((low, high), owners): ((&u32, &u32), &RoughScore)| {
@@ -97,7 +101,7 @@ impl Lanes {
             children.len(),
             #[inline(always)]
             || {
-                let mut places = Vec::new();
+                let mut indices = Vec::new();
                 let blocks = children.blocks(BLOCK).zip(scores.chunks(BLOCK));
                 for (number, ((low, high), scores)) in blocks.enumerate() {
                     let mut marks = [false; BLOCK];
@@ -106,24 +110,25 @@ impl Lanes {
                     }
                     if marks != [false; BLOCK] {
                         let marked = (number * BLOCK..).zip(marks);
-                        places.extend(marked.filter_map(|(place, mark)| mark.then_some(place)));
+                        indices.extend(marked.filter_map(|(index, mark)| mark.then_some(index)));
                     }
                 }
-                places
+                indices
             },
         )
     }
 
-    /// Runs `work`, compiled for these instructions as far as it is inlined. For few `scores` they are not worth it:
-    /// many processors lower their clock for a while after the first wide one.
+    /// Runs `work`, which must be inlined to use this instruction set. Small inputs use the
+    /// baseline, because wide instructions temporarily lower the clock speed of many CPUs.
     #[cfg_attr(target_arch = "x86_64", expect(unsafe_code, reason = "chosen at run time"))]
     fn run<T>(self, scores: usize, work: impl FnOnce() -> T) -> T {
         match if scores < BLOCK { Set::Plain } else { self.0 } {
             Set::Plain => work(),
-            // SAFETY: `with_avx2` asks for nothing but AVX2, and `all` alone makes this value, having detected that.
+            // SAFETY: `with_avx2` requires only AVX2. Only `all` creates `Set::Avx2`, after
+            // detecting it.
             #[cfg(target_arch = "x86_64")]
             Set::Avx2 => unsafe { with_avx2(work) },
-            // SAFETY: likewise, of AVX-512F.
+            // SAFETY: `with_avx512` requires only AVX-512F, which `all` detected in the same way.
             #[cfg(target_arch = "x86_64")]
             Set::Avx512 => unsafe { with_avx512(work) },
         }
@@ -154,17 +159,17 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn every_width_names_the_first_of_the_highest(child: u64, count in 0..300_usize, names in 1..300_usize) {
+        fn every_instruction_set_finds_the_first_highest_score(child: u64, count in 0..300_usize, names in 1..300_usize) {
             let child = ChildKey::from_raw(child);
             let members: Vec<_> = (0..count).map(|n| MemberKey::new(&format!("m{}", n % names))).collect();
-            let first = (0..count).min_by_key(|place| Reverse(score(child, members[*place])));
+            let first = (0..count).min_by_key(|index| Reverse(score(child, members[*index])));
             for lanes in Lanes::all() {
                 assert_eq!(lanes.highest(child, &members.iter().copied().collect()), first, "{}", lanes.name());
             }
         }
 
         #[test]
-        fn every_width_finds_all_that_a_newcomer_takes(
+        fn every_instruction_set_finds_all_children_that_move(
             seed: u32,
             count in 0..1000_usize,
             weights in (proptest::prop_oneof![4 => 1..20_u16, 1 => 1_u16..], 1..5_u16),
@@ -178,8 +183,8 @@ mod tests {
             let children = children.into_iter().collect();
             let times = weights.0.div_ceil(weights.1);
             let plain = Lanes(Set::Plain).contested(new.key(), times, &children, &scores);
-            assert!(taken.iter().all(|place| plain.binary_search(place).is_ok()));
-            assert!(times > 1 || plain.iter().all(|place| offered[*place] >= scores[*place]));
+            assert!(taken.iter().all(|index| plain.binary_search(index).is_ok()));
+            assert!(times > 1 || plain.iter().all(|index| offered[*index] >= scores[*index]));
             for lanes in Lanes::all() {
                 assert_eq!(lanes.contested(new.key(), times, &children, &scores), plain);
             }

@@ -1,13 +1,13 @@
-//! Many keys, laid out for scores in bulk.
+//! A list of placement hashes, laid out for SIMD scoring.
 
 use std::marker::PhantomData;
 
 use super::{ChildKey, MemberKey, score::halves};
 
-/// A list of [`ChildKey`]s or [`MemberKey`]s, for [`Lanes`](super::Lanes).
+/// A list of [`ChildKey`]s or [`MemberKey`]s, for use with [`Lanes`](super::Lanes).
 ///
-/// A score is made of the halves of keys, so each half has a row of its own: a vector of whole keys would hold half as
-/// many, and have to be taken apart first.
+/// Scoring works on 32-bit halves, so the low and high halves are stored in separate arrays. They
+/// can then be loaded into SIMD registers without shuffling.
 #[derive(Debug, Clone)]
 pub struct Keys<K> {
     low: Vec<u32>,
@@ -26,14 +26,14 @@ impl<K> Keys<K> {
         self.low.len()
     }
 
-    /// The low and the high halves, of `size` keys at a time.
+    /// Iterates over the low and high halves in chunks of `size` keys.
     #[inline]
     pub(super) fn blocks(&self, size: usize) -> impl Iterator<Item = (&[u32], &[u32])> {
         self.low.chunks(size).zip(self.high.chunks(size))
     }
 
-    fn raw(&self, place: usize) -> Option<u64> {
-        Some(u64::from(*self.high.get(place)?) << 32 | u64::from(*self.low.get(place)?))
+    fn raw(&self, index: usize) -> Option<u64> {
+        Some(u64::from(*self.high.get(index)?) << 32 | u64::from(*self.low.get(index)?))
     }
 
     fn of_raw(keys: impl Iterator<Item = u64>) -> Self {
@@ -43,8 +43,8 @@ impl<K> Keys<K> {
 }
 
 impl Keys<ChildKey> {
-    pub(crate) fn get(&self, place: usize) -> Option<ChildKey> {
-        self.raw(place).map(ChildKey::from_raw)
+    pub(crate) fn get(&self, index: usize) -> Option<ChildKey> {
+        self.raw(index).map(ChildKey::from_raw)
     }
 
     pub(crate) fn push(&mut self, key: ChildKey) {
@@ -53,26 +53,26 @@ impl Keys<ChildKey> {
         self.high.push(high);
     }
 
-    pub(crate) fn swap_remove(&mut self, place: usize) {
-        self.low.swap_remove(place);
-        self.high.swap_remove(place);
+    pub(crate) fn swap_remove(&mut self, index: usize) {
+        self.low.swap_remove(index);
+        self.high.swap_remove(index);
     }
 }
 
 impl Keys<MemberKey> {
-    pub(crate) fn get(&self, place: usize) -> Option<MemberKey> {
-        self.raw(place).map(MemberKey)
+    pub(crate) fn get(&self, index: usize) -> Option<MemberKey> {
+        self.raw(index).map(MemberKey)
     }
 
-    pub(crate) fn insert(&mut self, place: usize, key: MemberKey) {
+    pub(crate) fn insert(&mut self, index: usize, key: MemberKey) {
         let (low, high) = halves(key.0);
-        self.low.insert(place, low);
-        self.high.insert(place, high);
+        self.low.insert(index, low);
+        self.high.insert(index, high);
     }
 
-    pub(crate) fn remove(&mut self, place: usize) {
-        self.low.remove(place);
-        self.high.remove(place);
+    pub(crate) fn remove(&mut self, index: usize) {
+        self.low.remove(index);
+        self.high.remove(index);
     }
 }
 

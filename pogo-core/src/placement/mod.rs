@@ -1,13 +1,13 @@
-//! Placement: which member owns which child.
+//! Placement of children on members by rendezvous hashing.
 //!
-//! Rendezvous hashing. Every member computes the same owner from the same inputs with no message: each member gets
-//! a score for each child, and the members stand in the order of their scores. A member that leaves
-//! changes only its own children's owner, and one that joins only takes; that is why failover needs no agreement
-//! on removals, and why two reports alone say which of two instances is the survivor.
+//! Each member has a score for each child, and the best score wins. All members compute the same
+//! owner without communicating. When a member leaves, only its own children move. When a member
+//! joins, children move only to it. Failover therefore needs no agreement, and two duplicate
+//! instances can be ranked without knowing the other members.
 //!
-//! This is "placement v1": other versions of this program read the same store, so no input may ever give another
-//! order than it does today. All of it is integer arithmetic. Who is eligible at all (kind, labels, draining) is
-//! decided before, by what the caller passes in.
+//! The function ("placement v1") is frozen, because members of different versions must agree on it.
+//! It uses only integer arithmetic. The caller filters out ineligible members (by kind, labels or
+//! draining) beforehand.
 //!
 //! ```
 //! use pogo_core::{id::MemberName, placement::{Candidate, ChildKey, owner}};
@@ -35,9 +35,9 @@ pub use self::{
     weight::cost,
 };
 
-/// A member that may own children: what placement needs of it.
+/// The name and weight of a member that is eligible to own children.
 ///
-/// Candidates that are compared have different names. One of weight 0 stands behind all others and is never chosen.
+/// Candidates must have distinct names. A candidate with weight 0 ranks last and is never chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate<'a> {
     name: &'a MemberName,
@@ -46,80 +46,80 @@ pub struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    /// Hashes the name: make it once for many children.
+    /// Creates a candidate. This hashes the name, so reuse the result for many children.
     pub fn new(name: &'a MemberName, weight: u16) -> Self {
         Self { name, key: MemberKey::new(name.as_str()), weight }
     }
 
-    /// With the hash of its name, where that is kept.
+    /// Creates a candidate from a precomputed hash of its name.
     pub(crate) const fn with_key(name: &'a MemberName, key: MemberKey, weight: u16) -> Self {
         Self { name, key, weight }
     }
 
-    /// The member's name.
+    /// Returns the member's name.
     pub const fn name(&self) -> &'a MemberName {
         self.name
     }
 
-    /// The hash of its name.
+    /// Returns the hash of the member's name.
     pub const fn key(&self) -> MemberKey {
         self.key
     }
 }
 
-/// Whether `a` comes before `b` in the order for this child. A member that joins takes exactly the children for
-/// which it precedes their owner.
+/// Returns whether `a` ranks ahead of `b` for this child. A new member takes over exactly those
+/// children for which it ranks ahead of the owner.
 pub fn precedes(child: ChildKey, a: &Candidate<'_>, b: &Candidate<'_>) -> bool {
-    Standing::new(child, a).order(&Standing::new(child, b)).is_lt()
+    Scored::new(child, a).order(&Scored::new(child, b)).is_lt()
 }
 
-/// The first in the order for this child; `None` where no candidate has a weight.
+/// Returns the top-ranked candidate for this child, or `None` if none has a positive weight.
 pub fn owner<'c, 'a: 'c>(
     child: ChildKey,
     candidates: impl IntoIterator<Item = &'c Candidate<'a>>,
 ) -> Option<&'c Candidate<'a>> {
-    standings(child, candidates).min_by(Standing::order).map(|standing| standing.candidate)
+    scored_candidates(child, candidates).min_by(Scored::order).map(|scored| scored.candidate)
 }
 
-/// The whole order for this child, the owner first, without candidates of weight 0.
+/// Ranks the candidates for this child, owner first. Candidates with weight 0 are omitted.
 pub fn ranked<'c, 'a: 'c>(
     child: ChildKey,
     candidates: impl IntoIterator<Item = &'c Candidate<'a>>,
 ) -> Vec<&'c Candidate<'a>> {
-    let mut standings: Vec<_> = standings(child, candidates).collect();
-    standings.sort_unstable_by(Standing::order);
-    standings.into_iter().map(|standing| standing.candidate).collect()
+    let mut scored_candidates: Vec<_> = scored_candidates(child, candidates).collect();
+    scored_candidates.sort_unstable_by(Scored::order);
+    scored_candidates.into_iter().map(|scored| scored.candidate).collect()
 }
 
-fn standings<'c, 'a: 'c>(
+fn scored_candidates<'c, 'a: 'c>(
     child: ChildKey,
     candidates: impl IntoIterator<Item = &'c Candidate<'a>>,
-) -> impl Iterator<Item = Standing<'c, 'a>> {
+) -> impl Iterator<Item = Scored<'c, 'a>> {
     let eligible = candidates.into_iter().filter(|candidate| candidate.weight > 0);
-    eligible.map(move |candidate| Standing::new(child, candidate))
+    eligible.map(move |candidate| Scored::new(child, candidate))
 }
 
 /// A candidate with its score for one child.
-struct Standing<'c, 'a> {
+struct Scored<'c, 'a> {
     score: u32,
     candidate: &'c Candidate<'a>,
 }
 
-impl<'c, 'a> Standing<'c, 'a> {
+impl<'c, 'a> Scored<'c, 'a> {
     fn new(child: ChildKey, candidate: &'c Candidate<'a>) -> Self {
         Self { score: score(child, candidate.key), candidate }
     }
 
-    /// `Less` where `self` comes first.
+    /// Returns `Less` if `self` ranks first.
     fn order(&self, other: &Self) -> Ordering {
         let (mine, others) = (self.candidate.weight, other.candidate.weight);
         let by_score = if mine == others {
-            // The same as by cost, which strictly falls as the score rises, without its logarithm.
+            // Cost strictly decreases with score, so equal weights need no logarithm.
             other.score.cmp(&self.score)
         } else if mine == 0 || others == 0 {
             others.cmp(&mine)
         } else {
-            // Cost / weight on both sides, multiplied out: a division would round.
+            // Compare cost / weight by cross-multiplying, because division would round.
             let my_cost = u128::from(cost(self.score)) * u128::from(others);
             my_cost.cmp(&(u128::from(cost(other.score)) * u128::from(mine)))
         };

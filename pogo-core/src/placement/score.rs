@@ -10,28 +10,28 @@ const CHILD_SEED: u64 = 0x6368_696c_642d_7631;
 /// Seed of the keys of members: `node--v1` in ASCII.
 const MEMBER_SEED: u64 = 0x6e6f_6465_2d2d_7631;
 
-/// What placement knows of a child.
+/// The hash of a child's id, used for placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ChildKey(u64);
 
 impl ChildKey {
-    /// Hashes the child's id, or what stands in its place (`colocate`).
+    /// Hashes a child's id.
     pub fn new(input: &str) -> Self {
         Self(xxh3_64_with_seed(input.as_bytes(), CHILD_SEED))
     }
 
-    /// Takes a key that [`ChildKey::raw`] gave.
+    /// Creates a key from a value returned by [`ChildKey::raw`].
     pub const fn from_raw(raw: u64) -> Self {
         Self(raw)
     }
 
-    /// The hash.
+    /// Returns the hash as an integer.
     pub const fn raw(self) -> u64 {
         self.0
     }
 }
 
-/// The hash of a member's stable name: the incarnation has no part in it, so a restarted member gets
+/// The hash of a member's name. It does not depend on the incarnation, so a restarted member gets
 /// its children back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberKey(pub(super) u64);
@@ -43,26 +43,26 @@ impl MemberKey {
     }
 }
 
-/// The score of `child` on `member`: the higher, the rather the child belongs there. Any `u32` can come out,
-/// 0 too.
+/// Returns the rendezvous score of `child` on `member`. Higher scores are preferred. Every `u32` is
+/// possible, including 0.
 #[inline]
 pub const fn score(child: ChildKey, member: MemberKey) -> u32 {
     score_of_halves(halves(child.0), halves(member.0))
 }
 
-/// The upper half of a [`score`]. Two that differ are ordered as their scores are.
+/// The upper 16 bits of a [`score`]. Unequal values compare in the same order as the full scores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoughScore(pub(super) u16);
 
 impl RoughScore {
-    /// That of `score`.
+    /// Returns the upper 16 bits of `score`.
     #[inline]
     pub const fn of(score: u32) -> Self {
         Self((score >> 16) as u16)
     }
 }
 
-/// The low half of a key, and the high one.
+/// Splits a key into its low and high 32 bits.
 #[expect(clippy::cast_possible_truncation, reason = "the two halves of the 64 bits are meant")]
 #[inline]
 pub(super) const fn halves(key: u64) -> (u32, u32) {

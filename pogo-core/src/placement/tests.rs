@@ -17,12 +17,12 @@ fn order(child: &str, weights: [u16; 4]) -> String {
     order.iter().map(|it| it.name().as_str().trim_start_matches("node-")).collect()
 }
 
-/// The order of two names with given scores and weights.
+/// Compares two candidates, each given as (name, score, weight).
 fn order_of(a: (&str, u32, u16), b: (&str, u32, u16)) -> Ordering {
     let [a_name, b_name] = [a.0, b.0].map(|name| MemberName::new(name).unwrap());
     let [a_candidate, b_candidate] = [Candidate::new(&a_name, a.2), Candidate::new(&b_name, b.2)];
-    let a = Standing { score: a.1, candidate: &a_candidate };
-    let b = Standing { score: b.1, candidate: &b_candidate };
+    let a = Scored { score: a.1, candidate: &a_candidate };
+    let b = Scored { score: b.1, candidate: &b_candidate };
     assert_eq!(a.order(&b), b.order(&a).reverse());
     a.order(&b)
 }
@@ -42,7 +42,7 @@ fn weighted_order_matches_the_vectors() {
 }
 
 #[test]
-fn nobody_owns_a_child_without_candidates_of_weight() {
+fn child_has_no_owner_if_all_weights_are_zero() {
     assert_eq!(owner(ChildKey::new("a"), []), None);
     assert_eq!(order("a", [0; 4]), "");
     assert_eq!(order("a", [0, 1, 0, 1]), "db");
@@ -52,7 +52,7 @@ fn nobody_owns_a_child_without_candidates_of_weight() {
 fn lower_name_wins_a_tie_of_scores() {
     assert_eq!(order_of(("m", 5, 1), ("n", 5, 1)), Ordering::Less);
     assert_eq!(order_of(("n", 0, 9), ("m", 0, 9)), Ordering::Greater);
-    // By bytes, not by length or case.
+    // Names are compared bytewise.
     assert_eq!(order_of(("Z", 5, 1), ("a", 5, 1)), Ordering::Less);
     assert_eq!(order_of(("node-10", 5, 1), ("node-9", 5, 1)), Ordering::Less);
 }
@@ -61,12 +61,12 @@ fn lower_name_wins_a_tie_of_scores() {
 fn lower_name_wins_a_tie_of_weighted_costs() {
     // The highest score costs nothing at any weight.
     assert_eq!(order_of(("m", u32::MAX, 1), ("n", u32::MAX, u16::MAX)), Ordering::Less);
-    // One halving at weight 1, two at weight 2.
+    // Cost 1 at weight 1 ties with cost 2 at weight 2.
     assert_eq!(order_of(("n", 0x7FFF_FFFF, 1), ("m", 0x3FFF_FFFF, 2)), Ordering::Greater);
 }
 
 #[test]
-fn weight_zero_stands_behind_the_worst_score() {
+fn weight_zero_ranks_last() {
     assert_eq!(order_of(("m", u32::MAX, 0), ("n", 0, 1)), Ordering::Greater);
     assert_eq!(order_of(("m", 1, 0), ("n", 2, 0)), Ordering::Greater);
 }

@@ -1,14 +1,15 @@
-//! Weights without floats: the logarithm that makes shares follow weights.
+//! A fixed-point logarithm for weighted rendezvous hashing.
 //!
-//! A member of weight `w` gets its share of the children when the lowest `-log(u) / w` wins, `u` being the score
-//! as a fraction of its range. Floats would not give every machine the same last bit, so the logarithm is a table
-//! of 4,096 steps with a straight line between two of them, in fixed point: Q48, 48 bits after the point.
+//! Shares are proportional to weights if the lowest `-log(u) / w` wins, with `u` the score as a
+//! fraction and `w` the weight. Floating-point results can differ between machines, so the
+//! logarithm interpolates linearly in a table of 4,096 steps. Values are Q48: they have 48
+//! fractional bits.
 
 use std::{array, sync::LazyLock};
 
-/// Steps of the table between 1 and 2.
+/// The number of intervals in the logarithm table, which covers 1 to 2.
 const STEPS: usize = 4096;
-/// Bits after the point of a cost.
+/// The number of fractional bits in a cost.
 const FRACTION_BITS: u32 = 48;
 
 /// `log2(1 + i / 4096)` in Q48, rounded down.
@@ -16,10 +17,10 @@ static LOG2: LazyLock<[u64; STEPS + 1]> = LazyLock::new(|| {
     array::from_fn(|step| if step == STEPS { 1 << FRACTION_BITS } else { log2(step as u64) })
 });
 
-/// What a score costs, before it is divided by the weight: `-log2((score + 1) / 2^32)` in Q48.
+/// Returns the unweighted cost of a score: `-log2((score + 1) / 2^32)` in Q48 fixed point.
 ///
-/// It strictly falls as the score rises, so members of equal weight stand in the order of their scores.
-/// The highest cost is `32 << 48`.
+/// The cost strictly decreases as the score increases, so members of equal weight rank by score.
+/// The maximum is `32 << 48`.
 pub fn cost(score: u32) -> u64 {
     let fraction = u64::from(score) + 1;
     let halvings = fraction.leading_zeros() - 31;
@@ -27,7 +28,8 @@ pub fn cost(score: u32) -> u64 {
     (u64::from(halvings) << FRACTION_BITS) - log2_between(offset)
 }
 
-/// `log2(1 + offset / 2^32)` in Q48 for an offset below `2^32`: the table at its upper 12 bits, a line over the rest.
+/// Returns `log2(1 + offset / 2^32)` in Q48, for `offset < 2^32`. The upper 12 bits index the table
+/// and the rest interpolate.
 #[expect(clippy::indexing_slicing, reason = "a step is below 4,096, the table has one more")]
 fn log2_between(offset: u64) -> u64 {
     let step = (offset >> 20) as usize & (STEPS - 1);
@@ -35,7 +37,7 @@ fn log2_between(offset: u64) -> u64 {
     below + (((above - below) * (offset & 0xF_FFFF)) >> 20)
 }
 
-/// `log2(1 + step / 4096)` in Q48 for a step below 4,096: each squaring of the number in Q62 gives one bit.
+/// Returns `log2(1 + step / 4096)` in Q48, for `step < 4096`. Each squaring in Q62 yields one bit.
 #[expect(clippy::cast_possible_truncation, reason = "the square of a number below 2 is below 4")]
 fn log2(step: u64) -> u64 {
     let mut number = (4096 + step) << 50;

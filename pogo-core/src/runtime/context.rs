@@ -25,7 +25,7 @@ use crate::{
 /// Inherited state is retained until an attempt becomes ready, so a fixed release can still read
 /// it.
 #[derive(Debug, thiserror::Error)]
-#[error("inherited state of {len} bytes does not fit this kind")]
+#[error("inherited state of {len} bytes does not match this kind's state type")]
 pub struct StateError {
     len: usize,
     source: serde_json::Error,
@@ -36,7 +36,7 @@ pub struct StateError {
 #[non_exhaustive]
 pub enum HandOverError {
     /// The serialized state exceeds [`limits::STATE_BYTES`].
-    #[error("state has {len} bytes as JSON, at most {max} are allowed")]
+    #[error("state is too large: {len} bytes as JSON, at most {max} are allowed")]
     TooLarge {
         /// The size of the state in bytes.
         len: usize,
@@ -51,12 +51,13 @@ pub enum HandOverError {
 /// The error returned by [`ChildContext::keep`]. The previous checkpoint is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "CheckpointError")]
 pub enum KeepError {
     /// The state is too large or cannot be serialized.
     #[error(transparent)]
     State(#[from] HandOverError),
     /// The backend rejected the checkpoint.
-    #[error("the backend does not take the state: {reason}")]
+    #[error("the checkpoint was rejected: {reason}")]
     Refused {
         /// The reason for the rejection.
         reason: String,
@@ -160,6 +161,7 @@ impl<S> ChildContext<S> {
     /// status is unchanged.
     ///
     /// [`ChildInfo::finding`]: crate::node::ChildInfo::finding
+    #[doc(alias("status", "set_status", "publish"))]
     pub fn tell(&self, finding: &impl Serialize) -> Result<(), FindingError> {
         self.run.found(Finding::new(finding)?);
         Ok(())
@@ -170,6 +172,7 @@ impl<S> ChildContext<S> {
     ///
     /// # Cancel safety
     /// This method is cancel safe and can be called repeatedly.
+    #[doc(alias("cancelled", "shutdown"))]
     pub async fn stopping(&self) -> StopReason {
         self.run.until(|control| control.stop.clone()).await
     }
@@ -182,6 +185,7 @@ impl<S> ChildContext<S> {
 
     /// Returns the fencing token of a strict child, or `None` in other modes. Resources that the
     /// child writes to must reject tokens lower than the highest they have seen.
+    #[doc(alias = "fencing_token")]
     pub fn token(&self) -> Option<FencingToken> {
         self.run.start.token
     }
@@ -217,6 +221,7 @@ impl<S> ChildContext<S> {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
+    #[doc(alias("recv", "handle_call"))]
     pub async fn called<C: Callable<State = S>>(&self) -> (C::Request, ReplyTo<C::Reply>) {
         self.run.mailbox.next::<C>(&self.run).await
     }
@@ -236,6 +241,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// Returns [`StateError`] if the state cannot be deserialized as `S`. This includes values that
     /// do not survive a JSON round trip, such as NaN or more than 127 levels of nesting. The stored
     /// state is unchanged.
+    #[doc(alias("restore", "load"))]
     pub fn inherited(&self) -> Result<Option<S>, StateError> {
         self.run.start.inherited.as_ref().map(decode).transpose()
     }
@@ -249,6 +255,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
+    #[doc(alias = "merge")]
     pub async fn absorbed(&self) -> Result<S, StateError> {
         let state = self.run.until(|control| control.states().absorbed.pop_front()).await;
         decode(&state)
@@ -260,6 +267,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// Returns [`HandOverError`] if the state is too large or cannot be serialized. The previous
     /// value is unchanged. Returning this error after a stop request does not count as a failure of
     /// the child.
+    #[doc(alias = "handoff")]
     pub fn hand_over(&self, state: &S) -> Result<(), HandOverError> {
         if let Some(state) = encode(state)? {
             self.run.control().states().handed_over = Some(state);
@@ -282,6 +290,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     ///
     /// # Cancel safety
     /// If the future is dropped, the checkpoint may or may not be stored.
+    #[doc(alias("checkpoint", "persist", "save"))]
     pub async fn keep(&self, state: &S) -> Result<(), KeepError> {
         let Some(state) = encode(state)? else { return Ok(()) };
         let number = self.run.keep(state);

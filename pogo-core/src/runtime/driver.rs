@@ -305,9 +305,9 @@ impl Driver {
             tracing::warn!(
                 target: LOG,
                 children,
-                "the last member leaves a cluster that keeps nothing on disk, so its children are \
-                 forgotten when no process of it is left: native gossip keeps them with `data=DIR` \
-                 in its URL"
+                "the last member is leaving a cluster without persistent storage; its children will \
+                 be lost when the last process exits. To persist them, set `data=DIR` \
+                 in the gossip or libp2p URL"
             );
         }
     }

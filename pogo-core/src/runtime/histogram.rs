@@ -34,6 +34,7 @@ pub struct Histogram {
 
 impl Histogram {
     /// Records one duration.
+    #[doc(alias("observe", "record"))]
     pub fn take(&mut self, time: Duration) {
         let at = BOUNDS.iter().position(|(bound, _)| time <= *bound);
         if let Some(bucket) = at.and_then(|at| self.buckets.get_mut(at)) {

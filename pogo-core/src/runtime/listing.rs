@@ -27,6 +27,7 @@ impl<B> Supervisor<B> {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
+    #[doc(alias = "list")]
     pub async fn which_children(&self, listing: Listing) -> Result<Vec<ChildInfo>, Stopped> {
         self.read(move |node| node.children(listing)).await
     }
@@ -82,6 +83,7 @@ impl<B> Supervisor<B> {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
+    #[doc(alias("outcome", "exit_status"))]
     pub async fn ending(&self, id: &ChildId) -> Result<Option<Ending>, Stopped> {
         let id = id.clone();
         self.read(move |node| node.ending(&id)).await

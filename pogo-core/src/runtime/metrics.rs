@@ -175,31 +175,45 @@ impl fmt::Display for Metrics {
         one(f, "pogo_local_children", "gauge", help, self.local_children)?;
         for (name, help, value) in [
             ("pogo_runs_started_total", "Runs that this member started.", self.runs_started),
-            ("pogo_restarts_total", "Runs started after an earlier attempt here.", self.restarts),
-            ("pogo_moves_away_total", "Runs stopped here to go on elsewhere.", self.moves_away),
-            ("pogo_runs_ended_total", "Runs that ended here without an error.", self.runs_ended),
-            ("pogo_runs_failed_total", "Runs that ended here in any other way.", self.runs_failed),
-            ("pogo_superseded_total", "Instances here that gave way to another.", self.superseded),
-            ("pogo_members_failed_total", "Members seen to fail.", self.members_failed),
+            ("pogo_restarts_total", "Restarts of children on this member.", self.restarts),
+            ("pogo_moves_away_total", "Runs stopped to move to another member.", self.moves_away),
+            ("pogo_runs_ended_total", "Runs that exited normally on this member.", self.runs_ended),
+            (
+                "pogo_runs_failed_total",
+                "Runs that exited abnormally on this member.",
+                self.runs_failed,
+            ),
+            (
+                "pogo_superseded_total",
+                "Duplicate instances stopped on this member.",
+                self.superseded,
+            ),
+            ("pogo_members_failed_total", "Member failures observed.", self.members_failed),
         ] {
             one(f, name, "counter", help, value)?;
         }
         let healthy = u64::from(self.backend_healthy);
-        one(f, "pogo_backend_healthy", "gauge", "1 where the backend works.", healthy)?;
+        one(
+            f,
+            "pogo_backend_healthy",
+            "gauge",
+            "1 if the backend is healthy, otherwise 0.",
+            healthy,
+        )?;
         for (name, help, times) in [
             (
                 "pogo_gap_seconds",
-                "How long children that this member started had run nowhere before.",
+                "Downtime of children before they resumed running on this member.",
                 &self.gaps,
             ),
             (
                 "pogo_overlap_seconds",
-                "How long instances here ran beside another until they had given way.",
+                "Time that superseded instances on this member overlapped with another instance.",
                 &self.overlaps,
             ),
             (
                 "pogo_backend_request_seconds",
-                "How long the backend took for its answers to this member.",
+                "Latency of this member's backend requests.",
                 &self.backend_requests,
             ),
         ] {

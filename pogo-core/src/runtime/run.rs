@@ -378,7 +378,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
         .downcast_ref::<&str>()
         .map(|text| (*text).to_owned())
         .or_else(|| panic.downcast_ref::<String>().cloned());
-    shorten(text.unwrap_or_else(|| "a value that is no text".to_owned()))
+    shorten(text.unwrap_or_else(|| "non-string panic payload".to_owned()))
 }
 
 pub(super) fn shorten(mut text: String) -> String {

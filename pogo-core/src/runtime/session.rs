@@ -95,8 +95,8 @@ impl Joining {
                             target: LOG,
                             backend,
                             %name,
-                            "another member has this one's name by now, so the children here stop: start one of the \
-                             two under another `name`, or stop it; this one joins again once the name is free"
+                            "another member has taken this member's name; stopping local children. Rename or stop \
+                             one of the two members; this member rejoins once the name is free"
                         );
                         name_taken.notify_one();
                     }
@@ -105,13 +105,13 @@ impl Joining {
                     target: LOG,
                     backend,
                     %why,
-                    "cannot join again yet"
+                    "cannot rejoin the cluster; retrying"
                 ),
                 None => tracing::warn!(
                     target: LOG,
                     backend,
                     ?within,
-                    "cannot join again yet: no answer"
+                    "cannot rejoin the cluster: timed out; retrying"
                 ),
             }
             sleep(backoff.next_delay(self.seed)).await;

@@ -1,7 +1,7 @@
-//! Values as bytes.
+//! Encoding of the values kept in a store.
 //!
-//! Whatever stands in the store may have been written by anybody: what cannot be read is told once
-//! in the log and then treated as not there.
+//! Other programs can write to the store too. A value that cannot be decoded is logged and treated
+//! as absent.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -12,60 +12,67 @@ use crate::{
     membership::{MemberInfo, OwnedUpdate},
 };
 
-/// A member's presence.
+/// A member's registration in the store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
-    /// It takes part.
+    /// The member is in the cluster.
     Here(MemberInfo),
-    /// It has said that it leaves; the key goes with its lease.
+    /// The member has announced that it is leaving. The key is deleted with its lease.
     Left(MemberId),
 }
 
-/// A part of what a member reports, in the order in which it wrote it.
+/// One entry in a member's log of owned-record updates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Segment {
-    /// Repeats what stood in segments before it, so that they can go: no news to who read them.
+    /// Whether this segment is a compacted copy of earlier ones. Readers that saw those can skip
+    /// it.
     pub is_repeat: bool,
-    /// The batch goes on in the next segment.
+    /// Whether the batch continues in the next segment.
     pub has_more: bool,
-    /// What it says.
+    /// The updates, in order.
     pub updates: Vec<OwnedUpdate>,
 }
 
-/// A member's current connection.
+/// Identifies a member's current connection, so that late writes from older connections can be
+/// rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LinkMark {
-    /// The member's process start.
+pub struct ConnectionId {
+    /// The member's boot id.
     pub boot: BootId,
-    /// Its stay.
+    /// The incarnation of the member's session.
     pub incarnation: Incarnation,
-    /// Which connection of it, from 1 on.
+    /// The sequence number of the connection, starting at 1.
     pub number: u64,
 }
 
-/// A value as it stands in the store.
+/// Encodes a value for the store.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    // Nothing here is of a kind that the format does not have.
+    // This cannot fail, because postcard supports every stored type.
     postcard::to_stdvec(value).unwrap_or_default()
 }
 
-/// The value that stands at `key`, if Pogo wrote it.
+/// Decodes a stored value. If it is invalid, logs a warning with `key` and returns `None`.
 pub fn decode<T: DeserializeOwned>(key: &[u8], value: &[u8]) -> Option<T> {
     if let Ok((value, [])) = postcard::take_from_bytes(value) {
         return Some(value);
     }
     let key = String::from_utf8_lossy(key);
-    tracing::warn!(target: LOG, %key, "what stands there was not written by pogo, or is damaged");
+    tracing::warn!(target: LOG, %key, "ignoring a stored value that is corrupt or was not written by pogo");
     None
 }
 
-/// Splits updates into segments of at most `most` bytes each, but for single ones above that.
-pub(super) fn segments(updates: Vec<OwnedUpdate>, most: usize, is_repeat: bool) -> Vec<Vec<u8>> {
+/// Splits updates into encoded segments of at most `max_bytes` bytes. A larger update gets its own
+/// segment.
+pub(super) fn segments(
+    updates: Vec<OwnedUpdate>,
+    max_bytes: usize,
+    is_repeat: bool,
+) -> Vec<Vec<u8>> {
     let mut parts: Vec<Vec<OwnedUpdate>> = vec![Vec::new()];
     let mut size = 0;
     for update in updates {
         let len = update.key.as_str().len() + update.value.as_ref().map_or(0, Bytes::len) + 16;
-        if size > 0 && size + len > most {
+        if size > 0 && size + len > max_bytes {
             parts.push(Vec::new());
             size = 0;
         }
@@ -110,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_pogo_did_not_write_is_not_there() {
+    fn invalid_values_are_treated_as_absent() {
         for value in [&b""[..], b"\xff\xff\xff\xff", b"hello, I am another program"] {
             assert_eq!(decode::<Presence>(b"k", value), None);
         }

@@ -1,7 +1,8 @@
-//! The events of a session over a store.
+//! The event stream of a session with a store.
 //!
-//! `Synced` says that what the snapshot did not name is gone. A write that was acknowledged after the
-//! snapshot was read is not in it; so `Synced` waits until the watch has told it.
+//! `Synced` implies that anything missing from the snapshot was deleted. A write acknowledged after
+//! the snapshot was read is also missing, so `Synced` is delayed until the watch has delivered that
+//! write.
 
 use std::{
     pin::Pin,
@@ -17,23 +18,23 @@ use tokio::sync::{Notify, mpsc};
 
 use crate::{LOG, membership::Event};
 
-/// With so much unread, the feed is not followed until some of it was read. What a member lags
-/// behind is then kept by the server.
-const MOST_UNREAD: usize = 4_096;
+/// The backpressure limit. With more unread items, the backend stops reading its watch, and the
+/// server holds the backlog.
+const MAX_UNREAD: usize = 4_096;
 
-/// What the feed tells the stream.
+/// A message from the backend's watch task to the session's event stream.
 #[derive(Debug)]
-pub enum Told {
-    /// What happened.
+pub enum FeedItem {
+    /// An event to deliver.
     Event(Event),
-    /// All up to this revision has been told.
+    /// All changes up to this revision have been sent.
     UpTo(i64),
 }
 
-/// The feed's end.
+/// The sending half of the event channel, used by the watch task.
 #[derive(Debug, Clone)]
 pub struct Sender {
-    sender: mpsc::UnboundedSender<Told>,
+    sender: mpsc::UnboundedSender<FeedItem>,
     unread: Arc<Unread>,
 }
 
@@ -44,68 +45,69 @@ struct Unread {
 }
 
 impl Sender {
-    /// Never waits, so that nothing is half told where its task is stopped.
-    pub fn send(&self, told: Told) {
+    /// Queues an item. It never waits, so cancelling the task cannot leave a change partly sent.
+    pub fn send(&self, item: FeedItem) {
         self.unread.count.fetch_add(1, Ordering::AcqRel);
-        if self.sender.send(told).is_err() {
-            tracing::debug!(target: LOG, "nobody reads the feed any more");
+        if self.sender.send(item).is_err() {
+            tracing::debug!(target: LOG, "discarding an event: the session's event stream was dropped");
         }
     }
 
-    /// Waits until not too much is unread.
+    /// Waits until the number of unread items is within the backpressure limit.
     pub async fn has_room(&self) {
-        while self.unread.count.load(Ordering::Acquire) > MOST_UNREAD {
+        while self.unread.count.load(Ordering::Acquire) > MAX_UNREAD {
             self.unread.has_room.notified().await;
         }
     }
 }
 
-/// The session's end, before there is a session.
+/// The receiving half of the event channel. Pass it to [`Events::new`].
 #[derive(Debug)]
 pub struct Receiver {
-    receiver: mpsc::UnboundedReceiver<Told>,
+    receiver: mpsc::UnboundedReceiver<FeedItem>,
     unread: Arc<Unread>,
 }
 
-/// The two ends of a feed.
+/// Creates a session's event channel.
 pub fn channel() -> (Sender, Receiver) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let unread = Arc::<Unread>::default();
     (Sender { sender, unread: Arc::clone(&unread) }, Receiver { receiver, unread })
 }
 
-/// A session that knows what it has written.
+/// A session that tracks the revision of its latest write.
 pub trait Written {
-    /// The highest revision of a write of its own that was acknowledged.
+    /// Returns the revision of the session's latest acknowledged write.
     fn written(&self) -> i64;
 }
 
-/// What the feed tells, with `Synced` in its place.
+/// A session's event stream. It delays `Synced` until the session's own writes have been delivered.
 #[derive(Debug)]
 pub struct Events<S, P> {
     receiver: Receiver,
     session: Arc<S>,
-    /// The last revision that was told.
-    told: i64,
+    /// The latest revision delivered.
+    delivered: i64,
     is_syncing: bool,
-    _parts: P,
+    _task: P,
 }
 
 impl<S, P> Events<S, P> {
-    /// The events of `session`; `parts` live as long as somebody reads them.
+    /// Creates the event stream of `session`. The last argument is kept alive as long as the
+    /// stream.
     pub const fn new(receiver: Receiver, session: Arc<S>, parts: P) -> Self {
-        Self { receiver, session, told: 0, is_syncing: false, _parts: parts }
+        Self { receiver, session, delivered: 0, is_syncing: false, _task: parts }
     }
 
-    fn poll_told(&mut self, context: &mut Context<'_>) -> Poll<Option<Told>> {
-        let told = self.receiver.receiver.poll_recv(context);
-        if matches!(told, Poll::Ready(Some(_))) {
+    fn poll_item(&mut self, context: &mut Context<'_>) -> Poll<Option<FeedItem>> {
+        let item = self.receiver.receiver.poll_recv(context);
+        if matches!(item, Poll::Ready(Some(_))) {
             let unread = &self.receiver.unread;
-            if unread.count.fetch_sub(1, Ordering::AcqRel) == MOST_UNREAD + 1 {
+            if unread.count.fetch_sub(1, Ordering::AcqRel) == MAX_UNREAD + 1 {
                 unread.has_room.notify_one();
             }
         }
-        told
+        item
     }
 }
 
@@ -114,18 +116,20 @@ impl<S: Written, P: Unpin> Stream for Events<S, P> {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Event>> {
         loop {
-            if self.is_syncing && self.told >= self.session.written() {
+            if self.is_syncing && self.delivered >= self.session.written() {
                 self.is_syncing = false;
                 return Poll::Ready(Some(Event::Synced));
             }
-            match self.poll_told(cx) {
-                Poll::Ready(Some(Told::Event(Event::Synced))) => self.is_syncing = true,
-                Poll::Ready(Some(Told::Event(Event::Reset { rolled_back }))) => {
+            match self.poll_item(cx) {
+                Poll::Ready(Some(FeedItem::Event(Event::Synced))) => self.is_syncing = true,
+                Poll::Ready(Some(FeedItem::Event(Event::Reset { rolled_back }))) => {
                     self.is_syncing = false;
                     return Poll::Ready(Some(Event::Reset { rolled_back }));
                 }
-                Poll::Ready(Some(Told::Event(event))) => return Poll::Ready(Some(event)),
-                Poll::Ready(Some(Told::UpTo(revision))) => self.told = self.told.max(revision),
+                Poll::Ready(Some(FeedItem::Event(event))) => return Poll::Ready(Some(event)),
+                Poll::Ready(Some(FeedItem::UpTo(revision))) => {
+                    self.delivered = self.delivered.max(revision);
+                }
                 Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Pending => return Poll::Pending,
             }

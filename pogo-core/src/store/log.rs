@@ -1,9 +1,8 @@
-//! What a member reports, as a log of segments, and its reader.
+//! A member's owned records, stored as an append-only log of segments.
 //!
-//! Each batch is appended as one segment, or a few that belong together. Once what was appended
-//! outweighs what it comes to, all of it is repeated at the end and everything before goes: so a
-//! member has a bounded number of keys, each batch costs one write, and the end of a lease takes few keys
-//! along, however many children there are.
+//! Each batch is appended as one or more segments. When the log outgrows the live data, it is
+//! compacted: all live records are appended again and older segments are deleted. A batch therefore
+//! costs one write, and a lease expiry deletes few keys, regardless of the number of children.
 
 use std::collections::BTreeMap;
 
@@ -12,62 +11,62 @@ use bytes::Bytes;
 use super::codec::{Segment, segments};
 use crate::{id::MemberName, membership::OwnedUpdate, record::Key};
 
-/// Bytes of one segment at most, but for a single record above that.
-const SEGMENT: usize = 256 * 1024;
-/// So many bytes are appended at least before everything is repeated.
-const LEAST_GROWTH: usize = 64 * 1024;
-/// And so many segments at most, whatever their size.
-const MOST_SEGMENTS: u64 = 256;
+/// Maximum size of a segment in bytes, unless a single record is larger.
+const MAX_SEGMENT_BYTES: usize = 256 * 1024;
+/// Minimum number of appended bytes that triggers a compaction.
+const MIN_GROWTH: usize = 64 * 1024;
+/// Number of segments above which the log is compacted, regardless of size.
+const MAX_SEGMENTS: u64 = 256;
 
-/// A member's log, as its writer plans it.
+/// The writer's state for a member's log of owned records.
 #[derive(Debug, Default)]
 pub struct Log {
     records: BTreeMap<Key, Bytes>,
-    /// The bytes of that.
+    /// The approximate size of `records` in bytes.
     size: usize,
-    /// The first segment that there is, and the next to be written.
+    /// The numbers of the oldest stored segment and of the next one to write.
     first: u64,
     next: u64,
-    /// Bytes appended since everything was last repeated.
+    /// Bytes appended since the last compaction.
     grown: usize,
 }
 
 impl Log {
-    /// The segments that say a batch, to be written in order.
+    /// Applies a batch and returns its encoded segments, which must be written in order.
     ///
-    /// What is repeated later is what the member wants to have said, come through or not: after an error
-    /// the batch may be appended again.
+    /// Later compactions include the batch even if its write fails. Appending it again after an
+    /// error is safe.
     pub fn append(&mut self, batch: Vec<OwnedUpdate>) -> Vec<Vec<u8>> {
         for update in &batch {
             self.note(update);
         }
-        let parts = segments(batch, SEGMENT, false);
+        let parts = segments(batch, MAX_SEGMENT_BYTES, false);
         self.grown += parts.iter().map(Vec::len).sum::<usize>();
         parts
     }
 
-    /// The number of the next segment; never given again, written or not.
+    /// Allocates the next segment number. Numbers are never reused, even if a write fails.
     pub const fn number(&mut self) -> u64 {
         let number = self.next;
         self.next += 1;
         number
     }
 
-    /// Everything that was said, as segments to be written at the end, with the number that the first of
-    /// them will get; `None` while what there is weighs little. Once they stand, those before that number
-    /// may go, and [`Log::repeated`] is told.
+    /// Returns a compacted copy of the log and the number of its first segment, or `None` if no
+    /// compaction is due. After writing it, delete the earlier segments and call [`Log::repeated`].
+    #[doc(alias = "compact")]
     pub fn repeat(&self) -> Option<(u64, Vec<Vec<u8>>)> {
-        let is_heavy = self.grown > LEAST_GROWTH.max(self.size);
-        if !is_heavy && self.next - self.first <= MOST_SEGMENTS {
+        let is_heavy = self.grown > MIN_GROWTH.max(self.size);
+        if !is_heavy && self.next - self.first <= MAX_SEGMENTS {
             return None;
         }
         let all = self.records.iter();
         let all =
             all.map(|(key, value)| OwnedUpdate { key: key.clone(), value: Some(value.clone()) });
-        Some((self.next, segments(all.collect(), SEGMENT, true)))
+        Some((self.next, segments(all.collect(), MAX_SEGMENT_BYTES, true)))
     }
 
-    /// Everything stands from this segment on.
+    /// Records a completed compaction that starts at segment `first`.
     pub const fn repeated(&mut self, first: u64) {
         (self.first, self.grown) = (first, 0);
     }
@@ -87,10 +86,10 @@ impl Log {
     }
 }
 
-/// What members report, as the reader of their logs puts it together.
+/// Reassembles batches of owned records from members' log segments.
 #[derive(Debug, Default)]
 pub struct Reports {
-    /// Batches of which the last part has not come.
+    /// Batches whose last segment has not arrived yet.
     unfinished: BTreeMap<MemberName, Vec<OwnedUpdate>>,
 }
 
@@ -106,7 +105,7 @@ impl Reports {
         Some(updates)
     }
 
-    /// Forgets what a member that is gone had begun to say.
+    /// Discards the incomplete batch of a departed member.
     pub fn forget(&mut self, member: &MemberName) {
         self.unfinished.remove(member);
     }
@@ -122,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn log_is_repeated_once_it_outweighs_what_it_comes_to() {
+    fn log_is_compacted_when_it_outgrows_the_live_data() {
         let mut log = Log::default();
         for n in 0..1_000 {
             for _segment in log.append(vec![update(n % 10, 1_000)]) {

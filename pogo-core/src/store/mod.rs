@@ -1,28 +1,56 @@
-//! What backends over a store share: the bytes that they write there, what a member reports as a log,
-//! the store's lives, the order of a feed, records that are changed where they are as they were read, and how a session
-//! goes from one connection to the next.
+//! Building blocks for backends that use an external store, such as etcd or Redis.
 //!
-//! None of it asks a store for anything; that is the backend's.
+//! They cover value encoding, the owned-record log, data loss detection, event ordering,
+//! compare-and-set writes and reconnection. The backend performs all I/O.
 
 mod codec;
 #[cfg(feature = "runtime")]
-mod feed;
-mod life;
+mod connection;
 #[cfg(feature = "runtime")]
-mod link;
+mod feed;
+mod generation;
 mod log;
 mod records;
 
 pub use self::{
-    codec::{LinkMark, Presence, Segment, decode, encode},
-    life::{
-        Entered, EpochError, LARGEST_EPOCH, Life, Memory, Next, Witnesses, first_epoch, next_epoch,
+    codec::{ConnectionId, Presence, Segment, decode, encode},
+    generation::{
+        EpochError, JoinedGeneration, KnownState, LARGEST_EPOCH, NextGeneration, StoreGeneration,
+        Witnesses, first_epoch, next_epoch,
     },
     log::{Log, Reports},
-    records::{Standing, Table, Write, put},
+    records::{StoredRecord, Table, Write, put},
 };
 #[cfg(feature = "runtime")]
 pub use self::{
-    feed::{Events, Receiver, Sender, Told, Written, channel},
-    link::{Fall, Link, Outage, Parts, Renewed, lock},
+    connection::{AbortOnDrop, Disconnect, LastRenewal, Link, Outage, lock},
+    feed::{Events, FeedItem, Receiver, Sender, Written, channel},
 };
+
+// Names from 0.1.0. Enums and tuple structs are re-exported, because a type alias cannot be used
+// to import variants or as a constructor.
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use self::{AbortOnDrop as Parts, Disconnect as Fall, FeedItem as Told};
+#[doc(hidden)]
+#[deprecated(note = "renamed to `StoreGeneration`")]
+pub type Life = StoreGeneration;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `JoinedGeneration`")]
+pub type Entered = JoinedGeneration;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `KnownState`")]
+pub type Memory = KnownState;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `NextGeneration`")]
+pub type Next = NextGeneration;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `StoredRecord`")]
+pub type Standing = StoredRecord;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ConnectionId`")]
+pub type LinkMark = ConnectionId;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+#[deprecated(note = "renamed to `LastRenewal`")]
+pub type Renewed = LastRenewal;

@@ -1,4 +1,4 @@
-//! Shared records in a store that changes a key where it is as it was read.
+//! Conditional writes of shared records, using the store's compare-and-set on revisions.
 
 use std::collections::BTreeMap;
 
@@ -11,72 +11,74 @@ use crate::{
     record::{Key, Record},
 };
 
-/// A record that others write all the time is given up after so many tries.
-const TRIES: u32 = 16;
+/// Maximum number of attempts to write a contended record.
+const MAX_ATTEMPTS: u32 = 16;
 
-/// What stands at a key.
+/// The record stored at a key, and its revision.
 #[derive(Debug, Clone, Default)]
-pub struct Standing {
-    /// What can be read of it: whoever writes there replaces the rest.
+pub struct StoredRecord {
+    /// The record, or `None` if it is absent or undecodable. An undecodable value can be
+    /// overwritten.
     pub record: Option<Record>,
-    /// Since which revision; 0 where nothing stands.
+    /// The revision of the last write, or 0 if the key does not exist.
     pub revision: i64,
 }
 
-/// A record on its way.
+/// A pending write of one record.
 #[derive(Debug)]
 pub struct Write<'a> {
     index: usize,
     put: &'a Put,
-    /// As it is to stand in the store.
+    /// The encoded record.
     pub value: Vec<u8>,
-    standing: Option<Standing>,
+    stored: Option<StoredRecord>,
 }
 
 impl Write<'_> {
-    /// Where it goes.
+    /// Returns the key to write.
     pub const fn key(&self) -> &Key {
         &self.put.key
     }
 
-    /// The revision at which the key was read: it is written only where that still holds.
+    /// Returns the revision that the key must still have for the write to apply.
     pub fn revision(&self) -> i64 {
-        self.standing.as_ref().map_or(0, |standing| standing.revision)
+        self.stored.as_ref().map_or(0, |stored| stored.revision)
     }
 }
 
-/// A store's keys for shared records.
+/// The store operations needed to read and write shared records.
 #[async_trait]
 pub trait Table: Sync {
-    /// The backend's name.
+    /// Returns the backend's name.
     fn backend(&self) -> &'static str;
 
-    /// Reads them, in order.
+    /// Reads the given keys, in order.
     ///
     /// # Errors
-    /// [`MembershipError`]; nothing was changed.
-    async fn read(&self, keys: &[Key]) -> Result<Vec<Standing>, MembershipError>;
+    /// Returns [`MembershipError`] if the read fails.
+    async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError>;
 
-    /// How many of the writes, whose values have these sizes, go in one request: at least one.
+    /// Returns how many values of these sizes fit in one request. The result is at least 1.
     fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize;
 
-    /// Writes each where it may; for each that it did not, what stands there.
+    /// Writes each record if its revision is unchanged. Returns `None` for each applied write and
+    /// the stored record for each conflict.
     ///
     /// # Errors
-    /// [`MembershipError`]; with `Ambiguous` all may stand.
+    /// Returns [`MembershipError`] on failure. After `Ambiguous`, the writes may have been applied.
     async fn write(
         &self,
         writes: &[&mut Write<'_>],
-    ) -> Result<Vec<Option<Standing>>, MembershipError>;
+    ) -> Result<Vec<Option<StoredRecord>>, MembershipError>;
 }
 
-/// Writes each record where its expectation holds.
+/// Writes each record if its precondition holds, retrying on revision conflicts.
 ///
 /// # Errors
-/// [`MembershipError`], where the batch as a whole had no answer.
+/// Returns [`MembershipError`] if the whole batch failed or got no response.
 pub async fn put(table: &impl Table, batch: &[Put]) -> Result<Vec<PutOutcome>, MembershipError> {
     let mut outcomes: Vec<Option<PutOutcome>> = vec![None; batch.len()];
-    // Of several writes to one key each must find what the one before it left.
+    // Writes to the same key go in separate rounds, so that each sees the previous one.
     let mut rounds: Vec<Vec<(usize, &Put)>> = Vec::new();
     let mut seen: BTreeMap<&Key, usize> = BTreeMap::new();
     for (index, put) in batch.iter().enumerate() {
@@ -94,7 +96,7 @@ pub async fn put(table: &impl Table, batch: &[Put]) -> Result<Vec<PutOutcome>, M
     Ok(outcomes.into_iter().map(|it| it.unwrap_or(PutOutcome::Ambiguous)).collect())
 }
 
-/// Writes to keys that all differ.
+/// Writes records whose keys are all distinct.
 async fn put_distinct(
     table: &impl Table,
     puts: Vec<(usize, &Put)>,
@@ -104,22 +106,22 @@ async fn put_distinct(
         .into_iter()
         .map(|(index, put)| {
             let value = encode(&put.record);
-            // A new record is written at once; where one stands already, the refusal tells of it.
-            let standing = (put.expect == Expect::Absent).then(Standing::default);
-            Write { index, put, value, standing }
+            // Skip the read for a new record. If one exists, the conflict returns it.
+            let stored = (put.expect == Expect::Absent).then(StoredRecord::default);
+            Write { index, put, value, stored }
         })
         .collect();
     let mut has_begun = false;
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         if writes.is_empty() {
             return Ok(());
         }
         let tried = try_all(table, &mut writes, outcomes).await;
         match tried {
             Ok(()) => has_begun = true,
-            // Earlier parts may have been written: the batch as a whole has no one answer.
+            // Some writes may have been applied, so report outcomes per record.
             Err(error) if has_begun || outcomes.iter().any(Option::is_some) => {
-                tracing::debug!(target: LOG, %error, "a batch of records was written in part");
+                tracing::debug!(target: LOG, %error, "a batch of records was only partly written");
                 return if matches!(error, MembershipError::TooLarge { .. }) {
                     Err(error)
                 } else {
@@ -130,11 +132,12 @@ async fn put_distinct(
         }
         writes.retain(|write| outcomes.get(write.index).is_some_and(Option::is_none));
     }
-    let why = "others change the same records all the time";
+    let why = "too many concurrent writes to the same records; retry later";
     Err(MembershipError::Unavailable { backend: table.backend(), reason: why.to_owned() })
 }
 
-/// Reads what stands where that is not known, and writes where it is as it was read.
+/// Makes one attempt: reads unknown revisions, checks preconditions and writes with
+/// compare-and-set.
 async fn try_all(
     table: &impl Table,
     writes: &mut [Write<'_>],
@@ -142,17 +145,17 @@ async fn try_all(
 ) -> Result<(), MembershipError> {
     let unknown: Vec<Key> = writes
         .iter()
-        .filter(|write| write.standing.is_none())
+        .filter(|write| write.stored.is_none())
         .map(|write| write.put.key.clone())
         .collect();
     if !unknown.is_empty() {
         let mut found = table.read(&unknown).await?.into_iter();
-        for write in writes.iter_mut().filter(|write| write.standing.is_none()) {
-            write.standing = found.next();
+        for write in writes.iter_mut().filter(|write| write.stored.is_none()) {
+            write.stored = found.next();
         }
     }
     for write in writes.iter() {
-        let judged = write.standing.as_ref().and_then(|it| write.put.judge(it.record.as_ref()));
+        let judged = write.stored.as_ref().and_then(|it| write.put.judge(it.record.as_ref()));
         if let (Some(slot), Some(judged)) = (outcomes.get_mut(write.index), judged) {
             *slot = Some(judged);
         }
@@ -165,14 +168,14 @@ async fn try_all(
         let count = table.fitting(&mut due.iter().map(|write| write.value.len()));
         let rest = due.split_off(count.clamp(1, due.len()));
         let refused = table.write(&due).await?;
-        for (write, standing) in due.iter_mut().zip(refused) {
-            match standing {
+        for (write, stored) in due.iter_mut().zip(refused) {
+            match stored {
                 None => {
                     if let Some(slot) = outcomes.get_mut(write.index) {
                         *slot = Some(PutOutcome::Applied);
                     }
                 }
-                standing => write.standing = standing,
+                stored => write.stored = stored,
             }
         }
         due = rest;

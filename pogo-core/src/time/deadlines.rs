@@ -1,4 +1,4 @@
-//! One table of absolute deadlines, so that whoever drives it needs one timer and none is ever stale.
+//! A table of absolute deadlines that can be driven by a single timer.
 
 use std::{
     borrow::Borrow,
@@ -7,11 +7,11 @@ use std::{
 
 use super::Timestamp;
 
-/// Deadlines by subject.
+/// A set of timers, each identified by a key (its subject).
 #[derive(Debug, Clone)]
 pub struct Deadlines<T> {
     by_time: BTreeSet<(Timestamp, T)>,
-    /// Of all but those that [`Deadlines::shift`] set.
+    /// An index by subject. It excludes deadlines set with [`Deadlines::shift`].
     by_subject: BTreeMap<T, Timestamp>,
 }
 
@@ -40,7 +40,8 @@ impl<T: Ord + Clone> Deadlines<T> {
         }
     }
 
-    /// Moves a deadline whose subject remembers it; nothing else may arm it.
+    /// Moves, adds or removes a deadline without indexing it by subject. The caller tracks the
+    /// current value, `from`, and must not also arm this subject.
     pub fn shift(&mut self, subject: T, from: Option<Timestamp>, to: Option<Timestamp>) {
         if from == to {
             return;
@@ -63,12 +64,12 @@ impl<T: Ord + Clone> Deadlines<T> {
         }
     }
 
-    /// Whether a subject has a deadline.
+    /// Returns whether a subject has a deadline.
     pub fn is_armed(&self, subject: impl Borrow<T>) -> bool {
         self.by_subject.contains_key(subject.borrow())
     }
 
-    /// Takes the earliest deadline that has come.
+    /// Removes the earliest expired deadline and returns its subject.
     pub fn pop_due(&mut self, now: Timestamp) -> Option<T> {
         if self.next()? > now {
             return None;
@@ -78,17 +79,17 @@ impl<T: Ord + Clone> Deadlines<T> {
         Some(subject)
     }
 
-    /// The earliest deadline.
+    /// Returns the earliest deadline.
     pub fn next(&self) -> Option<Timestamp> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// Whether this very deadline is in the table.
+    /// Returns whether `subject` has a deadline at exactly `at`.
     pub fn has(&self, subject: &T, at: Timestamp) -> bool {
         self.by_time.contains(&(at, subject.clone()))
     }
 
-    /// Whose deadlines there are, earliest first.
+    /// Iterates over the subjects, earliest deadline first.
     pub fn subjects(&self) -> impl Iterator<Item = &T> {
         self.by_time.iter().map(|(_, subject)| subject)
     }
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn deadline_that_its_subject_remembers_is_moved_and_dropped() {
+    fn shift_moves_and_removes_a_deadline() {
         let at = Timestamp::from_nanos;
         let mut deadlines = Deadlines::default();
         deadlines.shift("child", None, Some(at(5)));

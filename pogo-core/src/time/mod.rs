@@ -1,7 +1,7 @@
-//! Time as an argument.
+//! Time types.
 //!
-//! The core never reads a clock. Each input carries a [`Now`]: monotonic time for every deadline,
-//! and wall time only for record order, incarnations and what people read.
+//! The node never reads a clock. Each input carries a [`Now`]. Deadlines use its monotonic time.
+//! Wall time is used only for record versions, incarnations and display.
 
 mod deadlines;
 
@@ -11,14 +11,15 @@ use serde::{Deserialize, Serialize};
 
 pub use self::deadlines::Deadlines;
 
-/// Nanoseconds since the driver started, monotonic through suspend; arithmetic saturates.
+/// Monotonic time in nanoseconds since the driver started, including time spent suspended.
+/// Arithmetic saturates.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// The driver's start.
+    /// The time at which the driver started.
     pub const ZERO: Self = Self(0);
-    /// Later than every deadline that matters.
+    /// The latest representable time, used to mean "never".
     pub const MAX: Self = Self(u64::MAX);
 
     /// Makes a timestamp from nanoseconds since the driver started.
@@ -31,18 +32,18 @@ impl Timestamp {
         Self(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// Nanoseconds since the driver started.
+    /// Returns the nanoseconds since the driver started.
     pub const fn as_nanos(self) -> u64 {
         self.0
     }
 
-    /// The time that much earlier, at least the driver's start.
+    /// Subtracts `duration`, saturating at [`ZERO`](Self::ZERO).
     #[must_use]
     pub fn earlier_by(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
     }
 
-    /// Time since `earlier`, zero where that is later.
+    /// Returns the time elapsed since `earlier`, saturating at zero.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -62,7 +63,8 @@ impl fmt::Debug for Timestamp {
     }
 }
 
-/// Milliseconds since the Unix epoch by a member's wall clock; it may step either way.
+/// Milliseconds since the Unix epoch on a member's wall clock, which may jump forwards or
+/// backwards.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -70,28 +72,28 @@ impl fmt::Debug for Timestamp {
 pub struct WallTime(u64);
 
 impl WallTime {
-    /// Makes it from milliseconds since the Unix epoch.
+    /// Creates a wall time from milliseconds since the Unix epoch.
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis)
     }
 
-    /// Milliseconds since the Unix epoch.
+    /// Returns the milliseconds since the Unix epoch.
     pub const fn as_millis(self) -> u64 {
         self.0
     }
 }
 
-/// Both clocks at the moment of an input.
+/// The current monotonic time and wall time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Now {
-    /// For deadlines.
+    /// Monotonic time, used for deadlines.
     pub mono: Timestamp,
-    /// For record order and people.
+    /// Wall time, used for record versions and display.
     pub wall: WallTime,
 }
 
-/// Where a backend reads the time, so that its deadlines are in the supervisor's clock.
+/// A time source shared by a supervisor and its backend, so that their deadlines are comparable.
 pub trait Clock: fmt::Debug + Send + Sync + 'static {
-    /// Both clocks now.
+    /// Returns the current time.
     fn now(&self) -> Now;
 }

@@ -1,4 +1,4 @@
-//! Children are asked from every member, wherever they run.
+//! Calls to children on the same member and on other members.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,15 +20,15 @@ use tokio::{
 
 use crate::cluster::{Builder, Cluster, Supervisor, WITHIN, alone, eventually, ready};
 
-/// Adds what it is told to, and hands over the sum.
+/// A child that adds the numbers that it receives and hands over the sum.
 struct Sum;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 enum Order {
     Add(u64),
-    /// It reads this and says nothing.
+    /// The child reads this request but never replies.
     Hush,
-    /// It replies, and reads nothing for a while.
+    /// The child replies, then stops reading requests for this long.
     Rest(Duration),
 }
 
@@ -65,7 +65,7 @@ impl Callable for Sum {
     type Reply = u64;
 }
 
-/// Of the same name, and reads something else.
+/// A second child kind with a different request type.
 struct Other;
 
 impl Child for Other {
@@ -229,7 +229,7 @@ async fn caller_that_gives_up_learns_whether_it_was_read() {
     a.call::<Sum>(&id, &Order::Rest(soon * 5)).await.unwrap();
     let error = a.call::<Sum>(&id, &Order::Add(1)).within(soon).await.unwrap_err();
     assert!(!error.may_have_run(), "{error:?}");
-    // Another member cannot know; but what it gave up is not read either.
+    // A remote caller cannot know the outcome, but its abandoned request is not delivered either.
     b.call::<Sum>(&id, &Order::Add(1)).within(soon).await.unwrap_err();
     assert_eq!(add(&b, &id, 0).await.unwrap(), 0);
 }
@@ -242,7 +242,7 @@ async fn call_waits_for_a_child_that_is_about_to_start() {
     a.start_child(spec).await.unwrap();
     assert_eq!(add(&a, &id, 1).await.unwrap(), 1);
     a.restart_child(&id).await.unwrap();
-    // Its state was handed over, whichever of its runs reads this.
+    // The sum is preserved whether the old or the new run handles this call.
     assert_eq!(add(&a, &id, 1).await.unwrap(), 2);
 }
 

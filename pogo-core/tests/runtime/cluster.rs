@@ -1,4 +1,4 @@
-//! Supervisors of one test, and waiting for what they show.
+//! Test helpers for starting supervisors and waiting for conditions.
 
 use std::{
     fmt::Debug,
@@ -22,10 +22,10 @@ use tokio::time::{Instant, interval, timeout};
 pub(crate) type Supervisor = pogo_core::runtime::Supervisor<MemoryOnly>;
 pub(crate) type Builder = pogo_core::runtime::Builder<MemoryOnly>;
 
-/// Longer than anything here takes on a busy machine.
+/// A timeout that is generous even on a busy machine.
 pub(crate) const WITHIN: Duration = Duration::from_secs(30);
 
-/// A cluster of its own, whose members are made here.
+/// An isolated in-memory cluster.
 #[derive(Clone)]
 pub(crate) struct Cluster(Arc<MemoryBackend>);
 
@@ -41,7 +41,7 @@ impl Cluster {
     }
 }
 
-/// A member on its own.
+/// Returns a builder for a single-member cluster.
 pub(crate) fn alone() -> Builder {
     Cluster::new().member("a")
 }
@@ -60,7 +60,7 @@ pub(crate) fn child(kind: &str, name: &str, args: &impl Serialize) -> ChildSpec 
     ChildSpec::of_kind(id(name), Kind::new(kind).unwrap(), Args::new(args).unwrap())
 }
 
-/// Looks until `look` finds what it looks for; tells what it saw last where it never does.
+/// Polls until the closure returns `Ok`. On timeout, panics with the last error.
 pub(crate) async fn eventually<T, S: Debug, Fut>(what: &str, mut look: impl FnMut() -> Fut) -> T
 where
     Fut: Future<Output = Result<T, S>>,
@@ -76,7 +76,7 @@ where
     }
 }
 
-/// A number that children change.
+/// A counter shared between a test and its children.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Count(Arc<AtomicU32>);
 
@@ -89,7 +89,7 @@ impl Count {
         self.0.load(Ordering::SeqCst)
     }
 
-    /// One more once what holds this is dropped.
+    /// Returns a guard that increments the counter when dropped.
     pub(crate) fn on_drop(&self) -> OnDrop {
         OnDrop(self.clone())
     }

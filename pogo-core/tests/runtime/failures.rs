@@ -1,4 +1,4 @@
-//! A child that misbehaves harms no sibling, and what it did can be seen.
+//! A failing child is reported and does not affect other children.
 
 use std::{
     future::pending,
@@ -102,7 +102,7 @@ async fn child_that_keeps_failing_is_quarantined_until_it_is_restarted() {
     supervisor.wait_running(&id("bad"), WITHIN).await.unwrap();
 }
 
-/// Never says that it is ready.
+/// A child that never becomes ready.
 struct Hanging(Count);
 
 impl Child for Hanging {
@@ -184,7 +184,7 @@ async fn child_that_blocks_its_thread_is_reported_stuck_and_harms_no_sibling() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn completed_child_is_listed_no_more_and_can_be_started_anew() {
+async fn completed_child_is_removed_and_can_be_started_again() {
     let runs = Count::default();
     let starts = runs.clone();
     let builder = alone().kind_fn("once", move |(): (), _cx: ChildContext| {

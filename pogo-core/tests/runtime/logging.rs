@@ -1,4 +1,4 @@
-//! What the log says stands under a target that users filter by.
+//! A `tracing` subscriber that captures log messages and their targets.
 
 use std::{
     fmt,
@@ -11,7 +11,7 @@ use tracing::{
     span,
 };
 
-/// The lines of all tests of this program: drivers log on threads of their own.
+/// The log lines of all tests. Global, because drivers log from their own threads.
 static LINES: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
 
 struct Lines;
@@ -49,13 +49,14 @@ impl Subscriber for Lines {
     fn exit(&self, _span: &span::Id) {}
 }
 
-/// Keeps every line from now on.
+/// Starts capturing log lines.
 pub(crate) fn listen() {
-    // Another test may have begun to.
+    // Another test may have installed the subscriber already.
     drop(tracing::subscriber::set_global_default(Lines));
 }
 
-/// The target of a line with these words; else how many lines there are.
+/// Returns the target of a line that contains `words`, or the number of captured lines as the
+/// error.
 pub(crate) fn target_of(words: &str) -> Result<String, usize> {
     let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
     let found = lines.iter().find(|(_, message)| message.contains(words));

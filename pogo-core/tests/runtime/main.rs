@@ -1,11 +1,10 @@
-//! The tokio supervisor over `memory://`: what users see when children and members come, fail and go.
+//! Integration tests of the supervisor with the in-memory backend.
 
 #![cfg(test)]
 
-mod allowing;
+mod allow_lists;
 mod calls;
 mod cluster;
-mod ending;
 mod failures;
 mod logging;
 mod moving;
@@ -13,4 +12,5 @@ mod observing;
 mod public_api;
 mod rejoining;
 mod scale;
+mod shutdown;
 mod starting;

@@ -11,7 +11,7 @@ use pogo_core::{
 
 use crate::cluster::{Builder, Cluster, Supervisor, WITHIN, eventually, ready};
 
-/// Counts the instances that it has been.
+/// A child whose state counts how many times it has been started.
 struct Counter;
 
 impl Child for Counter {
@@ -54,7 +54,7 @@ async fn all_are(
     if running.count() == number { Ok(children) } else { Err(children) }
 }
 
-/// Waits until all of `number` children run where placement wants them, and returns them.
+/// Waits until `number` children are running on their owners, and returns them.
 async fn all_at_home(supervisor: &Supervisor, number: usize) -> Vec<ChildInfo> {
     eventually("all at home", || async {
         let children = all_running(supervisor, number).await;
@@ -105,7 +105,7 @@ async fn drain_moves_every_child_and_says_which() {
     all_running(&a, 10).await;
     let b = ready(counting(cluster.member("b"))).await;
     let before = all_at_home(&b, 10).await;
-    // What it has given up and not yet seen taken up would move with the others.
+    // Wait until `a` has seen its earlier moves finish, or the drain result would include them.
     all_at_home(&a, 10).await;
     let name = MemberName::new("a").unwrap();
     let plan = b.plan_leave(&name).await.unwrap().expect("it is a member");
@@ -164,9 +164,9 @@ async fn cordoned_member_keeps_its_children_and_gets_no_new_ones() {
     a.wait_running(&id, WITHIN).await.unwrap();
 }
 
-/// None of ten moved: the others looked at them again only in their next slow pass.
+/// Draining a cordoned member must not wait for the next full reconciliation pass.
 #[tokio::test(flavor = "multi_thread")]
-async fn cordoned_member_drains_at_once_whoever_is_asked() {
+async fn cordoned_member_drains_promptly_on_local_or_remote_request() {
     for asks_itself in [true, false] {
         let cluster = Cluster::new();
         let member = |name| counting(cluster.member(name)).sync_interval(WITHIN * 4);

@@ -24,7 +24,7 @@ async fn next(events: &mut Events) -> EventItem {
     tokio::time::timeout(WITHIN, events.next()).await.expect("no event").expect("ended")
 }
 
-/// What a reader of the stream believes.
+/// The list of children reconstructed from the event stream.
 #[derive(Default)]
 struct Fold(BTreeMap<ChildId, ChildInfo>);
 
@@ -80,11 +80,11 @@ async fn lagging_reader_is_told_and_gets_a_new_snapshot() {
     assert!(snapshot.children.iter().all(|child| child.status == Status::Running));
 }
 
-/// Tells all that it is shown, and passes the events that carry a child.
+/// A filter that copies its input to a channel and passes only `Event::Child`.
 #[derive(Debug)]
-struct Telling(mpsc::UnboundedSender<EventItem>);
+struct RecordingFilter(mpsc::UnboundedSender<EventItem>);
 
-impl Sieve for Telling {
+impl Sieve for RecordingFilter {
     fn begin(&mut self, snapshot: &Snapshot) {
         self.0.send(EventItem::Snapshot(snapshot.clone())).unwrap();
     }
@@ -96,9 +96,9 @@ impl Sieve for Telling {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sieve_is_shown_everything_once_while_its_reader_lags_and_then_the_new_snapshot() {
+async fn filter_sees_every_event_once_even_if_its_reader_lags() {
     let (supervisor, (sender, mut shown)) = (ready(idle(alone())).await, mpsc::unbounded_channel());
-    let mut events = supervisor.events().through(Telling(sender));
+    let mut events = supervisor.events().through(RecordingFilter(sender));
     assert!(matches!(next(&mut events).await, EventItem::Snapshot(_)));
     assert!(matches!(shown.try_recv(), Ok(EventItem::Snapshot(_))));
     let specs = (0..4_000).map(|n| child("idle", &format!("c{n}"), &()));
@@ -123,7 +123,7 @@ async fn sieve_is_shown_everything_once_while_its_reader_lags_and_then_the_new_s
 async fn large_request_that_is_dropped_after_its_first_poll_is_carried_out_whole() {
     let supervisor = ready(idle(alone())).await;
     let specs = (0..3_001).map(|n| child("idle", &format!("c{n}"), &()));
-    // Sets of futures stop polling theirs in a task that has had its share.
+    // Exhaust tokio's cooperative budget, which makes future sets stop polling early.
     while coop::has_budget_remaining() {
         coop::consume_budget().await;
     }
@@ -160,7 +160,7 @@ async fn watch_gives_the_current_value_first_and_ends_at_shutdown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn waiting_in_vain_tells_what_was_seen_last() {
+async fn wait_timeout_includes_the_last_status() {
     let supervisor = ready(idle(alone())).await;
     supervisor.start_child(child("foreign", "a", &())).await.unwrap();
     let short = Duration::from_millis(50);
@@ -210,7 +210,7 @@ async fn closure_child_may_tell_its_address_once_it_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn token_in_the_hand_of_a_strict_child_is_the_one_that_is_listed() {
+async fn strict_child_receives_the_listed_token() {
     let builder = alone().exclusivity(Exclusivity::Strict).kind_fn(
         "strict",
         |(): (), cx: ChildContext| async move {

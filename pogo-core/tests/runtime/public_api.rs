@@ -1,4 +1,4 @@
-//! Promises of the types themselves.
+//! Compile-time checks that public types are `Send` and `Sync`.
 
 use pogo_core::{
     node::StartChildError,

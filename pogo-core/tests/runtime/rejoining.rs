@@ -1,4 +1,4 @@
-//! The end of a session is not the end of the children (R15).
+//! Children keep running while their member rejoins (R15).
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::{
     logging,
 };
 
-/// Sessions that end without a word when told to.
+/// A backend whose event streams can be closed without an `Evicted` event.
 #[derive(Debug)]
 struct Cutting {
     backend: MemoryBackend,
@@ -43,7 +43,7 @@ impl Membership for Cutting {
     }
 }
 
-/// Joins that wait until they are let through.
+/// A backend whose joins wait for a permit.
 #[derive(Debug)]
 struct Gate {
     backend: Arc<MemoryBackend>,
@@ -71,7 +71,7 @@ async fn incarnation(supervisor: &Supervisor) -> Option<Incarnation> {
     members.into_iter().find(|member| member.is_me).map(|member| member.id.incarnation)
 }
 
-/// Runs a child, ends the session, and sees the child through to the next one.
+/// Starts a child, ends the session, and checks that the child survives the rejoin.
 async fn run_through(backend: Arc<dyn Membership>, end_session: impl FnOnce()) {
     let runs = Count::default();
     let starts = runs.clone();
@@ -111,13 +111,13 @@ async fn children_run_on_while_their_evicted_member_joins_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn feed_that_ends_without_a_word_is_an_eviction() {
+async fn closed_event_stream_is_treated_as_an_eviction() {
     let cut = Arc::new(Notify::new());
     let backend = Cutting { backend: MemoryBackend::isolated(), cut: Arc::clone(&cut) };
     run_through(Arc::new(backend), || cut.notify_waiters()).await;
 }
 
-/// A member `a` whose children count their starts and ends.
+/// Starts a member `a` whose children count their starts and exits.
 async fn counting(backend: Arc<dyn Membership>, starts: &Count, ends: &Count) -> Supervisor {
     let (starts, ends) = (starts.clone(), ends.clone());
     let builder = Supervisor::builder("test").name("a").membership(backend);
@@ -164,7 +164,7 @@ async fn member_whose_name_another_has_taken_runs_nothing_until_it_is_free() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn log_tells_of_a_taken_name_under_the_target_of_supervisors() {
+async fn name_conflict_is_logged_under_the_supervisor_target() {
     logging::listen();
     let backend = Arc::new(MemoryBackend::isolated());
     let gate = Arc::new(Gate { backend: Arc::clone(&backend), joins: Semaphore::new(1) });
@@ -174,6 +174,6 @@ async fn log_tells_of_a_taken_name_under_the_target_of_supervisors() {
     faults.evict(&MemberName::new("a").unwrap());
     let _new = counting(backend, &Count::default(), &Count::default()).await;
     gate.joins.add_permits(10_000);
-    let told = async || logging::target_of("another member has this one's name");
+    let told = async || logging::target_of("another member has taken this member's name");
     assert_eq!(eventually("told", told).await, "pogo::supervisor");
 }

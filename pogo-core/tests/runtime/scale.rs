@@ -49,7 +49,7 @@ async fn ten_thousand_starting_children_leave_the_driver_responsive() {
     let stopping = Instant::now();
     supervisor.shutdown().await;
     println!("stopped in {:?}", stopping.elapsed());
-    // A tenth of a second where each end costs the same, a quarter of a minute where it costs more
-    // with each child that is left.
+    // This takes about 0.1 s if shutdown is linear in the number of children, and 15 s if it is
+    // quadratic.
     assert!(stopping.elapsed() < Duration::from_secs(10));
 }

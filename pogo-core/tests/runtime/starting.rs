@@ -1,4 +1,4 @@
-//! What is refused is refused before anything changes.
+//! Starting supervisors and children. Invalid input is rejected without side effects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +13,7 @@ use pogo_core::{
 
 use crate::cluster::{Builder, Cluster, Count, Supervisor, WITHIN, alone, child, id, ready};
 
-/// A member with one kind, whose children are numbers.
+/// Registers a child kind that takes a number and counts its runs.
 fn counting(builder: Builder, runs: &Count) -> Builder {
     let runs = runs.clone();
     builder.kind_fn("k", move |_: u32, cx: ChildContext| {
@@ -45,7 +45,7 @@ async fn unacceptable_specs_change_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn start_and_terminate_say_what_they_found() {
+async fn start_and_terminate_report_whether_the_child_existed() {
     let supervisor = ready(counting(alone(), &Count::default())).await;
     let c = id("c");
     assert_eq!(supervisor.start_child(child("k", "c", &1)).await.unwrap(), Started::Accepted);
@@ -61,7 +61,7 @@ async fn start_and_terminate_say_what_they_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn batch_stands_or_falls_as_it_was_asked_to() {
+async fn batch_mode_decides_whether_one_invalid_spec_rejects_all() {
     let supervisor = ready(counting(alone(), &Count::default())).await;
     let specs = || [child("k", "good", &1), child("k", "bad", &"text"), child("k", "good", &1)];
     let results = supervisor.start_children(specs(), Batch::AllOrNothing).await;
@@ -104,7 +104,8 @@ async fn initial_children_start_once_and_a_terminated_one_stays_so() {
     a.terminate_child(&id("dropped")).await.unwrap();
     a.wait_gone(&id("dropped"), WITHIN).await.unwrap();
     let b = ready(counting(cluster.member("b"), &runs).children(initial())).await;
-    // Accepted in order: once this one runs, the initial ones of `b` were decided on.
+    // Starts are processed in order, so `b`'s initial children have been handled once this one
+    // runs.
     b.start_child(child("k", "last", &3)).await.unwrap();
     b.wait_running(&id("last"), WITHIN).await.unwrap();
     let listed = b.which_children(Listing::Global).await.unwrap();
@@ -146,7 +147,7 @@ async fn name_of_a_live_member_is_refused_and_free_once_it_has_left() {
     ready(cluster.member("a")).await;
 }
 
-/// A backend with claims of some strength that cannot be reached.
+/// A backend that advertises the given claim guarantee and rejects every join.
 #[derive(Debug)]
 struct Unreachable(Guarantee);
 

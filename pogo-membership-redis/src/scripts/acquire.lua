@@ -1,26 +1,27 @@
--- Asks for claims. ARGV: life, name, mark, the member as others are to know it, and then the keys.
--- Returns for each who has it now: its session, the number for the token, and the member.
-even_if_full()
-local name, mark, owner = ARGV[2], ARGV[3], ARGV[4]
-local refused = refusal(ARGV[1], name, mark)
+-- Acquires claims.
+-- ARGV: store generation, member name, connection id, encoded member id, then the claim keys.
+-- Returns the holder of each claim: its session id, token number and member id.
+allow_writes_when_full()
+local name, connection, owner = ARGV[2], ARGV[3], ARGV[4]
+local refused = check_session(ARGV[1], name, connection)
 if refused then return { refused } end
 if redis.call('EXISTS', SETTLING) == 1 then return { 'settling' } end
-local who = string.sub(mark, 1, WHO)
--- Above all earlier ones, also where a replica took over that had not heard of the last.
+local session = string.sub(connection, 1, SESSION_BYTES)
+-- The wall clock keeps tokens increasing even if a promoted replica missed the latest ones.
 local fence = math.max(tonumber(redis.call('HGET', META, 'fence') or 0) + 1, wall)
 redis.call('HSET', META, 'fence', fence)
-local answer = { 'ok' }
+local reply = { 'ok' }
 for at = 5, #ARGV do
     local key = ARGV[at]
-    local there = redis.call('HGET', CLAIMS, key)
-    if not there then
-        there = who .. hex(fence) .. owner
-        redis.call('HSET', CLAIMS, key, there)
-        redis.call('SADD', SCOPE .. 'held:' .. who, key)
+    local stored = redis.call('HGET', CLAIMS, key)
+    if not stored then
+        stored = session .. hex(fence) .. owner
+        redis.call('HSET', CLAIMS, key, stored)
+        redis.call('SADD', SCOPE .. 'held:' .. session, key)
     end
-    answer[#answer + 1] = there
+    reply[#reply + 1] = stored
 end
--- Whoever holds them may die before it renews them.
+-- Set the expiry now, because the holder may crash before its next renewal.
 redis.call('PEXPIRE', CLAIMS, DAY)
-redis.call('PEXPIRE', SCOPE .. 'held:' .. who, DAY)
-return answer
+redis.call('PEXPIRE', SCOPE .. 'held:' .. session, DAY)
+return reply

@@ -1,19 +1,20 @@
--- What all scripts begin with.
+-- Definitions that are prepended to every script.
 --
--- KEYS: the epoch, `settling`, and the scope's `meta`. All keys of the scope begin as the last one does.
+-- KEYS: `epoch`, `settling` and the scope's `meta`. The scope's key prefix is derived from the
+-- last.
 local EPOCH, SETTLING, META = KEYS[1], KEYS[2], KEYS[3]
 local SCOPE = string.sub(META, 1, -5)
-local MEMBERS, BEATS, LINKS, HEIRS = SCOPE .. 'members', SCOPE .. 'beats', SCOPE .. 'links', SCOPE .. 'heirs'
+local MEMBERS, LEASES, CONNECTIONS, SUCCESSORS = SCOPE .. 'members', SCOPE .. 'beats', SCOPE .. 'links', SCOPE .. 'heirs'
 local SHARED, CLAIMS, GONE = SCOPE .. 'shared', SCOPE .. 'claims', SCOPE .. 'gone'
 local LOG, SIZES = SCOPE .. 'log', SCOPE .. 'sizes'
--- What members have, and what they say, goes when nobody has renewed it for so long.
+-- Membership keys expire after this many ms without a renewal.
 local DAY = 86400000
--- The log is a way to news, not a store: who missed more reads everything.
-local MOST_ENTRIES, MOST_BYTES = 10000, 67108864
--- What a session's mark begins with: who it is.
-local WHO = 49
--- Claims that are freed at a time, so that no call takes long.
-local SLICE = 500
+-- Limits of the change log. A member that falls further behind reads a new snapshot.
+local MAX_ENTRIES, MAX_BYTES = 10000, 67108864
+-- The length of the session id at the start of a connection id.
+local SESSION_BYTES = 49
+-- Maximum number of claims released per call, so that no script blocks the server for long.
+local RELEASE_BATCH = 500
 
 local time = redis.call('TIME')
 local wall = time[1] * 1000 + math.floor(time[2] / 1000)
@@ -22,51 +23,53 @@ local function hex(number)
     return string.format('%016x', number)
 end
 
--- Writes are refused where the memory is full, unless something was written before in the same call. What keeps
--- members alive begins with this.
-local function even_if_full()
-    redis.call('PEXPIRE', BEATS, DAY)
+-- Redis rejects writes when it is out of memory, unless the script has already written something.
+-- Scripts that keep members alive call this first.
+local function allow_writes_when_full()
+    redis.call('PEXPIRE', LEASES, DAY)
 end
 
--- The number of the next entry of the log.
+-- Allocates the next log entry number.
 local function next_entry()
     return redis.call('HINCRBY', META, 'seq', 1)
 end
 
--- Tells all members. An entry's `at` is another one in another life of the store.
-local function tell(seq, fields)
+-- Appends an entry to the change log and trims the log. The `at` timestamp distinguishes entries
+-- that reuse a number after data loss.
+local function append_to_log(seq, fields)
     local size = 0
     for _, field in ipairs(fields) do size = size + #field end
     redis.call('XADD', LOG, seq .. '-1', 'at', time[1] .. '.' .. time[2], unpack(fields))
     local count = redis.call('RPUSH', SIZES, size)
-    -- The log goes when nobody has renewed it for long, its sum stays.
+    -- The log may have expired, but its byte count does not, so reset the count.
     if count == 1 then redis.call('HSET', META, 'bytes', 0) end
     local total = redis.call('HINCRBY', META, 'bytes', size)
     local drop = 0
-    while count - drop > 1 and (count - drop > MOST_ENTRIES or total > MOST_BYTES) do
+    while count - drop > 1 and (count - drop > MAX_ENTRIES or total > MAX_BYTES) do
         total = redis.call('HINCRBY', META, 'bytes', -redis.call('LPOP', SIZES))
         drop = drop + 1
     end
     if drop > 0 then redis.call('XTRIM', LOG, 'MAXLEN', count - drop) end
 end
 
--- The member has changed something: it knows by this whether a store has all that it wrote.
-local function witness(name, mark, seq)
-    redis.call('SET', SCOPE .. 'last:' .. name, hex(seq) .. string.sub(mark, 1, 16), 'PX', DAY)
+-- Records the member's last write, which it later checks to detect data loss.
+local function record_last_write(name, connection, seq)
+    redis.call('SET', SCOPE .. 'last:' .. name, hex(seq) .. string.sub(connection, 1, 16), 'PX', DAY)
 end
 
--- Why a session may not change anything; nothing where it may.
-local function refusal(life, name, mark)
-    if redis.call('GET', EPOCH) ~= life then return 'life' end
-    local there = redis.call('HGET', LINKS, name)
-    if there == mark then return nil end
-    if there and string.sub(there, 1, WHO) == string.sub(mark, 1, WHO) then return 'late' end
+-- Returns nil if the session may write. Otherwise returns 'life' (the store generation changed),
+-- 'late' (the connection was replaced) or 'gone' (the session ended).
+local function check_session(generation, name, connection)
+    if redis.call('GET', EPOCH) ~= generation then return 'life' end
+    local stored = redis.call('HGET', CONNECTIONS, name)
+    if stored == connection then return nil end
+    if stored and string.sub(stored, 1, SESSION_BYTES) == string.sub(connection, 1, SESSION_BYTES) then return 'late' end
     return 'gone'
 end
 
--- The time that leases count in. It goes on with the server's clock, and only while somebody looks: whatever is out of
--- the ordinary, a server that stood still or a clock that was set, ends no lease.
-local function tick(ttl)
+-- Advances and returns the lease clock. It follows the server's clock but ignores backward steps
+-- and steps above half a TTL, so a server pause or clock change expires no lease.
+local function lease_clock(ttl)
     local known = redis.call('HMGET', META, 'now', 'wall')
     local now, last = tonumber(known[1] or 0), tonumber(known[2] or wall)
     local passed = wall - last
@@ -75,22 +78,23 @@ local function tick(ttl)
     return now
 end
 
--- A member is gone: because it left (l), failed (f) or was replaced (r).
-local function down(name, why)
-    local who = string.sub(redis.call('HGET', LINKS, name) or '', 1, WHO)
+-- Removes a member. `why` is 'l' (left), 'f' (failed) or 'r' (replaced).
+local function remove_member(name, why)
+    local session = string.sub(redis.call('HGET', CONNECTIONS, name) or '', 1, SESSION_BYTES)
     redis.call('HDEL', MEMBERS, name)
-    redis.call('HDEL', LINKS, name)
-    redis.call('ZREM', BEATS, name)
-    redis.call('UNLINK', SCOPE .. 'said:' .. who)
-    redis.call('SADD', GONE, who)
-    tell(next_entry(), { '-' .. name, why .. who })
+    redis.call('HDEL', CONNECTIONS, name)
+    redis.call('ZREM', LEASES, name)
+    redis.call('UNLINK', SCOPE .. 'said:' .. session)
+    redis.call('SADD', GONE, session)
+    append_to_log(next_entry(), { '-' .. name, why .. session })
 end
 
--- Frees a part of the claims of whoever is gone. Returns how many members have claims that are still to be freed.
-local function free()
-    local who = redis.call('SRANDMEMBER', GONE)
-    if not who then return 0 end
-    local claims = redis.call('SPOP', SCOPE .. 'held:' .. who, SLICE)
+-- Releases one batch of an ended session's claims. Returns the number of ended sessions still to
+-- process.
+local function release_orphaned_claims()
+    local session = redis.call('SRANDMEMBER', GONE)
+    if not session then return 0 end
+    local claims = redis.call('SPOP', SCOPE .. 'held:' .. session, RELEASE_BATCH)
     if #claims > 0 then
         redis.call('HDEL', CLAIMS, unpack(claims))
         local fields = {}
@@ -98,17 +102,17 @@ local function free()
             fields[#fields + 1] = '=' .. claim
             fields[#fields + 1] = ''
         end
-        tell(next_entry(), fields)
+        append_to_log(next_entry(), fields)
     end
-    if #claims < SLICE then redis.call('SREM', GONE, who) end
+    if #claims < RELEASE_BATCH then redis.call('SREM', GONE, session) end
     return redis.call('SCARD', GONE)
 end
 
--- Ends the leases that have run out, and frees as `free` does.
-local function sweep(now)
-    for _, name in ipairs(redis.call('ZRANGEBYSCORE', BEATS, '-inf', now, 'LIMIT', 0, 100)) do
-        local heir = redis.call('HGET', HEIRS, name)
-        if heir and tonumber(heir) > now then down(name, 'r') else down(name, 'f') end
+-- Removes members whose leases have expired, then releases one batch of claims.
+local function expire_leases(now)
+    for _, name in ipairs(redis.call('ZRANGEBYSCORE', LEASES, '-inf', now, 'LIMIT', 0, 100)) do
+        local successor = redis.call('HGET', SUCCESSORS, name)
+        if successor and tonumber(successor) > now then remove_member(name, 'r') else remove_member(name, 'f') end
     end
-    return free()
+    return release_orphaned_claims()
 end

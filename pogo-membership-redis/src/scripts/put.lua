@@ -1,26 +1,28 @@
--- Writes shared records, each where it is as it was read. ARGV: life, name, mark, and then the key, the number of the
--- entry that last wrote there or nothing, and the record.
--- Returns the entry that tells of them, 0 where none was written, and for each record nothing, or what stands there.
-local name, mark = ARGV[2], ARGV[3]
-local refused = refusal(ARGV[1], name, mark)
+-- Writes shared records with compare-and-set.
+-- ARGV: store generation, member name, connection id, then for each record its key, expected
+-- revision (empty if absent) and value.
+-- Returns the log entry number (0 if nothing was written), then for each record 1 on success or the
+-- stored value on conflict.
+local name, connection = ARGV[2], ARGV[3]
+local refused = check_session(ARGV[1], name, connection)
 if refused then return { refused } end
-local seq, fields, answer = 0, {}, { 'ok', 0 }
+local seq, fields, reply = 0, {}, { 'ok', 0 }
 for at = 4, #ARGV, 3 do
     local key, read = ARGV[at], ARGV[at + 1]
-    local there = redis.call('HGET', SHARED, key)
-    if (there and string.sub(there, 1, 16) or '') == read then
+    local stored = redis.call('HGET', SHARED, key)
+    if (stored and string.sub(stored, 1, 16) or '') == read then
         if seq == 0 then seq = next_entry() end
         redis.call('HSET', SHARED, key, hex(seq) .. ARGV[at + 2])
         fields[#fields + 1] = '/' .. key
         fields[#fields + 1] = hex(seq) .. ARGV[at + 2]
-        answer[#answer + 1] = 1
+        reply[#reply + 1] = 1
     else
-        answer[#answer + 1] = there or ''
+        reply[#reply + 1] = stored or ''
     end
 end
 if seq > 0 then
-    tell(seq, fields)
-    witness(name, mark, seq)
-    answer[2] = seq
+    append_to_log(seq, fields)
+    record_last_write(name, connection, seq)
+    reply[2] = seq
 end
-return answer
+return reply

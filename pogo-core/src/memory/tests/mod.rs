@@ -1,13 +1,13 @@
-//! The hub and its async side, held to what the node relies on.
+//! Tests that the in-memory backend provides the guarantees that the node relies on.
 
 mod claims;
-mod division;
-mod laws;
-mod losses;
+mod convergence;
 mod names;
+mod partitions;
 mod records;
 #[cfg(feature = "runtime")]
 mod sessions;
+mod store_failures;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,18 +53,18 @@ pub(super) fn set(at: &str, value: &str) -> OwnedUpdate {
     OwnedUpdate { key: key(at), value: Some(Bytes::copy_from_slice(value.as_bytes())) }
 }
 
-/// A hub and the time, so that a test reads as what happens.
-pub(super) struct Bench {
+/// A test fixture: the in-memory backend with a manual clock.
+pub(super) struct Fixture {
     pub(super) hub: Hub,
     pub(super) now: Now,
 }
 
-impl Bench {
+impl Fixture {
     pub(super) fn new() -> Self {
         Self::with(HubConfig::default())
     }
 
-    /// Delays up to `millis`.
+    /// Creates a fixture with random event delays of up to `millis` milliseconds.
     pub(super) fn with_delay(seed: u64, millis: u64) -> Self {
         let delay = Duration::ZERO..=Duration::from_millis(millis);
         Self::with(HubConfig { delay, seed, ..HubConfig::default() })
@@ -135,51 +135,51 @@ impl Bench {
         assert!(matches!(answer, Answer::Done), "{answer:?}");
     }
 
-    /// All events of a session that are due.
+    /// Returns all of the session's due events.
     pub(super) fn events(&mut self, session: SessionId) -> Vec<Event> {
         std::iter::from_fn(|| self.hub.poll_event(self.now.mono, session)).collect()
     }
 
-    /// Lets all that is on its way arrive.
+    /// Advances time until all queued events are due.
     pub(super) fn settle(&mut self) {
         self.pass_millis(500);
     }
 }
 
-/// What a member knows that replays its feed.
+/// The cluster state that a member reconstructs from its events.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Picture {
+pub(super) struct ClusterState {
     pub(super) members: BTreeMap<MemberId, MemberInfo>,
     pub(super) shared: BTreeMap<Key, Record>,
     pub(super) owned: BTreeMap<(MemberId, Key), Bytes>,
     pub(super) evicted: bool,
 }
 
-/// Keeps a [`Picture`] up to date.
+/// Keeps a [`ClusterState`] up to date.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    pub(super) picture: Picture,
+    pub(super) state: ClusterState,
     diff: ViewDiff,
 }
 
 impl Replay {
-    pub(super) fn read(&mut self, bench: &mut Bench, session: SessionId) {
-        for event in bench.events(session) {
+    pub(super) fn read(&mut self, fixture: &mut Fixture, session: SessionId) {
+        for event in fixture.events(session) {
             self.apply(event);
         }
     }
 
-    /// A write of one's own, which the feed does not bring back.
+    /// Applies the member's own write, which is not echoed as an event.
     pub(super) fn wrote(&mut self, at: &Key, record: &Record) {
-        let mine = self.picture.shared.get(at);
+        let mine = self.state.shared.get(at);
         if mine.is_none_or(|mine| record.supersedes(mine)) {
-            self.picture.shared.insert(at.clone(), record.clone());
+            self.state.shared.insert(at.clone(), record.clone());
         }
     }
 
     fn apply(&mut self, event: Event) {
         let gone = self.diff.observe(&event);
-        let Picture { members, shared, owned, evicted } = &mut self.picture;
+        let ClusterState { members, shared, owned, evicted } = &mut self.state;
         assert!(!*evicted, "{event:?} after the end");
         if let Some(gone) = gone {
             members.retain(|id, _| !gone.member(id.boot));
@@ -220,8 +220,8 @@ impl Replay {
     }
 }
 
-/// Names of members that came up or went down, as `+a` and `-a Failed`.
-pub(super) fn comings(events: &[Event]) -> Vec<String> {
+/// Formats membership changes as strings such as `+a` and `-a Failed`.
+pub(super) fn member_changes(events: &[Event]) -> Vec<String> {
     let tell = |event: &Event| {
         if let Event::MemberUp(info) = event {
             return Some(format!("+{}", info.id.name));
@@ -232,7 +232,7 @@ pub(super) fn comings(events: &[Event]) -> Vec<String> {
     events.iter().filter_map(tell).collect()
 }
 
-/// The shared records that events bring, in order.
+/// Returns the shared records in `events`, in order.
 pub(super) fn shared(events: &[Event]) -> Vec<(Key, Record)> {
     events
         .iter()
@@ -242,7 +242,7 @@ pub(super) fn shared(events: &[Event]) -> Vec<(Key, Record)> {
         .collect()
 }
 
-/// The owned batches that events bring, in order.
+/// Returns the batches of owned records in `events`, in order.
 pub(super) fn batches(events: &[Event]) -> Vec<(String, Vec<OwnedUpdate>)> {
     let batch = |event: &Event| {
         let Event::Owned(id, batch) = event else { return None };

@@ -1,4 +1,4 @@
-//! The async side: waking, ending, sharing.
+//! Tests of the async sessions of `MemoryBackend`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -43,7 +43,7 @@ async fn join(backend: &MemoryBackend, name: &str, boot: u128) -> Result<Session
     backend.join(Join { cluster, scope, name, boot, metadata, within, clock }).await
 }
 
-/// The next event that `pick` takes, within a second of the paused clock.
+/// Waits for the next event that `pick` accepts, for up to a minute of virtual time.
 async fn event<T>(session: &mut Session, pick: impl Fn(&Event) -> Option<T>) -> T {
     let found = async {
         loop {
@@ -103,7 +103,7 @@ async fn dropping_every_part_of_a_session_is_a_crash() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leave_is_told_as_one_and_ends_the_feed() {
+async fn leave_is_reported_and_ends_the_event_stream() {
     let backend = MemoryBackend::isolated();
     let mut a = join(&backend, "a", 1).await.unwrap();
     let mut b = join(&backend, "b", 2).await.unwrap();
@@ -119,7 +119,7 @@ async fn leave_is_told_as_one_and_ends_the_feed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_cut_is_detected_when_the_clock_comes_to_it() {
+async fn partition_is_detected_after_the_detection_window() {
     let backend = MemoryBackend::isolated();
     let mut a = join(&backend, "a", 1).await.unwrap();
     let _b = join(&backend, "b", 2).await.unwrap();
@@ -134,7 +134,7 @@ async fn silent_cut_is_detected_when_the_clock_comes_to_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lease_deadline_is_in_the_clock_of_the_join_and_stands_still_without_contact() {
+async fn lease_deadline_uses_the_members_clock_and_freezes_in_an_outage() {
     let backend = MemoryBackend::isolated();
     let _first = join(&backend, "a", 1).await.unwrap();
     tokio::time::advance(Duration::from_secs(5)).await;
@@ -149,7 +149,7 @@ async fn lease_deadline_is_in_the_clock_of_the_join_and_stands_still_without_con
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_read_keeps_nobody_waiting_and_loses_nothing() {
+async fn slow_reader_delays_no_other_reader_and_loses_nothing() {
     let backend = MemoryBackend::isolated();
     let mut slow = join(&backend, "slow", 1).await.unwrap();
     let writer = join(&backend, "writer", 2).await.unwrap();
@@ -169,7 +169,7 @@ async fn who_does_not_read_keeps_nobody_waiting_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn evicted_session_says_so_last_and_refuses_requests() {
+async fn eviction_ends_the_stream_and_fails_requests() {
     let backend = MemoryBackend::isolated();
     let mut a = join(&backend, "a", 1).await.unwrap();
     synced(&mut a).await;

@@ -219,7 +219,7 @@ async fn state_that_does_not_fit_is_an_error_and_not_nothing() {
     let mut bench = Bench::new(|_, cx| async move { cx.inherited().map(drop).map_err(Into::into) });
     bench.start_as("k", &json!(1), Some(Bytes::from_static(b"\"text\"")));
     let ExitReason::Failed(why) = bench.end().await.reason else { panic!("not failed") };
-    assert!(why.starts_with("inherited state of 6 bytes does not fit this kind"), "{why}");
+    assert!(why.starts_with("inherited state of 6 bytes does not match this kind"), "{why}");
 }
 
 #[tokio::test]

@@ -3,7 +3,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::memory::Crash;
 
-/// A step of a random history. Members are numbers; each has one name for all its stays.
+/// One step of a random history. A member is identified by its index and keeps its name across
+/// sessions.
 #[derive(Debug, Clone)]
 enum Step {
     Join(usize),
@@ -44,10 +45,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 1..80)
 }
 
-/// Members that replay their feeds, and all that was acknowledged.
+/// A cluster whose members replay their events, and the acknowledged writes to compare them with.
 struct World {
-    bench: Bench,
-    stays: [Option<(SessionId, Replay)>; MEMBERS],
+    fixture: Fixture,
+    sessions: [Option<(SessionId, Replay)>; MEMBERS],
     boots: u128,
     acknowledged: BTreeMap<Key, Record>,
 }
@@ -58,67 +59,67 @@ fn member(number: usize) -> MemberName {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let bench = Bench::with_delay(seed, 80);
-        Self { bench, stays: Default::default(), boots: 0, acknowledged: BTreeMap::new() }
+        let fixture = Fixture::with_delay(seed, 80);
+        Self { fixture, sessions: Default::default(), boots: 0, acknowledged: BTreeMap::new() }
     }
 
     fn take(&mut self, step: &Step) {
-        let now = self.bench.now;
+        let now = self.fixture.now;
         match *step {
             Step::Join(by) => self.join(by),
             Step::Leave(by) => {
-                let session = self.stays[by].as_ref().map(|(session, _)| *session);
-                let answer = session.map(|s| self.bench.ask(s, &MembershipRequest::Leave));
+                let session = self.sessions[by].as_ref().map(|(session, _)| *session);
+                let answer = session.map(|s| self.fixture.ask(s, &MembershipRequest::Leave));
                 if matches!(answer, Some(Answer::Done)) {
-                    self.stays[by] = None;
+                    self.sessions[by] = None;
                 }
             }
             Step::Crash(by, silent) => {
-                if let Some((session, _)) = self.stays[by].take() {
+                if let Some((session, _)) = self.sessions[by].take() {
                     let how = if silent { Crash::Silent } else { Crash::Noticed };
-                    self.bench.hub.crash(now, session, how);
+                    self.fixture.hub.crash(now, session, how);
                 }
             }
             Step::Put { by, key, hlc, value } => self.put(by, key, hlc, value),
             Step::Publish { by, key, value } => {
-                if let Some((session, _)) = &self.stays[by] {
+                if let Some((session, _)) = &self.sessions[by] {
                     let value = value.map(|value| Bytes::copy_from_slice(&[value]));
                     let update = OwnedUpdate { key: Key::new(format!("k{key}")), value };
-                    self.bench.ask(*session, &MembershipRequest::Publish(vec![update]));
+                    self.fixture.ask(*session, &MembershipRequest::Publish(vec![update]));
                 }
             }
             Step::Partition(sides) => {
                 let side = |bit| {
                     (0..MEMBERS).filter(|n| (sides >> n & 1 == 1) == bit).map(member).collect()
                 };
-                self.bench.hub.partition(now, &[side(true), side(false)]);
+                self.fixture.hub.partition(now, &[side(true), side(false)]);
             }
-            Step::Heal => self.bench.hub.heal(now),
-            Step::CutOff(by, cut) => self.bench.hub.set_member_outage(now, &member(by), cut),
-            Step::Evict(by) => self.bench.hub.evict(now, &member(by)),
-            Step::Outage(outage) => self.bench.hub.set_outage(now, outage),
-            Step::LoseEvents(by) => self.bench.hub.lose_events(now, &member(by)),
-            Step::Pass(millis) => self.bench.pass_millis(millis),
+            Step::Heal => self.fixture.hub.heal(now),
+            Step::CutOff(by, cut) => self.fixture.hub.set_member_outage(now, &member(by), cut),
+            Step::Evict(by) => self.fixture.hub.evict(now, &member(by)),
+            Step::Outage(outage) => self.fixture.hub.set_outage(now, outage),
+            Step::LoseEvents(by) => self.fixture.hub.lose_events(now, &member(by)),
+            Step::Pass(millis) => self.fixture.pass_millis(millis),
         }
         self.read();
     }
 
     fn join(&mut self, by: usize) {
-        if self.stays[by].is_none() {
+        if self.sessions[by].is_none() {
             self.boots += 1;
             let choice = NameChoice::Exactly(member(by));
-            let joined = self.bench.try_join(&choice, self.boots);
-            self.stays[by] = joined.ok().map(|(session, _)| (session, Replay::default()));
+            let joined = self.fixture.try_join(&choice, self.boots);
+            self.sessions[by] = joined.ok().map(|(session, _)| (session, Replay::default()));
         }
     }
 
     fn put(&mut self, by: usize, at: u8, hlc: u64, value: Option<u8>) {
-        let Some((session, replay)) = &mut self.stays[by] else { return };
+        let Some((session, replay)) = &mut self.sessions[by] else { return };
         let value = value.map(|value| value.to_string());
         let record = record(hlc, self.boots, value.as_deref());
         let at = Key::new(format!("k{at}"));
         let put = Put { key: at.clone(), record: record.clone(), expect: Expect::Newer };
-        let answer = self.bench.ask(*session, &MembershipRequest::Put(vec![put]));
+        let answer = self.fixture.ask(*session, &MembershipRequest::Put(vec![put]));
         if matches!(&answer, Answer::Put(outcomes) if outcomes == &[PutOutcome::Applied]) {
             replay.wrote(&at, &record);
             let known = self.acknowledged.get(&at);
@@ -129,13 +130,13 @@ impl World {
     }
 
     fn read(&mut self) {
-        for stay in &mut self.stays {
-            let ended = stay.as_mut().is_some_and(|(session, replay)| {
-                replay.read(&mut self.bench, *session);
-                replay.picture.evicted
+        for state in &mut self.sessions {
+            let ended = state.as_mut().is_some_and(|(session, replay)| {
+                replay.read(&mut self.fixture, *session);
+                replay.state.evicted
             });
             if ended {
-                *stay = None;
+                *state = None;
             }
         }
     }
@@ -154,35 +155,35 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn all_who_replay_their_feeds_agree_after_the_heal(seed: u64, steps in steps()) {
+    fn members_converge_after_all_faults_end(seed: u64, steps in steps()) {
         let mut world = World::new(seed);
         for step in steps {
             world.take(&step);
         }
         world.end_all_faults();
-        let open: Vec<_> = world.stays.iter().flatten().collect();
+        let open: Vec<_> = world.sessions.iter().flatten().collect();
         let up: BTreeSet<_> = (0..MEMBERS)
-            .filter(|by| world.stays[*by].is_some())
+            .filter(|by| world.sessions[*by].is_some())
             .map(member)
             .collect();
         let mut owned = BTreeMap::new();
         for (_, replay) in &open {
-            owned.extend(replay.picture.owned.clone());
+            owned.extend(replay.state.owned.clone());
         }
         for (_, replay) in &open {
-            let Picture { members, shared, owned: seen, .. } = &replay.picture;
+            let ClusterState { members, shared, owned: seen, .. } = &replay.state;
             let named: BTreeSet<_> = members.keys().map(|id| id.name.clone()).collect();
             prop_assert_eq!(&named, &up);
             prop_assert_eq!(shared, &world.acknowledged);
             let me = members.keys().find(|id| seen.keys().all(|(owner, _)| owner != *id));
             prop_assert!(me.is_some(), "one's own records never come back");
         }
-        let now = world.bench.now.mono;
+        let now = world.fixture.now.mono;
         for ((id, at), value) in &owned {
             let (session, _) = open[0];
-            let read = world.bench.hub.owned(now, *session, id, std::slice::from_ref(at));
+            let read = world.fixture.hub.owned(now, *session, id, std::slice::from_ref(at));
             prop_assert_eq!(read.unwrap(), vec![Some(value.clone())], "a read equals the feed");
         }
-        prop_assert_eq!(world.bench.hub.poll_timeout().filter(|at| *at <= now), None);
+        prop_assert_eq!(world.fixture.hub.poll_timeout().filter(|at| *at <= now), None);
     }
 }

@@ -1,4 +1,4 @@
-//! What really happened to each member, so that what others are told of it can be judged.
+//! The ground truth about each member, against which reported events are checked.
 
 use std::{
     collections::BTreeMap,
@@ -10,32 +10,32 @@ use pogo_core::{
     record::Key,
 };
 
-/// What the case did to one stay of a member.
+/// What the case actually did to a member's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// Nothing: it lives, and others reach it.
+    /// The member is alive and reachable.
     Unharmed,
-    /// It was crashed, cut off, or lost its store.
+    /// The member crashed, was isolated, or lost its store.
     Harmed,
-    /// It left.
+    /// The member left gracefully.
     Left,
-    /// It joined again.
+    /// The member rejoined with a new session.
     Replaced,
 }
 
-/// Fates, grants, and which laws were broken.
+/// The actual member states, granted tokens and invariant violations of one case.
 #[derive(Debug, Default)]
-pub(crate) struct Truth(Mutex<Facts>);
+pub(crate) struct GroundTruth(Mutex<Facts>);
 
 #[derive(Debug, Default)]
 struct Facts {
     fates: BTreeMap<MemberId, Fate>,
     /// The highest token of each claim, and to whom it was granted.
     grants: BTreeMap<Key, (FencingToken, MemberId)>,
-    breaches: Vec<String>,
+    violations: Vec<String>,
 }
 
-impl Truth {
+impl GroundTruth {
     pub(crate) fn fate(&self, id: &MemberId) -> Fate {
         self.facts().fates.get(id).copied().unwrap_or(Fate::Unharmed)
     }
@@ -44,31 +44,31 @@ impl Truth {
         self.facts().fates.insert(id.clone(), fate);
     }
 
-    /// Notes a grant: tokens of one claim grow with each, and one holder keeps its.
+    /// Records a grant. Checks that the token never decreases and is never shared between holders.
     pub(crate) fn granted(&self, owner: &MemberId, key: &Key, token: FencingToken) {
         let mut facts = self.facts();
         match facts.grants.get(key) {
             Some((last, holder)) if token < *last || (token == *last && holder != owner) => {
-                let breach = format!(
+                let violation = format!(
                     "{owner:?} got token {token} for {key:?} after {holder:?} had got {last}"
                 );
-                facts.breaches.push(breach);
+                facts.violations.push(violation);
             }
             Some(_) | None => drop(facts.grants.insert(key.clone(), (token, owner.clone()))),
         }
     }
 
-    /// Notes that `observer` was told what it must not be told.
-    pub(crate) fn breach(&self, observer: &MemberId, what: &str) {
-        self.facts().breaches.push(format!("the feed of {observer}: {what}"));
+    /// Records that an event received by `observer` violated an invariant.
+    pub(crate) fn violation(&self, observer: &MemberId, what: &str) {
+        self.facts().violations.push(format!("the feed of {observer}: {what}"));
     }
 
-    /// The first breach so far.
-    pub(crate) fn first_breach(&self) -> Option<String> {
-        self.facts().breaches.first().cloned()
+    /// Returns the first invariant violation, if any.
+    pub(crate) fn first_violation(&self) -> Option<String> {
+        self.facts().violations.first().cloned()
     }
 
-    /// What a panic left behind is still whole.
+    /// Locks the state, ignoring poisoning. A panic cannot leave it inconsistent.
     fn facts(&self) -> MutexGuard<'_, Facts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

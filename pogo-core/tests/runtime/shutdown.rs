@@ -1,4 +1,4 @@
-//! A supervisor that ends takes its children with it, and nothing is left.
+//! Supervisor shutdown stops all children and leaves nothing running.
 
 use std::{future::pending, time::Duration};
 
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::cluster::{Builder, Cluster, Count, WITHIN, alone, child, eventually, id, ready};
 
-/// A kind that takes a while to stop, and counts its ends.
+/// Registers a child kind that stops slowly and counts its exits.
 fn slow(builder: Builder, ended: &Count) -> Builder {
     let ended = ended.clone();
     builder.kind_fn("slow", move |(): (), cx: ChildContext| {
@@ -62,12 +62,12 @@ async fn last_handle_dropped_stops_the_children_and_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn start_that_is_given_up_leaves_nothing_behind() {
+async fn cancelled_start_leaves_nothing_behind() {
     let cluster = Cluster::new();
     let observer = ready(cluster.member("observer").weight(0)).await;
     let given_up = timeout(Duration::ZERO, cluster.member("a").start()).await;
     drop(given_up);
-    // Where the join was under way the member comes, and leaves again.
+    // If the join had already begun, the member joins and then leaves.
     let again = eventually("free", || cluster.member("a").start()).await;
     again.shutdown().await;
     eventually("alone", || async {
@@ -96,9 +96,10 @@ async fn child_that_does_not_stop_delays_shutdown_by_its_grace_only() {
     assert_eq!(dropped.now(), 1);
 }
 
-/// As where somebody signals every process of a service: its children hear of it, too, and first.
+/// If a service manager signals all processes at once, children may exit before their supervisor
+/// starts to shut down.
 #[tokio::test(flavor = "multi_thread")]
-async fn child_that_ends_well_with_its_member_is_not_complete() {
+async fn normal_exit_during_shutdown_is_not_a_completion() {
     let cluster = Cluster::new();
     let (signal, signalled) = tokio::sync::watch::channel(false);
     let kind = move |(): (), cx: ChildContext| {
@@ -129,14 +130,14 @@ async fn child_that_ends_well_with_its_member_is_not_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn grace_that_no_member_can_count_is_refused_and_none_below_it_does_harm() {
+async fn grace_above_the_limit_is_rejected_and_the_maximum_works() {
     let quorum = Exclusivity::Quorum { size: std::num::NonZeroU32::MIN };
     let supervisor = ready(slow(alone().join_timeout(Duration::MAX), &Count::default())).await;
     let spec = child("slow", "c", &()).exclusivity(quorum);
     let refused =
         supervisor.start_child(spec.clone().shutdown(Shutdown::Grace(Duration::MAX))).await;
     let text = refused.unwrap_err().to_string();
-    assert!(text.contains("a grace of 18446744073709551615 s"), "{text}");
+    assert!(text.contains("grace period of 18446744073709551615 s"), "{text}");
     let longest = Shutdown::Grace(limits::GRACE);
     supervisor.start_child(spec.shutdown(longest)).await.unwrap();
     supervisor.wait_running(&id("c"), WITHIN).await.unwrap();

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, WITHIN, alone, child, eventually, id, ready};
 
-/// Runs what is on its list, and tells that or not.
+/// A child kind with an allow-list, which it may or may not advertise.
 struct Tool {
     allowed: Vec<&'static str>,
-    tells: bool,
+    advertises: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -27,7 +27,7 @@ impl Child for Tool {
     type State = ();
 
     fn only(&self) -> Option<Only> {
-        self.tells.then(|| Only::new("tool", self.allowed.iter().map(ToString::to_string)))
+        self.advertises.then(|| Only::new("tool", self.allowed.iter().map(ToString::to_string)))
     }
 
     fn accepts(&self, job: &Job) -> Result<(), ChildError> {
@@ -46,10 +46,12 @@ fn job(name: &str, tool: &str) -> pogo_core::spec::ChildSpec {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn child_runs_where_its_value_is_allowed_whoever_accepted_it() {
+async fn child_runs_on_a_member_whose_allow_list_matches() {
     let cluster = Cluster::new();
-    let saw = ready(cluster.member("a").kind(Tool { allowed: vec!["saw"], tells: true })).await;
-    let axe = ready(cluster.member("b").kind(Tool { allowed: vec!["axe"], tells: true })).await;
+    let saw =
+        ready(cluster.member("a").kind(Tool { allowed: vec!["saw"], advertises: true })).await;
+    let axe =
+        ready(cluster.member("b").kind(Tool { allowed: vec!["axe"], advertises: true })).await;
     for n in 0..12 {
         let (tool, by) = if n % 2 == 0 { ("saw", &axe) } else { ("axe", &saw) };
         let spec = job(&format!("{n}"), tool);
@@ -68,8 +70,8 @@ async fn child_runs_where_its_value_is_allowed_whoever_accepted_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_member_does_not_accept_is_not_run_and_says_why() {
-    let member = ready(alone().kind(Tool { allowed: vec![], tells: false })).await;
+async fn rejected_child_does_not_run_and_shows_the_reason() {
+    let member = ready(alone().kind(Tool { allowed: vec![], advertises: false })).await;
     member.start_child(job("x", "saw")).await.unwrap();
     eventually("refused", || async {
         let seen = member.lookup(&id("x")).await.unwrap().unwrap().status;

@@ -1,8 +1,7 @@
-//! Values and small files as people give them: typed, copied from a page, saved by any editor.
+//! Lenient parsing of user-supplied values and small text files.
 //!
-//! What surrounds a value by accident is no part of it, and a file says in its first bytes how its
-//! text is written. Everybody who reads such a value reads it here, so that a form that is taken in
-//! one place is taken in all.
+//! Strips stray white space and quotes, and detects a file's encoding from its first bytes. All
+//! user input goes through this module, so the same forms are accepted everywhere.
 
 use std::{
     fs::File,
@@ -10,7 +9,7 @@ use std::{
     path::Path,
 };
 
-/// Pairs of quotes that may stand around a value.
+/// Pairs of quotes that may surround a value.
 const QUOTES: [(char, char); 7] = [
     ('"', '"'),
     ('\'', '\''),
@@ -21,19 +20,19 @@ const QUOTES: [(char, char); 7] = [
     ('\u{ab}', '\u{bb}'),
 ];
 
-/// `text` without the blanks and unseen marks around it.
+/// Strips surrounding white space and invisible characters.
 pub(super) fn trimmed(text: &str) -> &str {
-    // Copied text brings along what Windows and web pages put around it: byte-order marks, spaces
-    // without width, marks of direction. Joiners may be a part of its last letter.
-    let is_around = |c: char| {
+    // Pasted text often includes byte-order marks, zero-width spaces or direction marks. Joiners
+    // are kept because they may belong to the last character.
+    let is_padding = |c: char| {
         c.is_whitespace()
             || matches!(c, '\u{feff}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}')
             || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     };
-    text.trim_matches(is_around)
+    text.trim_matches(is_padding)
 }
 
-/// `text` without blanks, unseen marks and quotes around it.
+/// Strips surrounding white space, invisible characters and quotes.
 pub(super) fn plain(text: &str) -> &str {
     let mut text = trimmed(text);
     while let Some(inner) =
@@ -44,31 +43,34 @@ pub(super) fn plain(text: &str) -> &str {
     text
 }
 
-/// What is wrong with the port of `address`, where it is a number that no port can be.
+/// Returns an error message if the port of `address` is numeric but out of range.
 pub(super) fn port_fault(address: &str) -> Option<String> {
     let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
     let is_number = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     // An IPv6 address without brackets has colons, and no port.
     let is_host = !host.contains(':') || host.ends_with(']');
     let is_too_high = is_number && is_host && port.parse::<u16>().is_err();
-    is_too_high.then(|| format!("{address:?} has port {port}, and ports end at 65535"))
+    is_too_high.then(|| format!("invalid port {port} in {address:?}: the maximum is 65535"))
 }
 
-/// The text of a file of at most `limit` bytes.
+/// Reads a text file of at most `limit` bytes.
 pub(super) fn read_text(path: &Path, limit: u64) -> io::Result<String> {
     let file = File::open(path)?;
-    let about = file.metadata()?;
-    if about.is_dir() {
-        return Err(io::Error::new(io::ErrorKind::IsADirectory, "it is a folder: name a file"));
+    let metadata = file.metadata()?;
+    if metadata.is_dir() {
+        return Err(io::Error::new(
+            io::ErrorKind::IsADirectory,
+            "expected a file, found a directory",
+        ));
     }
-    // A pipe has no length: of that as much is read as may be.
-    if about.len() > limit {
-        return Err(too_large(&format!("{} bytes", about.len()), limit));
+    // A pipe reports no length, so `read_from` enforces the limit again.
+    if metadata.len() > limit {
+        return Err(too_large(&format!("{} bytes", metadata.len()), limit));
     }
     read_from(file, limit)
 }
 
-/// The text that `source` gives, of at most `limit` bytes.
+/// Reads at most `limit` bytes of text from `source`, and fails if there are more.
 pub(super) fn read_from(source: impl Read, limit: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     source.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
@@ -79,11 +81,11 @@ pub(super) fn read_from(source: impl Read, limit: u64) -> io::Result<String> {
 }
 
 fn too_large(size: &str, limit: u64) -> io::Error {
-    let text = format!("it has {size}, and at most {limit} are read: is it the right file?");
+    let text = format!("file too large: {size}, and at most {limit} are allowed; check the path");
     io::Error::new(io::ErrorKind::FileTooLarge, text)
 }
 
-/// Text in UTF-8 or, with or without a byte-order mark, in UTF-16.
+/// Decodes UTF-8 or UTF-16, with or without a byte-order mark.
 fn decode(mut bytes: Vec<u8>) -> io::Result<String> {
     if bytes.starts_with(&[0xef, 0xbb, 0xbf]) {
         bytes.drain(..3);
@@ -91,13 +93,14 @@ fn decode(mut bytes: Vec<u8>) -> io::Result<String> {
     let text = match bytes.as_slice() {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        // What is read here begins with a letter, bracket or digit of ASCII, and has no NUL in it.
+        // Valid input starts with an ASCII character and has no NUL, so a zero byte indicates
+        // UTF-16.
         [first, 0, ..] if *first != 0 => utf16(&bytes, u16::from_le_bytes),
         [0, first, ..] if *first != 0 => utf16(&bytes, u16::from_be_bytes),
         _ => return String::from_utf8(bytes).map_err(|error| not_utf8(&error)),
     };
     text.ok_or_else(|| {
-        invalid("it begins as UTF-16 and goes on as something else: save it as UTF-8")
+        invalid("the file starts as UTF-16 but is not valid UTF-16: save it as UTF-8")
     })
 }
 
@@ -127,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_around_a_value_is_no_part_of_it() {
+    fn surrounding_space_and_quotes_are_stripped() {
         for text in [
             "a b",
             " a b\r\n",
@@ -148,9 +151,9 @@ mod tests {
     }
 
     #[test]
-    fn port_that_cannot_be_is_told_from_what_is_no_port() {
+    fn only_out_of_range_ports_are_reported() {
         for address in ["a:65536", "127.0.0.1:99999", "[::1]:70000/"] {
-            assert!(port_fault(address).unwrap().contains("ports end at 65535"), "{address}");
+            assert!(port_fault(address).unwrap().contains("the maximum is 65535"), "{address}");
         }
         for address in ["a", "a:1", "a:b", "a:", "::99999", "[::1]"] {
             assert_eq!(port_fault(address), None, "{address}");
@@ -177,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_its_limit_is_refused_with_both_numbers() {
+    fn oversized_input_error_states_size_and_limit() {
         assert_eq!(read(&[b'a'; 64]).unwrap().len(), 64);
         let error = read(&[b'a'; 65]).unwrap_err();
         assert!(error.contains("more than 64 bytes"), "{error}");
@@ -186,6 +189,6 @@ mod tests {
         let error = read_text(&manifest, 9).unwrap_err().to_string();
         assert!(error.contains(&format!("{len} bytes, and at most 9 ")), "{error}");
         assert!(read_text(&manifest, len).is_ok());
-        assert!(read_text(Path::new("."), 1).unwrap_err().to_string().contains("folder"));
+        assert!(read_text(Path::new("."), 1).unwrap_err().to_string().contains("directory"));
     }
 }

@@ -1,4 +1,4 @@
-//! Shared records, one table for each island of connected members.
+//! Shared records, with one replica for each side of a network partition.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,16 +13,16 @@ use crate::{
 };
 
 /// How long tombstones and completions are kept (R19).
-pub(super) const KEEP_ENDED: Duration = Duration::from_secs(24 * 60 * 60);
+pub(super) const TOMBSTONE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Records in one event of a snapshot.
+/// Maximum number of records in one snapshot event.
 pub(super) const CHUNK: usize = 1_000;
 
-/// One island's shared records.
+/// The shared records on one side of a partition.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
     records: BTreeMap<Key, Entry>,
-    /// When each ended record may be collected.
+    /// Tombstones and completions, ordered by garbage collection time.
     ended: BTreeSet<(Timestamp, Key)>,
 }
 
@@ -37,7 +37,7 @@ impl Table {
         self.records.get(key).map(|entry| &entry.record)
     }
 
-    /// Writes where the expectation holds; returns whether anything changed.
+    /// Writes the record if its precondition holds. Also returns whether the table changed.
     pub(super) fn put(&mut self, at: Timestamp, put: &Put, cas: bool) -> (PutOutcome, bool) {
         let expect = if cas { put.expect } else { Expect::Newer };
         if let Some(outcome) = expect.judge(&put.record, self.get(&put.key)) {
@@ -47,7 +47,7 @@ impl Table {
         (PutOutcome::Applied, true)
     }
 
-    /// Takes the higher of each two records (R2).
+    /// Merges `other` into this table, keeping the newer version of each record (R2).
     pub(super) fn merge(&mut self, at: Timestamp, other: &Self) {
         for (key, entry) in &other.records {
             if self.get(key).is_none_or(|mine| entry.record.supersedes(mine)) {
@@ -56,7 +56,7 @@ impl Table {
         }
     }
 
-    /// What `older` lacks of this table.
+    /// Returns the records that are missing or outdated in `older`.
     pub(super) fn since(&self, older: &Self) -> Vec<(Key, Record)> {
         let newer = |(key, entry): &(&Key, &Entry)| {
             older.get(key).is_none_or(|record| entry.record.supersedes(record))
@@ -64,7 +64,7 @@ impl Table {
         self.records.iter().filter(newer).map(|(k, e)| (k.clone(), e.record.clone())).collect()
     }
 
-    /// Drops the ended records that are old enough (R19).
+    /// Removes expired tombstones and completions, and returns their keys (R19).
     pub(super) fn collect(&mut self, at: Timestamp) -> Vec<Key> {
         let mut gone = Vec::new();
         while self.next_collection().is_some_and(|due| due <= at) {
@@ -76,14 +76,14 @@ impl Table {
         gone
     }
 
-    /// When the next ended record is old enough.
+    /// Returns when the next tombstone or completion expires.
     pub(super) fn next_collection(&self) -> Option<Timestamp> {
         self.ended.first().map(|(due, _)| *due)
     }
 
     fn insert(&mut self, at: Timestamp, key: Key, record: Record) {
         let ended = record.value.is_none() || record.stamp.stage == Stage::Done;
-        let collect_at = ended.then(|| at + KEEP_ENDED);
+        let collect_at = ended.then(|| at + TOMBSTONE_RETENTION);
         if let Some(due) = collect_at {
             self.ended.insert((due, key.clone()));
         }
@@ -94,47 +94,47 @@ impl Table {
     }
 }
 
-/// Which members can reach each other, and what each island has.
+/// The sides of the current partition and their records. A connected cluster has one side.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Islands {
-    /// Names in none of them share one more island, the last.
+pub(super) struct Sides {
+    /// The members of each side. Unlisted members form one more side, with the last index.
     groups: Vec<BTreeSet<MemberName>>,
     tables: BTreeMap<usize, Table>,
-    /// The island that has the claims.
+    /// The side that can use claims.
     pub(super) authority: usize,
 }
 
-impl Islands {
-    /// The island of a member of this name.
+impl Sides {
+    /// Returns the index of the member's side.
     pub(super) fn of(&self, name: &MemberName) -> usize {
-        island_of(&self.groups, name)
+        side_of(&self.groups, name)
     }
 
     pub(super) const fn is_divided(&self) -> bool {
         !self.groups.is_empty()
     }
 
-    pub(super) fn table(&mut self, island: usize) -> &mut Table {
-        self.tables.entry(island).or_default()
+    pub(super) fn table(&mut self, side: usize) -> &mut Table {
+        self.tables.entry(side).or_default()
     }
 
-    /// All records of an island.
-    pub(super) fn snapshot(&self, island: usize) -> Vec<(Key, Record)> {
-        self.tables.get(&island).map_or_else(Vec::new, |table| table.since(&Table::default()))
+    /// Returns all records on one side.
+    pub(super) fn snapshot(&self, side: usize) -> Vec<(Key, Record)> {
+        self.tables.get(&side).map_or_else(Vec::new, |table| table.since(&Table::default()))
     }
 
-    /// When the next record of any island may be collected.
+    /// Returns the earliest garbage collection time on any side.
     pub(super) fn next_collection(&self) -> Option<Timestamp> {
         self.tables.values().filter_map(Table::next_collection).min()
     }
 
-    /// Puts `table` in the place of every island's.
+    /// Replaces the records on every side with `table`.
     pub(super) fn replace_all(&mut self, table: &Table) {
         self.tables.values_mut().for_each(|t| t.clone_from(table));
     }
 
-    /// Divides or joins islands; returns by (old, new) island what the members who went that way
-    /// have not seen.
+    /// Repartitions the cluster. For each pair of (old side, new side), returns the records that
+    /// members making that move have not seen.
     pub(super) fn regroup(
         &mut self,
         at: Timestamp,
@@ -144,7 +144,7 @@ impl Islands {
         let rest = groups.len();
         let mut sources = BTreeSet::from([(self.groups.len(), rest)]);
         for name in groups.iter().chain(&self.groups).flatten().chain(live) {
-            sources.insert((self.of(name), island_of(&groups, name)));
+            sources.insert((self.of(name), side_of(&groups, name)));
         }
         let mut tables: BTreeMap<usize, Table> = BTreeMap::new();
         for (old, new) in &sources {
@@ -167,27 +167,27 @@ impl Islands {
     }
 }
 
-/// `records` as events of bounded size.
+/// Splits `records` into events of bounded size.
 pub(super) fn shared_events(records: &[(Key, Record)]) -> impl Iterator<Item = Event> {
     records.chunks(CHUNK).map(|chunk| Event::Shared(chunk.to_vec()))
 }
 
-fn island_of(groups: &[BTreeSet<MemberName>], name: &MemberName) -> usize {
+fn side_of(groups: &[BTreeSet<MemberName>], name: &MemberName) -> usize {
     groups.iter().position(|group| group.contains(name)).unwrap_or(groups.len())
 }
 
-/// The island of most members; of two, that of the lowest name.
+/// Returns the side with the most members. A tie goes to the side with the lowest member name.
 fn largest(groups: &[BTreeSet<MemberName>], live: &[MemberName]) -> usize {
     let mut sizes: BTreeMap<usize, usize> = BTreeMap::new();
     for name in live {
-        *sizes.entry(island_of(groups, name)).or_default() += 1;
+        *sizes.entry(side_of(groups, name)).or_default() += 1;
     }
     let most = sizes.values().max().copied().unwrap_or_default();
     let mut names: Vec<_> = live.iter().collect();
     names.sort_unstable();
     names
         .into_iter()
-        .map(|name| island_of(groups, name))
-        .find(|island| sizes.get(island) == Some(&most))
+        .map(|name| side_of(groups, name))
+        .find(|side| sizes.get(side) == Some(&most))
         .unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! What this member reports: its log ([`Log`]) under its lease.
+//! Writes this member's [`Log`] of owned records as leased keys.
 
 use etcd_client::{DeleteOptions, PutOptions, TxnOp};
 use pogo_core::{
@@ -27,7 +27,7 @@ pub(crate) async fn append(
     Ok(())
 }
 
-/// Writes segments at the end; with the last of them those before `keep_from` go.
+/// Appends segments. The last transaction also deletes the segments before `keep_from`.
 async fn write(
     log: &mut Log,
     shared: &Shared,
@@ -51,7 +51,9 @@ async fn write(
         }
         match shared.change(Vec::new(), operations, size).await? {
             Changed::Done { .. } => {}
-            Changed::Refused => return Err(unavailable("the store refused a report")),
+            Changed::Refused => {
+                return Err(unavailable("the store rejected this member's status update"));
+            }
         }
     }
     Ok(())

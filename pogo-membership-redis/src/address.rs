@@ -1,26 +1,26 @@
-//! Where the server is that takes changes.
+//! Redis deployment types and server addresses.
 
 use std::fmt;
 
 use pogo_core::{backend::HostPort, membership::MembershipError};
 
-/// The port of a server.
+/// The default port of a Redis server.
 pub(crate) const PORT: u16 = 6379;
-/// The port of a sentinel.
+/// The default port of a sentinel.
 const SENTINEL_PORT: u16 = 26379;
 
-/// What the addresses that a member is given lead to.
+/// The type of Redis deployment that the configured addresses belong to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Servers {
-    /// A primary; where there are several, whichever takes changes.
+    /// Standalone servers. If several are listed, the one that accepts writes is used.
     Plain,
-    /// Sentinels, which know the primary of this name.
+    /// Sentinels, which are asked for the primary's address.
     Sentinels {
-        /// As in their `sentinel monitor`.
+        /// The primary's name in the `sentinel monitor` directive.
         master: String,
     },
-    /// Nodes of a Redis Cluster, which know where a key is.
+    /// Nodes of a Redis Cluster, which redirect to the node that owns the keys.
     Cluster,
 }
 
@@ -41,18 +41,19 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// `HOST` or `HOST:PORT`, with `port` where there is none.
+    /// Parses `HOST` or `HOST:PORT`, with `port` as the default.
     pub(crate) fn parse(text: &str, port: u16) -> Option<Self> {
         let parsed: HostPort<PORT> = text.parse().ok()?;
         Some(Self { host: parsed.host, port: parsed.port.unwrap_or(port) })
     }
 
-    /// The node that an answer names: without a host it is on that of whoever gave the answer.
+    /// Parses the target of a redirect. An empty host means the host that sent the redirect.
     pub(crate) fn redirected(&self, node: &str) -> Result<Self, MembershipError> {
-        let there = node.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let Some((host, port)) = there else {
+        let stored =
+            node.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        let Some((host, port)) = stored else {
             return Err(crate::error::misconfigured(format!(
-                "its cluster knows no address but {node:?}"
+                "Redis Cluster redirected to the invalid address {node:?}"
             )));
         };
         let host = if host.is_empty() { &self.host } else { host.trim_matches(['[', ']']) };
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_of_a_cluster_is_found_however_it_is_named() {
+    fn redirect_targets_are_parsed() {
         let asked = Address::parse("10.0.0.1", PORT).unwrap();
         for (node, wanted) in [
             ("10.0.0.2:7001", "10.0.0.2:7001"),

@@ -1,0 +1,225 @@
+//! A session's connection state, reconnect backoff and lease renewal time.
+
+use std::{
+    fmt::Debug,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use tokio::{sync::Notify, task::AbortHandle, time::Instant};
+
+use super::{codec::ConnectionId, feed::FeedItem, feed::Sender};
+use crate::{
+    membership::{Backoff, Event, Health, MembershipError},
+    time::Timestamp,
+};
+
+/// The bounds of the delay between reconnection attempts.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// A connection that lasts this long resets the backoff.
+const STABLE_AFTER: Duration = Duration::from_millis(250);
+
+/// Holds a session's current connection to the store, or the reason why there is none.
+#[derive(Debug)]
+pub struct Link<C> {
+    /// The backend's name.
+    backend: &'static str,
+    state: Mutex<State<C>>,
+    /// Notified when a request finds that the connection is broken or the session has ended.
+    failed: Notify,
+}
+
+#[derive(Debug)]
+enum State<C> {
+    Up(Arc<C>, ConnectionId),
+    /// Disconnected. Requests fail with this error.
+    Down(MembershipError),
+    Ended,
+}
+
+/// The reason for abandoning a connection.
+#[derive(Debug, Clone)]
+pub enum Disconnect {
+    /// The connection failed. Reconnecting may help.
+    Broken(MembershipError),
+    /// A server reported that the session has ended, but its data may be stale.
+    Doubted,
+    /// The session has definitely ended.
+    Ended,
+}
+
+impl<C> Link<C> {
+    /// Creates the state for an established connection.
+    pub fn new(backend: &'static str, connection: Arc<C>, mark: ConnectionId) -> Self {
+        Self { backend, state: Mutex::new(State::Up(connection, mark)), failed: Notify::new() }
+    }
+
+    fn unavailable(&self, reason: &str) -> MembershipError {
+        MembershipError::Unavailable { backend: self.backend, reason: reason.to_owned() }
+    }
+
+    /// Returns the current connection and its id.
+    ///
+    /// # Errors
+    /// Returns the reason for the disconnection, or `SessionEnded`.
+    pub fn connection(&self) -> Result<(Arc<C>, ConnectionId), MembershipError> {
+        match &*lock(&self.state) {
+            State::Up(connection, mark) => Ok((Arc::clone(connection), *mark)),
+            State::Down(reason) => Err(reason.clone()),
+            State::Ended => Err(MembershipError::SessionEnded),
+        }
+    }
+
+    /// Switches to a new connection, unless the session has ended.
+    pub fn set_up(&self, connection: Arc<C>, mark: ConnectionId) {
+        let mut state = lock(&self.state);
+        if !matches!(*state, State::Ended) {
+            *state = State::Up(connection, mark);
+        }
+    }
+
+    /// Marks the connection as down. Requests fail until a new one is set.
+    pub fn set_down(&self, failure: &Disconnect) {
+        let mut state = lock(&self.state);
+        match failure {
+            _ if matches!(*state, State::Ended) => {}
+            Disconnect::Broken(reason) => *state = State::Down(reason.clone()),
+            Disconnect::Doubted => {
+                *state = State::Down(self.unavailable("this member's session may have expired"));
+            }
+            Disconnect::Ended => *state = State::Ended,
+        }
+    }
+
+    /// Reports a failed request. Does nothing if its connection is no longer the current one.
+    pub fn fail(&self, mark: ConnectionId, failure: &Disconnect) {
+        if self.failure_of(mark).is_none() {
+            self.set_down(failure);
+            self.failed.notify_one();
+        }
+    }
+
+    /// Marks the session as ended.
+    pub fn end(&self) {
+        self.set_down(&Disconnect::Ended);
+        self.failed.notify_one();
+    }
+
+    /// Returns why the given connection is no longer usable, or `None` if it still is.
+    fn failure_of(&self, mark: ConnectionId) -> Option<Disconnect> {
+        match &*lock(&self.state) {
+            State::Up(_, up) if *up == mark => None,
+            State::Up(..) => {
+                Some(Disconnect::Broken(self.unavailable("the connection was replaced")))
+            }
+            State::Down(reason) => Some(Disconnect::Broken(reason.clone())),
+            State::Ended => Some(Disconnect::Ended),
+        }
+    }
+
+    /// Waits until a request reports that the given connection has failed.
+    pub async fn failed(&self, mark: ConnectionId) -> Disconnect {
+        loop {
+            if let Some(failure) = self.failure_of(mark) {
+                return failure;
+            }
+            self.failed.notified().await;
+        }
+    }
+}
+
+/// Tracks a store outage: computes reconnection delays and emits health events.
+#[derive(Debug)]
+pub struct Outage {
+    events: Sender,
+    /// The most recently reported reason, used to suppress duplicates.
+    reported: Option<String>,
+    backoff: Backoff,
+    /// When the current connection became healthy.
+    since: Option<Instant>,
+    /// Whether a server has reported, without confirmation, that the session has ended.
+    pub is_doubted: bool,
+}
+
+impl Outage {
+    /// Creates a tracker with no outage in progress.
+    pub const fn none(events: Sender) -> Self {
+        let backoff = Backoff::new(FIRST_PAUSE, LONGEST_PAUSE);
+        Self { events, reported: None, backoff, since: None, is_doubted: false }
+    }
+
+    /// Returns the delay before the next connection attempt, with jitter from `random`. The delay
+    /// grows until a connection proves stable.
+    pub fn pause(&mut self, random: u64) -> Duration {
+        if self.since.take().is_some_and(|since| since.elapsed() > STABLE_AFTER) {
+            self.backoff.reset();
+        }
+        self.backoff.next_delay(random)
+    }
+
+    /// Returns the number of attempts since the last stable connection.
+    pub const fn tries(&self) -> u32 {
+        self.backoff.tries()
+    }
+
+    /// Emits a `Degraded` health event. Returns `false`, and emits nothing, if the reason is
+    /// unchanged.
+    #[doc(alias = "report")]
+    pub fn tell(&mut self, reason: &str) -> bool {
+        if self.reported.as_deref() == Some(reason) {
+            return false;
+        }
+        let health = Health::Degraded { reason: reason.to_owned() };
+        self.events.send(FeedItem::Event(Event::Health(health)));
+        self.reported = Some(reason.to_owned());
+        true
+    }
+
+    /// Ends the outage and emits a `Healthy` event.
+    pub fn end(&mut self) {
+        self.events.send(FeedItem::Event(Event::Health(Health::Healthy)));
+        self.reported = None;
+        self.since = Some(Instant::now());
+        self.is_doubted = false;
+    }
+}
+
+/// The send time of the latest acknowledged lease renewal.
+#[derive(Debug)]
+pub struct LastRenewal(AtomicU64);
+
+impl LastRenewal {
+    /// Starts with the send time of the initial lease request.
+    pub const fn new(sent: Timestamp) -> Self {
+        Self(AtomicU64::new(sent.as_nanos()))
+    }
+
+    /// Records that the renewal sent at `sent` was acknowledged.
+    pub fn acknowledge(&self, sent: Timestamp) {
+        self.0.fetch_max(sent.as_nanos(), Ordering::AcqRel);
+    }
+
+    /// Returns the send time of the latest acknowledged renewal.
+    pub fn sent(&self) -> Timestamp {
+        Timestamp::from_nanos(self.0.load(Ordering::Acquire))
+    }
+}
+
+/// Aborts the session's background task when dropped. Other members see this as a crash.
+#[derive(Debug)]
+pub struct AbortOnDrop(pub AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Locks the mutex, ignoring poisoning. Backends never leave locked data partly updated.
+pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,20 @@
+-- Reads the state needed to detect data loss. It also writes, so that it fails on a replica, which
+-- may be stale.
+-- ARGV: a log entry number, then keys to check: `last:NAME`, or `/` followed by a shared record's
+-- key.
+-- Returns the store generation, the latest entry number, the timestamp of the given entry and the
+-- revision of each key.
+allow_writes_when_full()
+local entry = redis.call('XRANGE', LOG, ARGV[1] .. '-1', ARGV[1] .. '-1')[1]
+local newest = tonumber(redis.call('HGET', META, 'seq') or 0)
+local reply = { 'ok', redis.call('GET', EPOCH), newest, entry and entry[2][2] or false }
+for at = 2, #ARGV do
+    local stored
+    if string.sub(ARGV[at], 1, 1) == '/' then
+        stored = redis.call('HGET', SHARED, string.sub(ARGV[at], 2))
+    else
+        stored = redis.call('GET', SCOPE .. ARGV[at])
+    end
+    reply[#reply + 1] = stored and string.sub(stored, 1, 16)
+end
+return reply

@@ -1,0 +1,16 @@
+-- Renews a member's lease and expires overdue leases.
+-- ARGV: store generation, member name, connection id, lease TTL in ms.
+-- Returns the latest log entry number, the number of ended sessions with unreleased claims, and the
+-- time in ms until the next lease expires.
+allow_writes_when_full()
+local generation, name, connection, ttl = ARGV[1], ARGV[2], ARGV[3], tonumber(ARGV[4])
+local refused = check_session(generation, name, connection)
+if refused and refused ~= 'late' then return { refused } end
+local now = lease_clock(ttl)
+redis.call('ZADD', LEASES, now + ttl, name)
+local session = string.sub(connection, 1, SESSION_BYTES)
+for _, key in ipairs({ MEMBERS, CONNECTIONS, CLAIMS, GONE, LOG, SIZES }) do redis.call('PEXPIRE', key, DAY) end
+for _, key in ipairs({ 'said:' .. session, 'held:' .. session, 'last:' .. name }) do redis.call('PEXPIRE', SCOPE .. key, DAY) end
+local left = expire_leases(now)
+local first = redis.call('ZRANGE', LEASES, 0, 0, 'WITHSCORES')
+return { 'ok', tonumber(redis.call('HGET', META, 'seq') or 0), left, first[2] - now }
