@@ -176,7 +176,7 @@ mod tests {
             ("etcd://u:p@a", "set `user` and `password_file`"),
             ("etcd://a?ttl=1s", "whole seconds from 2s"),
             ("etcd://a?ttl=5", "as in `5s`"),
-            ("etcd://a,b:99999", "port 99999 in \"b:99999\""),
+            ("etcd://a,b:99999", "\"b:99999\" has port 99999"),
             ("etcd://a?password_file=x", "needs `user`"),
             ("etcd://a?ca=x", "need `etcds://`"),
             ("etcds://a", "`ca` is missing"),

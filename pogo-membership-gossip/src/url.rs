@@ -258,16 +258,16 @@ mod tests {
             ("gossip://127.0.0.1?seeds=", "`seeds` has \"\", which is not `HOST`"),
             ("gossip://127.0.0.1?seeds=a,b:c", "`seeds` has \"b:c\", which is not `HOST`"),
             ("gossip://127.0.0.1?advertise=a:b:c", "`advertise` is \"a:b:c\""),
-            ("gossip://127.0.0.1?preset=fast", "its values are: local, lan, wan"),
-            ("gossip://127.0.0.1?form=maybe", "its values are: alone, never"),
-            ("gossip://127.0.0.1?plaintext=no", "its values are: yes"),
+            ("gossip://127.0.0.1?preset=fast", "expected one of: local, lan, wan"),
+            ("gossip://127.0.0.1?form=maybe", "expected one of: alone, never"),
+            ("gossip://127.0.0.1?plaintext=no", "expected one of: yes"),
             ("gossip://127.0.0.1?key=no/such.key", "cannot read the key file no/such.key"),
             ("gossip://127.0.0.1?cluster=", "cluster name is empty"),
             ("gossip://127.0.0.1?name=", "member name is empty"),
             ("gossip://127.0.0.1?data=", "`data` names no folder"),
             (
                 "gossip://127.0.0.1?date=d",
-                "gossip has no parameter \"date\"; known are: seeds, name, key, preset, cluster, \
+                "gossip has no parameter \"date\"; expected one of: seeds, name, key, preset, cluster, \
                  advertise, form, plaintext, data",
             ),
         ] {

@@ -232,14 +232,14 @@ mod tests {
             ("libp2p://127.0.0.1?bootstrap=a,b:c", "`bootstrap`: \"b:c\" is no address"),
             ("libp2p://127.0.0.1?relay=b:c", "`relay`: \"b:c\" is no address"),
             ("libp2p://127.0.0.1?advertise=host", "`advertise` is a name"),
-            ("libp2p://127.0.0.1?preset=fast", "its values are: local, lan, wan"),
-            ("libp2p://127.0.0.1?mdns=no", "its values are: yes"),
+            ("libp2p://127.0.0.1?preset=fast", "expected one of: local, lan, wan"),
+            ("libp2p://127.0.0.1?mdns=no", "expected one of: yes"),
             ("libp2p://127.0.0.1?psk=no/such.key", "cannot read the key file no/such.key"),
             ("libp2p://127.0.0.1?allow=no/such.list", "cannot read the allow-list no/such.list"),
             ("libp2p://127.0.0.1?key=", "`key` names no file"),
             (
                 "libp2p://127.0.0.1?date=d",
-                "libp2p has no parameter \"date\"; known are: bootstrap, seeds, name, key, allow, psk, \
+                "libp2p has no parameter \"date\"; expected one of: bootstrap, seeds, name, key, allow, psk, \
                  data, preset, cluster, advertise, relay, form, open, mdns",
             ),
         ] {

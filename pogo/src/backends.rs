@@ -106,7 +106,7 @@ mod tests {
     fn unknown_scheme_is_refused_with_the_known_ones() {
         assert_eq!(
             error("carrier://pigeon"),
-            "unknown backend \"carrier\"; known are: etcd, etcds, gossip, libp2p, memory, redis, \
+            "unknown backend \"carrier\"; expected one of: etcd, etcds, gossip, libp2p, memory, redis, \
              rediss, redis+sentinel, redis+cluster"
         );
         assert!(error("memory").contains("`://` is missing"));

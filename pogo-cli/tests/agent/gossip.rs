@@ -112,7 +112,7 @@ fn name_of_a_live_member_is_refused() {
     let output = pogo(&args).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.contains("a live member is called \"a\""), "{said}");
+    assert!(said.contains("member name \"a\" is already in use"), "{said}");
     assert_eq!(members(&a), ["a"]);
 }
 

@@ -29,7 +29,7 @@ const DETECTION: Duration = Duration::from_secs(1);
 const SETTLING: Duration = Duration::from_secs(1);
 
 /// What is said where another member has a member's name.
-const NAME_TAKEN: &str = "another member has this one's name";
+const NAME_TAKEN: &str = "another member has taken this member's name";
 
 /// Machines, some with an agent, whose names the test chooses.
 struct Hosts {
@@ -170,7 +170,7 @@ fn come_back_to_a_taken_name(lost: usize, seeds: &[usize]) {
     let refused: io::Result<Value> =
         hosts.ask(lost, |agent| agent.ask("DELETE", "/v1/children/idle%2F000", &Value::Null));
     let refused = refused.expect_err("it is nobody's member").to_string();
-    assert!(refused.contains("a live member is called"), "{refused}");
+    assert!(refused.contains("is already in use: set another `name`"), "{refused}");
 
     hosts.leave(3);
     hosts.sees(stayed[0], &names);
@@ -217,9 +217,10 @@ fn last_member_to_leave_says_how_many_children_are_forgotten() {
     hosts.sees(0, &["m0", "m1"]);
     hosts.start_children(0, 7, &[0, 1]);
     hosts.leave(0);
-    assert!(!hosts.log(0).contains("forgotten"), "{}", hosts.log(0));
+    assert!(!hosts.log(0).contains("children will be lost"), "{}", hosts.log(0));
     hosts.leave(1);
     let log = hosts.log(1);
-    let line = log.lines().find(|line| line.contains("forgotten")).expect("a word of it");
+    let line =
+        log.lines().find(|line| line.contains("children will be lost")).expect("a word of it");
     assert!(line.contains("WARN") && line.contains("children=7"), "{line}");
 }

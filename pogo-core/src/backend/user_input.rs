@@ -50,7 +50,7 @@ pub(super) fn port_fault(address: &str) -> Option<String> {
     // An IPv6 address without brackets has colons, and no port.
     let is_host = !host.contains(':') || host.ends_with(']');
     let is_too_high = is_number && is_host && port.parse::<u16>().is_err();
-    is_too_high.then(|| format!("invalid port {port} in {address:?}: the maximum is 65535"))
+    is_too_high.then(|| format!("{address:?} has port {port}, but the maximum is 65535"))
 }
 
 /// Reads a text file of at most `limit` bytes.

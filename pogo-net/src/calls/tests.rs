@@ -115,7 +115,7 @@ async fn who_cannot_be_reached_is_told_why() {
     assert!(without.presence.incoming_streams().is_none());
     // Its process is there, and takes no streams for it.
     let deaf = Member::join(&store, 5, Some(config(Some(1)))).await;
-    assert!(one.refusal(&deaf.me).await.contains("not there any more"));
+    assert!(one.refusal(&deaf.me).await.contains("no longer at this address"));
 }
 
 #[tokio::test]

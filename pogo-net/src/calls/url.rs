@@ -103,8 +103,8 @@ mod tests {
             ("calls_advertise=x", "`calls_advertise` needs `calls`"),
             ("calls=", "`calls=10.0.0.5:7947`"),
             ("calls=shop-1", "must be an address of this machine"),
-            ("calls=10.0.0.5:99999", "ports end at 65535"),
-            ("calls=127.0.0.1&calls_advertise=a:99999", "ports end at 65535"),
+            ("calls=10.0.0.5:99999", "the maximum is 65535"),
+            ("calls=127.0.0.1&calls_advertise=a:99999", "the maximum is 65535"),
             ("calls=127.0.0.1&calls_advertise=a b", "`calls_advertise` is \"a b\""),
             ("calls=0.0.0.0&calls_key=nowhere", "cannot read the key file nowhere"),
         ] {

@@ -208,7 +208,7 @@ fn restart_before_detection(seen: &Seen<'_>) -> bool {
 }
 
 fn same_name_twice(seen: &Seen<'_>) -> bool {
-    matches!(seen.fact, Fact::Refused { why, .. } if why.contains("a live member is called"))
+    matches!(seen.fact, Fact::Refused { why, .. } if why.contains("is already in use: set another `name`"))
 }
 
 fn drain_crashed(seen: &Seen<'_>) -> bool {

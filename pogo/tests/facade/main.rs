@@ -72,14 +72,17 @@ async fn invalid_backend_url_is_rejected_with_the_valid_options() {
     let error = refusal("carrier-pigeon://loft").await;
     assert_eq!(
         error.to_string(),
-        "unknown backend \"carrier-pigeon\"; known are: etcd, etcds, gossip, libp2p, memory, redis, \
+        "unknown backend \"carrier-pigeon\"; expected one of: etcd, etcds, gossip, libp2p, memory, redis, \
          rediss, redis+sentinel, redis+cluster"
     );
     let error = refusal("gossip://127.0.0.1:0?sedes=a").await.to_string();
-    assert!(error.starts_with("gossip has no parameter \"sedes\"; known are: seeds,"), "{error}");
+    assert!(
+        error.starts_with("gossip has no parameter \"sedes\"; expected one of: seeds,"),
+        "{error}"
+    );
     assert!(matches!(refusal("gossip://0.0.0.0:7946").await, BackendError::Setting { .. }));
     let error = refusal("memory://x?nmae=a").await;
-    assert_eq!(error.to_string(), "memory has no parameter \"nmae\"; known are: name");
+    assert_eq!(error.to_string(), "memory has no parameter \"nmae\"; expected one of: name");
     assert!(matches!(refusal("memory").await, BackendError::Malformed { .. }));
     assert!(matches!(refusal("memory://x?name=").await, BackendError::Id(_)));
 }

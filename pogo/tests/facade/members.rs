@@ -81,5 +81,5 @@ async fn supervisor_accepts_custom_url_schemes() {
     supervisor.start_child(spec).await.unwrap();
     supervisor.wait_running(&id, WITHIN).await.unwrap();
     let refusal = start("memory://a").await.unwrap_err().to_string();
-    assert_eq!(refusal, "unknown backend \"memory\"; known are: home");
+    assert_eq!(refusal, "unknown backend \"memory\"; expected one of: home");
 }
