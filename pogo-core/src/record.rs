@@ -45,26 +45,81 @@ impl fmt::Debug for Key {
     }
 }
 
-/// Which write a record is: the order of writes.
+/// Identifies one write of a record. Versions are compared field by field, and the highest wins.
+///
+/// A spec record has one of three forms:
+///
+/// | Written by | `hlc` | `author` |
+/// |---|---|---|
+/// | A start or stop | Time of the write | The writer's boot id |
+/// | A member's list of initial children | 0 | The writer's boot id |
+/// | An *update* (replace or restart) | Unchanged | 48 set bits, the time of the write (48 bits), a hash of the boot id (32 bits) |
+///
+/// All updates of a child therefore sort after its start, in time order, and before any later stop. A stop wins
+/// against concurrent updates without compare-and-set. Older releases compare versions in the same way, so they
+/// converge on the same record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
-    /// Hybrid logical clock, milliseconds: max(wall time, highest seen + 1).
+    /// Hybrid logical clock in milliseconds. See also [`written_at`](Self::written_at).
     pub hlc: u64,
-    /// The process that wrote it.
+    /// Breaks ties between equal clocks. Use [`is_by`](Self::is_by) to identify the writer.
     pub author: BootId,
     /// XXH3 of the value; a tombstone hashes as the empty value.
     pub hash: u64,
 }
 
+/// The leading 48 bits of an update's `author`.
+const UPDATE_TAG: u128 = u128::MAX << 80;
+
 impl Version {
+    /// The clock value of initial children. It is lower than that of any other write.
+    pub(crate) const INITIAL_HLC: u64 = 0;
+
     /// The version of `value` written by `author` at `hlc`.
     pub fn of(hlc: u64, author: BootId, value: Option<&[u8]>) -> Self {
         Self { hlc, author, hash: xxh3_64(value.unwrap_or_default()) }
     }
+
+    /// Converts the version of a new write into an update of `base`. Returns it unchanged if its time
+    /// does not fit into 48 bits or is not later than that of `base`.
+    pub(crate) fn updating(self, base: Self) -> Self {
+        let bits = UPDATE_TAG | u128::from(self.hlc) << 32 | writer_hash(self.author);
+        let update = Self { hlc: base.hlc, author: BootId::from_random(bits), hash: self.hash };
+        if update.written_at() == self.hlc && update > base { update } else { self }
+    }
+
+    /// Returns whether a replace or restart wrote this version.
+    pub const fn is_update(self) -> bool {
+        self.author.bits() >= UPDATE_TAG
+    }
+
+    /// Returns whether this is the version of an initial child, or of an update to one.
+    pub(crate) const fn is_initial(self) -> bool {
+        self.hlc == Self::INITIAL_HLC
+    }
+
+    /// Returns the hybrid clock time of the write in milliseconds, or 0 for an initial child.
+    pub fn written_at(self) -> u64 {
+        let untagged = self.author.bits().checked_sub(UPDATE_TAG);
+        untagged.and_then(|bits| u64::try_from(bits >> 32).ok()).unwrap_or(self.hlc)
+    }
+
+    /// Returns whether the process `boot` wrote this version. For an update, this compares 32-bit hashes.
+    pub fn is_by(self, boot: BootId) -> bool {
+        self.author == boot
+            || (self.is_update() && self.author.bits() & u128::from(u32::MAX) == writer_hash(boot))
+    }
+}
+
+fn writer_hash(boot: BootId) -> u128 {
+    u128::from(xxh3_64(&boot.bits().to_le_bytes()) >> 32)
 }
 
 impl fmt::Debug for Version {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_update() {
+            return write!(f, "{}/updated@{}/{:04x}", self.hlc, self.written_at(), self.hash >> 48);
+        }
         write!(f, "{}/{:08x}/{:04x}", self.hlc, self.author.bits() >> 96, self.hash >> 48)
     }
 }
@@ -79,7 +134,7 @@ pub enum Stage {
     Live,
     /// A temporary child's one start was taken by this process.
     Spent(BootId),
-    /// The child completed.
+    /// The child completed. A tombstone at this stage is [permanent](Record::is_permanent).
     Done,
 }
 
@@ -105,6 +160,12 @@ impl Record {
     /// Whether `self` wins over `other` when both are merged.
     pub fn supersedes(&self, other: &Self) -> bool {
         self.stamp > other.stamp
+    }
+
+    /// Returns whether this records that an initial child was stopped or has completed. A backend must not
+    /// garbage-collect such a record, or the next member to start would create the child again.
+    pub fn is_permanent(&self) -> bool {
+        self.stamp.stage == Stage::Done && (self.value.is_none() || self.stamp.version.is_initial())
     }
 }
 
@@ -146,6 +207,17 @@ mod tests {
         assert!(stamp(1, 1, Stage::Done) > stamp(1, 1, Stage::Spent(boot)));
         assert!(stamp(2, 1, Stage::Live) > stamp(1, 1, Stage::Done));
         assert!(stamp(1, 2, Stage::Live) > stamp(1, 1, Stage::Done));
+    }
+
+    #[test]
+    fn updates_sort_by_time_between_their_start_and_the_next_write() {
+        let version = |hlc, author| stamp(hlc, author, Stage::Live).version;
+        let start = version(100, UPDATE_TAG - 1);
+        let (first, second) = (version(200, 2).updating(start), version(300, 1).updating(start));
+        assert!(start < first && first < second && second < version(101, 0));
+        assert_eq!((start.written_at(), second.written_at()), (100, 300));
+        assert!(first.is_by(BootId::from_random(2)) && !first.is_by(BootId::from_random(1)));
+        assert!(version(1 << 48, 1).updating(second) > second);
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl Table {
 
     fn insert(&mut self, at: Timestamp, key: Key, record: Record) {
         let ended = record.value.is_none() || record.stamp.stage == Stage::Done;
-        let collect_at = ended.then(|| at + TOMBSTONE_RETENTION);
+        let collect_at = (ended && !record.is_permanent()).then(|| at + TOMBSTONE_RETENTION);
         if let Some(due) = collect_at {
             self.ended.insert((due, key.clone()));
         }

@@ -117,8 +117,10 @@ impl What {
 /// (R5); and a start below a tombstone that its member never saw, for its clock is far behind.
 pub(super) fn is_outranked(record: &Record, current: &Record) -> bool {
     let (new, old) = (&record.stamp, &current.stamp);
-    let is_mark = new.stage != Stage::Live;
+    let is_mark = new.stage != Stage::Live && record.value.is_some();
+    // An update that loses to a stop is not rewritten. It was applied, so it must not be reported as stale.
     let is_unseen = record.value.is_some()
+        && !new.version.is_update()
         && current.value.is_none()
         && old.version.hlc.saturating_sub(new.version.hlc) > FAR_BEHIND;
     (is_mark || is_unseen) && current.supersedes(record)

@@ -102,7 +102,7 @@ impl SharedStore {
         entry.arrival = self.arrivals;
         let new = record.stamp;
         let old = std::mem::replace(&mut entry.record, record);
-        let buried = entry.record.value.is_none();
+        let buried = entry.record.value.is_none() && !entry.record.is_permanent();
         let difference = place.hash(&new).wrapping_sub(place.hash(&old.stamp));
         self.tree.add(place.leaf(), difference, self.tree.first(place.leaf()));
         if old.value.is_none() {
@@ -144,7 +144,7 @@ impl SharedStore {
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Merged(key.clone(), record.clone()));
         }
-        if record.value.is_none() {
+        if record.value.is_none() && !record.is_permanent() {
             self.tombstones.insert((record.stamp.version.hlc, key.clone()));
         }
         self.arrivals += 1;

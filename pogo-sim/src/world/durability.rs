@@ -32,7 +32,7 @@ impl World {
             return;
         }
         let Some(seen) = self.picture.hosts.get(host) else { return };
-        let is_own = stamp.version.author == seen.boot;
+        let is_own = stamp.version.is_by(seen.boot);
         // A process that is joining may be refused and take what it has with it, so it is no company.
         let is_alone = !seen.sees.keys().any(|boot| *boot != seen.boot && seen.sees_member(*boot));
         // One that has not read a snapshot, or reads no more, may have it without showing that.
@@ -119,7 +119,7 @@ impl World {
     /// lose the tombstone before it was acknowledged, and who has seen it puts it back (R15).
     pub(super) fn has_terminated(&self, host: &MemberName, child: &ChildId) -> bool {
         let boot = self.picture.hosts.get(host).map(|seen| seen.boot);
-        let is_own = |stamp: Stamp| Some(stamp.version.author) == boot;
+        let is_own = |stamp: Stamp| boot.is_some_and(|boot| stamp.version.is_by(boot));
         self.has_lost_data
             && self.record_at(host, child).is_some_and(|(stamp, live)| !live && is_own(stamp))
     }

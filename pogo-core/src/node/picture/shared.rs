@@ -21,7 +21,7 @@ impl Node {
     /// Takes a record if it is newer than the one known; the order of arrival does not matter.
     pub(in crate::node) fn merge_shared(&mut self, key: &Key, record: Record) {
         if !planted("clock does not learn") {
-            self.hlc.observe(record.stamp.version.hlc);
+            self.hlc.observe(record.stamp.version.hlc.max(record.stamp.version.written_at()));
         }
         let merged = match SharedKey::parse(key) {
             Ok(SharedKey::Spec(id)) => self.merge_spec(&id, record),
@@ -70,11 +70,17 @@ impl Node {
             return Err(Garbage::Json("the spec is another child's".to_owned()));
         }
         self.track_prior_grace(id, value.as_ref());
+        let version = record.stamp.version;
+        if let Some(rebased) = value.as_ref().and_then(|it| self.rebased_update(id, version, it)) {
+            self.outbox.put_fact(spec_key(id), rebased.clone());
+            return self.merge_spec(id, rebased);
+        }
         let known = self.children.get(id).and_then(Child::desired);
         let desired = Desired::new(record, value);
         let twin = known.filter(|known| known.asks_the_same(&desired)).map(Desired::stamp);
         self.tell_overwritten(id, &desired);
         self.set_desired(id, desired);
+        self.pin_initial_tombstone(id);
         if let Some(twin) = twin {
             self.go_on_as_desired(id, twin);
         }
@@ -90,7 +96,7 @@ impl Node {
         }
         let child = self.children.get(id);
         // Whoever ended it lives, which its owner may not.
-        let is_author = desired.version.author == self.boot;
+        let is_author = desired.version.is_by(self.boot);
         let was_owner = is_author || child.is_some_and(|child| child.owner() == Some(self.boot));
         let former = child.filter(|child| ended && child.is_reported());
         let former = former.and_then(|child| child.wanted().map(|(spec, _)| Arc::clone(spec)));
@@ -117,8 +123,9 @@ impl Node {
         let Some(loser) = loser.map(|it| it.version) else { return };
         let Some(value) = winner.value() else { return };
         let unseen = value.over.is_none_or(|over| over < loser);
-        let by = winner.version.author;
-        if loser.author == self.boot && by != self.boot && unseen {
+        if loser.is_by(self.boot) && !winner.version.is_by(self.boot) && unseen {
+            let writer = self.members.boots().into_iter().find(|boot| winner.version.is_by(*boot));
+            let by = writer.unwrap_or(winner.version.author);
             self.tell(Event::Overwritten { id: id.clone(), by: by.to_string() });
         }
     }

@@ -32,6 +32,10 @@ impl Node {
     pub(super) fn begin_change(&mut self, id: ChangeId, change: Change) {
         self.requests.window.take(&change);
         let child = id.child.clone();
+        if matches!(change, Change::Start { mode: StartMode::Initial, .. }) {
+            self.requests.initial.insert(child.clone());
+            self.pin_initial_tombstone(&child);
+        }
         let open = OpenChange {
             id,
             change,
@@ -81,7 +85,7 @@ impl Node {
         }
     }
 
-    fn first_change(&self, child: &ChildId) -> Option<&OpenChange> {
+    pub(super) fn first_change(&self, child: &ChildId) -> Option<&OpenChange> {
         self.requests.changes.get(child).and_then(VecDeque::front)
     }
 
@@ -117,7 +121,7 @@ impl Node {
         unshared.and_then(|_| self.known_record(&open.id.child)).map_or(next, Next::Repeat)
     }
 
-    fn known_stamp(&self, id: &ChildId) -> Option<Stamp> {
+    pub(super) fn known_stamp(&self, id: &ChildId) -> Option<Stamp> {
         Some(self.children.get(id)?.desired()?.stamp())
     }
 
@@ -240,7 +244,7 @@ impl Node {
                 return Some(Reply::Started(vec![Err(refusal.into())]));
             }
         };
-        let record = self.new_record(bytes);
+        let record = self.new_spec_record(child, bytes);
         let found = self.current(id).and_then(|open| {
             let value = value.filter(SpecRecord::is_read_as_it_is);
             open.written = value.map(|value| (record.stamp.version, value));
@@ -339,7 +343,7 @@ impl Node {
 
     pub(in crate::node) fn on_change_refused(&mut self, id: &ChangeId, error: &MembershipError) {
         let known = self.known_stamp(&id.child);
-        let is_own = known.is_some_and(|stamp| stamp.version.author == self.boot);
+        let is_own = known.is_some_and(|stamp| stamp.version.is_by(self.boot));
         let Some(open) = self.current(id) else { return };
         if open.is_repeat && !is_own {
             // Nothing new was to be written, and it has come from another member: the answer is what is known

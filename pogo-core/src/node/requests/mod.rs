@@ -8,6 +8,7 @@ mod listing;
 mod member_changes;
 mod open;
 mod replies;
+mod spec_order;
 mod window;
 
 pub use self::listing::Inspect;

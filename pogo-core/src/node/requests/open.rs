@@ -1,7 +1,7 @@
 //! What users have asked for and were not answered yet.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
@@ -33,6 +33,8 @@ pub(in crate::node) struct Requests {
     pub(super) members: BTreeMap<RequestId, MemberChange>,
     /// Numbers requests that nobody waits for, from the top down.
     pub(super) undone: u64,
+    /// The ids of this member's initial children.
+    pub(super) initial: BTreeSet<ChildId>,
 }
 
 /// A request with the replies to its changes so far.

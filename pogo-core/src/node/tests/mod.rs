@@ -13,6 +13,7 @@ mod pace;
 mod requests;
 mod room;
 mod starting;
+mod stopping;
 mod stranded;
 mod tenure;
 mod window;

@@ -166,7 +166,7 @@ fn garbage_in_records_is_dropped_and_told() {
 }
 
 /// A node whose backend keeps records between its members.
-fn between_members() -> Solo {
+pub(super) fn between_members() -> Solo {
     let mut solo = Solo::joining(&Config::default());
     let between_members = Capabilities { compare_and_set: Guarantee::None, ..capabilities() };
     solo.input(Input::Joined { me: member_id("a"), capabilities: between_members });
