@@ -170,7 +170,7 @@ pub enum StartChildError {
 #[non_exhaustive]
 pub enum RequestError {
     /// The backend did not take it in time; nothing is known to have changed. Retry.
-    #[error("not accepted within {waited:?}: {source}")]
+    #[error("not applied (gave up after {waited:.1?}): {source}")]
     Unavailable {
         /// How long it was tried without progress.
         waited: Duration,
@@ -178,7 +178,7 @@ pub enum RequestError {
         source: MembershipError,
     },
     /// The backend gave no answer in time; it may or may not have been done. Retrying is safe.
-    #[error("no answer within {waited:?}: {source}")]
+    #[error("outcome unknown after {waited:.1?}, the change may still take effect: {source}")]
     Unknown {
         /// How long it was tried without progress.
         waited: Duration,
@@ -199,7 +199,19 @@ pub enum RequestError {
     Stopping,
 }
 
+impl StartChildError {
+    /// Returns whether the change may have been applied, or may still be. If not, nothing was changed.
+    pub const fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Request(error) if error.may_have_applied())
+    }
+}
+
 impl RequestError {
+    /// Returns whether the change may have been applied, or may still be. If not, nothing was changed.
+    pub const fn may_have_applied(&self) -> bool {
+        matches!(self, Self::Unknown { .. })
+    }
+
     /// Whether the same request may succeed later.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Unknown { .. })

@@ -91,7 +91,15 @@ pub async fn put(table: &impl Table, batch: &[Put]) -> Result<Vec<PutOutcome>, M
         }
     }
     for round in rounds {
-        put_distinct(table, round, &mut outcomes).await?;
+        match put_distinct(table, round, &mut outcomes).await {
+            Ok(()) => {}
+            // An error would tell the caller that no record was written.
+            Err(error) if outcomes.iter().any(Option::is_some) => {
+                tracing::debug!(target: LOG, %error, "a batch of records was partially written");
+                break;
+            }
+            Err(error) => return Err(error),
+        }
     }
     Ok(outcomes.into_iter().map(|it| it.unwrap_or(PutOutcome::Ambiguous)).collect())
 }
@@ -111,25 +119,11 @@ async fn put_distinct(
             Write { index, put, value, stored }
         })
         .collect();
-    let mut has_begun = false;
     for _ in 0..MAX_ATTEMPTS {
         if writes.is_empty() {
             return Ok(());
         }
-        let tried = try_all(table, &mut writes, outcomes).await;
-        match tried {
-            Ok(()) => has_begun = true,
-            // Some writes may have been applied, so report outcomes per record.
-            Err(error) if has_begun || outcomes.iter().any(Option::is_some) => {
-                tracing::debug!(target: LOG, %error, "a batch of records was only partly written");
-                return if matches!(error, MembershipError::TooLarge { .. }) {
-                    Err(error)
-                } else {
-                    Ok(())
-                };
-            }
-            Err(error) => return Err(error),
-        }
+        try_all(table, &mut writes, outcomes).await?;
         writes.retain(|write| outcomes.get(write.index).is_some_and(Option::is_none));
     }
     let why = "too many concurrent writes to the same records; retry later";

@@ -40,6 +40,7 @@ impl Node {
             id,
             change,
             in_flight: false,
+            may_have_applied: false,
             found: None,
             is_unsure: false,
             is_repeat: false,
@@ -144,6 +145,16 @@ impl Node {
                 // What a store has lost is a memory, and others may remember better (R3, R15).
                 let is_lost = open.found.is_some_and(|Found(found)| found < known);
                 self.next_of_start(spec, *mode, known.is_some(), present, must_read, is_lost)
+            }
+            (Change::Check { .. }, _) if must_read => Next::Read,
+            (Change::Check { spec, mode }, present) => {
+                let known = child.and_then(Child::desired).is_some();
+                match self.next_of_start(spec, *mode, known, present, false, false) {
+                    finish @ Next::Finish(_) => finish,
+                    Next::Read | Next::Write { .. } | Next::Repeat(_) => {
+                        Next::Finish(Reply::Started(vec![Ok(Started::Accepted)]))
+                    }
+                }
             }
             (Change::Terminate, Some(_)) => Next::Write { spec: None, restart: false },
             (Change::Terminate, None) if open.is_unsure => {
@@ -279,20 +290,28 @@ impl Node {
 
     /// Answers the first change of a child, which is no longer under way.
     fn finish_first(&mut self, id: &ChangeId, reply: Reply) {
-        if let Some(queue) = self.requests.changes.get_mut(&id.child) {
-            if let Some(open) = queue.pop_front() {
-                self.requests.window.free(&open.change);
-            }
-            if queue.is_empty() {
-                self.requests.changes.swap_remove(&id.child);
+        let Some(queue) = self.requests.changes.get_mut(&id.child) else { return };
+        let Some(open) = queue.pop_front() else { return };
+        if queue.is_empty() {
+            self.requests.changes.swap_remove(&id.child);
+        }
+        self.requests.window.free(&open.change);
+        let reply = self.unknown_if_written(&open, reply);
+        self.note_progress(id.request);
+        if matches!(open.change, Change::Check { .. })
+            && let Some(request) = self.requests.open.get_mut(&id.request)
+        {
+            request.unchecked -= 1;
+            if matches!(&reply, Reply::Started(results) if results.iter().all(Result::is_ok)) {
+                // The start that follows the check provides the result.
+                return;
             }
         }
-        self.note_progress(id.request);
         self.finish(id.request, id.slot, reply);
     }
 
     /// The first change of its child, if it is this one.
-    fn current(&mut self, id: &ChangeId) -> Option<&mut OpenChange> {
+    pub(super) fn current(&mut self, id: &ChangeId) -> Option<&mut OpenChange> {
         let open = self.requests.changes.get_mut(&id.child)?.front_mut()?;
         (open.id == *id).then_some(open)
     }
@@ -306,6 +325,7 @@ impl Node {
         }
         let reply = match &open.change {
             Change::Start { .. } => Reply::Started(vec![Ok(Started::Accepted)]),
+            Change::Check { .. } => return self.bug("a read-only check wrote a record"),
             Change::Terminate => Reply::Terminated(Ok(Terminated::Accepted)),
             Change::Restart => Reply::Restarted(Ok(true)),
         };
@@ -365,6 +385,8 @@ fn is_promise(change: &Change, reply: &Reply) -> bool {
         (Change::Start { mode: StartMode::Initial, .. }, _) => false,
         (Change::Start { .. }, Reply::Started(results)) => results.iter().all(Result::is_ok),
         (Change::Terminate, Reply::Terminated(result)) => result.is_ok(),
-        (Change::Start { .. } | Change::Terminate | Change::Restart, _) => false,
+        (Change::Start { .. } | Change::Check { .. } | Change::Terminate | Change::Restart, _) => {
+            false
+        }
     }
 }

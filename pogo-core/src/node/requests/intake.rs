@@ -86,6 +86,10 @@ impl Node {
             }
             return;
         }
+        if all_or_nothing && checked.len() > 1 {
+            let specs: Vec<_> = checked.into_iter().flatten().collect();
+            return self.enqueue_with_checks(request, &specs, mode);
+        }
         if checked.is_empty() {
             self.reply_when_done(request);
         }

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::open::MemberChange;
+use super::{
+    open::MemberChange,
+    outcome::{timed_out, unconfirmed},
+};
 use crate::{
     id::{MemberName, RequestId},
     membership::{Expect, MembershipError, Put},
@@ -47,7 +50,8 @@ impl Node {
             return self.emit(Output::Reply(request, refused));
         }
         let since = self.now.mono;
-        let change = MemberChange { name, cordoned, drain, since };
+        let change =
+            MemberChange { name, cordoned, drain, failure: None, may_have_applied: false, since };
         self.requests.members.insert(request, change);
         let until = since + self.config.request_timeout;
         self.timers.arm(Timer::Request(request), until);
@@ -82,16 +86,10 @@ impl Node {
     }
 
     pub(super) fn on_member_change_overdue(&mut self, request: RequestId) {
+        self.abandon_writes(request);
         let Some(change) = self.requests.members.get(&request) else { return };
-        let waited = self.now.mono.since(change.since);
-        self.outbox.forget_request(request);
-        let error = if let Some(source) = self.name_taken() {
-            RequestError::Unavailable { waited, source }
-        } else {
-            let reason = "none came".to_owned();
-            let source = MembershipError::Ambiguous { backend: "the backend", reason };
-            RequestError::Unknown { waited, source }
-        };
+        let failure = self.name_taken().or_else(|| change.failure.clone());
+        let error = timed_out(change.may_have_applied, failure, self.now.mono.since(change.since));
         self.reply_about_member(request, Err(error));
     }
 
@@ -100,7 +98,13 @@ impl Node {
         request: RequestId,
         result: Result<(), RequestError>,
     ) {
-        if self.requests.members.remove(&request).is_some() {
+        if let Some(change) = self.requests.members.remove(&request) {
+            let result = match result {
+                Err(error) if change.may_have_applied && !error.may_have_applied() => {
+                    Err(unconfirmed(self.now.mono.since(change.since), &error.to_string()))
+                }
+                result => result,
+            };
             self.timers.disarm(Timer::Request(request));
             self.emit(Output::Reply(request, Reply::Member(result)));
         }

@@ -7,6 +7,7 @@ mod leaving;
 mod listing;
 mod member_changes;
 mod open;
+mod outcome;
 mod replies;
 mod spec_order;
 mod window;

@@ -46,7 +46,10 @@ pub(super) struct OpenRequest {
     pub(super) form: Form,
     /// From when its time counts.
     pub(super) since: Timestamp,
-    pub(super) failure: Option<Failure>,
+    /// The last backend error.
+    pub(super) failure: Option<MembershipError>,
+    /// The number of [`Change::Check`]s that must finish before the request writes anything.
+    pub(super) unchecked: usize,
     /// Its changes that have not begun, by their slots.
     pub(super) waiting: VecDeque<(usize, Change)>,
     /// Whether its time begins anew with each of its changes that ends, as where some have had to wait.
@@ -91,18 +94,18 @@ pub(super) enum Form {
     Silent,
 }
 
-/// Why a request has no reply yet.
-#[derive(Debug, Clone)]
-pub(super) struct Failure {
-    pub(super) source: MembershipError,
-    /// Whether something may have been done all the same.
-    pub(super) ambiguous: bool,
-}
-
 /// What a request asks for of one child.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
-    Start { spec: Arc<ChildSpec>, mode: StartMode },
+    Start {
+        spec: Arc<ChildSpec>,
+        mode: StartMode,
+    },
+    /// Tests whether a start would be refused, without writing anything.
+    Check {
+        spec: Arc<ChildSpec>,
+        mode: StartMode,
+    },
     Terminate,
     Restart,
 }
@@ -111,7 +114,7 @@ impl Change {
     /// The reply to it where it failed as a request.
     pub(super) fn failed(&self, error: RequestError) -> Reply {
         match self {
-            Self::Start { .. } => Reply::Started(vec![Err(error.into())]),
+            Self::Start { .. } | Self::Check { .. } => Reply::Started(vec![Err(error.into())]),
             Self::Terminate => Reply::Terminated(Err(error)),
             Self::Restart => Reply::Restarted(Err(error)),
         }
@@ -129,11 +132,14 @@ pub(in crate::node) struct ChangeId {
 
 /// A change without its reply yet.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct OpenChange {
     pub(super) id: ChangeId,
     pub(super) change: Change,
     /// It waits for the backend.
     pub(super) in_flight: bool,
+    /// Whether an earlier attempt to write may have been applied.
+    pub(super) may_have_applied: bool,
     /// What the backend had when it was read for this change, once it was.
     pub(super) found: Option<Found>,
     /// Some member could not be asked, so what is not known here may be there all the same (R3).
@@ -156,5 +162,9 @@ pub(super) struct MemberChange {
     pub(super) name: MemberName,
     pub(super) cordoned: Option<bool>,
     pub(super) drain: Option<DrainOrder>,
+    /// The last backend error.
+    pub(super) failure: Option<MembershipError>,
+    /// Whether an earlier attempt to write may have been applied.
+    pub(super) may_have_applied: bool,
     pub(super) since: Timestamp,
 }

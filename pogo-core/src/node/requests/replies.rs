@@ -2,15 +2,15 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::open::{Change, ChangeId, Failure, Form, Kept, OpenChange, OpenRequest};
+use super::{
+    open::{Change, ChangeId, Form, Kept, OpenChange, OpenRequest},
+    outcome::{timed_out, unknown},
+};
 use crate::{
     id::{ChildId, RequestId},
     membership::MembershipError,
     mutant::planted,
-    node::{
-        Node, Output, Reply, RequestError, StartChildError, Started, session::Purpose,
-        timers::Timer,
-    },
+    node::{Node, Output, Reply, RequestError, StartChildError, Started, timers::Timer},
     room::list_for,
 };
 
@@ -27,6 +27,7 @@ impl Node {
             form,
             since,
             failure: None,
+            unchecked: 0,
             waiting: VecDeque::new(),
             refusal: None,
         };
@@ -42,41 +43,6 @@ impl Node {
             self.requests.open.contains_key(&request)
                 || self.requests.members.contains_key(&request)
         })
-    }
-
-    /// Remembers why a write has no answer yet.
-    pub(in crate::node) fn note_change_failure(
-        &mut self,
-        purpose: &Purpose,
-        error: Option<&MembershipError>,
-    ) {
-        let Purpose::Change(ChangeId { request, .. }) = purpose else { return };
-        let ambiguous = !matches!(error, Some(MembershipError::Unavailable { .. }));
-        let source = error.cloned().unwrap_or_else(|| no_answer("it may have taken the record"));
-        self.note_failure(*request, Failure { source, ambiguous });
-    }
-
-    /// Whether an earlier attempt of a user's change may have been carried out.
-    pub(in crate::node) fn may_have_run(&self, purpose: &Purpose) -> bool {
-        let Purpose::Change(ChangeId { request, .. }) = purpose else { return false };
-        let failure = self.requests.open.get(request).and_then(|open| open.failure.as_ref());
-        failure.is_some_and(|failure| failure.ambiguous)
-    }
-
-    /// Remembers why a read has no answer yet.
-    pub(in crate::node) fn note_lookup_failure(
-        &mut self,
-        request: RequestId,
-        error: &MembershipError,
-    ) {
-        self.note_failure(request, Failure { source: error.clone(), ambiguous: false });
-    }
-
-    fn note_failure(&mut self, request: RequestId, mut failure: Failure) {
-        if let Some(open) = self.requests.open.get_mut(&request) {
-            failure.ambiguous |= open.failure.as_ref().is_some_and(|before| before.ambiguous);
-            open.failure = Some(failure);
-        }
     }
 
     /// The time of a request is over, unless it has made progress meanwhile.
@@ -98,14 +64,10 @@ impl Node {
         }
         let Some(open) = self.requests.open.get(&request) else { return };
         let waited = self.now.mono.since(open.since);
-        let mut failure = open.failure.clone();
-        if let Some(source) = self.name_taken() {
-            let ambiguous = failure.is_some_and(|before| before.ambiguous);
-            failure = Some(Failure { source, ambiguous });
-        }
-        self.outbox.forget_request(request);
+        let failure = self.name_taken().or_else(|| open.failure.clone());
         let ids = open.children.clone();
-        self.refuse_waiting(request, &unsent_error(failure.clone(), waited));
+        self.abandon_writes(request);
+        self.refuse_waiting(request, &timed_out(false, failure.clone(), waited));
         for id in ids {
             let Some(queue) = self.requests.changes.get_mut(&id) else { continue };
             let (overdue, rest): (VecDeque<OpenChange>, _) =
@@ -116,7 +78,7 @@ impl Node {
             }
             for open in overdue {
                 self.requests.window.free(&open.change);
-                let error = overdue_error(open.in_flight, failure.clone(), waited);
+                let error = timed_out(open.may_have_applied, failure.clone(), waited);
                 self.finish(request, open.id.slot, open.change.failed(error));
             }
             self.advance(&id);
@@ -167,7 +129,11 @@ impl Node {
                 let mut results = list_for(open.children.len());
                 results.extend(replies.flat_map(started));
                 Reply::Started(if all_or_nothing {
-                    self.undo_where_refused(&open.children, results)
+                    self.undo_where_refused(
+                        &open.children,
+                        results,
+                        self.now.mono.since(open.since),
+                    )
                 } else {
                     results
                 })
@@ -189,6 +155,7 @@ impl Node {
         &mut self,
         ids: &[ChildId],
         results: Vec<Result<Started, StartChildError>>,
+        waited: Duration,
     ) -> Vec<Result<Started, StartChildError>> {
         let refusal = results.iter().find_map(|it| it.as_ref().err()).map(ToString::to_string);
         let Some(reason) = refusal else { return results };
@@ -203,16 +170,30 @@ impl Node {
             self.begin_change(ChangeId { child, request, slot }, Change::Terminate);
         }
         self.reply_when_done(request);
-        let refused = |_| Err(StartChildError::RefusedTogether { reason: reason.clone() });
+        // A child that was written may already run, and its rollback may fail, so it is not reported as refused.
+        let refused = |started| {
+            Err(if started == Started::Accepted {
+                let reason = format!(
+                    "the start is being rolled back because another child of the batch failed ({reason})"
+                );
+                unknown(waited, reason).into()
+            } else {
+                StartChildError::RefusedTogether { reason: reason.clone() }
+            })
+        };
         results.into_iter().map(|result| result.and_then(refused)).collect()
     }
 
     /// The member is gone: nobody else will answer.
     pub(super) fn refuse_open_requests(&mut self) {
+        let requests = self.requests.open.keys().chain(self.requests.members.keys());
+        for request in requests.copied().collect::<Vec<_>>() {
+            self.abandon_writes(request);
+        }
         let mut changes = std::mem::take(&mut self.requests.changes);
         changes.sort_keys();
         for open in changes.into_values().flatten() {
-            let reply = open.change.failed(RequestError::Stopping);
+            let reply = self.unknown_if_written(&open, open.change.failed(RequestError::Stopping));
             self.finish(open.id.request, open.id.slot, reply);
         }
     }
@@ -223,28 +204,6 @@ fn started(reply: Reply) -> Vec<Result<Started, StartChildError>> {
         Reply::Started(results) => results,
         Reply::Terminated(_) | Reply::Restarted(_) | Reply::Member(_) | Reply::Drained(_) => {
             Vec::new()
-        }
-    }
-}
-
-fn no_answer(reason: &str) -> MembershipError {
-    MembershipError::Ambiguous { backend: "the backend", reason: reason.to_owned() }
-}
-
-/// Of a change that was never sent.
-pub(super) fn unsent_error(failure: Option<Failure>, waited: Duration) -> RequestError {
-    overdue_error(false, failure.map(|failure| Failure { ambiguous: false, ..failure }), waited)
-}
-
-fn overdue_error(in_flight: bool, failure: Option<Failure>, waited: Duration) -> RequestError {
-    match failure {
-        Some(Failure { source, ambiguous: true }) => RequestError::Unknown { waited, source },
-        Some(Failure { source, ambiguous: false }) => RequestError::Unavailable { waited, source },
-        None if in_flight => RequestError::Unknown { waited, source: no_answer("none came") },
-        None => {
-            let reason = "there is no live session, or earlier changes wait".to_owned();
-            let source = MembershipError::Unavailable { backend: "the backend", reason };
-            RequestError::Unavailable { waited, source }
         }
     }
 }

@@ -3,15 +3,16 @@
 //! Changes begin in the order in which they were asked for, as far as the window has room. So a request of any size
 //! fills no queue below, its first children run while its last ones wait, and its time counts from the last progress.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 use super::{
     open::{Change, ChangeId},
-    replies::unsent_error,
+    outcome::timed_out,
 };
 use crate::{
     id::RequestId,
-    node::{Node, Reply, RequestError, StartChildError},
+    node::{Node, Reply, RequestError, StartChildError, StartMode},
+    spec::ChildSpec,
     time::Timestamp,
 };
 
@@ -49,7 +50,9 @@ impl Window {
 
 fn bytes_of(change: &Change) -> usize {
     match change {
-        Change::Start { spec, .. } => spec.args.as_json().len().max(LEAST_BYTES),
+        Change::Start { spec, .. } | Change::Check { spec, .. } => {
+            spec.args.as_json().len().max(LEAST_BYTES)
+        }
         Change::Terminate | Change::Restart => LEAST_BYTES,
     }
 }
@@ -73,10 +76,35 @@ impl Node {
         open.waiting.push_back((id.slot, change));
     }
 
+    /// Queues an all-or-nothing batch. Every spec is checked before the first is written, so that a conflict
+    /// starts no child.
+    pub(super) fn enqueue_with_checks(
+        &mut self,
+        request: RequestId,
+        specs: &[Arc<ChildSpec>],
+        mode: StartMode,
+    ) {
+        let Some(open) = self.requests.open.get_mut(&request) else { return };
+        let slots = || specs.iter().cloned().enumerate();
+        open.waiting.extend(slots().map(|(slot, spec)| (slot, Change::Check { spec, mode })));
+        open.waiting.extend(slots().map(|(slot, spec)| (slot, Change::Start { spec, mode })));
+        open.unchecked = specs.len();
+        open.is_timed_by_progress = true;
+        self.requests.window.line.push_back(request);
+    }
+
+    /// Returns whether all checks of a request have begun and some have not finished.
+    fn awaits_checks(&self, request: RequestId) -> bool {
+        self.requests.open.get(&request).is_some_and(|open| {
+            open.unchecked > 0 && matches!(open.waiting.front(), Some((_, Change::Start { .. })))
+        })
+    }
+
     /// Begins what there is room for.
     pub(in crate::node) fn fill_window(&mut self) {
         while let Some(&request) = self.requests.window.line.front()
             && self.window_has_room()
+            && !self.awaits_checks(request)
         {
             if let Some((id, change)) = self.next_in_line(request) {
                 self.begin_change(id, change);
@@ -90,15 +118,22 @@ impl Node {
     fn next_in_line(&mut self, request: RequestId) -> Option<(ChangeId, Change)> {
         let stalled = self.now.mono.since(self.stalled_since(request)?);
         let open = self.requests.open.get_mut(&request)?;
-        if let Some(reason) = open.refusal.take() {
+        if open.unchecked == 0
+            && let Some(reason) = open.refusal.take()
+        {
             let refused = StartChildError::RefusedTogether { reason };
             self.answer_waiting(request, |_| Reply::Started(vec![Err(refused.clone())]));
             return None;
         }
         // Room that a time-out has made is of no use to one that has waited nearly as long: unsent, its answer is certain.
         if stalled > self.config.request_timeout / 2 {
-            let error = unsent_error(open.failure.clone(), stalled);
-            self.refuse_waiting(request, &error);
+            if open.unchecked > 0 {
+                // Also cancels the checks in flight.
+                self.on_request_overdue(request);
+            } else {
+                let error = timed_out(false, open.failure.clone(), stalled);
+                self.refuse_waiting(request, &error);
+            }
             return None;
         }
         let (slot, change) = open.waiting.pop_front()?;
@@ -114,7 +149,7 @@ impl Node {
         {
             open.since = self.now.mono;
             // That the backend was away says nothing of what is sent from now on.
-            open.failure.take_if(|failure| !failure.ambiguous);
+            open.failure = None;
         }
     }
 

@@ -200,19 +200,21 @@ impl Outbox {
         self.open.retain(|_, open| !matches!(open, Open::Publish(_) | Open::Status(_)));
     }
 
-    /// A user has been told that the request failed: what was not sent never will be.
-    pub(in crate::node) fn forget_request(&mut self, request: RequestId) {
+    /// Drops the unsent operations of a failed client request. Returns the purposes of its writes in flight.
+    pub(in crate::node) fn forget_request(&mut self, request: RequestId) -> Vec<Purpose> {
         for batch in [&mut self.ready, &mut self.failed] {
             batch.puts.retain(|(_, purpose)| purpose.request() != Some(request));
             batch.gets.retain(|(_, lookup)| lookup.request() != Some(request));
         }
+        let mut in_flight = Vec::new();
         for (id, open) in &self.open {
-            if let Open::Put(puts) = open
-                && puts.iter().any(|(_, purpose)| purpose.request() == Some(request))
-            {
+            let Open::Put(puts) = open else { continue };
+            for (_, purpose) in puts.iter().filter(|(_, it)| it.request() == Some(request)) {
                 self.given_up.insert(*id);
+                in_flight.push(purpose.clone());
             }
         }
+        in_flight
     }
 
     /// Whether a change may stand in this member's own part of the backend that the node has not heard of,
@@ -385,6 +387,7 @@ impl Node {
                 if self.session.has_compare_and_set() {
                     self.on_put_outcome(put, purpose, PutOutcome::Applied);
                 } else {
+                    self.note_change_failure(&purpose, None);
                     // It may stand in this member alone.
                     self.outbox.put(put, purpose);
                 }
@@ -466,7 +469,7 @@ impl Node {
                     Lookup::State(_) => true,
                 });
                 for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
-                    self.note_lookup_failure(request, error);
+                    self.note_request_failure(request, error);
                 }
                 self.outbox.failed.gets.extend(batch);
             }
