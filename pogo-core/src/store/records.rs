@@ -176,3 +176,55 @@ async fn try_all(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        id::BootId,
+        record::{Stage, Stamp, Version},
+    };
+
+    /// A table in which every compare-and-set on the key `contended` fails.
+    struct Contended;
+
+    #[async_trait]
+    impl Table for Contended {
+        fn backend(&self) -> &'static str {
+            "test"
+        }
+
+        async fn read(&self, keys: &[Key]) -> Result<Vec<StoredRecord>, MembershipError> {
+            Ok(vec![StoredRecord::default(); keys.len()])
+        }
+
+        fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize {
+            sizes.count()
+        }
+
+        async fn write(
+            &self,
+            writes: &[&mut Write<'_>],
+        ) -> Result<Vec<Option<StoredRecord>>, MembershipError> {
+            Ok(writes
+                .iter()
+                .map(|it| (it.key().as_str() == "contended").then(StoredRecord::default))
+                .collect())
+        }
+    }
+
+    #[tokio::test]
+    async fn partially_written_batch_is_not_reported_as_unavailable() {
+        let stamp =
+            Stamp { version: Version::of(1, BootId::from_random(1), None), stage: Stage::Live };
+        let batch = ["free", "contended"].map(|key| Put {
+            key: Key::new(key),
+            record: Record { stamp, value: None },
+            expect: Expect::Newer,
+        });
+        assert_eq!(
+            put(&Contended, &batch).await.unwrap(),
+            [PutOutcome::Applied, PutOutcome::Ambiguous]
+        );
+    }
+}

@@ -244,7 +244,7 @@ fn view_changed_midway(seen: &Seen<'_>) -> bool {
 
 fn answer_unknown(seen: &Seen<'_>) -> bool {
     // A start is told with its error's text, all others with its name.
-    let says_so = |what: &str| what.contains("no answer within") || what.contains("Unknown {");
+    let says_so = |what: &str| what.contains("outcome unknown") || what.contains("Unknown {");
     matches!(seen.fact, Fact::Replied { what, .. } if says_so(what))
 }
 

@@ -228,3 +228,15 @@ fn old_tombstones_are_collected_only_when_everybody_is_there() {
     fixture.events(a);
     assert_eq!(fixture.hub.poll_timeout().filter(|at| *at <= fixture.now.mono), None);
 }
+
+#[test]
+fn stopped_and_completed_initial_children_are_never_collected() {
+    let mut fixture = Fixture::new();
+    let a = fixture.enter("a", 1);
+    for (key, mut ended) in [("spec/x", record(1, 1, None)), ("spec/y", record(0, 1, Some("y")))] {
+        ended.stamp.stage = Stage::Done;
+        fixture.put(a, key, ended);
+        fixture.pass(Duration::from_secs(48 * 60 * 60));
+        assert!(fixture.read(a, key).is_some(), "{key}");
+    }
+}

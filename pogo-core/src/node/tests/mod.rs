@@ -9,6 +9,7 @@ mod keeping;
 mod lifecycle;
 mod moving;
 mod names;
+mod outcomes;
 mod pace;
 mod requests;
 mod room;

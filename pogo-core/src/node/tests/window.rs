@@ -25,6 +25,9 @@ impl Slow {
         while let Some(output) = self.solo.node.poll_output() {
             if let Output::Membership(request, MembershipRequest::Put(puts)) = output {
                 self.open.push_back((request, puts));
+            } else if let Output::Membership(request, MembershipRequest::Get(keys)) = output {
+                let absent = Answer::Got(vec![None; keys.len()]);
+                self.solo.node.handle(self.solo.now, Input::Answer(request, absent));
             } else if let Output::Reply(request, reply) = output {
                 self.solo.replies.push((request, reply));
             }

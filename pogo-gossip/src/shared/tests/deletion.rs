@@ -141,3 +141,15 @@ fn forgotten_peer_keeps_no_tombstone() {
     delete(&mut pair.stores[0], "spec/3", 2000);
     assert_eq!(pair.stores[0].collect(at(2 * DAY), &[]), [key("spec/3")]);
 }
+
+#[test]
+fn permanent_tombstone_is_never_collected() {
+    let mut store = filled(3);
+    delete(&mut store, "spec/1", 2000);
+    let mut permanent = record(2000, 9, None);
+    permanent.stamp.stage = pogo_core::record::Stage::Done;
+    for text in ["spec/0", "spec/1", "spec/new"] {
+        store.merge(key(text), permanent.clone());
+    }
+    assert!(store.collect(at(30 * DAY), &[]).is_empty());
+}
