@@ -1,5 +1,7 @@
-//! Specs in the body of a request. They are told apart without being read, so that a body that is
-//! refused takes no more memory than it has bytes.
+//! Parses a batch of specs from a request body.
+//!
+//! The array is split before any spec is decoded, so a rejected body uses little more memory than
+//! its own size.
 
 use std::fmt;
 
@@ -14,8 +16,8 @@ use serde_json::value::RawValue;
 use super::{error::ApiError, limits};
 use crate::text;
 
-/// The specs of an array, each as it was written. The first that is no object refuses the whole, as
-/// does one too many.
+/// Splits a JSON array into raw specs. Rejects the whole body if an item is not an object or if
+/// there are too many items.
 pub(super) fn split(body: &[u8]) -> Result<Vec<&RawValue>, ApiError> {
     let mut refusal = None;
     let mut reader = serde_json::Deserializer::from_slice(body);
@@ -26,39 +28,40 @@ pub(super) fn split(body: &[u8]) -> Result<Vec<&RawValue>, ApiError> {
     })
 }
 
-/// Reads one of them; says also whether its id is as it was written.
+/// Decodes one spec. The flag is `true` if the spec, including its id, needed no normalization.
 pub(super) fn read(spec: &RawValue) -> Result<(ChildSpec, bool), ApiError> {
     let bad = |error| ApiError::bad_request("bad_spec", error);
     let len = spec.get().len();
     if len > limits::SPEC_BYTES {
         return Err(bad(format!(
-            "the spec has {len} bytes, at most {} are read",
+            "the spec is too large: {len} bytes, limit {}",
             limits::SPEC_BYTES
         )));
     }
-    let marks = || spec.get().bytes().filter(|byte| b",:[]{}".contains(byte)).count();
-    if len > limits::SPEC_MARKS && marks() > limits::SPEC_MARKS {
+    let punctuation = || spec.get().bytes().filter(|byte| b",:[]{}".contains(byte)).count();
+    if len > limits::SPEC_PUNCTUATION && punctuation() > limits::SPEC_PUNCTUATION {
         return Err(bad(format!(
-            "the spec has {len} bytes, of which its args may have 65536 as JSON"
+            "the spec is too large ({len} bytes): `args` is limited to 65536 bytes of JSON"
         )));
     }
-    if let Some(spec) = as_written(spec) {
+    if let Some(spec) = parse_canonical(spec) {
         return Ok((spec, true));
     }
     let spec = serde_json::from_str(spec.get()).map_err(|error| bad(error.to_string()))?;
     Ok((text::spec(spec).map_err(bad)?, false))
 }
 
-/// A spec of which nothing has to be completed or spelt otherwise, as programs write them: it needs no tree of values.
-fn as_written(spec: &RawValue) -> Option<ChildSpec> {
+/// Decodes a spec that is already in canonical form. This fast path builds no `Value` tree.
+fn parse_canonical(spec: &RawValue) -> Option<ChildSpec> {
     let spec: ChildSpec = serde_json::from_str(spec.get()).ok()?;
     let labels = spec.labels.iter().chain(&spec.placement.require);
-    let is_spelt = |name: &str| text::name(name).is_ok_and(|spelt| spelt == name);
-    let are_spelt = labels.flat_map(<[_; 2]>::from).all(|name| is_spelt(name));
-    (are_spelt && is_spelt(spec.id.as_str()) && is_spelt(spec.kind.as_str())).then_some(spec)
+    let is_normalized = |name: &str| text::name(name).is_ok_and(|normalized| normalized == name);
+    let are_normalized = labels.flat_map(<[_; 2]>::from).all(|name| is_normalized(name));
+    (are_normalized && is_normalized(spec.id.as_str()) && is_normalized(spec.kind.as_str()))
+        .then_some(spec)
 }
 
-/// The id of one of them, as it was written.
+/// Returns the raw `id` field of a spec.
 pub(super) fn id(spec: &RawValue) -> Option<&RawValue> {
     #[derive(Deserialize)]
     struct Named<'a> {
@@ -69,7 +72,7 @@ pub(super) fn id(spec: &RawValue) -> Option<&RawValue> {
 }
 
 struct Split<'r> {
-    /// Why the whole is refused, where it is good JSON.
+    /// The error to report if the body is valid JSON but is rejected.
     refusal: &'r mut Option<ApiError>,
 }
 
@@ -92,15 +95,17 @@ impl<'de> Visitor<'de> for Split<'_> {
         let mut specs = Vec::new();
         while let Some(spec) = seq.next_element::<&RawValue>()? {
             let refusal = if specs.len() == limits::BODY_SPECS {
-                let error =
-                    format!("there are more than {} specs: send them in parts", limits::BODY_SPECS);
+                let error = format!(
+                    "more than {} specs in one request: send smaller batches",
+                    limits::BODY_SPECS
+                );
                 ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error)
             } else if spec.get().starts_with('{') {
                 specs.push(spec);
                 continue;
             } else {
                 let error = format!(
-                    "item {} of the array is no object: nothing was started",
+                    "item {} of the array is not a JSON object: nothing was started",
                     specs.len() + 1
                 );
                 ApiError::bad_request("bad_spec", error)
@@ -122,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn specs_are_told_apart_and_read_one_by_one() {
+    fn batch_is_split_and_specs_are_parsed_separately() {
         let body = br#" [ {"id": "h/3", "kind": "idle", "args": 1}, {"id":""}, {"id": 7}, {} ] "#;
         let specs = split(body).unwrap();
         let ids: Vec<_> = specs.iter().map(|spec| id(spec).map(RawValue::get)).collect();
@@ -133,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn first_item_that_is_no_object_refuses_all() {
+    fn non_object_item_rejects_the_batch() {
         let (status, code, text) = refusal("[{}, 0, {");
         assert_eq!((status, code), (400, "bad_spec"));
         assert!(text.contains("item 2"), "{text}");
@@ -143,16 +148,16 @@ mod tests {
     }
 
     #[test]
-    fn one_spec_too_many_is_refused_with_the_number() {
-        let most = format!("[{}{{}}", "{},".repeat(limits::BODY_SPECS - 1));
-        assert_eq!(split(format!("{most}]").as_bytes()).unwrap().len(), limits::BODY_SPECS);
-        let (status, code, text) = refusal(&format!("{most},{{}}]"));
+    fn oversized_batch_error_states_the_limit() {
+        let max = format!("[{}{{}}", "{},".repeat(limits::BODY_SPECS - 1));
+        assert_eq!(split(format!("{max}]").as_bytes()).unwrap().len(), limits::BODY_SPECS);
+        let (status, code, text) = refusal(&format!("{max},{{}}]"));
         assert_eq!((status, code), (413, "too_large"));
         assert!(text.contains("100000"), "{text}");
     }
 
     #[test]
-    fn deep_nesting_is_refused_where_it_stands() {
+    fn deeply_nested_and_oversized_specs_are_rejected() {
         let deep = "[".repeat(1_000_000);
         assert_eq!(refusal(&deep).1, "bad_json");
         let body = format!(

@@ -1,4 +1,4 @@
-//! `/v1/children/{id}/call`: asks a child, wherever it runs.
+//! `/v1/children/{id}/call`: sends a request to a child on any member.
 
 use std::time::Duration;
 
@@ -15,48 +15,49 @@ use serde_json::value::RawValue;
 use super::{
     Interface,
     error::ApiError,
-    path::{Asked, ChildPath, read_body},
+    extract::{ChildPath, QueryParams, read_body},
 };
 use crate::text;
 
-/// How long a reply may take where the question does not say, and at most.
-const WITHIN: Duration = Duration::from_secs(5);
-const MOST: Duration = Duration::from_secs(50);
+/// The default and maximum timeouts for a call.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+const MAX_TIMEOUT: Duration = Duration::from_secs(50);
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct CallQuery {
-    /// As in `2s`.
+    /// The call timeout, such as `2s`.
     within: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
-pub(super) struct Answer {
+pub(super) struct CallResponse {
     reply: Box<RawValue>,
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<u64>,
 }
 
-pub(super) async fn ask(
+pub(super) async fn call(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
-    Asked(query): Asked<CallQuery>,
+    QueryParams(query): QueryParams<CallQuery>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<Answer>, ApiError> {
+) -> Result<Json<CallResponse>, ApiError> {
     let supervisor = api.supervisor()?;
     let within = query.within.as_deref().map(text::duration).transpose();
     let within = within.map_err(|error| ApiError::bad_request("bad_query", error))?;
-    let within = within.unwrap_or(WITHIN);
-    if within > MOST {
-        let error = format!("a reply is waited for {MOST:?} at most");
+    let within = within.unwrap_or(DEFAULT_TIMEOUT);
+    if within > MAX_TIMEOUT {
+        let error =
+            format!("invalid `within` {within:?}: the maximum call timeout is {MAX_TIMEOUT:?}");
         return Err(ApiError::bad_request("bad_query", error));
     }
     let body = read_body(&headers, body, CALL_BYTES).await?;
     let request: Box<RawValue> = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad_request("bad_json", error.to_string()))?;
     let replied = supervisor.call_json(&id, &request, within).await?;
-    Ok(Json(Answer { reply: replied.reply, token: replied.token.map(FencingToken::get) }))
+    Ok(Json(CallResponse { reply: replied.reply, token: replied.token.map(FencingToken::get) }))
 }
 
 impl From<CallError> for ApiError {
@@ -70,7 +71,7 @@ impl From<CallError> for ApiError {
             CallError::Timeout { may_have_run: false, .. } => {
                 (StatusCode::GATEWAY_TIMEOUT, "not_read")
             }
-            // It may have done what it was asked.
+            // The child may have processed the request.
             CallError::Timeout { .. } | CallError::Lost { .. } | CallError::Reply { .. } => {
                 (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome")
             }

@@ -1,4 +1,4 @@
-//! `/v1/children`.
+//! Handlers for `/v1/children`: list, start, replace, stop and restart.
 
 use std::sync::Arc;
 
@@ -22,9 +22,9 @@ use serde_json::{Map, Value, value::RawValue};
 use super::{
     Interface, batch,
     error::ApiError,
+    extract::{ChildPath, QueryParams, read_body},
     filter::Filter,
     limits,
-    path::{Asked, ChildPath, read_body},
 };
 use crate::{clock::monotonic, text};
 
@@ -33,18 +33,18 @@ pub(super) async fn list(
     filter: Filter,
 ) -> Result<Json<Vec<ChildInfo>>, ApiError> {
     let mut children = api.supervisor()?.which_children(filter.listing).await?;
-    children.retain(|child| filter.admits(child));
+    children.retain(|child| filter.matches(child));
     Ok(Json(children))
 }
 
-/// How many children there are, for those who measure: counting here spares them a long list.
+/// The response of `/v1/count`, which lets benchmarks count children without fetching the list.
 #[derive(Debug, Serialize)]
 pub(super) struct Count {
     children: usize,
     running: usize,
-    /// How long listing them took.
+    /// Time taken to list the children, in milliseconds.
     list_ms: f64,
-    /// When they had been listed, on the machine's monotonic clock.
+    /// When the listing finished, in nanoseconds on the machine's monotonic clock.
     at_ns: u64,
 }
 
@@ -60,9 +60,9 @@ pub(super) async fn count(State(api): State<Interface>) -> Result<Json<Count>, A
     }))
 }
 
-/// A child, and what it was started with.
+/// A child's status together with its spec.
 #[derive(Debug, Serialize)]
-pub(super) struct Whole {
+pub(super) struct ChildWithSpec {
     #[serde(flatten)]
     child: ChildInfo,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -72,10 +72,10 @@ pub(super) struct Whole {
 pub(super) async fn one(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
-) -> Result<Json<Whole>, ApiError> {
+) -> Result<Json<ChildWithSpec>, ApiError> {
     let supervisor = api.supervisor()?;
     let child = supervisor.lookup(&id).await?.ok_or_else(|| absent(&id))?;
-    Ok(Json(Whole { child, spec: supervisor.spec(&id).await? }))
+    Ok(Json(ChildWithSpec { child, spec: supervisor.spec(&id).await? }))
 }
 
 pub(super) async fn explain(
@@ -86,13 +86,13 @@ pub(super) async fn explain(
 }
 
 pub(super) fn absent(id: &ChildId) -> ApiError {
-    ApiError::not_found(format!("{id:?} is not present"))
+    ApiError::not_found(format!("child {id:?} not found"))
 }
 
-/// What became of one request for a child.
+/// The result of a request to change one child.
 #[derive(Debug, Serialize)]
 pub(super) struct Outcome<'a> {
-    id: Given<'a>,
+    id: RequestedId<'a>,
     result: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     child: Option<Box<ChildInfo>>,
@@ -100,17 +100,17 @@ pub(super) struct Outcome<'a> {
     refusal: Option<Box<ApiError>>,
 }
 
-/// An id as it was given.
+/// The child id from the request, echoed in the response.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
-enum Given<'a> {
-    Read(ChildId),
-    /// Whatever stood in its place; null where there was none.
-    Written(Option<&'a RawValue>),
+enum RequestedId<'a> {
+    Parsed(ChildId),
+    /// The raw JSON value of `id`, or null if the field was missing.
+    Raw(Option<&'a RawValue>),
 }
 
 impl<'a> Outcome<'a> {
-    fn of(id: Given<'a>, result: Result<Started, ApiError>) -> Self {
+    fn of(id: RequestedId<'a>, result: Result<Started, ApiError>) -> Self {
         let mut outcome = Self { id, result: "", child: None, refusal: None };
         outcome.set(result);
         outcome
@@ -125,7 +125,7 @@ impl<'a> Outcome<'a> {
     }
 
     fn done(id: &ChildId, result: &'static str) -> Self {
-        Self { id: Given::Read(id.clone()), result, child: None, refusal: None }
+        Self { id: RequestedId::Parsed(id.clone()), result, child: None, refusal: None }
     }
 }
 
@@ -134,16 +134,18 @@ impl<'a> Outcome<'a> {
 pub(super) struct StartQuery {
     #[serde(default)]
     all_or_nothing: bool,
-    /// Checks them, and starts nothing.
+    /// Validates the specs without starting any child.
     #[serde(default)]
     dry_run: bool,
 }
 
-/// One outcome per spec, in order. The status is 200 where none was refused, that of the first
-/// refusal where nothing was started, and 207 where some were.
+/// Starts a batch of children and returns one outcome per spec, in request order.
+///
+/// The HTTP status is 200 if no spec was refused, 207 if some were, and the status of the first
+/// error if all were.
 pub(super) async fn start(
     State(api): State<Interface>,
-    Asked(query): Asked<StartQuery>,
+    QueryParams(query): QueryParams<StartQuery>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, ApiError> {
@@ -151,13 +153,13 @@ pub(super) async fn start(
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
     let given = batch::split(&body)?;
     let mut good = list_for(given.len());
-    // Each counts as accepted until more is known.
+    // Valid specs are marked as accepted until the supervisor returns their results.
     let mut outcomes = Vec::with_capacity(given.len());
     for written in given {
         let read = batch::read(written);
         let id = match &read {
-            Ok((spec, true)) => Given::Read(spec.id.clone()),
-            Ok((_, false)) | Err(_) => Given::Written(batch::id(written)),
+            Ok((spec, true)) => RequestedId::Parsed(spec.id.clone()),
+            Ok((_, false)) | Err(_) => RequestedId::Raw(batch::id(written)),
         };
         let result = read.and_then(|(spec, _)| {
             if query.dry_run {
@@ -169,7 +171,7 @@ pub(super) async fn start(
         });
         outcomes.push(Outcome::of(id, result));
     }
-    if !(query.dry_run || query.all_or_nothing && refuse_with_the_first(&mut outcomes)) {
+    if !(query.dry_run || query.all_or_nothing && refuse_all_if_any_invalid(&mut outcomes)) {
         let batch = if query.all_or_nothing { Batch::AllOrNothing } else { Batch::EachAlone };
         let mut started = supervisor.start_children(good, batch).await.into_iter();
         for outcome in outcomes.iter_mut().filter(|it| it.refusal.is_none()) {
@@ -188,8 +190,8 @@ fn status_of(outcomes: &[Outcome<'_>]) -> StatusCode {
     }
 }
 
-/// One spec that cannot be read refuses all; whether there is one.
-fn refuse_with_the_first(outcomes: &mut [Outcome<'_>]) -> bool {
+/// If any spec is invalid, refuses all the others with the first error and returns `true`.
+fn refuse_all_if_any_invalid(outcomes: &mut [Outcome<'_>]) -> bool {
     let first = outcomes.iter().find_map(|outcome| outcome.refusal.as_ref());
     let Some(reason) = first.map(|refusal| refusal.error.clone()) else { return false };
     for outcome in outcomes.iter_mut().filter(|it| it.refusal.is_none()) {
@@ -205,23 +207,23 @@ pub(super) struct PutQuery {
     replace: Replace,
 }
 
-/// What a `PUT` does to a child that is present with another spec.
+/// How `PUT` treats an existing child that has a different spec.
 #[derive(Debug, Clone, Copy, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Replace {
-    /// It stays, and the request is refused.
+    /// Keep the existing child and refuse the request.
     #[default]
     False,
-    /// It is replaced.
+    /// Replace the child, or start it if it does not exist.
     True,
-    /// It is replaced, and must be present.
+    /// Replace the child, or fail if it does not exist.
     Existing,
 }
 
 pub(super) async fn put(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
-    Asked(query): Asked<PutQuery>,
+    QueryParams(query): QueryParams<PutQuery>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Outcome<'static>>, ApiError> {
@@ -229,10 +231,11 @@ pub(super) async fn put(
     let body = read_body(&headers, body, limits::SPEC_BYTES).await?;
     let mut spec: Map<String, Value> = serde_json::from_slice(&body)
         .map_err(|error| ApiError::bad_request("bad_json", error.to_string()))?;
-    // The path names it, and may name one that was stored under what nobody types.
+    // Parse with a placeholder id: the path may name a stored id that normalization would change or
+    // reject.
     let named = spec.insert("id".to_owned(), "-".into());
     if named.is_some_and(|named| named != id.as_str()) {
-        let error = "the id in the body is another than that in the path: leave it out";
+        let error = "the id in the body differs from the id in the path: omit it from the body";
         return Err(ApiError::bad_request("bad_spec", error));
     }
     let mut spec = text::spec(Value::Object(spec))
@@ -243,7 +246,7 @@ pub(super) async fn put(
         Replace::True => supervisor.start_or_replace(spec).await?,
         Replace::Existing => supervisor.replace_child(spec).await?,
     };
-    Ok(Json(Outcome::of(Given::Read(id), Ok(started))))
+    Ok(Json(Outcome::of(RequestedId::Parsed(id), Ok(started))))
 }
 
 pub(super) async fn terminate(

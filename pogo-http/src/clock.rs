@@ -1,26 +1,26 @@
-//! The one clock that every process of a machine reads alike.
+//! Clocks for measurements: machine-wide monotonic time and thread CPU time.
 
 use std::time::Duration;
 
-/// The machine's monotonic clock. Times that different processes read can be compared.
+/// Reads the machine's monotonic clock. Values from different processes are comparable.
 #[cfg(unix)]
 pub fn monotonic() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    // Both fields are never negative on this clock.
+    // Neither field is ever negative on this clock.
     let seconds = u64::try_from(now.tv_sec).unwrap_or_default();
     let nanos = u32::try_from(now.tv_nsec).unwrap_or_default();
     Duration::new(seconds, nanos)
 }
 
-/// The time of day, where there is no clock that can be compared: a clock that is set meanwhile
-/// spoils a figure and nothing else.
+/// Reads the wall clock, as a fallback for a machine-wide monotonic clock. A clock adjustment only
+/// affects measurements.
 #[cfg(not(unix))]
 pub fn monotonic() -> Duration {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.unwrap_or_default()
 }
 
-/// How long the present thread was on a processor so far.
+/// Returns the CPU time that the current thread has used.
 #[cfg(unix)]
 pub fn thread_cpu() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
@@ -29,8 +29,7 @@ pub fn thread_cpu() -> Duration {
     Duration::new(seconds, nanos)
 }
 
-/// The time that passes, where nothing tells the other: a thread that waits for a processor counts
-/// that, too.
+/// Returns elapsed time, as a fallback for thread CPU time. It includes time spent waiting.
 #[cfg(not(unix))]
 pub fn thread_cpu() -> Duration {
     monotonic()

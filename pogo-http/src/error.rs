@@ -1,4 +1,4 @@
-//! What is answered where a request cannot be done.
+//! Error responses, and the mapping from library errors to HTTP status codes.
 
 use std::fmt;
 
@@ -15,16 +15,16 @@ use pogo_core::{
 };
 use serde::Serialize;
 
-/// A refusal, with the status that fits.
+/// An error response: an HTTP status and a JSON body.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct ApiError {
     #[serde(skip)]
     pub(super) status: StatusCode,
-    /// For people: what is wrong, and what to do.
+    /// A human-readable message with the cause and the remedy.
     pub(super) error: String,
-    /// For programs.
+    /// A stable, machine-readable error code.
     pub(super) code: &'static str,
-    /// The child that is in the way.
+    /// The existing child that conflicts with the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) child: Option<Box<ChildInfo>>,
 }
@@ -43,7 +43,7 @@ impl ApiError {
     }
 
     pub(super) fn method() -> Self {
-        let error = "this path does not take that method: / lists what there is";
+        let error = "method not allowed for this path: GET / lists the routes";
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", error)
     }
 
@@ -57,35 +57,35 @@ impl ApiError {
 
     pub(super) fn no_logs(id: &ChildId) -> Self {
         let error = format!(
-            "{id:?} has written nothing here yet: programs (the kind `command`) do once they run"
+            "no logs for {id:?} on this member: only `command` children that have run have logs"
         );
         Self::new(StatusCode::NOT_FOUND, "no_logs", error)
     }
 
-    /// The member that answers is not the one that was to be asked.
+    /// Returns the error for a proxied request that reached the wrong member.
     pub(super) fn misdirected(at: &str) -> Self {
-        let error = format!("this is not the member {at:?}");
+        let error = format!("the request for member {at:?} reached a different member");
         Self::new(StatusCode::MISDIRECTED_REQUEST, "other_member", error)
     }
 
-    /// Another member cannot be asked.
+    /// Returns the error for a request that could not be proxied to `member`.
     pub(super) fn unreachable(member: &MemberName, why: impl fmt::Display) -> Self {
         let error = format!(
-            "{member} runs it, and cannot be asked from here ({why}): ask that member itself, or let its HTTP \
-             interface listen where the others reach it"
+            "cannot reach {member}, which runs this child ({why}): query that member directly, or \
+             bind its HTTP API to an address that other members can reach"
         );
         Self::new(StatusCode::BAD_GATEWAY, "member_unreachable", error)
     }
 
     pub(super) fn read_only() -> Self {
-        let error = "this token may only read: use the one that may change things";
+        let error = "this token is read-only: use the full-access token";
         Self::new(StatusCode::FORBIDDEN, "read_only", error)
     }
 
-    /// Somebody speaks plain HTTP where there are certificates.
+    /// Returns the error for a plain HTTP request to an HTTPS server.
     #[cfg(feature = "tls")]
     pub(super) fn encrypted() -> Self {
-        Self::bad_request("https_wanted", "this agent speaks HTTPS: ask it at https://")
+        Self::bad_request("https_wanted", "this agent requires HTTPS: use an https:// address")
     }
 
     pub(super) fn joining() -> Self {
@@ -127,7 +127,7 @@ impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> Self {
         let (status, code) = match &error {
             RequestError::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
-            // It may have been done.
+            // The request may have been applied.
             RequestError::Unknown { .. } => (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome"),
             RequestError::Refused(_) => (StatusCode::UNPROCESSABLE_ENTITY, "refused"),
             RequestError::UnknownMember { .. } => (StatusCode::NOT_FOUND, "unknown_member"),
@@ -148,7 +148,7 @@ impl From<StartChildError> for ApiError {
             StartChildError::Unsupported { .. } => Self::bad_request("unsupported", text),
             StartChildError::Conflict { id, present } => {
                 let text = format!(
-                    "{id:?} is present with another spec: replace it, or terminate it first"
+                    "{id:?} already exists with another spec: replace it, or stop it first"
                 );
                 let mut error = Self::new(StatusCode::CONFLICT, "conflict", text);
                 error.child = Some(present);

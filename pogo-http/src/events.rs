@@ -1,5 +1,6 @@
-//! `/v1/events`: what happens, as server-sent events, the first of which is a snapshot. Each bears the
-//! time at which it happened, however much later it is read.
+//! `/v1/events`: a snapshot followed by cluster events, as server-sent events.
+//!
+//! Each event is timestamped when it occurs, even if the client reads it later.
 
 use std::{collections::BTreeSet, time::SystemTime};
 
@@ -13,16 +14,16 @@ use serde::Serialize;
 
 use super::{
     Interface,
+    display::rfc3339,
     error::ApiError,
-    stream::{Form, answer, json},
-    words::rfc3339,
+    stream::{Encoder, json, respond},
 };
 
 #[derive(Debug, Serialize)]
-struct Told<'a> {
+struct Message<'a> {
     #[serde(flatten)]
-    what: What<'a>,
-    /// How a child that is gone came to its end, where that is known.
+    payload: Payload<'a>,
+    /// The final outcome of a removed child, if known.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     ending: Option<Ending>,
     at: String,
@@ -30,7 +31,7 @@ struct Told<'a> {
 
 #[derive(Debug, Serialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
-enum What<'a> {
+enum Payload<'a> {
     Snapshot(&'a Snapshot),
     Lagged {
         missed: u64,
@@ -39,45 +40,45 @@ enum What<'a> {
     Event(&'a Event),
 }
 
-/// Each event by itself.
+/// Encodes each event as a separate message.
 #[derive(Debug, Default)]
-struct Each {
-    /// The children that the reader was told of.
+struct EventEncoder {
+    /// The children that the client currently knows about.
     listed: BTreeSet<ChildId>,
 }
 
-impl Form for Each {
+impl Encoder for EventEncoder {
     const ENDINGS: bool = true;
 
     fn begin(&mut self, snapshot: &Snapshot) -> Vec<u8> {
         self.listed = snapshot.children.iter().map(|child| child.id.clone()).collect();
-        told(What::Snapshot(snapshot), None)
+        encode(Payload::Snapshot(snapshot), None)
     }
 
     fn take(&mut self, event: &Event, ending: Option<Ending>) -> Vec<u8> {
-        if concerns(&mut self.listed, event) {
-            told(What::Event(event), ending)
+        if should_send(&mut self.listed, event) {
+            encode(Payload::Event(event), ending)
         } else {
             Vec::new()
         }
     }
 
     fn lag(&mut self, missed: u64) -> Vec<u8> {
-        told(What::Lagged { missed }, None)
+        encode(Payload::Lagged { missed }, None)
     }
 }
 
-fn told(what: What<'_>, ending: Option<Ending>) -> Vec<u8> {
-    json(&Told { what, ending, at: rfc3339(SystemTime::now()) })
+fn encode(payload: Payload<'_>, ending: Option<Ending>) -> Vec<u8> {
+    json(&Message { payload, ending, at: rfc3339(SystemTime::now()) })
 }
 
 pub(super) async fn stream(State(api): State<Interface>) -> Result<Response, ApiError> {
-    answer(&api, Each::default())
+    respond(&api, EventEncoder::default())
 }
 
-/// Whether an event is news to a reader who was told of the children that are `listed`. The end of a
-/// child that was never told of is none: a child that begins begins so.
-fn concerns(listed: &mut BTreeSet<ChildId>, event: &Event) -> bool {
+/// Updates `listed` and returns whether to send the event. Skips `ChildGone` for a child that the
+/// client has never seen, which can be emitted when a child is first created.
+fn should_send(listed: &mut BTreeSet<ChildId>, event: &Event) -> bool {
     if let Event::Child(child) = event {
         listed.insert(child.id.clone());
     } else if let Event::ChildGone { id } = event {

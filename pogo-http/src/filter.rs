@@ -1,5 +1,7 @@
-//! Which children a list is to have: `?kind=K&member=M&status=S&label=K=V&id=A&id=B`. Every
-//! condition that is given must hold; an id that stands several times means any of them.
+//! Query filters for listing children: `?kind=K&member=M&status=S&label=K=V&id=A&id=B`.
+//!
+//! A child must match every parameter. A repeated parameter matches any of its values, except that
+//! all labels are required.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +14,7 @@ use pogo_core::{
 
 use super::{error::ApiError, text};
 
-/// The conditions of one list.
+/// The parsed filters of a list request.
 #[derive(Debug)]
 pub(super) struct Filter {
     pub(super) listing: Listing,
@@ -45,7 +47,7 @@ impl Filter {
                 }
                 "status" => {
                     let known = Status::NAMES.join(", ");
-                    return Err(format!("{value:?} is no status: there are {known}"));
+                    return Err(format!("unknown status {value:?}: expected one of {known}"));
                 }
                 "label" => filter.labels.push(text::label(&value)?),
                 "id" => filter.ids.extend(text::may_mean(&value)),
@@ -60,8 +62,8 @@ impl Filter {
         Ok(filter)
     }
 
-    /// Whether a child is to be listed.
-    pub(super) fn admits(&self, child: &ChildInfo) -> bool {
+    /// Returns whether the child matches all filters.
+    pub(super) fn matches(&self, child: &ChildInfo) -> bool {
         let has =
             |wanted: &BTreeSet<String>, value: &str| wanted.is_empty() || wanted.contains(value);
         let member = child.member.as_ref().map_or("", MemberName::as_str);
@@ -77,7 +79,7 @@ fn listing(text: &str) -> Result<Listing, String> {
     match text {
         "global" => Ok(Listing::Global),
         "local" => Ok(Listing::Local),
-        _ => Err(format!("{text:?} is no listing: there are global and local")),
+        _ => Err(format!("unknown listing {text:?}: expected global or local")),
     }
 }
 
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn child_is_listed_where_every_condition_holds() {
+    fn child_must_match_every_filter() {
         for (query, is_listed) in [
             ("", true),
             ("listing=local", true),
@@ -116,21 +118,21 @@ mod tests {
             ("label=team=web", false),
             ("id=a", false),
         ] {
-            assert_eq!(Filter::read(query).unwrap().admits(&child()), is_listed, "{query}");
+            assert_eq!(Filter::read(query).unwrap().matches(&child()), is_listed, "{query}");
         }
     }
 
     #[test]
-    fn what_is_no_condition_is_refused_with_those_that_there_are() {
-        for (query, said) in [
+    fn invalid_filter_error_lists_valid_values() {
+        for (query, expected) in [
             ("of=x", "`listing`, `kind`"),
             ("status=well", "pending, starting"),
-            ("listing=all", "global and local"),
+            ("listing=all", "global or local"),
             ("label=x", "disk=ssd"),
             ("kind=%2", "hex"),
         ] {
             let error = Filter::read(query).unwrap_err();
-            assert!(error.contains(said), "{query}: {error}");
+            assert!(error.contains(expected), "{query}: {error}");
         }
     }
 }

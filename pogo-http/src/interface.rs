@@ -1,4 +1,4 @@
-//! The interface as a whole: what it is made of, and which path leads where.
+//! Settings, shared state and routes of the HTTP API.
 
 use std::{
     io,
@@ -22,42 +22,53 @@ use pogo_core::{
 use tokio::{net::TcpListener, sync::watch};
 
 use super::{
+    auth::{self, Guard},
     calls, children,
+    concurrency::{self, Limiter},
+    dashboard,
+    departed::DepartedMembers,
     error::ApiError,
     events,
-    gone::Gone,
-    guard::{self, Guard},
     history::{self, History},
     limits::{self, Limits},
     live, logs, members,
     metrics::{self, Missed},
     output::Output,
-    page,
     server::{Server, closed},
     specs,
     token::Tokens,
-    turns::{self, Turns},
 };
 
-/// Where a member listens and a client asks where nothing is said.
+/// The default address for both the server and its clients.
 pub const DEFAULT_ADDRESS: &str = "127.0.0.1:7900";
 
-/// Metrics that stand behind those of the member, in the text format of Prometheus.
+/// A callback that returns extra metrics in Prometheus text format, appended to `/metrics`.
+#[doc(alias = "metrics")]
 pub type Figures = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 
-/// What an interface is to be like; by default it is open to everybody on this machine.
+/// Settings of the HTTP API. By default, any client on this machine has full access.
+///
+/// # Examples
+/// ```
+/// use pogo_http::{Settings, Token};
+///
+/// let mut settings = Settings::default();
+/// // Require the token in `POGO_HTTP_TOKEN`, if that variable is set.
+/// settings.tokens.all = Token::find(None)?;
+/// # Ok::<(), pogo_http::TokenError>(())
+/// ```
 #[derive(Clone, Default)]
 #[non_exhaustive]
 pub struct Settings {
-    /// What requests have to carry. Beyond loopback there must be one.
+    /// The accepted bearer tokens. A full-access token is required on non-loopback addresses.
     pub tokens: Tokens,
-    /// How long children may take to move away where a drain names no time; 10 s where this is zero.
+    /// Timeout for drain requests that do not specify one. Zero means 10 s.
     pub drain: Duration,
-    /// What children here wrote.
+    /// The captured output of local children, served as their logs.
     pub output: Output,
-    /// Further metrics.
+    /// Extra metrics to append to `/metrics`.
     pub metrics: Option<Figures>,
-    /// What encrypts it; plain HTTP without.
+    /// TLS certificates. If `None`, the server uses plain HTTP.
     #[cfg(feature = "tls")]
     pub certificates: Option<super::Certificates>,
 }
@@ -71,42 +82,45 @@ impl std::fmt::Debug for Settings {
     }
 }
 
-/// Why an interface does not serve. Nothing was started.
+/// An error from starting the HTTP server. Nothing was started.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServeError {
-    /// It would be open to everybody.
+    /// The address is not loopback and no token is configured.
     #[error(
-        "the HTTP interface is not on loopback ({address}), which needs a token: set one, or listen on \
+        "the HTTP API needs a token on the non-loopback address {address}: set one, or listen on \
          127.0.0.1"
     )]
     NoToken {
-        /// Where it would have listened.
+        /// The requested listen address.
         address: SocketAddr,
     },
-    /// It cannot listen.
-    #[error("the HTTP interface cannot listen on {address}: {source}")]
+    /// Binding the listener failed.
+    #[error("the HTTP API cannot listen on {address}: {source}")]
     Listen {
-        /// Where.
+        /// The requested listen address.
         address: String,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
 }
 
-/// Serves the HTTP interface and the dashboard of a member at `address`, as in `127.0.0.1:7900`, until
-/// the value that is returned is dropped; it holds the member as one of its handles does.
+/// Serves a member's HTTP API and dashboard at `address`, such as `127.0.0.1:7900`.
+///
+/// The server runs until the returned [`Server`] is dropped. It keeps the member alive, like any
+/// other supervisor handle.
 ///
 /// # Errors
-/// [`ServeError`].
+/// Returns [`ServeError`] if the address cannot be bound or is not loopback.
 pub async fn serve<B>(member: &Supervisor<B>, address: &str) -> Result<Server, ServeError> {
     serve_with(member, address, Settings::default()).await
 }
 
-/// The same with settings.
+/// Like [`serve`], with custom settings.
 ///
 /// # Errors
-/// [`ServeError`].
+/// Returns [`ServeError`] if the address cannot be bound, or if it is not loopback and no token is
+/// set.
 pub async fn serve_with<B>(
     member: &Supervisor<B>,
     address: &str,
@@ -123,7 +137,7 @@ pub async fn serve_with<B>(
     Ok(interface.serve(listener))
 }
 
-/// What requests are answered from; a cheap handle.
+/// The state shared by all request handlers. Cloning is cheap.
 #[derive(Debug, Clone)]
 pub struct Interface {
     inner: Arc<Inner>,
@@ -134,22 +148,22 @@ struct Inner {
     supervisor: OnceLock<Supervisor<()>>,
     guard: Guard,
     missed: Missed,
-    gone: Gone,
+    gone: DepartedMembers,
     history: Arc<History>,
     settings: Settings,
-    /// Who is told of all children before the events that follow.
-    snapshots: Turns,
-    /// Who follows the events.
-    streams: Turns,
-    /// Becomes true when no new request is taken.
+    /// Limits how many event streams receive a snapshot at once.
+    snapshots: Limiter,
+    /// Limits the number of open event and log streams.
+    streams: Limiter,
+    /// Set to `true` when the server stops accepting requests.
     closing: watch::Sender<bool>,
 }
 
-/// Writes down what becomes of children, and passes on what is about members.
+/// An event filter that records child history and forwards only membership events.
 #[derive(Debug)]
-struct Scribe(Arc<History>);
+struct HistoryRecorder(Arc<History>);
 
-impl Sieve for Scribe {
+impl Sieve for HistoryRecorder {
     fn begin(&mut self, snapshot: &Snapshot) {
         self.0.compare(&snapshot.children);
     }
@@ -164,26 +178,27 @@ impl Sieve for Scribe {
 }
 
 impl Interface {
-    /// An interface without a member yet, which says so.
+    /// Creates the API without a supervisor. Cluster routes return `not_ready` until
+    /// [`open`](Self::open) is called.
     pub fn new(address: SocketAddr, settings: Settings) -> Self {
         let inner = Inner {
             supervisor: OnceLock::new(),
             guard: Guard::new(address, settings.tokens.clone()),
             missed: Missed::default(),
-            gone: Gone::default(),
+            gone: DepartedMembers::default(),
             history: Arc::default(),
             settings,
-            snapshots: Turns::new(limits::LISTS),
-            streams: Turns::new(limits::EVENT_STREAMS),
+            snapshots: Limiter::new(limits::LISTS),
+            streams: Limiter::new(limits::EVENT_STREAMS),
             closing: watch::Sender::new(false),
         };
         Self { inner: Arc::new(inner) }
     }
 
-    /// Answers from `supervisor` from now on, and follows what happens until that has stopped. To be
-    /// called on a tokio runtime, once.
+    /// Attaches `supervisor` and follows its events until it stops. Call this once, from within a
+    /// tokio runtime.
     pub fn open(&self, supervisor: Supervisor<()>) {
-        let events = supervisor.events().through(Scribe(Arc::clone(&self.inner.history)));
+        let events = supervisor.events().through(HistoryRecorder(Arc::clone(&self.inner.history)));
         if self.inner.supervisor.set(supervisor).is_ok() {
             tokio::spawn(self.clone().follow(events));
         }
@@ -194,7 +209,7 @@ impl Interface {
         loop {
             let item = tokio::select! {
                 item = events.next() => item,
-                // It holds the member as long as it follows it.
+                // Exit when the server closes, because this task keeps the supervisor alive.
                 () = closed(&mut closing) => None,
             };
             let Some(item) = item else { return };
@@ -203,13 +218,13 @@ impl Interface {
             let is_new =
                 matches!(item, EventItem::Snapshot(_) | EventItem::Event(Event::Member(_)));
             if is_new && let Some(supervisor) = self.inner.supervisor.get() {
-                // Where members are reached events do not tell. One that has stopped has nobody left.
-                self.inner.gone.learn(supervisor.members().await.unwrap_or_default());
+                // Events do not include member addresses. A stopped supervisor has no members.
+                self.inner.gone.update_addresses(supervisor.members().await.unwrap_or_default());
             }
         }
     }
 
-    /// Wants other tokens from now on; whether they are others.
+    /// Replaces the accepted tokens. Returns whether they changed.
     pub fn change_tokens(&self, tokens: Tokens) -> bool {
         self.inner.guard.change(tokens)
     }
@@ -221,23 +236,23 @@ impl Interface {
         #[cfg(not(feature = "tls"))]
         let acceptor = None;
         let closing = self.inner.closing.clone();
-        Server::start(listener, self.router(), Limits::usual(), (closing, acceptor))
+        Server::start(listener, self.router(), Limits::for_process(), (closing, acceptor))
     }
 
     fn router(&self) -> Router {
-        let lists = from_fn_with_state(Turns::new(limits::LISTS), turns::take);
-        let figures = from_fn_with_state(Turns::new(limits::LISTS), turns::take);
-        let starts = from_fn_with_state(Turns::new(limits::STARTS), turns::take);
-        let asked = from_fn_with_state(Turns::new(limits::CALLS), turns::take);
-        let puts = from_fn_with_state(Turns::new(limits::PUTS), turns::take);
+        let lists = from_fn_with_state(Limiter::new(limits::LISTS), concurrency::limit);
+        let metrics_limit = from_fn_with_state(Limiter::new(limits::LISTS), concurrency::limit);
+        let starts = from_fn_with_state(Limiter::new(limits::STARTS), concurrency::limit);
+        let call_limit = from_fn_with_state(Limiter::new(limits::CALLS), concurrency::limit);
+        let puts = from_fn_with_state(Limiter::new(limits::PUTS), concurrency::limit);
         Router::new()
-            .route("/", get(page::index))
-            .route("/assets/{name}", get(page::asset))
+            .route("/", get(dashboard::index))
+            .route("/assets/{name}", get(dashboard::asset))
             .route("/healthz", get(|| async { "ok\n" }))
             .route("/readyz", get(readyz))
             .route("/v1/boot", get(boot))
-            .route("/metrics", get(metrics::show).layer(figures.clone()))
-            .route("/v1/openapi.json", get(page::openapi))
+            .route("/metrics", get(metrics::show).layer(metrics_limit.clone()))
+            .route("/v1/openapi.json", get(dashboard::openapi))
             .route("/v1/members", get(members::list))
             .route("/v1/members/{name}/cordon", post(members::cordon))
             .route("/v1/members/{name}/uncordon", post(members::uncordon))
@@ -247,7 +262,7 @@ impl Interface {
             .route("/v1/children", post(children::start).layer(starts))
             .route("/v1/children/{id}", get(children::one).delete(children::terminate))
             .route("/v1/children/{id}", put(children::put).layer(puts))
-            .route("/v1/children/{id}/call", post(calls::ask).layer(asked))
+            .route("/v1/children/{id}/call", post(calls::call).layer(call_limit))
             .route("/v1/children/{id}/explain", get(children::explain))
             .route("/v1/children/{id}/history", get(history::show))
             .route("/v1/children/{id}/logs", get(logs::show))
@@ -255,12 +270,12 @@ impl Interface {
             .route("/v1/children/{id}/spec", get(specs::one))
             .route("/v1/children/{id}/ending", get(specs::ending))
             .route("/v1/specs", get(specs::list).layer(lists))
-            .route("/v1/count", get(children::count).layer(figures))
+            .route("/v1/count", get(children::count).layer(metrics_limit))
             .route("/v1/events", get(events::stream))
             .route("/v1/live", get(live::stream))
-            .fallback(|| async { ApiError::not_found("there is no such path: / lists them") })
+            .fallback(|| async { ApiError::not_found("unknown path: GET / lists the routes") })
             .method_not_allowed_fallback(|| async { ApiError::method() })
-            .layer(from_fn_with_state(self.clone(), guard::admit))
+            .layer(from_fn_with_state(self.clone(), auth::authorize))
             .with_state(self.clone())
     }
 
@@ -272,7 +287,7 @@ impl Interface {
         &self.inner.guard
     }
 
-    pub(super) fn gone(&self) -> &Gone {
+    pub(super) fn gone(&self) -> &DepartedMembers {
         &self.inner.gone
     }
 
@@ -288,21 +303,21 @@ impl Interface {
         &self.inner.settings.output
     }
 
-    pub(super) fn figures(&self) -> Option<&Figures> {
+    pub(super) fn extra_metrics(&self) -> Option<&Figures> {
         self.inner.settings.metrics.as_ref()
     }
 
-    /// How long a drain may take that names no time.
+    /// Returns the default drain timeout.
     pub(super) fn drain(&self) -> Duration {
         let drain = self.inner.settings.drain;
         if drain.is_zero() { Duration::from_secs(10) } else { drain }
     }
 
-    pub(super) fn snapshots(&self) -> &Turns {
+    pub(super) fn snapshots(&self) -> &Limiter {
         &self.inner.snapshots
     }
 
-    pub(super) fn streams(&self) -> &Turns {
+    pub(super) fn streams(&self) -> &Limiter {
         &self.inner.streams
     }
 
@@ -318,17 +333,18 @@ impl Interface {
         address: SocketAddr,
     ) -> io::Result<tokio_rustls::client::TlsStream<tokio::net::TcpStream>> {
         let certificates = self.inner.settings.certificates.as_ref();
-        let missing = || io::Error::other("it speaks HTTPS, and this member has no certificates");
+        let missing =
+            || io::Error::other("the peer uses HTTPS, but this member has no certificates");
         certificates.ok_or_else(missing)?.encrypt(stream, address).await
     }
 }
 
-/// Which process this is: others make sure of that before they show it their token.
+/// Returns this process's boot id. Peers verify it before they send their token.
 async fn boot(State(api): State<Interface>) -> Result<String, ApiError> {
     Ok(api.supervisor()?.me().await?.id.boot.to_string())
 }
 
-/// Whether the member takes part: it has joined, views have settled, and it is not leaving.
+/// Succeeds if the member has joined, its view of the cluster has settled, and it is not leaving.
 async fn readyz(State(api): State<Interface>) -> Result<&'static str, ApiError> {
     let supervisor = api.supervisor()?;
     match supervisor.ready().now_or_never() {
@@ -337,10 +353,10 @@ async fn readyz(State(api): State<Interface>) -> Result<&'static str, ApiError> 
         None => return Err(ApiError::joining()),
     }
     let members = supervisor.members().await?;
-    let takes_part = |status: MemberStatus| status == MemberStatus::Active;
-    if members.iter().any(|member| member.is_me && takes_part(member.status)) {
+    let is_active = |status: MemberStatus| status == MemberStatus::Active;
+    if members.iter().any(|member| member.is_me && is_active(member.status)) {
         Ok("ready\n")
     } else {
-        Err(ApiError::not_ready("the member is leaving, or joins again"))
+        Err(ApiError::not_ready("the member is leaving or rejoining the cluster"))
     }
 }

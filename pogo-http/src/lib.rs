@@ -1,25 +1,35 @@
-//! The HTTP interface of a member, and its dashboard: who is there, what runs where and why, and what
-//! an operator does about it.
+//! HTTP API and web dashboard for inspecting and operating a Pogo cluster.
 //!
-//! [`serve`] is all that a service needs; `pogo` offers it as `pogo::http::serve` with its feature
-//! `http`. The agent builds an [`Interface`] itself, as it listens before its member has joined.
+//! Most services only need [`serve`], which the `pogo` crate offers as `pogo::http::serve` with its
+//! `http` feature. To listen before the member has joined, as the agent does, build an
+//! [`Interface`] directly.
 //!
-//! Every error is a JSON body with `error`, for people, and `code`, for programs. Ids in paths are one
-//! percent-encoded segment (R26). Who may ask is decided in `guard`, before anything is looked at; how
-//! much there may be at once stands in `limits`.
+//! Every error response is a JSON object with a human-readable `error` and a machine-readable
+//! `code`. An id in a path is a single percent-encoded segment. Requests are authorized before they
+//! are processed, and their size and concurrency are limited.
 
 pub mod clock;
+pub mod display;
 pub mod text;
-pub mod words;
 
+#[doc(hidden)]
+#[deprecated(note = "renamed to `display`")]
+pub mod words {
+    pub use crate::display::*;
+}
+
+mod auth;
 mod batch;
 mod calls;
 mod children;
+mod concurrency;
+mod connection;
+mod dashboard;
+mod departed;
 mod error;
 mod events;
+mod extract;
 mod filter;
-mod gone;
-mod guard;
 mod history;
 mod interface;
 mod limits;
@@ -28,17 +38,13 @@ mod logs;
 mod members;
 mod metrics;
 mod output;
-mod page;
-mod path;
-mod peer;
-mod seat;
+mod proxy;
 mod server;
 mod specs;
 mod stream;
 #[cfg(feature = "tls")]
 mod tls;
 mod token;
-mod turns;
 
 #[cfg(feature = "tls")]
 pub use self::tls::{Certificates, TlsError, client_settings};
@@ -49,5 +55,5 @@ pub use self::{
     token::{Token, TokenError, Tokens},
 };
 
-/// Under which its lines of the log stand, whatever module writes them.
+/// The `tracing` target for all log messages from this crate.
 const LOG: &str = "pogo::http";

@@ -1,59 +1,60 @@
-//! How much the interface takes at once, and how long it waits. Each limit is above what people and
-//! their programs bring, and whoever meets one is told the number.
+//! Size limits, concurrency limits and timeouts. They are well above normal use, and errors state
+//! the limit that was exceeded.
 
 use std::time::Duration;
 
-/// Those of a body are known to commands as well, which send more in parts.
+/// The body limits are shared with the CLI, which splits larger batches.
 pub(super) use crate::text::{BODY_BYTES, BODY_SPECS};
 
-/// One spec as it is written. Its arguments may have 64 KiB without white space and escapes; with
-/// them they are longer.
+/// Maximum size of one raw spec. It exceeds the 64 KiB limit on arguments to allow for whitespace
+/// and escapes.
 pub(super) const SPEC_BYTES: usize = 512 * 1024;
-/// Commas, colons and brackets in one spec. Each stays in the canonical form, so one with more is too
-/// long in any case, and need not be read to find out: read, it would take a hundred times as much.
-pub(super) const SPEC_MARKS: usize = 80 * 1024;
-/// How long a body may take to arrive.
-pub(super) const BODY_WITHIN: Duration = Duration::from_secs(30);
+/// Maximum number of commas, colons and brackets in one spec. They all remain in the canonical
+/// form, so a spec with more is certainly too large. Counting them avoids a parse that could use a
+/// hundred times the memory.
+pub(super) const SPEC_PUNCTUATION: usize = 80 * 1024;
+/// Timeout for receiving a request body.
+pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Requests at once that start many children.
+/// Maximum number of concurrent batch start requests.
 pub(super) const STARTS: usize = 4;
-/// Requests at once that start one child.
+/// Maximum number of concurrent requests that start a single child.
 pub(super) const PUTS: usize = 64;
-/// Questions to children at once.
+/// Maximum number of concurrent calls to children.
 pub(super) const CALLS: usize = 256;
-/// Lists of all children that are made, or that wait for their readers, at once; snapshots for readers
-/// of events are counted by themselves, and so are figures.
+/// Maximum number of full child listings being built or sent at once. Event stream snapshots and
+/// metrics each have a separate limit of the same size.
 pub(super) const LISTS: usize = 8;
-/// How long a request waits for others of its sort.
-pub(super) const TURN_WITHIN: Duration = Duration::from_secs(30);
-/// An answer up to this size waits for its reader without keeping others from theirs.
-pub(super) const SMALL_ANSWER: u64 = 64 * 1024;
+/// How long a request waits for a concurrency permit.
+pub(super) const PERMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// A response of up to this many bytes releases its permit before the client has read it.
+pub(super) const SMALL_RESPONSE_BYTES: u64 = 64 * 1024;
 
-/// Readers of events.
+/// Maximum number of open event and log streams.
 pub(super) const EVENT_STREAMS: usize = 128;
-/// Events that wait for one reader; one that is further behind is told how many it missed.
-pub(super) const EVENTS_WAITING: usize = 1024;
+/// Maximum number of events queued per client. A slower client receives a count of missed events.
+pub(super) const EVENT_QUEUE: usize = 1024;
 
-/// What a connection is allowed.
+/// Connection limits and timeouts.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limits {
-    /// Connections open at once. One more takes the place of the one that was idle for longest.
+    /// Maximum number of open connections. At the limit, a new one evicts the longest-idle one.
     pub(super) connections: usize,
-    /// Further ones, where none is idle: they are told so, and answered about the agent's health.
+    /// Extra connections accepted if none is idle. They serve only probes and `busy` errors.
     pub(super) reserve: usize,
-    /// How long the head of a request may take, and how long a connection may be idle.
+    /// Timeout for reading request headers, which is also the idle timeout.
     pub(super) idle: Duration,
-    /// How long a reader may take nothing of what waits for it.
+    /// How long a write may block before the connection is closed.
     pub(super) stalled: Duration,
 }
 
-/// What waits in the program for a slow reader or for the rest of a request, for each connection.
+/// Maximum size of each connection's read and write buffers.
 pub(super) const BUFFER_BYTES: usize = 64 * 1024;
 
 impl Limits {
-    /// The usual ones, or fewer connections where the system allows the process few files: it needs
-    /// others as well.
-    pub(super) fn usual() -> Self {
+    /// Returns the default limits. Connections are capped at half of the open-file limit, because
+    /// the process needs file descriptors for other work.
+    pub(super) fn for_process() -> Self {
         let connections = files().map_or(1024, |files| (files / 2).clamp(8, 1024));
         let reserve = (connections / 16).max(2);
         let thirty = Duration::from_secs(30);
@@ -61,7 +62,7 @@ impl Limits {
     }
 }
 
-/// How many files the process may have open; `None` where that is unbounded or not known.
+/// Returns the process's open-file limit, or `None` if it is unlimited or unknown.
 #[cfg(unix)]
 fn files() -> Option<usize> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);

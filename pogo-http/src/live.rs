@@ -1,8 +1,10 @@
-//! `/v1/live`: the same for the dashboard, in a packed form that may change: 100,000 children are a
-//! few megabytes, and what changes comes ten times a second at most.
+//! `/v1/live`: a compact event stream for the dashboard. The format is not stable.
 //!
-//! A child is a row, `[id, kind, member, status, restarts, note]`, whose kind and member are places in
-//! lists that only grow while a stream lasts. Its end is left out where there is nothing to say.
+//! A snapshot of 100,000 children takes a few megabytes. Changes are batched and sent at most ten
+//! times per second.
+//!
+//! Each child is a row `[id, kind, member, status, restarts, note]`. Kind and member are indexes
+//! into append-only name tables. Trailing fields are omitted if they are zero or empty.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,19 +23,19 @@ use tokio::time::Instant;
 
 use super::{
     Interface,
+    auth::Access,
+    display::{self, rfc3339},
     error::ApiError,
-    guard::Access,
-    stream::{Form, NEXT, answer, json},
-    words::{self, rfc3339},
+    stream::{Encoder, SEPARATOR, json, respond},
 };
 
-/// Between two messages.
-const EVERY: Duration = Duration::from_millis(100);
+/// Minimum interval between update messages.
+const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 
-/// So many children are in the first message, so that a page has something to show at once.
-const FIRST: usize = 1_000;
-/// And in each that completes it.
-const MORE: usize = 25_000;
+/// Number of children in the first snapshot message, kept small so that the page renders quickly.
+const FIRST_CHUNK: usize = 1_000;
+/// Number of children in each later snapshot message.
+const LATER_CHUNK: usize = 25_000;
 
 #[derive(Debug)]
 struct Row {
@@ -58,23 +60,23 @@ impl Serialize for Row {
     }
 }
 
-/// Names, by their place in a list.
+/// An append-only table that maps names to indexes.
 #[derive(Debug, Default)]
-struct Places {
+struct NameTable {
     known: BTreeMap<String, usize>,
-    /// Those that the reader has not been told.
+    /// Names not yet sent to the client.
     new: Vec<String>,
 }
 
-impl Places {
+impl NameTable {
     fn of(&mut self, name: &str) -> usize {
-        if let Some(place) = self.known.get(name) {
-            return *place;
+        if let Some(index) = self.known.get(name) {
+            return *index;
         }
-        let place = self.known.len();
-        self.known.insert(name.to_owned(), place);
+        let index = self.known.len();
+        self.known.insert(name.to_owned(), index);
         self.new.push(name.to_owned());
-        place
+        index
     }
 }
 
@@ -83,7 +85,7 @@ enum Message<'a> {
     #[serde(rename = "all")]
     All {
         at: String,
-        /// Whether this reader may change anything.
+        /// Whether the client has write access.
         acts: bool,
         healthy: bool,
         trouble: Option<String>,
@@ -91,7 +93,7 @@ enum Message<'a> {
         kinds: Vec<String>,
         names: Vec<String>,
         children: &'a [Row],
-        /// How many children follow in messages of the next kind.
+        /// Number of children that follow in `More` messages.
         to_come: usize,
     },
     #[serde(rename = "more")]
@@ -102,7 +104,7 @@ enum Message<'a> {
     Lagged(u64),
 }
 
-/// What has changed since the last message.
+/// The changes since the previous message.
 #[derive(Debug, Default, Serialize)]
 struct Changes {
     at: String,
@@ -124,37 +126,37 @@ struct Changes {
     left: Vec<(String, DownReason)>,
 }
 
-/// Gathers what happens.
+/// Encodes events as batched dashboard updates.
 #[derive(Debug, Default)]
-pub(super) struct Packed {
+pub(super) struct BatchEncoder {
     acts: bool,
-    kinds: Places,
-    names: Places,
+    kinds: NameTable,
+    names: NameTable,
     changes: Changes,
     /// The latest row of each child that has changed.
     rows: BTreeMap<ChildId, Row>,
     due: Option<Instant>,
 }
 
-impl Packed {
+impl BatchEncoder {
     fn row(&mut self, child: &ChildInfo) -> Row {
         let kind = self.kinds.of(child.kind.as_str());
         let member = child.member.as_ref().map(|member| self.names.of(member.as_str()));
-        let member = member.and_then(|place| i64::try_from(place).ok()).unwrap_or(-1);
+        let member = member.and_then(|index| i64::try_from(index).ok()).unwrap_or(-1);
         let status = child.status.name();
         let status = Status::NAMES.iter().position(|it| *it == status).unwrap_or_default();
         let (id, restarts) = (child.id.clone(), child.restarts);
-        Row { id, kind, member, status, restarts, note: words::note(child) }
+        Row { id, kind, member, status, restarts, note: display::note(child) }
     }
 
-    /// All that there is, for a reader who may act or not.
+    /// Resets the encoder and encodes a full snapshot.
     fn all(&mut self, members: &[MemberView], children: &[ChildInfo], health: &Health) -> Vec<u8> {
         *self = Self { acts: self.acts, ..Self::default() };
         let rows: Vec<_> = children.iter().map(|child| self.row(child)).collect();
-        let (children, rest) = rows.split_at(rows.len().min(FIRST));
+        let (children, rest) = rows.split_at(rows.len().min(FIRST_CHUNK));
         let trouble = trouble(health);
         let mut to_come = rest.len();
-        let mut told = json(&Message::All {
+        let mut encoded = json(&Message::All {
             at: rfc3339(SystemTime::now()),
             acts: self.acts,
             healthy: trouble.is_none(),
@@ -165,12 +167,12 @@ impl Packed {
             children,
             to_come,
         });
-        for children in rest.chunks(MORE) {
+        for children in rest.chunks(LATER_CHUNK) {
             to_come -= children.len();
-            told.extend(NEXT);
-            told.extend(json(&Message::More { children, to_come }));
+            encoded.extend(SEPARATOR);
+            encoded.extend(json(&Message::More { children, to_come }));
         }
-        told
+        encoded
     }
 }
 
@@ -178,7 +180,7 @@ fn trouble(health: &Health) -> Option<String> {
     if let Health::Degraded { reason } = health { Some(reason.clone()) } else { None }
 }
 
-impl Form for Packed {
+impl Encoder for BatchEncoder {
     const ENDINGS: bool = false;
 
     fn begin(&mut self, snapshot: &Snapshot) -> Vec<u8> {
@@ -194,7 +196,7 @@ impl Form for Packed {
             self.rows.remove(id);
             self.changes.gone.insert(id.clone());
         } else if let Event::Member(member) = event {
-            // Of what happens to a member within one message the last counts.
+            // Within one message, the latest event for a member wins.
             self.changes.left.retain(|(name, _)| name != member.id.name.as_str());
             self.changes.members.push(member.clone());
         } else if let Event::MemberGone { member, reason } = event {
@@ -208,12 +210,12 @@ impl Form for Packed {
         } else {
             return Vec::new();
         }
-        self.due.get_or_insert_with(|| Instant::now() + EVERY);
+        self.due.get_or_insert_with(|| Instant::now() + FLUSH_INTERVAL);
         Vec::new()
     }
 
     fn lag(&mut self, missed: u64) -> Vec<u8> {
-        // What was gathered is in the snapshot that follows.
+        // Discard pending changes: the next snapshot includes them.
         *self = Self { acts: self.acts, ..Self::default() };
         json(&Message::Lagged(missed))
     }
@@ -222,7 +224,7 @@ impl Form for Packed {
         self.due
     }
 
-    fn told(&mut self) -> Vec<u8> {
+    fn flush(&mut self) -> Vec<u8> {
         self.due = None;
         let changes = std::mem::take(&mut self.changes);
         json(&Message::Some(Changes {
@@ -239,7 +241,7 @@ pub(super) async fn stream(
     State(api): State<Interface>,
     Extension(access): Extension<Access>,
 ) -> Result<Response, ApiError> {
-    answer(&api, Packed { acts: access == Access::All, ..Packed::default() })
+    respond(&api, BatchEncoder { acts: access == Access::All, ..BatchEncoder::default() })
 }
 
 #[cfg(test)]
@@ -257,74 +259,78 @@ mod tests {
         .unwrap()
     }
 
-    fn read(told: &[u8]) -> Value {
-        serde_json::from_slice(told).unwrap()
+    fn read(encoded: &[u8]) -> Value {
+        serde_json::from_slice(encoded).unwrap()
     }
 
     #[test]
-    fn children_are_rows_that_name_kind_and_member_by_their_place() {
-        let mut packed = Packed::default();
+    fn rows_refer_to_kind_and_member_by_index() {
+        let mut encoder = BatchEncoder::default();
         let children = [
             child("a", Some("m"), &json!({"state": "running"})),
             child("b", None, &json!({"state": "backoff", "last": "no route"})),
             child("c", Some("m"), &json!({"state": "running"})),
         ];
-        let all = read(&packed.all(&[], &children, &Health::Healthy));
+        let all = read(&encoder.all(&[], &children, &Health::Healthy));
         let rows = json!([["a", 0, 0, 2, 2], ["b", 0, -1, 5, 0, "no route"], ["c", 0, 0, 2]]);
         assert_eq!((&all["all"]["children"], &all["all"]["names"]), (&rows, &json!(["m"])));
         assert_eq!(all["all"]["acts"], false);
     }
 
     #[test]
-    fn first_children_of_a_large_cluster_are_told_before_the_rest() {
+    fn large_snapshot_is_sent_in_chunks() {
         let running = json!({"state": "running"});
-        let children: Vec<_> =
-            (0..=FIRST + MORE).map(|n| child(&format!("{n:06}"), Some("m"), &running)).collect();
-        let told = Packed::default().all(&[], &children, &Health::Healthy);
-        let told = String::from_utf8(told).unwrap();
-        let between = std::str::from_utf8(NEXT).unwrap();
-        let events: Vec<_> = told.split(between).map(|event| read(event.as_bytes())).collect();
+        let children: Vec<_> = (0..=FIRST_CHUNK + LATER_CHUNK)
+            .map(|n| child(&format!("{n:06}"), Some("m"), &running))
+            .collect();
+        let encoded = BatchEncoder::default().all(&[], &children, &Health::Healthy);
+        let encoded = String::from_utf8(encoded).unwrap();
+        let between = std::str::from_utf8(SEPARATOR).unwrap();
+        let events: Vec<_> = encoded.split(between).map(|event| read(event.as_bytes())).collect();
         let [first, more, last] = &events[..] else { panic!("{} events", events.len()) };
         let parts = [&first["all"], &more["more"], &last["more"]];
         let counts = parts.map(|it| (it["children"].as_array().unwrap().len(), &it["to_come"]));
-        assert_eq!(counts, [(FIRST, &json!(MORE + 1)), (MORE, &json!(1)), (1, &json!(0))]);
-        assert_eq!(last["more"]["children"][0][0], format!("{:06}", FIRST + MORE));
+        assert_eq!(
+            counts,
+            [(FIRST_CHUNK, &json!(LATER_CHUNK + 1)), (LATER_CHUNK, &json!(1)), (1, &json!(0))]
+        );
+        assert_eq!(last["more"]["children"][0][0], format!("{:06}", FIRST_CHUNK + LATER_CHUNK));
     }
 
     #[test]
     fn member_that_changes_and_fails_at_once_is_gone() {
-        let mut packed = Packed::default();
+        let mut encoder = BatchEncoder::default();
         let id = json!({"name": "m", "incarnation": 1, "boot": format!("{:032x}", 1)});
         let member = json!({"id": id, "status": "active", "cordoned": true, "weight": 1,
             "labels": {}, "kinds": [], "version": "1", "is_me": false});
         let member: MemberView = serde_json::from_value(member).unwrap();
         let gone = Event::MemberGone { member: member.id.clone(), reason: DownReason::Failed };
-        packed.take(&Event::Member(member), None);
-        packed.take(&gone, None);
-        let some = read(&packed.told());
+        encoder.take(&Event::Member(member), None);
+        encoder.take(&gone, None);
+        let some = read(&encoder.flush());
         assert_eq!(some["some"]["left"], json!([["m", "failed"]]));
         assert!(some["some"]["members"].is_null(), "{some}");
     }
 
     #[test]
-    fn of_what_changes_again_and_again_only_the_last_is_told() {
-        let mut packed = Packed::default();
-        packed.all(&[], &[], &Health::Healthy);
+    fn repeated_changes_are_coalesced() {
+        let mut encoder = BatchEncoder::default();
+        encoder.all(&[], &[], &Health::Healthy);
         for member in ["m", "n"] {
             let event = Event::Child(child("a", Some(member), &json!({"state": "running"})));
-            assert!(packed.take(&event, None).is_empty(), "it is gathered");
+            assert!(encoder.take(&event, None).is_empty(), "the event is buffered");
         }
         for id in ["b", "c"] {
-            packed.take(&Event::Child(child(id, None, &json!({"state": "starting"}))), None);
-            packed.take(&Event::ChildGone { id: ChildId::new(id).unwrap() }, None);
+            encoder.take(&Event::Child(child(id, None, &json!({"state": "starting"}))), None);
+            encoder.take(&Event::ChildGone { id: ChildId::new(id).unwrap() }, None);
         }
-        assert!(packed.due().is_some());
-        let some = read(&packed.told());
+        assert!(encoder.due().is_some());
+        let some = read(&encoder.flush());
         assert_eq!(some["some"]["children"], json!([["a", 0, 1, 2, 2]]));
         assert_eq!(
             (&some["some"]["gone"], &some["some"]["names"]),
             (&json!(["b", "c"]), &json!(["m", "n"]))
         );
-        assert!(packed.due().is_none());
+        assert!(encoder.due().is_none());
     }
 }

@@ -1,4 +1,4 @@
-//! `/v1/children/{id}/logs`: the last lines that a child wrote, on whichever member it runs.
+//! `/v1/children/{id}/logs`: a child's recent output, proxied from its member if necessary.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -24,15 +24,15 @@ use tokio::{
 use super::{
     Interface,
     children::absent,
+    connection::with_guard,
     error::ApiError,
+    extract::{ChildPath, QueryParams},
     limits,
     output::{LINES, Line},
-    path::{Asked, ChildPath},
-    seat::held,
     stream::json,
 };
 
-/// Keeps proxies from closing a quiet stream, and finds out that a reader has gone.
+/// Keep-alive interval. It stops proxies from closing an idle stream and detects disconnects.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Deserialize)]
@@ -42,7 +42,7 @@ pub(super) struct LogQuery {
     lines: usize,
     #[serde(default)]
     follow: bool,
-    /// The member that is to answer itself: another asks in place of a reader.
+    /// The target member of a proxied request. Such a request is never proxied again.
     at: Option<String>,
 }
 
@@ -53,7 +53,7 @@ const fn all() -> usize {
 pub(super) async fn show(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
-    Asked(query): Asked<LogQuery>,
+    QueryParams(query): QueryParams<LogQuery>,
 ) -> Result<Response, ApiError> {
     let supervisor = api.supervisor()?;
     if query.at.is_none()
@@ -61,8 +61,8 @@ pub(super) async fn show(
         && let Some(holder) = child.member
         && holder != supervisor.me().await?.id.name
     {
-        let path = super::peer::logs_path(&id, query.lines, query.follow, &holder);
-        return super::peer::ask(&api, &holder, &path).await;
+        let path = super::proxy::logs_path(&id, query.lines, query.follow, &holder);
+        return super::proxy::forward(&api, &holder, &path).await;
     }
     if let Some(at) = &query.at
         && supervisor.me().await?.id.name.as_str() != at.as_str()
@@ -77,12 +77,12 @@ pub(super) async fn show(
             let lines: Vec<&Line> = lines.iter().map(Arc::as_ref).collect();
             Ok(Json(lines).into_response())
         }
-        None => Err(none(&api, &id).await),
+        None => Err(no_output_error(&api, &id).await),
     }
 }
 
-/// Why there are no lines.
-async fn none(api: &Interface, id: &ChildId) -> ApiError {
+/// Returns the error for a child that has no captured output on this member.
+async fn no_output_error(api: &Interface, id: &ChildId) -> ApiError {
     let Ok(supervisor) = api.supervisor() else { return ApiError::joining() };
     match supervisor.lookup(id).await {
         Ok(Some(_)) => ApiError::no_logs(id),
@@ -91,24 +91,25 @@ async fn none(api: &Interface, id: &ChildId) -> ApiError {
     }
 }
 
-async fn follow(api: &Interface, id: &ChildId, most: usize) -> Result<Response, ApiError> {
+async fn follow(api: &Interface, id: &ChildId, max: usize) -> Result<Response, ApiError> {
     if api.output().last(id, 0).is_none() {
-        return Err(none(api, id).await);
+        return Err(no_output_error(api, id).await);
     }
-    let Some(place) = api.streams().at_once() else {
-        let most = limits::EVENT_STREAMS;
-        let error = format!("{most} readers follow this member, which is the most");
+    let Some(permit) = api.streams().try_acquire() else {
+        let max = limits::EVENT_STREAMS;
+        let error =
+            format!("too many open log and event streams (limit {max}): close one and retry");
         return Err(ApiError::busy(error));
     };
     let supervisor = api.supervisor()?;
     let (me, child) = (supervisor.me().await?.id.name, supervisor.watch(id).await?);
-    let (last, more) = api.output().follow(id, most);
+    let (last, more) = api.output().follow(id, max);
     let last = stream::iter(last).map(|line| event(&line));
     let more = stream::unfold((more, child), move |(mut more, mut child)| {
         let me = me.clone();
         async move {
             let next = tokio::select! {
-                // What it wrote here comes before the word that it is elsewhere.
+                // Send the remaining local output before ending the stream for a move.
                 biased;
                 line = more.recv() => match line {
                     Ok(line) => event(&line),
@@ -123,12 +124,12 @@ async fn follow(api: &Interface, id: &ChildId, most: usize) -> Result<Response, 
             Some((next, (more, child)))
         }
     });
-    Ok(body(last.chain(more), place))
+    Ok(body(last.chain(more), permit))
 }
 
-/// Resolves when a child is gone, or another member has it.
+/// Waits until the child is removed or moves to another member.
 async fn leaves(child: &mut ChildWatch, me: &MemberName) {
-    // Where the supervisor has stopped there is nobody left to tell of it.
+    // The loop also ends if the supervisor stops.
     while child.changed().await {
         let is_here = |child: ChildInfo| child.member.is_none_or(|holder| holder == *me);
         if !child.latest().is_some_and(is_here) {
@@ -139,11 +140,11 @@ async fn leaves(child: &mut ChildWatch, me: &MemberName) {
 
 fn body(
     lines: impl futures_util::Stream<Item = Bytes> + Send + 'static,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> Response {
     let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
     let lines = Body::from_stream(lines.map(Ok::<_, Infallible>));
-    (headers, held(lines, place)).into_response()
+    (headers, with_guard(lines, permit)).into_response()
 }
 
 fn event(line: &Line) -> Bytes {

@@ -1,4 +1,4 @@
-//! `/v1/members`.
+//! Handlers for `/v1/members`: list, cordon, uncordon, drain and plan a departure.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Interface,
+    departed::Departed,
     error::ApiError,
-    gone::Departed,
-    path::{Asked, MemberPath},
+    extract::{MemberPath, QueryParams},
     text,
 };
 
@@ -25,26 +25,26 @@ pub(super) struct ListQuery {
     gone: bool,
 }
 
-/// One of a list.
+/// An entry in the member list.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub(super) enum Listed {
     Here(MemberView),
-    /// It has a field more, `gone`.
+    /// A departed member, serialized with an extra `gone` field.
     Gone(Departed),
 }
 
-/// The members; where that is asked for, those that are gone stand behind them.
+/// Lists the current members, followed by departed members if the query has `gone=true`.
 pub(super) async fn list(
     State(api): State<Interface>,
-    Asked(query): Asked<ListQuery>,
+    QueryParams(query): QueryParams<ListQuery>,
 ) -> Result<Json<Vec<Listed>>, ApiError> {
     let here = api.supervisor()?.members().await?.into_iter().map(Listed::Here);
     let gone = if query.gone { api.gone().list() } else { Vec::new() };
     Ok(Json(here.chain(gone.into_iter().map(Listed::Gone)).collect()))
 }
 
-/// What was done to a member.
+/// The response to a cordon, uncordon or drain request.
 #[derive(Debug, Serialize)]
 pub(super) struct Done {
     member: String,
@@ -53,7 +53,7 @@ pub(super) struct Done {
     children: Option<Drained>,
 }
 
-/// What a drain that has ended came to.
+/// The children affected by a completed drain.
 #[derive(Debug, Serialize)]
 struct Drained {
     moved: Vec<ChildId>,
@@ -86,13 +86,13 @@ pub(super) struct DrainQuery {
 pub(super) async fn drain(
     State(api): State<Interface>,
     MemberPath(name): MemberPath,
-    Asked(query): Asked<DrainQuery>,
+    QueryParams(query): QueryParams<DrainQuery>,
 ) -> Result<impl IntoResponse, ApiError> {
     let within = query.within.as_deref().map_or_else(|| Ok(api.drain()), parse_duration)?;
     let member = name.to_string();
     let outcome = api.supervisor()?.drain(&name, within).await?;
     let DrainOutcome::Drained(drained) = outcome else {
-        // It goes on over there.
+        // The drain continues asynchronously on the other member.
         let done = Done { member, result: "asked", children: None };
         return Ok((StatusCode::ACCEPTED, Json(done)));
     };
@@ -115,7 +115,7 @@ pub(super) async fn plan_leave(
 ) -> Result<Json<LeavePlan>, ApiError> {
     let plan = api.supervisor()?.plan_leave(&name).await?;
     plan.map(Json).ok_or_else(|| {
-        let error = format!("no live member is called {name:?}");
+        let error = format!("no live member is named {name:?}");
         ApiError::new(StatusCode::NOT_FOUND, "unknown_member", error)
     })
 }

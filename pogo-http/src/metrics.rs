@@ -1,4 +1,4 @@
-//! `/metrics`: what a member knows, in the text format of Prometheus.
+//! `/metrics`: the member's metrics in Prometheus text format.
 
 use std::{
     fmt::Write as _,
@@ -14,7 +14,7 @@ use pogo_core::runtime::EventItem;
 
 use super::{Interface, error::ApiError};
 
-/// Counts the events that the interface was too slow to follow.
+/// Counts the events that the HTTP API missed because it lagged.
 #[derive(Debug, Default)]
 pub(super) struct Missed(AtomicU64);
 
@@ -30,12 +30,12 @@ pub(super) async fn show(State(api): State<Interface>) -> Result<Response, ApiEr
     let supervisor = api.supervisor()?;
     let mut text = supervisor.metrics().await?.to_string();
     let (metric, help) =
-        ("pogo_events_missed_total", "Events that the interface was too slow to follow.");
+        ("pogo_events_missed_total", "Events that the HTTP API missed because it lagged.");
     let missed = api.missed().0.load(Ordering::Relaxed);
-    // Writing to a text does not fail.
+    // Writing to a `String` cannot fail.
     let _ = writeln!(text, "# HELP {metric} {help}\n# TYPE {metric} counter\n{metric} {missed}");
-    if let Some(figures) = api.figures() {
-        text.push_str(&figures().await);
+    if let Some(extra_metrics) = api.extra_metrics() {
+        text.push_str(&extra_metrics().await);
     }
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response())
 }

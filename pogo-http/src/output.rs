@@ -1,4 +1,4 @@
-//! The last lines that children of this member wrote, for those who ask.
+//! Bounded in-memory buffers for the recent output of local children.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,102 +10,103 @@ use pogo_core::id::ChildId;
 use serde::Serialize;
 use tokio::sync::broadcast;
 
-use super::words::rfc3339;
+use super::display::rfc3339;
 
-/// Lines of one child that are kept.
+/// Maximum number of lines kept per child.
 pub(super) const LINES: usize = 1_000;
-/// What they may have together, in bytes.
+/// Maximum number of bytes kept per child.
 const CHILD_BYTES: usize = 512 * 1024;
-/// What all lines may have together, in bytes; those of the child that was silent for longest go first.
+/// Maximum number of bytes kept in total. The least recently written buffer is evicted first.
 const ALL_BYTES: usize = 64 * 1024 * 1024;
-/// Lines that wait for one reader.
-const WAITING: usize = 1_024;
+/// Maximum number of lines queued for a client that follows the output.
+const FOLLOW_QUEUE: usize = 1_024;
 
-/// Where lines come from.
+/// The output stream that a line came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
+#[doc(alias = "stream")]
 pub enum Pen {
     /// Standard output.
     Stdout,
     /// Standard error.
     Stderr,
-    /// What the member says of the run: how it ended, and when.
+    /// A message from Pogo about the run, such as its exit status.
     Pogo,
 }
 
-/// One line that a child wrote.
+/// One line of a child's output.
 #[derive(Debug, Clone, Serialize)]
 pub struct Line {
-    /// When it arrived.
+    /// When the line was captured, in RFC 3339 format.
     pub at: String,
-    /// On which member.
+    /// The name of the member that ran the child.
     pub member: String,
-    /// In which run of that member.
+    /// The id of the run on that member.
     pub run: u64,
-    /// Where it comes from.
+    /// The stream that the line came from.
     pub stream: Pen,
-    /// What it says, without the end of the line.
+    /// The text, without the line terminator.
     pub text: String,
 }
 
-/// The last lines of all children that have written any; a cheap handle.
+/// The recent output of all local children. Clones share the same buffers.
 #[derive(Debug, Clone, Default)]
-pub struct Output(Arc<Mutex<Shelf>>);
+pub struct Output(Arc<Mutex<Buffers>>);
 
 #[derive(Debug, Default)]
-struct Shelf {
-    books: BTreeMap<ChildId, Book>,
+struct Buffers {
+    buffers: BTreeMap<ChildId, Buffer>,
     bytes: usize,
-    /// Counts lines.
+    /// Total number of lines written, used as a sequence number.
     count: u64,
-    /// Who has lines, by the count of the last.
+    /// Children keyed by the sequence number of their latest line, which is the eviction order.
     order: BTreeMap<u64, ChildId>,
 }
 
 #[derive(Debug)]
-struct Book {
+struct Buffer {
     lines: VecDeque<Arc<Line>>,
     bytes: usize,
     written: u64,
-    /// Who follows. None while nobody does: it has room for all that may wait.
+    /// The channel to following clients. Created on demand, because it preallocates its capacity.
     readers: Option<broadcast::Sender<Arc<Line>>>,
 }
 
 impl Output {
-    /// Keeps a line of a child.
+    /// Appends a line to a child's output, evicting old lines if necessary.
     pub fn write(&self, child: &ChildId, (member, run): (&str, u64), stream: Pen, text: String) {
         let at = rfc3339(SystemTime::now());
         let line = Line { at, member: member.to_owned(), run, stream, text };
         self.lock().write(child, line);
     }
 
-    /// The last lines of a child, the oldest first; `None` where it has written none here.
-    pub(super) fn last(&self, child: &ChildId, most: usize) -> Option<Vec<Arc<Line>>> {
-        self.lock().books.get(child).map(|book| book.last(most))
+    /// Returns a child's latest lines, oldest first, or `None` if it has no output on this member.
+    pub(super) fn last(&self, child: &ChildId, max: usize) -> Option<Vec<Arc<Line>>> {
+        self.lock().buffers.get(child).map(|buffer| buffer.last(max))
     }
 
-    /// The same, and those that follow.
+    /// Returns a child's latest lines and a receiver for all later lines.
     pub(super) fn follow(
         &self,
         child: &ChildId,
-        most: usize,
+        max: usize,
     ) -> (Vec<Arc<Line>>, broadcast::Receiver<Arc<Line>>) {
         let mut all = self.lock();
-        let book = all.book(child);
-        let last = book.last(most);
-        let readers = book.readers.get_or_insert_with(|| broadcast::Sender::new(WAITING));
+        let buffer = all.buffer(child);
+        let last = buffer.last(max);
+        let readers = buffer.readers.get_or_insert_with(|| broadcast::Sender::new(FOLLOW_QUEUE));
         (last, readers.subscribe())
     }
 
-    /// What a panic left is still whole but for the sums, which only bound it.
-    fn lock(&self) -> MutexGuard<'_, Shelf> {
+    /// Locks the buffers, ignoring poisoning: a panic can only make the byte counts inaccurate.
+    fn lock(&self) -> MutexGuard<'_, Buffers> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Shelf {
-    fn book(&mut self, child: &ChildId) -> &mut Book {
-        self.books.entry(child.clone()).or_insert_with(|| Book {
+impl Buffers {
+    fn buffer(&mut self, child: &ChildId) -> &mut Buffer {
+        self.buffers.entry(child.clone()).or_insert_with(|| Buffer {
             lines: VecDeque::new(),
             bytes: 0,
             written: 0,
@@ -116,32 +117,32 @@ impl Shelf {
     fn write(&mut self, child: &ChildId, line: Line) {
         self.count += 1;
         let count = self.count;
-        let book = self.book(child);
-        let before = book.bytes;
-        let last = std::mem::replace(&mut book.written, count);
-        book.add(Arc::new(line));
-        let after = book.bytes;
+        let buffer = self.buffer(child);
+        let before = buffer.bytes;
+        let last = std::mem::replace(&mut buffer.written, count);
+        buffer.add(Arc::new(line));
+        let after = buffer.bytes;
         self.order.remove(&last);
         self.order.insert(count, child.clone());
         self.bytes = (self.bytes + after).saturating_sub(before);
         while self.bytes > ALL_BYTES && self.order.len() > 1 {
             let Some((_, oldest)) = self.order.pop_first() else { return };
-            let Some(book) = self.books.get_mut(&oldest) else { return };
-            self.bytes = self.bytes.saturating_sub(std::mem::take(&mut book.bytes));
-            book.lines.clear();
-            // Whoever follows it hears of what comes.
-            if book.readers.is_none() {
-                self.books.remove(&oldest);
+            let Some(buffer) = self.buffers.get_mut(&oldest) else { return };
+            self.bytes = self.bytes.saturating_sub(std::mem::take(&mut buffer.bytes));
+            buffer.lines.clear();
+            // Keep the entry if clients follow it, so that they receive later lines.
+            if buffer.readers.is_none() {
+                self.buffers.remove(&oldest);
             }
         }
     }
 }
 
-impl Book {
+impl Buffer {
     fn add(&mut self, line: Arc<Line>) {
         self.bytes += size(&line);
-        let is_heard = |readers: &broadcast::Sender<_>| readers.send(Arc::clone(&line)).is_ok();
-        self.readers = self.readers.take().filter(is_heard);
+        let is_delivered = |readers: &broadcast::Sender<_>| readers.send(Arc::clone(&line)).is_ok();
+        self.readers = self.readers.take().filter(is_delivered);
         self.lines.push_back(line);
         while self.lines.len() > LINES || self.bytes > CHILD_BYTES {
             let Some(first) = self.lines.pop_front() else { return };
@@ -149,12 +150,12 @@ impl Book {
         }
     }
 
-    fn last(&self, most: usize) -> Vec<Arc<Line>> {
-        self.lines.iter().skip(self.lines.len().saturating_sub(most)).cloned().collect()
+    fn last(&self, max: usize) -> Vec<Arc<Line>> {
+        self.lines.iter().skip(self.lines.len().saturating_sub(max)).cloned().collect()
     }
 }
 
-/// What a line takes, about.
+/// Estimates the memory used by a line, in bytes.
 fn size(line: &Line) -> usize {
     line.text.len() + line.member.len() + 128
 }
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_take_the_place_of_more() {
+    fn byte_limit_evicts_long_lines() {
         let output = Output::default();
         for _ in 0..100 {
             output.write(&id("a"), ("m", 1), Pen::Stderr, "x".repeat(16 * 1024));
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_was_silent_for_longest_gives_way_to_others() {
+    fn least_recently_written_buffer_is_evicted() {
         let output = Output::default();
         for number in 0..140 {
             for _ in 0..CHILD_BYTES / (16 * 1024) {
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_follows_hears_each_line_once() {
+    async fn follower_receives_each_line_once() {
         let output = Output::default();
         output.write(&id("a"), ("m", 1), Pen::Stdout, "one".to_owned());
         let (last, mut more) = output.follow(&id("a"), 10);

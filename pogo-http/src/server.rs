@@ -1,8 +1,7 @@
-//! Takes connections and serves requests on them, within bounds of number, time and memory.
+//! The HTTP accept loop, with limits on connections, time and memory.
 //!
-//! Whoever connects gets an answer: where there are too many connections a new one takes the place of
-//! the one that was idle for longest. Where none is idle, a few more are taken, to say that the agent
-//! is busy, and to answer those who ask whether it lives.
+//! At the connection limit, a new connection evicts the one that has been idle longest. If none is
+//! idle, a small reserve still serves health probes and returns `busy` for other requests.
 
 use std::{
     collections::BTreeMap, convert::Infallible, future::Future, net::SocketAddr, sync::Arc,
@@ -36,24 +35,24 @@ use tokio::{
 
 use super::{
     LOG,
+    auth::{ClientAddr, is_probe},
+    connection::{Activity, WriteTimeout, with_guard},
     error::ApiError,
-    guard::{From, is_probe},
     limits::{BUFFER_BYTES, Limits},
-    seat::{Patient, Seat, held},
 };
 
-/// How long requests under way may take when the server stops.
-const STOP_WITHIN: Duration = Duration::from_secs(3);
+/// How long in-flight requests may take to finish when the server stops.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What encrypts connections.
+/// Performs the server side of TLS handshakes.
 #[cfg(feature = "tls")]
 pub(super) type Acceptor = tokio_rustls::TlsAcceptor;
-/// Nothing does.
+/// An uninhabited placeholder for builds without TLS.
 #[cfg(not(feature = "tls"))]
 #[derive(Debug, Clone)]
 pub(super) enum Acceptor {}
 
-/// A server under way; it ends at once when this is dropped.
+/// A running HTTP server. Dropping it stops the server immediately.
 #[derive(Debug)]
 pub struct Server {
     address: Option<SocketAddr>,
@@ -62,7 +61,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Begins to serve.
+    /// Spawns the accept loop.
     pub(super) fn start(
         listener: TcpListener,
         router: Router,
@@ -75,16 +74,16 @@ impl Server {
         Self { address, task, closing }
     }
 
-    /// Where it listens: the port, too, where the system was to choose that.
+    /// Returns the bound address, including the actual port if port 0 was requested.
     pub const fn address(&self) -> Option<SocketAddr> {
         self.address
     }
 
-    /// Takes no more requests and waits a moment for those under way.
+    /// Stops accepting requests and waits up to 3 s for in-flight requests to finish.
     pub async fn stop(mut self) {
         self.closing.send_replace(true);
-        // What has not ended by then is dropped with this.
-        drop(timeout(STOP_WITHIN, &mut self.task).await);
+        // Dropping `self` aborts the requests that are still running.
+        drop(timeout(SHUTDOWN_TIMEOUT, &mut self.task).await);
     }
 }
 
@@ -105,10 +104,10 @@ async fn serve(listener: TcpListener, mut connections: Connections) {
                     refused = false;
                     connections.take(stream);
                 }
-                // Out of file handles, most likely: one that is idle frees its own.
+                // Most likely out of file descriptors. Closing an idle connection frees one.
                 Err(error) => {
                     if !std::mem::replace(&mut refused, true) {
-                        tracing::warn!(target: LOG, %error, "a connection to the HTTP interface was not taken");
+                        tracing::warn!(target: LOG, %error, "failed to accept an HTTP connection");
                     }
                     connections.end_idle();
                     sleep(Duration::from_millis(50)).await;
@@ -122,7 +121,7 @@ async fn serve(listener: TcpListener, mut connections: Connections) {
     while connections.tasks.join_next().await.is_some() {}
 }
 
-/// All that are open.
+/// The set of open connections.
 struct Connections {
     router: Router,
     limits: Limits,
@@ -130,14 +129,14 @@ struct Connections {
     closing: watch::Receiver<bool>,
     tasks: JoinSet<u64>,
     last: u64,
-    usual: BTreeMap<u64, Open>,
-    /// Those taken where none of the usual ones was idle.
+    regular: BTreeMap<u64, Open>,
+    /// Connections accepted while all regular connections were busy.
     reserve: BTreeMap<u64, Open>,
 }
 
 struct Open {
     task: AbortHandle,
-    seat: Arc<Seat>,
+    activity: Arc<Activity>,
 }
 
 impl Connections {
@@ -147,25 +146,25 @@ impl Connections {
         closing: &watch::Sender<bool>,
         acceptor: Option<Acceptor>,
     ) -> Self {
-        let (usual, reserve) = (BTreeMap::new(), BTreeMap::new());
+        let (regular, reserve) = (BTreeMap::new(), BTreeMap::new());
         let closing = closing.subscribe();
-        Self { router, limits, acceptor, closing, tasks: JoinSet::new(), last: 0, usual, reserve }
+        Self { router, limits, acceptor, closing, tasks: JoinSet::new(), last: 0, regular, reserve }
     }
 
     fn take(&mut self, stream: TcpStream) {
         self.last += 1;
-        let has_room = self.usual.len() < self.limits.connections || self.end_idle();
-        if !has_room && self.reserve.len() >= self.limits.reserve {
-            // The oldest has had the time of all that came after it.
+        let has_capacity = self.regular.len() < self.limits.connections || self.end_idle();
+        if !has_capacity && self.reserve.len() >= self.limits.reserve {
+            // Evict the oldest reserve connection, which has had the most time to finish.
             if let Some((_, oldest)) = self.reserve.pop_first() {
                 oldest.task.abort();
             }
         }
-        let seat = Seat::new();
+        let activity = Activity::new();
         let service = TowerToHyperService::new(self.router.clone());
         let (limits, closing) = (self.limits, self.closing.clone());
-        let (acceptor, at) = (self.acceptor.clone(), Arc::clone(&seat));
-        let conversation = if has_room {
+        let (acceptor, at) = (self.acceptor.clone(), Arc::clone(&activity));
+        let serving = if has_capacity {
             Either::Left(begin(stream, acceptor, service, at, limits, closing))
         } else {
             let service = service_fn(move |request| busy(&service, request));
@@ -173,19 +172,21 @@ impl Connections {
         };
         let number = self.last;
         let task = self.tasks.spawn(async move {
-            conversation.await;
+            serving.await;
             number
         });
-        let open = if has_room { &mut self.usual } else { &mut self.reserve };
-        open.insert(number, Open { task, seat });
+        let open = if has_capacity { &mut self.regular } else { &mut self.reserve };
+        open.insert(number, Open { task, activity });
     }
 
-    /// Ends the connection that was idle for longest; false where none is idle.
+    /// Closes the connection that has been idle longest. Returns `false` if none is idle.
     fn end_idle(&mut self) -> bool {
-        let idle =
-            self.usual.iter().filter_map(|(number, open)| Some((open.seat.idle_since()?, *number)));
+        let idle = self
+            .regular
+            .iter()
+            .filter_map(|(number, open)| Some((open.activity.idle_since()?, *number)));
         let Some((_, number)) = idle.min() else { return false };
-        if let Some(open) = self.usual.remove(&number) {
+        if let Some(open) = self.regular.remove(&number) {
             open.task.abort();
         }
         true
@@ -193,17 +194,17 @@ impl Connections {
 
     fn forget(&mut self, ended: &Result<u64, JoinError>) {
         if let Ok(number) = ended {
-            self.usual.remove(number);
+            self.regular.remove(number);
             self.reserve.remove(number);
         } else {
-            // One that was ended here is forgotten already; one that panicked has no number to tell.
-            self.usual.retain(|_, open| !open.task.is_finished());
+            // Aborted tasks were already removed. A panicked task returns no id, so scan for it.
+            self.regular.retain(|_, open| !open.task.is_finished());
             self.reserve.retain(|_, open| !open.task.is_finished());
         }
     }
 }
 
-/// Answers where all connections are busy.
+/// Handles a request on a reserve connection: serves probes and returns 503 for anything else.
 fn busy(
     service: &TowerToHyperService<Router>,
     request: Request<Incoming>,
@@ -211,23 +212,23 @@ fn busy(
     if is_probe(request.uri().path()) {
         return Either::Left(service.call(request));
     }
-    let error = "as many requests are under way as the agent takes at once: try again";
+    let error = "the agent has reached its connection limit: try again later";
     let error = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "busy", error);
     Either::Right(std::future::ready(Ok(error.into_response())))
 }
 
-/// Encrypts a connection where that is wanted, and serves what is asked on it.
+/// Performs the TLS handshake, if configured, and serves the connection.
 async fn begin<S>(
     stream: TcpStream,
     acceptor: Option<Acceptor>,
     service: S,
-    seat: Arc<Seat>,
+    activity: Arc<Activity>,
     limits: Limits,
     closing: watch::Receiver<bool>,
 ) where
     S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>,
 {
-    // Answers are small, and somebody waits for each; without it they are only later.
+    // Disable Nagle's algorithm for small responses. A failure here only affects latency.
     drop(stream.set_nodelay(true));
     let Ok(from) = stream.peer_addr() else { return };
     #[cfg(feature = "tls")]
@@ -235,29 +236,29 @@ async fn begin<S>(
     {
         let service =
             service_fn(|_request| std::future::ready(Ok(ApiError::encrypted().into_response())));
-        return converse(
-            (Patient::new(stream, limits.stalled), from),
+        return serve_http(
+            (WriteTimeout::new(stream, limits.stalled), from),
             service,
-            seat,
+            activity,
             limits,
             closing,
         )
         .await;
     }
-    let stream = Patient::new(stream, limits.stalled);
+    let stream = WriteTimeout::new(stream, limits.stalled);
     match acceptor {
-        None => converse((stream, from), service, seat, limits, closing).await,
+        None => serve_http((stream, from), service, activity, limits, closing).await,
         #[cfg(feature = "tls")]
         Some(acceptor) => {
-            // Whoever cannot be understood is not answered: there is no common tongue.
+            // If the handshake fails, there is no way to send an error response.
             if let Ok(Ok(stream)) = timeout(limits.idle, acceptor.accept(stream)).await {
-                converse((stream, from), service, seat, limits, closing).await;
+                serve_http((stream, from), service, activity, limits, closing).await;
             }
         }
     }
 }
 
-/// Whether a client begins as TLS does, and not with a word of HTTP.
+/// Peeks at the first byte and returns whether it starts a TLS handshake.
 #[cfg(feature = "tls")]
 async fn is_encrypted(stream: &TcpStream) -> bool {
     const HANDSHAKE: u8 = 22;
@@ -265,10 +266,10 @@ async fn is_encrypted(stream: &TcpStream) -> bool {
     matches!(stream.peek(&mut first).await, Ok(1)) && first == [HANDSHAKE]
 }
 
-async fn converse<S, T>(
+async fn serve_http<S, T>(
     (stream, from): (T, SocketAddr),
     service: S,
-    seat: Arc<Seat>,
+    activity: Arc<Activity>,
     limits: Limits,
     mut closing: watch::Receiver<bool>,
 ) where
@@ -276,12 +277,12 @@ async fn converse<S, T>(
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let stream = TokioIo::new(stream);
-    let busy = Arc::clone(&seat);
+    let busy = Arc::clone(&activity);
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(From(from));
+        request.extensions_mut().insert(ClientAddr(from));
         let busy = busy.begin();
-        let answer = service.call(request);
-        async move { answer.await.map(|answer| answer.map(|body| held(body, busy))) }
+        let response = service.call(request);
+        async move { response.await.map(|response| response.map(|body| with_guard(body, busy))) }
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -289,21 +290,21 @@ async fn converse<S, T>(
         .max_buf_size(BUFFER_BYTES)
         .serve_connection(stream, service);
     let mut connection = std::pin::pin!(connection);
-    // A client that goes away mid-answer is its own affair.
+    // A client that disconnects during a response is not a server error.
     tokio::select! {
         ended = connection.as_mut() => return drop(ended),
         () = closed(&mut closing) => {}
     }
-    // Whoever has not asked by now is not waited for.
-    if seat.idle_since().is_none() {
+    // On shutdown, finish in-flight requests and close idle connections immediately.
+    if activity.idle_since().is_none() {
         connection.as_mut().graceful_shutdown();
         drop(connection.await);
     }
 }
 
-/// Resolves when the server closes.
+/// Waits until the server starts shutting down.
 pub(super) async fn closed(closing: &mut watch::Receiver<bool>) {
-    // A server that is gone has closed, too.
+    // A dropped sender also means that the server has closed.
     drop(closing.wait_for(|closing| *closing).await);
 }
 
@@ -320,7 +321,7 @@ mod tests {
 
     const WITHIN: Duration = Duration::from_secs(20);
 
-    /// Serves with room for two, and one more.
+    /// Starts a server with two regular connections and one reserve connection.
     async fn serve_two(router: Router) -> (SocketAddr, Server) {
         let (idle, stalled) = (WITHIN, Duration::from_millis(100));
         let limits = Limits { connections: 2, reserve: 1, idle, stalled };
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn new_connection_takes_the_place_of_the_one_idle_for_longest() {
+    async fn new_connection_evicts_the_longest_idle() {
         let (address, _server) = serve_two(Router::new()).await;
         let mut first = ask(address, "/").await;
         assert_eq!(status(&mut first).await, "200");
@@ -364,7 +365,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn health_is_answered_where_all_connections_are_busy() {
+    async fn health_probe_works_when_all_connections_are_busy() {
         let (release, released) = watch::channel(false);
         let (arrive, mut arrived) = watch::channel(0);
         let wait = move || {
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reader_that_takes_nothing_is_given_up() {
+    async fn stalled_client_is_disconnected() {
         let (held_until, dropped) = oneshot::channel::<()>();
         let held_until = Arc::new(std::sync::Mutex::new(Some(held_until)));
         let endless = move || {

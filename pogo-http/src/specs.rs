@@ -1,4 +1,4 @@
-//! What children were started with, and how they ended: `/v1/specs`, `/v1/children/{id}/spec` and
+//! Handlers for child specs and final outcomes: `/v1/specs`, `/v1/children/{id}/spec` and
 //! `/v1/children/{id}/ending`.
 
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::{Json, extract::State};
 use pogo_core::{node::Ending, spec::ChildSpec};
 
-use super::{Interface, children::absent, error::ApiError, path::ChildPath};
+use super::{Interface, children::absent, error::ApiError, extract::ChildPath};
 
 pub(super) async fn list(
     State(api): State<Interface>,
@@ -21,11 +21,13 @@ pub(super) async fn one(
     api.supervisor()?.spec(&id).await?.map(Json).ok_or_else(|| absent(&id))
 }
 
-/// How a child came to its end that is not listed any more.
+/// Returns the final outcome of a child that is no longer listed.
 pub(super) async fn ending(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
 ) -> Result<Json<Ending>, ApiError> {
     let ending = api.supervisor()?.ending(&id).await?;
-    ending.map(Json).ok_or_else(|| ApiError::not_found(format!("no end of {id:?} is known")))
+    ending
+        .map(Json)
+        .ok_or_else(|| ApiError::not_found(format!("no final outcome is recorded for {id:?}")))
 }

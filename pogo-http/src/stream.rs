@@ -1,7 +1,7 @@
-//! Streams of what happens, one for each reader, who takes it at leisure.
+//! Server-sent event streams, with a bounded queue per client.
 //!
-//! Each begins with all as it is. A reader that is too slow is told so and begins anew, which replaces
-//! what it has folded (R27).
+//! Each stream starts with a snapshot. A client that falls behind receives a lag notice and a new
+//! snapshot, which replaces its state. Slow clients therefore never block the supervisor (R27).
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
@@ -23,127 +23,133 @@ use tokio::{
     time::{Instant, sleep_until, timeout},
 };
 
-use super::{Interface, LOG, error::ApiError, limits, seat::held, turns::Turns};
+use super::{
+    Interface, LOG, concurrency::Limiter, connection::with_guard, error::ApiError, limits,
+};
 
-/// Keeps proxies from closing a quiet stream, and finds out that a reader has gone.
+/// Keep-alive interval. It stops proxies from closing an idle stream and detects disconnects.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// What stands between two events that are sent together.
-pub(super) const NEXT: &[u8] = b"\n\ndata: ";
+/// The separator between two server-sent events in one chunk.
+pub(super) const SEPARATOR: &[u8] = b"\n\ndata: ";
 
-/// The form of a stream. What it returns is JSON, sent as one event; nothing where that is empty.
-pub(super) trait Form: Send + Sync + 'static {
-    /// Whether it tells how children ended.
+/// Encodes the messages of a stream. Methods return the JSON for one message, or an empty vector to
+/// send nothing.
+pub(super) trait Encoder: Send + Sync + 'static {
+    /// Whether the stream includes the final outcomes of removed children.
     const ENDINGS: bool;
 
-    /// All as it is, in one event or several with [`NEXT`] between them.
+    /// Encodes a snapshot as one message, or as several separated by [`SEPARATOR`].
     fn begin(&mut self, snapshot: &Snapshot) -> Vec<u8>;
 
-    /// What happened since; a form may gather that until [`due`](Self::due).
+    /// Encodes an event, or buffers it until [`due`](Self::due).
     fn take(&mut self, event: &Event, ending: Option<Ending>) -> Vec<u8>;
 
-    /// How many events a reader missed.
+    /// Encodes a notice that the client missed `missed` events.
     fn lag(&mut self, missed: u64) -> Vec<u8>;
 
-    /// When what was gathered is to be told.
+    /// Returns when the buffered events should be flushed.
     fn due(&self) -> Option<Instant> {
         None
     }
 
-    /// What was gathered.
-    fn told(&mut self) -> Vec<u8> {
+    /// Encodes and clears the buffered events.
+    fn flush(&mut self) -> Vec<u8> {
         Vec::new()
     }
 }
 
-/// What waits for a reader.
+/// A chunk queued for a client.
 #[derive(Debug)]
-struct Sent {
+struct Chunk {
     text: Bytes,
-    /// Its turn, where it may be large.
-    turn: Option<OwnedSemaphorePermit>,
+    /// The concurrency permit, held only for large snapshots.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Answers with a stream that lasts until its reader or its supervisor has gone.
-pub(super) fn answer(api: &Interface, form: impl Form) -> Result<Response, ApiError> {
+/// Returns a streaming response that ends when the client disconnects or the supervisor stops.
+pub(super) fn respond(api: &Interface, encoder: impl Encoder) -> Result<Response, ApiError> {
     let supervisor = api.supervisor()?.clone();
-    let Some(place) = api.streams().at_once() else {
-        let most = limits::EVENT_STREAMS;
-        let error = format!("{most} readers follow the events of this member, which is the most");
+    let Some(permit) = api.streams().try_acquire() else {
+        let max = limits::EVENT_STREAMS;
+        let error =
+            format!("too many open log and event streams (limit {max}): close one and retry");
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "too_many_streams", error));
     };
-    let (reader, waiting) = mpsc::channel(limits::EVENTS_WAITING);
-    tokio::spawn(Teller { supervisor, snapshots: api.snapshots().clone(), reader, form }.run());
-    Ok(body(waiting, place))
+    let (reader, waiting) = mpsc::channel(limits::EVENT_QUEUE);
+    tokio::spawn(
+        Forwarder { supervisor, snapshots: api.snapshots().clone(), reader, encoder }.run(),
+    );
+    Ok(body(waiting, permit))
 }
 
-fn body(waiting: mpsc::Receiver<Sent>, place: OwnedSemaphorePermit) -> Response {
-    // The turn of what was sent last is over when more is asked for: it is with the system by then.
-    let sent = stream::unfold((waiting, None), |(mut waiting, last)| async move {
+fn body(waiting: mpsc::Receiver<Chunk>, permit: OwnedSemaphorePermit) -> Response {
+    // Release the previous chunk's permit on the next poll, when that chunk has been written.
+    let chunk = stream::unfold((waiting, None), |(mut waiting, last)| async move {
         let next = timeout(KEEP_ALIVE, waiting.recv()).await;
         drop::<Option<OwnedSemaphorePermit>>(last);
-        let Sent { text, turn } = match next {
-            Ok(sent) => sent?,
-            Err(_quiet) => Sent { text: Bytes::from_static(b":\n\n"), turn: None },
+        let Chunk { text, permit } = match next {
+            Ok(chunk) => chunk?,
+            Err(_quiet) => Chunk { text: Bytes::from_static(b":\n\n"), permit: None },
         };
-        Some((Ok::<_, Infallible>(text), (waiting, turn)))
+        Some((Ok::<_, Infallible>(text), (waiting, permit)))
     });
     let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
-    (headers, held(Body::from_stream(sent), place)).into_response()
+    (headers, with_guard(Body::from_stream(chunk), permit)).into_response()
 }
 
-/// Reads events as they happen, for one reader who takes them later.
+/// Forwards supervisor events to one client's queue.
 #[derive(Debug)]
-struct Teller<F> {
+struct Forwarder<F> {
     supervisor: Supervisor<()>,
-    snapshots: Turns,
-    reader: mpsc::Sender<Sent>,
-    form: F,
+    snapshots: Limiter,
+    reader: mpsc::Sender<Chunk>,
+    encoder: F,
 }
 
-/// Why no more is told for now.
+/// The reason why forwarding stopped.
 #[derive(Debug)]
 enum Pause {
-    /// The reader has gone, or the supervisor has stopped.
+    /// The client disconnected or the supervisor stopped.
     End,
-    /// The reader is behind, and has missed so many.
+    /// The client fell behind and missed events.
     Behind { missed: u64 },
 }
 
-impl<F: Form> Teller<F> {
+impl<F: Encoder> Forwarder<F> {
     async fn run(mut self) {
         loop {
-            // Where all turns are taken, the reader waits for longer.
-            let Ok(turn) = self.snapshots.next().await else { continue };
+            // If no snapshot permit becomes free in time, keep waiting.
+            let Ok(permit) = self.snapshots.acquire().await else { continue };
             let mut events = self.supervisor.events();
-            let Pause::Behind { missed } = self.tell(&mut events, turn).await else { return };
+            let Pause::Behind { missed } = self.forward(&mut events, permit).await else { return };
             let Some(missed) = self.catch_up(&mut events, missed).await else { return };
-            let lagged = sent(&self.form.lag(missed), None);
+            let lagged = chunk(&self.encoder.lag(missed), None);
             if self.reader.send(lagged).await.is_err() {
                 return;
             }
         }
     }
 
-    /// Tells all as it is and what follows.
-    async fn tell(&mut self, events: &mut Events, turn: OwnedSemaphorePermit) -> Pause {
-        let mut turn = Some(turn);
+    /// Forwards a snapshot and the events after it, until the client lags or the stream ends.
+    async fn forward(&mut self, events: &mut Events, permit: OwnedSemaphorePermit) -> Pause {
+        let mut permit = Some(permit);
         loop {
             let item = tokio::select! {
                 item = events.next() => item,
                 () = self.reader.closed() => None,
-                () = until(self.form.due()) => {
-                    let told = self.form.told();
-                    if let Some(pause) = self.send(&told, None) {
+                () = until(self.encoder.due()) => {
+                    let encoded = self.encoder.flush();
+                    if let Some(pause) = self.send(&encoded, None) {
                         return pause;
                     }
                     continue;
                 }
             };
-            let told = match &item {
+            let encoded = match &item {
                 None => return Pause::End,
                 Some(EventItem::Lagged { missed }) => return Pause::Behind { missed: *missed },
-                Some(EventItem::Snapshot(snapshot)) => self.form.begin(snapshot),
+                Some(EventItem::Snapshot(snapshot)) => self.encoder.begin(snapshot),
                 Some(EventItem::Event(event)) => {
                     let ending = if let Event::ChildGone { id } = event
                         && F::ENDINGS
@@ -152,33 +158,33 @@ impl<F: Form> Teller<F> {
                     } else {
                         None
                     };
-                    self.form.take(event, ending)
+                    self.encoder.take(event, ending)
                 }
                 Some(_) => continue,
             };
-            if let Some(pause) = self.send(&told, turn.take()) {
+            if let Some(pause) = self.send(&encoded, permit.take()) {
                 return pause;
             }
         }
     }
 
-    fn send(&self, told: &[u8], turn: Option<OwnedSemaphorePermit>) -> Option<Pause> {
-        if told.is_empty() {
+    fn send(&self, encoded: &[u8], permit: Option<OwnedSemaphorePermit>) -> Option<Pause> {
+        if encoded.is_empty() {
             return None;
         }
-        match self.reader.try_send(sent(told, turn)) {
+        match self.reader.try_send(chunk(encoded, permit)) {
             Ok(()) => None,
             Err(mpsc::error::TrySendError::Full(_)) => Some(Pause::Behind { missed: 1 }),
             Err(mpsc::error::TrySendError::Closed(_)) => Some(Pause::End),
         }
     }
 
-    /// Waits until the reader has taken all that it was told, and returns how many events it missed;
-    /// `None` where it has gone, or the supervisor has stopped.
+    /// Waits until the client has emptied its queue and returns the number of missed events.
+    /// Returns `None` if the client disconnected or the supervisor stopped.
     async fn catch_up(&self, events: &mut Events, mut missed: u64) -> Option<u64> {
         loop {
             tokio::select! {
-                room = self.reader.reserve_many(limits::EVENTS_WAITING) => {
+                room = self.reader.reserve_many(limits::EVENT_QUEUE) => {
                     return room.is_ok().then_some(missed);
                 }
                 item = events.next() => {
@@ -196,16 +202,16 @@ async fn until(due: Option<Instant>) {
     }
 }
 
-fn sent(told: &[u8], turn: Option<OwnedSemaphorePermit>) -> Sent {
-    let text: Bytes = [b"data: ".as_slice(), told, b"\n\n"].concat().into();
-    let turn = turn.filter(|_| text.len() as u64 > limits::SMALL_ANSWER);
-    Sent { text, turn }
+fn chunk(encoded: &[u8], permit: Option<OwnedSemaphorePermit>) -> Chunk {
+    let text: Bytes = [b"data: ".as_slice(), encoded, b"\n\n"].concat().into();
+    let permit = permit.filter(|_| text.len() as u64 > limits::SMALL_RESPONSE_BYTES);
+    Chunk { text, permit }
 }
 
-/// `value` as JSON. What is told always has such a form.
+/// Serializes `value` as JSON. On failure, logs an error and returns an empty vector.
 pub(super) fn json(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_else(|error| {
-        tracing::error!(target: LOG, %error, "an event has no JSON form");
+        tracing::error!(target: LOG, %error, "failed to serialize an event as JSON");
         Vec::new()
     })
 }

@@ -1,4 +1,4 @@
-//! Encryption of the interface, and of what members ask each other over it.
+//! TLS configuration for the HTTP server and for requests to other members.
 
 use std::{io, net::SocketAddr, path::Path, sync::Arc};
 
@@ -17,10 +17,10 @@ use rustls::{
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client};
 
-/// What a file of certificates may have at most, in bytes.
+/// Maximum size of a PEM file, in bytes.
 const FILE_BYTES: u64 = 1024 * 1024;
 
-/// Certificates that cannot be used.
+/// The error for an unreadable or invalid certificate or key file.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {reason}")]
 pub struct TlsError {
@@ -28,7 +28,7 @@ pub struct TlsError {
     reason: String,
 }
 
-/// Who this member is by HTTPS, and whom it trusts to be another.
+/// This member's TLS identity, and the certificates used to verify other members.
 #[derive(Debug, Clone)]
 pub struct Certificates {
     server: Arc<ServerConfig>,
@@ -36,11 +36,12 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Reads PEM files: the certificate with those that vouch for it, its key, and the authority by
-    /// which other members are known (without one, the certificate itself).
+    /// Loads a certificate chain, its private key and an optional CA from PEM files.
+    ///
+    /// Other members are verified against `authority`, or against `certificate` if it is `None`.
     ///
     /// # Errors
-    /// [`TlsError`], which names the file.
+    /// Returns [`TlsError`] if a file is unreadable or invalid.
     pub fn read(
         certificate: &Path,
         key: &Path,
@@ -71,36 +72,37 @@ impl Certificates {
     }
 }
 
-/// What a client needs that trusts whom the certificates of a PEM file vouch for.
+/// Builds a TLS client configuration that trusts the certificates in a PEM file.
 ///
 /// # Errors
-/// [`TlsError`], which names the file.
+/// Returns [`TlsError`] if the file is unreadable or invalid.
 pub fn client_settings(authority: &Path) -> Result<Arc<ClientConfig>, TlsError> {
     let (known, mut roots) = (certificates(authority)?, RootCertStore::empty());
     for certificate in &known {
         roots.add(certificate.clone()).map_err(|error| refused(authority, &error))?;
     }
-    let usual = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
+    let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
         .build()
         .map_err(|error| refused(authority, &error))?;
     let client = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| refused(authority, &error))?;
     let client =
-        client.dangerous().with_custom_certificate_verifier(Arc::new(Trust { usual, known }));
+        client.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { standard, known }));
     Ok(Arc::new(client.with_no_client_auth()))
 }
 
-/// Trusts whom the certificates of a file vouch for, and those certificates themselves.
+/// A verifier that accepts the trusted certificates themselves, as well as those they signed.
 ///
-/// What `openssl req -x509` makes calls itself an authority, and as such would not do as a server's.
+/// `openssl req -x509` marks self-signed certificates as CAs, which the standard verifier rejects
+/// as server certificates.
 #[derive(Debug)]
-struct Trust {
-    usual: Arc<WebPkiServerVerifier>,
+struct Verifier {
+    standard: Arc<WebPkiServerVerifier>,
     known: Vec<CertificateDer<'static>>,
 }
 
-impl ServerCertVerifier for Trust {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -109,14 +111,14 @@ impl ServerCertVerifier for Trust {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.usual.verify_server_cert(
+        match self.standard.verify_server_cert(
             end_entity,
             intermediates,
             server_name,
             ocsp_response,
             now,
         ) {
-            // Its dates are looked at before what it calls itself.
+            // The validity period is checked before the CA flag, so it has already passed here.
             Err(Error::InvalidCertificate(CertificateError::Other(_)))
                 if self.known.contains(end_entity) =>
             {
@@ -133,7 +135,7 @@ impl ServerCertVerifier for Trust {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, cert, dss)
+        self.standard.verify_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -142,11 +144,11 @@ impl ServerCertVerifier for Trust {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, cert, dss)
+        self.standard.verify_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
+        self.standard.supported_verify_schemes()
     }
 }
 
@@ -159,7 +161,7 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let read = read.map_err(|error| refused(file, &error))?;
     if read.is_empty() {
-        return Err(refused(file, &"it has no certificate: a PEM file is wanted"));
+        return Err(refused(file, &"no certificate found: expected a PEM file"));
     }
     Ok(read)
 }

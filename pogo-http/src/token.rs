@@ -1,4 +1,4 @@
-//! The token that requests carry. It is never shown.
+//! Bearer tokens for the HTTP API. Tokens are never printed or logged.
 
 use std::{
     fmt, io,
@@ -10,69 +10,70 @@ use pogo_core::runtime::BackendUrl;
 
 use crate::text::{limits, read, variable};
 
-/// How a header says that a token follows.
+/// The prefix of a bearer token in an `Authorization` header.
 const SCHEME: &str = "Bearer ";
-/// The variable of the environment that has it.
+/// The environment variable for the full-access token.
 const VARIABLE: &str = "POGO_HTTP_TOKEN";
 
-/// The variable that has the token of those who may only read.
+/// The environment variable for the read-only token.
 const READ_VARIABLE: &str = "POGO_HTTP_READ_TOKEN";
 
-/// Who may ask: where there is no token for all, everybody on this machine.
+/// The accepted bearer tokens. If `all` is `None`, requests need no token.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tokens {
-    /// Lets do everything.
+    /// The token that grants full access.
     pub all: Option<Token>,
-    /// Lets look, and change nothing.
+    /// The token that grants read-only access.
     pub read: Option<Token>,
 }
 
-/// A secret text; `Debug` does not show it.
+/// A secret bearer token. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
 
-/// A token that cannot be used. Its text is never in the message.
+/// An error from loading a token. The message never contains the token.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenError {
-    /// The file cannot be read.
-    #[error("the HTTP token in {}: {source}", path.display())]
+    /// The token file cannot be read.
+    #[error("cannot read the HTTP token from {}: {source}", path.display())]
     Unreadable {
-        /// The file.
+        /// The path of the token file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// No HTTP header can carry it.
+    /// The token is empty or contains characters other than visible ASCII.
     #[error(
-        "the HTTP token in {place} must be visible ASCII characters without spaces, at least one"
+        "the HTTP token in {place} must have at least one character, all visible ASCII (no spaces)"
     )]
     Text {
-        /// Where it was found.
+        /// The file or environment variable that contained the token.
         place: String,
     },
 }
 
 impl Token {
-    /// Takes a text of visible ASCII characters.
+    /// Creates a token. Returns `None` unless `text` is non-empty, visible ASCII.
     pub fn new(text: String) -> Option<Self> {
         let is_good = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         is_good.then_some(Self(text))
     }
 
-    /// The token of the file, else that of the environment, else none. Blanks and quotes around it do
-    /// not count, and who copied a whole header copied the token.
+    /// Loads the token from `file` if given, and otherwise from `POGO_HTTP_TOKEN` if set.
+    ///
+    /// Surrounding whitespace, quotes and a `Bearer` prefix are removed.
     ///
     /// # Errors
-    /// [`TokenError`].
+    /// Returns [`TokenError`] if the file is unreadable or the token is invalid.
     pub fn find(file: Option<&Path>) -> Result<Option<Self>, TokenError> {
         Self::find_at(file, VARIABLE)
     }
 
-    /// The same of the token that may only read.
+    /// Like [`find`](Self::find), for the read-only token and `POGO_HTTP_READ_TOKEN`.
     ///
     /// # Errors
-    /// [`TokenError`].
+    /// Returns [`TokenError`] if the file is unreadable or the token is invalid.
     pub fn find_for_readers(file: Option<&Path>) -> Result<Option<Self>, TokenError> {
         Self::find_at(file, READ_VARIABLE)
     }
@@ -95,20 +96,20 @@ impl Token {
             .ok_or(TokenError::Text { place })
     }
 
-    /// Whether an `Authorization` header carries it.
+    /// Returns whether an `Authorization` header contains this token.
     pub fn is_in(&self, header: Option<&HeaderValue>) -> bool {
         let given = header.and_then(|header| after_scheme(header.to_str().ok()?));
         given.is_some_and(|given| self.equals(given.as_bytes()))
     }
 
-    /// Takes the same time whichever byte differs, so that nobody finds it byte by byte.
+    /// Compares in constant time, to prevent timing attacks.
     fn equals(&self, given: &[u8]) -> bool {
         let token = self.0.as_bytes();
         let difference = token.iter().zip(given).fold(0, |all, (a, b)| all | (a ^ b));
         std::hint::black_box(difference) == 0 && token.len() == given.len()
     }
 
-    /// The header that carries it, marked as secret.
+    /// Returns the `Authorization` header value for this token, marked as sensitive.
     pub fn to_header(&self) -> Option<HeaderValue> {
         let mut header = HeaderValue::try_from(format!("Bearer {}", self.0)).ok()?;
         header.set_sensitive(true);
@@ -116,7 +117,7 @@ impl Token {
     }
 }
 
-/// What follows `Bearer`, which is the same in any letters (RFC 9110).
+/// Strips the `Bearer` prefix, which is case-insensitive (RFC 9110).
 fn after_scheme(header: &str) -> Option<&str> {
     let (scheme, token) = header.split_at_checked(SCHEME.len())?;
     scheme.eq_ignore_ascii_case(SCHEME).then(|| BackendUrl::plain(token))
@@ -135,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn token_is_not_shown_and_survives_its_header() {
+    fn token_is_redacted_and_round_trips_through_a_header() {
         let token = Token::new("abc".to_owned()).unwrap();
         assert!(!format!("{token:?}").contains("abc"));
         let header = token.to_header().unwrap();

@@ -1,4 +1,4 @@
-//! `pogo apply`: the cluster has the children that files say.
+//! `pogo apply`: creates, updates and prunes children to match spec files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use hyper::Method;
 use pogo::{ChildId, ChildSpec};
 use serde::Serialize;
 
-use super::{Answered, ApplyArgs, Asking, ClientError, children::path_of, table::printable};
+use super::{Answered, ApplyArgs, Client, ClientError, children::path_of, table::printable};
 use crate::text;
 
-/// What is to be done, or was, by the ids of children.
+/// The planned or completed changes, as lists of child ids.
 #[derive(Debug, Default, Serialize)]
 struct Plan {
     dry_run: bool,
@@ -27,14 +27,14 @@ struct Refused {
     error: String,
 }
 
-/// What became of one spec that was sent with others.
+/// The result for one spec in a batch request.
 #[derive(Debug, serde::Deserialize)]
 struct Outcome {
     error: Option<String>,
 }
 
 impl Plan {
-    /// Compares what is wanted with what is there.
+    /// Computes the changes needed to turn the `present` specs into the `wanted` specs.
     fn of(wanted: &BTreeMap<ChildId, ChildSpec>, present: &[ChildSpec], prune: bool) -> Self {
         let present: BTreeMap<_, _> = present.iter().map(|spec| (&spec.id, spec)).collect();
         let mut plan = Self::default();
@@ -53,7 +53,7 @@ impl Plan {
         plan
     }
 
-    /// Takes what was refused out of what is done.
+    /// Records the refused children and removes them from the lists of successful changes.
     fn refuse(&mut self, refused: Vec<Refused>) {
         let not_done: BTreeSet<&ChildId> = refused.iter().map(|it| &it.id).collect();
         for list in [&mut self.created, &mut self.changed, &mut self.stopped] {
@@ -62,7 +62,7 @@ impl Plan {
         self.refused = refused;
     }
 
-    fn in_words(&self) -> String {
+    fn to_text(&self) -> String {
         let mut text = String::new();
         let would = if self.dry_run { "would be " } else { "" };
         for (what, ids) in
@@ -83,46 +83,49 @@ impl Plan {
             self.changed.len(),
             self.stopped.len(),
             self.unchanged.len(),
-            if self.dry_run { "; nothing was done" } else { "" }
+            if self.dry_run { " (dry run: nothing was changed)" } else { "" }
         )
     }
 }
 
-pub(super) async fn run(asking: &Asking, args: &ApplyArgs) -> Result<Answered, ClientError> {
+pub(super) async fn run(client: &Client, args: &ApplyArgs) -> Result<Answered, ClientError> {
     let mut wanted = BTreeMap::new();
     for path in &args.paths {
         let fault = |(path, reason)| ClientError::File { path, reason };
         for spec in text::read_folder(path).map_err(fault)? {
             let id = spec.id.clone();
             if wanted.insert(id.clone(), spec).is_some() {
-                return Err(fault((path.clone(), format!("{id} is in another path as well"))));
+                return Err(fault((
+                    path.clone(),
+                    format!("duplicate child id {id}: another path defines it"),
+                )));
             }
         }
     }
     if wanted.is_empty() && args.prune {
         let reason =
-            "there is no child in it, and --prune would stop all: stop them by name".to_owned();
+            "no specs found, so --prune would stop every child; use `pogo stop` instead".to_owned();
         let path = args.paths.first().cloned().unwrap_or_default();
         return Err(ClientError::File { path, reason });
     }
-    let present: Vec<ChildSpec> = asking.agent.ask(Method::GET, "/v1/specs", None).await?;
+    let present: Vec<ChildSpec> = client.agent.request(Method::GET, "/v1/specs", None).await?;
     let mut plan = Plan::of(&wanted, &present, args.prune);
     plan.dry_run = args.dry_run;
     let refused = if args.dry_run {
         let (created, changed) = (plan.created.clone(), plan.changed.clone());
-        let asked = created.into_iter().chain(changed).collect::<Vec<_>>();
-        send(asking, &asked, &wanted, "dry_run=true").await?
+        let pending = created.into_iter().chain(changed).collect::<Vec<_>>();
+        send(client, &pending, &wanted, "dry_run=true").await?
     } else {
-        carry_out(asking, &plan, &wanted).await?
+        execute(client, &plan, &wanted).await?
     };
     plan.refuse(refused);
-    asking.show(&plan, Plan::in_words)?;
+    client.show(&plan, Plan::to_text)?;
     Ok(if plan.refused.is_empty() { Answered::Done } else { Answered::Refused })
 }
 
-/// Sends specs together; returns which were refused, and why.
+/// Sends the specs in batches and returns the refused ones with their errors.
 async fn send(
-    asking: &Asking,
+    client: &Client,
     ids: &[ChildId],
     wanted: &BTreeMap<ChildId, ChildSpec>,
     query: &str,
@@ -135,39 +138,39 @@ async fn send(
     let mut outcomes = Vec::new();
     for body in text::in_bodies(&specs, false).map_err(std::io::Error::other)? {
         let path = format!("/v1/children?{query}");
-        outcomes.extend(asking.agent.ask_for_each::<Outcome>(&path, body).await?);
+        outcomes.extend(client.agent.request_batch::<Outcome>(&path, body).await?);
     }
     let refused =
         |(id, it): (&ChildId, Outcome)| Some(Refused { id: id.clone(), error: it.error? });
     Ok(ids.iter().zip(outcomes).filter_map(refused).collect())
 }
 
-/// Does what is planned; returns what was refused.
-async fn carry_out(
-    asking: &Asking,
+/// Applies the plan and returns the refused changes.
+async fn execute(
+    client: &Client,
     plan: &Plan,
     wanted: &BTreeMap<ChildId, ChildSpec>,
 ) -> Result<Vec<Refused>, ClientError> {
-    let mut refused = send(asking, &plan.created, wanted, "all_or_nothing=false").await?;
+    let mut refused = send(client, &plan.created, wanted, "all_or_nothing=false").await?;
     for id in &plan.changed {
         let Some(spec) = wanted.get(id) else { continue };
         let path = format!("{}?replace=true", path_of(id.as_str())?);
         let body = serde_json::to_vec(spec).map_err(std::io::Error::from)?;
-        let asked =
-            asking.agent.ask::<serde_json::Value>(Method::PUT, &path, Some(Bytes::from(body)));
-        refused.extend(refusal(asked.await)?.map(|error| Refused { id: id.clone(), error }));
+        let pending =
+            client.agent.request::<serde_json::Value>(Method::PUT, &path, Some(Bytes::from(body)));
+        refused.extend(refusal(pending.await)?.map(|error| Refused { id: id.clone(), error }));
     }
     for id in &plan.stopped {
         let path = path_of(id.as_str())?;
-        let asked = asking.agent.ask::<serde_json::Value>(Method::DELETE, &path, None);
-        refused.extend(refusal(asked.await)?.map(|error| Refused { id: id.clone(), error }));
+        let pending = client.agent.request::<serde_json::Value>(Method::DELETE, &path, None);
+        refused.extend(refusal(pending.await)?.map(|error| Refused { id: id.clone(), error }));
     }
     Ok(refused)
 }
 
-/// Why an agent refused. That it cannot be asked at all ends the command.
-fn refusal<T>(asked: Result<T, ClientError>) -> Result<Option<String>, ClientError> {
-    match asked {
+/// Returns the agent's error message if it refused the request. Propagates all other errors.
+fn refusal<T>(pending: Result<T, ClientError>) -> Result<Option<String>, ClientError> {
+    match pending {
         Ok(_) => Ok(None),
         Err(ClientError::Refused { error, .. }) => Ok(Some(error)),
         Err(error) => Err(error),

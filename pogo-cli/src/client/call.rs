@@ -1,4 +1,4 @@
-//! `pogo call`: one question to a child, and its reply.
+//! `pogo call`: sends one request to a child and prints the reply.
 
 use std::time::Duration;
 
@@ -7,28 +7,32 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{Answered, Asking, ClientError, children::path_of, print};
+use super::{Answered, Client, ClientError, children::path_of, print};
 use crate::text::printable_json;
 
-/// The agent may answer this much later.
+/// Added to the call timeout, so that the agent can report a timeout before the client gives up.
 const MARGIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Deserialize)]
-struct Answer {
+struct CallResponse {
     reply: Box<RawValue>,
 }
 
-pub(super) async fn ask(
-    asking: &Asking,
+pub(super) async fn request(
+    client: &Client,
     id: &str,
     request: String,
     within: Duration,
 ) -> Result<Answered, ClientError> {
     serde_json::from_str::<&RawValue>(&request).map_err(ClientError::Request)?;
     let path = format!("{}/call?within={}ms", path_of(id)?, within.as_millis());
-    let asked =
-        asking.agent.ask_within(within + MARGIN, Method::POST, &path, Some(Bytes::from(request)));
-    let (_, answer): (_, Answer) = asked.await?;
-    print(&(printable_json(answer.reply.get()) + "\n"))?;
+    let pending = client.agent.request_within(
+        within + MARGIN,
+        Method::POST,
+        &path,
+        Some(Bytes::from(request)),
+    );
+    let (_, response): (_, CallResponse) = pending.await?;
+    print(&(printable_json(response.reply.get()) + "\n"))?;
     Ok(Answered::Done)
 }

@@ -1,4 +1,4 @@
-//! Commands about children.
+//! Commands that list, start, replace, stop, restart and explain children.
 
 use std::{
     collections::BTreeSet,
@@ -18,15 +18,15 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Answered, Asking, ChildFilter, ClientError, ReplaceArgs, SpecArgs, StartArgs,
-    members::LOOK_EVERY,
-    sight, specs,
+    Answered, ChildFilter, Client, ClientError, ReplaceArgs, SpecArgs, StartArgs, app_status,
+    display,
+    members::POLL_INTERVAL,
+    specs,
     table::{printable, table},
-    words,
 };
 use crate::text::{self, segment};
 
-/// The conditions of a list, as its path has them.
+/// Builds the URL query string for a filtered list of children.
 pub(super) fn query(filter: &ChildFilter, local: bool) -> String {
     let listing = if local { "local" } else { "global" };
     let mut query = format!("?listing={listing}");
@@ -44,36 +44,37 @@ pub(super) fn query(filter: &ChildFilter, local: bool) -> String {
     query
 }
 
-pub(super) async fn list(asking: &Asking, query: &str) -> Result<Answered, ClientError> {
+pub(super) async fn list(client: &Client, query: &str) -> Result<Answered, ClientError> {
     let path = format!("/v1/children{query}");
-    let children: Vec<ChildInfo> = asking.agent.ask(Method::GET, &path, None).await?;
-    asking.show(&children, |children| {
-        let rows: Vec<_> = children.iter().map(words::child).collect();
-        table(words::CHILD, &rows)
+    let children: Vec<ChildInfo> = client.agent.request(Method::GET, &path, None).await?;
+    client.show(&children, |children| {
+        let rows: Vec<_> = children.iter().map(display::child).collect();
+        table(display::CHILD, &rows)
     })?;
     Ok(Answered::Done)
 }
 
-pub(super) async fn lookup(asking: &Asking, id: &str) -> Result<Answered, ClientError> {
-    let child = find(asking, id).await?;
-    asking.show(&child, |child| {
-        let finding = child.finding.as_ref().map(sight::in_lines).unwrap_or_default();
-        table(words::CHILD, &[words::child(child)]) + &finding
+pub(super) async fn lookup(client: &Client, id: &str) -> Result<Answered, ClientError> {
+    let child = find(client, id).await?;
+    client.show(&child, |child| {
+        let finding = child.finding.as_ref().map(app_status::details).unwrap_or_default();
+        table(display::CHILD, &[display::child(child)]) + &finding
     })?;
     Ok(Answered::Done)
 }
 
-async fn find(asking: &Asking, id: &str) -> Result<ChildInfo, ClientError> {
-    asking.agent.ask(Method::GET, &path_of(id)?, None).await
+async fn find(client: &Client, id: &str) -> Result<ChildInfo, ClientError> {
+    client.agent.request(Method::GET, &path_of(id)?, None).await
 }
 
-/// A child's path; what cannot be an id is refused here, where it can be told apart from a path.
+/// Returns the URL path of a child. Validates the id first, because an empty id would address a
+/// different route.
 pub(super) fn path_of(id: &str) -> Result<String, ClientError> {
     let id = ChildId::new(id)?;
     Ok(format!("/v1/children/{}", segment(id.as_str())))
 }
 
-/// What became of one request for a child.
+/// The result of a request to change one child.
 #[derive(Debug, Serialize, Deserialize)]
 struct Outcome {
     id: Value,
@@ -91,9 +92,9 @@ impl Outcome {
         self.id.as_str().map_or_else(|| self.id.to_string(), str::to_owned)
     }
 
-    fn in_words(&self) -> String {
+    fn to_text(&self) -> String {
         let result = match self.result.as_str() {
-            "already_present" => "is present already",
+            "already_present" => "already exists",
             "refused" => "was refused",
             _ => "was accepted",
         };
@@ -102,11 +103,11 @@ impl Outcome {
     }
 }
 
-pub(super) async fn start(asking: &Asking, start: &StartArgs) -> Result<Answered, ClientError> {
+pub(super) async fn start(client: &Client, start: &StartArgs) -> Result<Answered, ClientError> {
     let specs = match (&start.file, &start.id, &start.kind) {
         (Some(path), _, _) => text::read_specs(path).map_err(|reason| in_file(path, reason))?,
         (None, Some(id), Some(kind)) => vec![to_value(&spec(id, kind, &start.spec)?)?],
-        // The flags are such that one of these is there.
+        // Unreachable: clap requires either a file, or an id and a kind.
         (None, _, _) => return Err(io::Error::from(io::ErrorKind::InvalidInput).into()),
     };
     let path = format!("/v1/children?all_or_nothing={}", start.all_or_nothing);
@@ -114,23 +115,23 @@ pub(super) async fn start(asking: &Asking, start: &StartArgs) -> Result<Answered
     let file = start.file.as_deref().unwrap_or_else(|| Path::new("-"));
     let mut outcomes: Vec<Outcome> = Vec::new();
     for body in bodies.map_err(|reason| in_file(file, reason))? {
-        outcomes.extend(asking.agent.ask_for_each::<Outcome>(&path, body).await?);
+        outcomes.extend(client.agent.request_batch::<Outcome>(&path, body).await?);
     }
-    warn_of_kinds(asking, &specs).await;
+    warn_of_kinds(client, &specs).await;
     let refused = outcomes.iter().any(|outcome| outcome.result == "refused");
     let wait = start.wait.filter(|_| !refused);
     let Some(wait) = wait else {
-        asking.show(&outcomes, |outcomes| outcomes.iter().map(Outcome::in_words).collect())?;
+        client.show(&outcomes, |outcomes| outcomes.iter().map(Outcome::to_text).collect())?;
         return Ok(if refused { Answered::Refused } else { Answered::Done });
     };
     let until = Instant::now() + wait;
     let mut children = Vec::new();
     for outcome in &outcomes {
-        children.push(wait_until_running(asking, &outcome.id(), wait, until).await?);
+        children.push(wait_until_running(client, &outcome.id(), wait, until).await?);
     }
-    asking.show(&children, |children| {
-        let rows: Vec<_> = children.iter().map(Started::in_words).collect();
-        table(words::CHILD, &rows)
+    client.show(&children, |children| {
+        let rows: Vec<_> = children.iter().map(Started::to_text).collect();
+        table(display::CHILD, &rows)
     })?;
     Ok(Answered::Done)
 }
@@ -139,10 +140,10 @@ fn in_file(path: &Path, reason: String) -> ClientError {
     ClientError::File { path: path.to_owned(), reason }
 }
 
-/// Says so where no member offers a kind: its children wait for one that does.
-async fn warn_of_kinds(asking: &Asking, specs: &[Value]) {
-    // It was started, whatever becomes of the warning.
-    let members = asking.agent.ask::<Vec<MemberView>>(Method::GET, "/v1/members", None).await;
+/// Warns about kinds that no member offers. Children of such a kind stay pending.
+async fn warn_of_kinds(client: &Client, specs: &[Value]) {
+    // The start requests were already sent, so a failed lookup must not fail the command.
+    let members = client.agent.request::<Vec<MemberView>>(Method::GET, "/v1/members", None).await;
     let Ok(members) = members else { return };
     let kinds: BTreeSet<_> = specs.iter().filter_map(|spec| spec.get("kind")?.as_str()).collect();
     for kind in kinds {
@@ -153,13 +154,13 @@ async fn warn_of_kinds(asking: &Asking, specs: &[Value]) {
     }
 }
 
-/// What a start that was waited for came to.
+/// The successful result of `pogo start --wait` for one child.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 enum Started {
-    /// It runs.
+    /// The child is running.
     Runs(Box<ChildInfo>),
-    /// It has done its work already.
+    /// The child has already completed.
     Ended {
         id: String,
         #[serde(flatten)]
@@ -168,25 +169,25 @@ enum Started {
 }
 
 impl Started {
-    fn in_words(&self) -> [String; 5] {
+    fn to_text(&self) -> [String; 5] {
         match self {
-            Self::Runs(child) => words::child(child),
+            Self::Runs(child) => display::child(child),
             Self::Ended { id, .. } => [id.as_str(), "", "", "completed", ""].map(ToOwned::to_owned),
         }
     }
 }
 
 pub(super) async fn replace(
-    asking: &Asking,
+    client: &Client,
     id: &str,
     change: &ReplaceArgs,
 ) -> Result<Answered, ClientError> {
-    let body = to_json(&specs::changed(asking, id, change).await?)?;
+    let body = to_json(&specs::changed(client, id, change).await?)?;
     let path = format!("{}?replace=existing", path_of(id)?);
-    let mut outcome: Outcome = asking.agent.ask(Method::PUT, &path, Some(body)).await?;
-    // Where what is named is as it was, so is the child: that is what was asked for.
+    let mut outcome: Outcome = client.agent.request(Method::PUT, &path, Some(body)).await?;
+    // An unchanged spec also counts as accepted: the child has the requested settings.
     "accepted".clone_into(&mut outcome.result);
-    asking.show(&outcome, Outcome::in_words)?;
+    client.show(&outcome, Outcome::to_text)?;
     Ok(Answered::Done)
 }
 
@@ -227,33 +228,30 @@ fn to_json<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, ClientError> {
 }
 
 async fn wait_until_running(
-    asking: &Asking,
+    client: &Client,
     id: &str,
     wait: Duration,
     until: Instant,
 ) -> Result<Started, ClientError> {
     loop {
-        let child = match find(asking, id).await {
+        let child = match find(client, id).await {
             Ok(child) => Some(child),
             Err(error) if is_absent(&error) => None,
             Err(error) => return Err(error),
         };
-        let mut status = child.as_ref().map(|child| words::status(&child.status));
+        let mut status = child.as_ref().map(|child| display::status(&child.status));
         match child {
             Some(child) if child.status == Status::Running => {
                 return Ok(Started::Runs(Box::new(child)));
             }
             Some(_) => {}
-            // A quick job may be done before anybody looks.
-            None => match ending(asking, id).await? {
+            // A short job may finish before the first poll.
+            None => match ending(client, id).await? {
                 Some(ending @ Ending::Completed) => {
                     return Ok(Started::Ended { id: id.to_owned(), ending });
                 }
                 Some(Ending::Failed { reason }) => {
-                    return Err(ClientError::Ended(format!(
-                        "{id} has ended: {}",
-                        printable(&reason)
-                    )));
+                    return Err(ClientError::Ended(format!("{id} failed: {}", printable(&reason))));
                 }
                 Some(_) => status = Some("terminated".to_owned()),
                 None => {}
@@ -261,26 +259,27 @@ async fn wait_until_running(
         }
         if Instant::now() >= until {
             let status = status.unwrap_or_else(|| "not present".to_owned());
-            let text = format!("{id} does not run after {wait:?}, it is {}", printable(&status));
+            let text =
+                format!("{id} is not running after {wait:?}; status: {}", printable(&status));
             return Err(ClientError::TooLate(text));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// How a child ended that is not present, where that is known.
-async fn ending(asking: &Asking, id: &str) -> Result<Option<Ending>, ClientError> {
+/// Fetches the final outcome of a child that is no longer listed, if the agent knows it.
+async fn ending(client: &Client, id: &str) -> Result<Option<Ending>, ClientError> {
     let path = format!("{}/ending", path_of(id)?);
-    match asking.agent.ask(Method::GET, &path, None).await {
+    match client.agent.request(Method::GET, &path, None).await {
         Ok(ending) => Ok(Some(ending)),
         Err(error) if is_absent(&error) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-/// Whether a child is listed.
-pub(super) async fn is_present(asking: &Asking, id: &str) -> Result<bool, ClientError> {
-    match find(asking, id).await {
+/// Returns whether the child exists in the cluster.
+pub(super) async fn is_present(client: &Client, id: &str) -> Result<bool, ClientError> {
+    match find(client, id).await {
         Ok(_) => Ok(true),
         Err(error) if is_absent(&error) => Ok(false),
         Err(error) => Err(error),
@@ -292,57 +291,57 @@ fn is_absent(error: &ClientError) -> bool {
 }
 
 pub(super) async fn stop(
-    asking: &Asking,
+    client: &Client,
     id: &str,
     wait: Option<Duration>,
 ) -> Result<Answered, ClientError> {
-    let outcome: Outcome = asking.agent.ask(Method::DELETE, &path_of(id)?, None).await?;
+    let outcome: Outcome = client.agent.request(Method::DELETE, &path_of(id)?, None).await?;
     if let Some(wait) = wait {
-        wait_until_gone(asking, id, wait).await?;
+        wait_until_gone(client, id, wait).await?;
     }
-    asking.show(&outcome, |_| {
-        let how = if wait.is_some() { "is gone" } else { "will stop" };
+    client.show(&outcome, |_| {
+        let how = if wait.is_some() { "has stopped" } else { "will stop" };
         format!("{} {how}\n", printable(id))
     })?;
     Ok(Answered::Done)
 }
 
-async fn wait_until_gone(asking: &Asking, id: &str, wait: Duration) -> Result<(), ClientError> {
+async fn wait_until_gone(client: &Client, id: &str, wait: Duration) -> Result<(), ClientError> {
     let until = Instant::now() + wait;
     loop {
-        match find(asking, id).await {
+        match find(client, id).await {
             Err(error) if is_absent(&error) => return Ok(()),
             Err(error) => return Err(error),
             Ok(child) if Instant::now() >= until => {
-                let status = printable(&words::status(&child.status));
-                let text = format!("{id} is not gone after {wait:?}, it is {status}");
+                let status = printable(&display::status(&child.status));
+                let text = format!("{id} has not stopped after {wait:?}; status: {status}");
                 return Err(ClientError::TooLate(text));
             }
-            Ok(_) => sleep(LOOK_EVERY).await,
+            Ok(_) => sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-pub(super) async fn restart(asking: &Asking, id: &str) -> Result<Answered, ClientError> {
+pub(super) async fn restart(client: &Client, id: &str) -> Result<Answered, ClientError> {
     let path = format!("{}/restart", path_of(id)?);
-    let outcome: Outcome = asking.agent.ask(Method::POST, &path, None).await?;
-    asking.show(&outcome, |_| format!("{} will start again\n", printable(id)))?;
+    let outcome: Outcome = client.agent.request(Method::POST, &path, None).await?;
+    client.show(&outcome, |_| format!("{} will restart\n", printable(id)))?;
     Ok(Answered::Done)
 }
 
-pub(super) async fn explain(asking: &Asking, id: &str) -> Result<Answered, ClientError> {
+pub(super) async fn explain(client: &Client, id: &str) -> Result<Answered, ClientError> {
     let path = format!("{}/explain", path_of(id)?);
-    let explanation: Explanation = asking.agent.ask(Method::GET, &path, None).await?;
-    asking.show(&explanation, in_words)?;
+    let explanation: Explanation = client.agent.request(Method::GET, &path, None).await?;
+    client.show(&explanation, to_text)?;
     Ok(Answered::Done)
 }
 
-fn in_words(explanation: &Explanation) -> String {
-    let mut text = table(words::CHILD, &[words::child(&explanation.child)]);
+fn to_text(explanation: &Explanation) -> String {
+    let mut text = table(display::CHILD, &[display::child(&explanation.child)]);
     if let Some(finding) = &explanation.child.finding {
-        text.push_str(&sight::in_lines(finding));
+        text.push_str(&app_status::details(finding));
     }
-    let mut tell = |head: &str, lines: Vec<String>| {
+    let mut section = |head: &str, lines: Vec<String>| {
         if !lines.is_empty() {
             text.extend(["\n", head, "\n"]);
         }
@@ -352,13 +351,16 @@ fn in_words(explanation: &Explanation) -> String {
     };
     let order = explanation.order.iter().enumerate();
     let order = order.map(|(at, member)| format!("{}. {member}", at + 1)).collect();
-    tell("placement prefers, in this order", order);
+    section("eligible members, in order of preference", order);
     let excluded = explanation.excluded.iter();
-    let excluded = excluded.map(|(member, why)| format!("{member} {}", words::exclusion(why)));
-    tell("not eligible", excluded.collect());
+    let excluded = excluded.map(|(member, why)| format!("{member} {}", display::exclusion(why)));
+    section("ineligible members", excluded.collect());
     let reports = explanation.reports.iter();
-    tell("reported by", reports.map(|(member, phase)| format!("{member}: {phase}")).collect());
-    let history = explanation.history.iter().map(|line| words::moment(line));
-    tell("what happened to it on the member that was asked", history.collect());
+    section(
+        "instance status, by member",
+        reports.map(|(member, phase)| format!("{member}: {phase}")).collect(),
+    );
+    let history = explanation.history.iter().map(|line| display::history_line(line));
+    section("recent history on the queried member", history.collect());
     text
 }

@@ -1,19 +1,19 @@
-//! Colours for terminals that have them.
+//! Terminal colours for status text.
 
 use std::{
     io::{self, IsTerminal as _},
     sync::OnceLock,
 };
 
-/// What a word of a state is a sign of.
+/// The category of a status, which determines its colour.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mood {
-    Well,
-    Changes,
-    Trouble,
+pub(super) enum Severity {
+    Healthy,
+    Changing,
+    Failing,
 }
 
-/// Whether standard output shows colours: to a terminal, unless somebody wants none (no-color.org).
+/// Returns whether to use colour: stdout is a capable terminal and `NO_COLOR` is not set.
 fn is_on() -> bool {
     static ON: OnceLock<bool> = OnceLock::new();
     *ON.get_or_init(|| {
@@ -23,34 +23,34 @@ fn is_on() -> bool {
     })
 }
 
-/// What a status says, by its first word; `None` where it is no status.
-pub(super) fn mood(text: &str) -> Option<Mood> {
+/// Classifies a status by its first word. Returns `None` if `text` is not a status.
+pub(super) fn severity(text: &str) -> Option<Severity> {
     if text.contains("(DOWN") {
-        return Some(Mood::Trouble);
+        return Some(Severity::Failing);
     }
     let word = text.split([' ', ':', ',']).next()?;
     match word {
-        "running" | "active" => Some(Mood::Well),
+        "running" | "active" => Some(Severity::Healthy),
         "pending" | "starting" | "stopping" | "moving" | "joining" | "draining" => {
-            Some(Mood::Changes)
+            Some(Severity::Changing)
         }
-        "backoff" | "quarantined" | "stuck" | "FAILED" => Some(Mood::Trouble),
+        "backoff" | "quarantined" | "stuck" | "FAILED" => Some(Severity::Failing),
         _ => None,
     }
 }
 
-/// `text` in the colour of its mood, where there are colours.
+/// Colours `text` by its severity, if colour is enabled.
 pub(super) fn paint(text: &str) -> String {
-    let code = match mood(text).filter(|_| is_on()) {
+    let code = match severity(text).filter(|_| is_on()) {
         None => return text.to_owned(),
-        Some(Mood::Well) => 32,
-        Some(Mood::Changes) => 33,
-        Some(Mood::Trouble) => 31,
+        Some(Severity::Healthy) => 32,
+        Some(Severity::Changing) => 33,
+        Some(Severity::Failing) => 31,
     };
     format!("\u{1b}[{code}m{text}\u{1b}[0m")
 }
 
-/// `text` that is less important than what follows it.
+/// Dims `text`, if colour is enabled.
 pub(super) fn faint(text: &str) -> String {
     if is_on() { format!("\u{1b}[2m{text}\u{1b}[0m") } else { text.to_owned() }
 }
@@ -60,16 +60,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn states_are_told_apart_by_their_first_word() {
+    fn statuses_are_classified_by_first_word() {
         for (text, found) in [
-            ("running", Some(Mood::Well)),
-            ("running (DOWN since 5 s ago)", Some(Mood::Trouble)),
-            ("active, cordoned", Some(Mood::Well)),
-            ("backoff: no route", Some(Mood::Trouble)),
-            ("moving to b", Some(Mood::Changes)),
+            ("running", Some(Severity::Healthy)),
+            ("running (DOWN since 5 s ago)", Some(Severity::Failing)),
+            ("active, cordoned", Some(Severity::Healthy)),
+            ("backoff: no route", Some(Severity::Failing)),
+            ("moving to b", Some(Severity::Changing)),
             ("runner/1", None),
         ] {
-            assert_eq!(mood(text), found, "{text}");
+            assert_eq!(severity(text), found, "{text}");
         }
         assert_eq!(paint("running"), "running", "a test has no terminal");
     }

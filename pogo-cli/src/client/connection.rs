@@ -1,4 +1,4 @@
-//! One question to an agent, and its answer.
+//! HTTP client for the agent API. Each request opens a new connection.
 
 use std::{io, time::Duration};
 
@@ -21,34 +21,35 @@ use tokio::{
 
 use super::ClientError;
 
-const CONNECT_WITHIN: Duration = Duration::from_secs(5);
-/// How long after its start an agent may take to listen.
-const LISTENS_WITHIN: Duration = Duration::from_secs(5);
-/// How long it may take then to join: a member that finds no other forms a cluster alone after 15 s.
-const JOINS_WITHIN: Duration = Duration::from_secs(20);
-const TRY_EVERY: Duration = Duration::from_millis(50);
-/// Above the time that an agent itself allows a request.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for a newly started agent to accept connections.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for an agent to join. A member that finds no peer forms its own cluster after
+/// 15 s.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+/// Default response timeout. It is longer than the agent's own request timeouts.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Where an agent serves, and what it wants to see.
+/// The address and credentials of an agent's HTTP API.
 #[derive(Debug, Clone)]
 pub(crate) struct Connection {
     address: String,
-    /// Whether the agent speaks HTTPS.
+    /// Whether to use HTTPS.
     is_encrypted: bool,
     #[cfg(feature = "tls")]
     trust: Option<std::sync::Arc<rustls::ClientConfig>>,
     token: Option<Token>,
-    /// How long an agent that does not listen yet is waited for.
-    patience: Duration,
+    /// How long to retry if the connection is refused.
+    startup_timeout: Duration,
 }
 
-/// What requests go over.
+/// A TCP or TLS stream.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// What an agent says where it refuses.
+/// The JSON body of an error response.
 #[derive(Debug, Deserialize)]
 struct Refusal {
     error: String,
@@ -56,7 +57,7 @@ struct Refusal {
 }
 
 impl Connection {
-    /// To the agent at `address`, `host:port` or its URL.
+    /// Creates a client for the agent at `address`, which is `host:port` or a URL.
     pub(crate) fn new(address: &str, token: Option<Token>) -> Self {
         let is_encrypted = address.starts_with("https://");
         let address = address.split_once("://").map_or(address, |(_, address)| address);
@@ -66,35 +67,36 @@ impl Connection {
             #[cfg(feature = "tls")]
             trust: None,
             token,
-            patience: Duration::ZERO,
+            startup_timeout: Duration::ZERO,
         }
     }
 
-    /// The same, which trusts whom a PEM file vouches for.
+    /// Trusts the CA certificates in the given PEM file.
     #[cfg(feature = "tls")]
-    pub(super) fn trusting(self, authority: Option<&std::path::Path>) -> Result<Self, ClientError> {
+    pub(super) fn with_ca(self, authority: Option<&std::path::Path>) -> Result<Self, ClientError> {
         let trust = authority.map(pogo_http::client_settings).transpose()?;
         Ok(Self { trust, ..self })
     }
 
-    /// The same, which waits a while for an agent that does not listen yet, and for one that has yet
-    /// to join.
-    pub(crate) fn patient(self) -> Self {
-        Self { patience: LISTENS_WITHIN, ..self }
+    /// Enables connection retries, for an agent that is still starting.
+    pub(crate) fn wait_for_startup(self) -> Self {
+        Self { startup_timeout: STARTUP_TIMEOUT, ..self }
     }
 
-    /// Asks, and reads the answer.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    /// Sends a request with the default timeout and decodes the JSON response.
+    pub(crate) async fn request<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: Option<Bytes>,
     ) -> Result<T, ClientError> {
-        self.ask_within(ANSWER_WITHIN, method, path, body).await.map(|(_, answer)| answer)
+        self.request_within(RESPONSE_TIMEOUT, method, path, body)
+            .await
+            .map(|(_, response)| response)
     }
 
-    /// Asks, and reads the answer, which must be there in time.
-    pub(crate) async fn ask_within<T: DeserializeOwned>(
+    /// Sends a request with the timeout `within`. Returns the status and the decoded JSON response.
+    pub(crate) async fn request_within<T: DeserializeOwned>(
         &self,
         within: Duration,
         method: Method,
@@ -105,41 +107,42 @@ impl Connection {
         if !status.is_success() {
             return Err(self.refusal(status, &body));
         }
-        self.read(&body).map(|answer| (status, answer))
+        self.read(&body).map(|response| (status, response))
     }
 
-    /// Asks, and reads the answer whatever its status where it is an array: one item for each thing
-    /// that was asked for.
-    pub(crate) async fn ask_for_each<T: DeserializeOwned>(
+    /// Posts a batch and returns one result per item. An array response is decoded even if the HTTP
+    /// status is an error.
+    pub(crate) async fn request_batch<T: DeserializeOwned>(
         &self,
         path: &str,
         body: Bytes,
     ) -> Result<Vec<T>, ClientError> {
-        let (status, body) = self.exchange(ANSWER_WITHIN, Method::POST, path, Some(body)).await?;
+        let (status, body) =
+            self.exchange(RESPONSE_TIMEOUT, Method::POST, path, Some(body)).await?;
         if !status.is_success() && !body.starts_with(b"[") {
             return Err(self.refusal(status, &body));
         }
         self.read(&body)
     }
 
-    /// Asks for text.
+    /// Sends a GET request and returns the body as a string.
     pub(crate) async fn text(&self, path: &str) -> Result<String, ClientError> {
-        let (status, body) = self.exchange(ANSWER_WITHIN, Method::GET, path, None).await?;
+        let (status, body) = self.exchange(RESPONSE_TIMEOUT, Method::GET, path, None).await?;
         if !status.is_success() {
             return Err(self.refusal(status, &body));
         }
         Ok(String::from_utf8_lossy(&body).into_owned())
     }
 
-    /// Asks for an answer that goes on.
+    /// Sends a GET request and returns the streaming body.
     pub(crate) async fn open(&self, path: &str) -> Result<Incoming, ClientError> {
-        let answer = timeout(ANSWER_WITHIN, self.send(Method::GET, path, None)).await;
-        let answer = answer.map_err(|_elapsed| self.late(ANSWER_WITHIN))??;
-        let status = answer.status();
+        let response = timeout(RESPONSE_TIMEOUT, self.send(Method::GET, path, None)).await;
+        let response = response.map_err(|_elapsed| self.timeout_error(RESPONSE_TIMEOUT))??;
+        let status = response.status();
         if status.is_success() {
-            return Ok(answer.into_body());
+            return Ok(response.into_body());
         }
-        let body = answer.into_body().collect().await.map_err(|error| self.broken(&error))?;
+        let body = response.into_body().collect().await.map_err(|error| self.broken(&error))?;
         Err(self.refusal(status, &body.to_bytes()))
     }
 
@@ -150,22 +153,22 @@ impl Connection {
         path: &str,
         body: Option<Bytes>,
     ) -> Result<(StatusCode, Bytes), ClientError> {
-        let joined_by = Instant::now() + JOINS_WITHIN;
+        let joined_by = Instant::now() + JOIN_TIMEOUT;
         let exchange = async {
             loop {
-                let answer = self.send(method.clone(), path, body.clone()).await?;
-                let status = answer.status();
-                let body = answer.into_body().collect().await;
+                let response = self.send(method.clone(), path, body.clone()).await?;
+                let status = response.status();
+                let body = response.into_body().collect().await;
                 let body = body.map_err(|error| self.broken(&error))?.to_bytes();
-                // Who has not joined yet has done nothing of what it was asked.
+                // Retrying is safe: an agent that has not joined yet has not applied the request.
                 let joins = status == StatusCode::SERVICE_UNAVAILABLE && is_not_ready(&body);
                 if !joins || Instant::now() >= joined_by {
                     return Ok((status, body));
                 }
-                sleep(TRY_EVERY).await;
+                sleep(RETRY_INTERVAL).await;
             }
         };
-        timeout(within, exchange).await.map_err(|_elapsed| self.late(within))?
+        timeout(within, exchange).await.map_err(|_elapsed| self.timeout_error(within))?
     }
 
     async fn send(
@@ -178,7 +181,7 @@ impl Connection {
         let stream = self.encrypt(stream).await?;
         let (mut sender, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|error| self.broken(&error))?;
-        // It ends with the answer; what went wrong on it the answer tells.
+        // The task ends with the response, which also reports any connection error.
         tokio::spawn(connection);
         let mut request = Request::builder()
             .method(method)
@@ -198,8 +201,8 @@ impl Connection {
         sender.send_request(request).await.map_err(|error| self.broken(&error))
     }
 
-    /// The same stream, or what an encrypted one carries.
-    #[cfg_attr(not(feature = "tls"), expect(clippy::unused_async, reason = "with TLS it waits"))]
+    /// Performs the TLS handshake for HTTPS. Returns the stream unchanged for plain HTTP.
+    #[cfg_attr(not(feature = "tls"), expect(clippy::unused_async, reason = "only TLS awaits"))]
     async fn encrypt(&self, stream: TcpStream) -> Result<Box<dyn Stream>, ClientError> {
         if !self.is_encrypted {
             return Ok(Box::new(stream));
@@ -208,7 +211,7 @@ impl Connection {
         {
             let refuse = |reason| ClientError::Untrusted { address: self.address.clone(), reason };
             let Some(trust) = &self.trust else {
-                let reason = "name its certificate, or the authority of that, with --http-ca FILE";
+                let reason = "pass the agent's certificate or its CA with --http-ca FILE";
                 return Err(refuse(reason.to_owned()));
             };
             let host =
@@ -218,7 +221,7 @@ impl Connection {
             let name = name.map_err(|error| refuse(error.to_string()))?;
             let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::clone(trust));
             let stream = connector.connect(name, stream).await;
-            Ok(Box::new(stream.map_err(|error| refuse(distrust(&error, &host)))?))
+            Ok(Box::new(stream.map_err(|error| refuse(describe_tls_error(&error, &host)))?))
         }
         #[cfg(not(feature = "tls"))]
         {
@@ -236,20 +239,20 @@ impl Connection {
                 ClientError::Unreachable { address: self.address.clone(), source }
             }
         };
-        let listens_by = Instant::now() + self.patience;
+        let listens_by = Instant::now() + self.startup_timeout;
         let stream = loop {
-            let stream = timeout(CONNECT_WITHIN, TcpStream::connect(&self.address)).await;
+            let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address)).await;
             match stream.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into())) {
                 Err(error)
                     if error.kind() == io::ErrorKind::ConnectionRefused
                         && Instant::now() < listens_by =>
                 {
-                    sleep(TRY_EVERY).await;
+                    sleep(RETRY_INTERVAL).await;
                 }
                 stream => break stream.map_err(unreachable)?,
             }
         };
-        // Only the time of an answer is at stake.
+        // A failure here only affects latency.
         drop(stream.set_nodelay(true));
         Ok(stream)
     }
@@ -266,14 +269,14 @@ impl Connection {
                 ClientError::Strange { address: self.address.clone(), source }
             }
             Err(_) => {
-                let error = format!("{} answers {status}: is it an agent?", self.address);
+                let error = format!("{} returned {status}: is it a Pogo agent?", self.address);
                 ClientError::Refused { error, code: status.as_str().to_owned() }
             }
         }
     }
 
-    fn late(&self, within: Duration) -> ClientError {
-        let source = io::Error::new(io::ErrorKind::TimedOut, format!("no answer in {within:?}"));
+    fn timeout_error(&self, within: Duration) -> ClientError {
+        let source = io::Error::new(io::ErrorKind::TimedOut, format!("timed out after {within:?}"));
         ClientError::Broken { address: self.address.clone(), source }
     }
 
@@ -283,31 +286,31 @@ impl Connection {
     }
 }
 
-/// Why a connection could not be encrypted.
+/// Converts a TLS handshake error into a message for the user.
 #[cfg(feature = "tls")]
-fn distrust(error: &io::Error, host: &str) -> String {
+fn describe_tls_error(error: &io::Error, host: &str) -> String {
     use rustls::{
         CertificateError as C,
         Error::{InvalidCertificate, InvalidMessage},
     };
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     if let Some(InvalidMessage(_)) = cause {
-        return "it does not speak HTTPS: name it with http://".to_owned();
+        return "the agent does not use HTTPS: use an http:// address".to_owned();
     }
     let Some(InvalidCertificate(fault)) = cause else { return error.to_string() };
-    // One that is an authority's, and not known, is something else to the library.
+    // rustls reports an untrusted, self-signed CA certificate as `Other`.
     if matches!(fault, C::UnknownIssuer | C::Other(_)) {
-        "the file of --http-ca does not vouch for its certificate".to_owned()
+        "the agent's certificate is not signed by a CA in the --http-ca file".to_owned()
     } else if matches!(fault, C::NotValidForName | C::NotValidForNameContext { .. }) {
-        format!("its certificate is not for {host}: ask it by a name that stands in it")
+        format!("the agent's certificate is not valid for {host}: use a host name that it lists")
     } else if matches!(fault, C::Expired | C::ExpiredContext { .. }) {
-        "its certificate has expired".to_owned()
+        "the agent's certificate has expired".to_owned()
     } else {
         error.to_string()
     }
 }
 
-/// Whether an agent refuses because it has not joined yet.
+/// Returns whether an error response means that the agent has not joined its cluster yet.
 fn is_not_ready(body: &[u8]) -> bool {
     serde_json::from_slice(body).is_ok_and(|Refusal { code, .. }| code == "not_ready")
 }

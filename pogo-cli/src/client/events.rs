@@ -1,16 +1,16 @@
-//! `pogo events`: server-sent events as lines.
+//! `pogo events`: prints the agent's server-sent events, one per line.
 
 use http_body_util::BodyExt;
 use serde_json::Value;
 
-use super::{Answered, Asking, ClientError, print_to_reader, table::printable};
+use super::{Answered, Client, ClientError, print_to_reader, table::printable};
 use crate::text::printable_json;
 
-/// Tells what happens, of these children only where there are some.
-pub(super) async fn show(asking: &Asking, children: &[String]) -> Result<Answered, ClientError> {
-    let mut body = asking.agent.open("/v1/events").await?;
+/// Prints events as they arrive. If `children` is not empty, prints only events about them.
+pub(super) async fn show(client: &Client, children: &[String]) -> Result<Answered, ClientError> {
+    let mut body = client.agent.open("/v1/events").await?;
     let mut lines = Lines::default();
-    // Where the stream breaks, the agent has ended.
+    // A broken stream means that the agent has exited.
     while let Some(Ok(frame)) = body.frame().await {
         let Some(data) = frame.data_ref() else { continue };
         for line in lines.take(data) {
@@ -19,8 +19,8 @@ pub(super) async fn show(asking: &Asking, children: &[String]) -> Result<Answere
             if !concerns(event, children) {
                 continue;
             }
-            let text = if asking.json { printable_json(event) } else { in_words(event) };
-            // Whoever reads may go at any time, as `head` does.
+            let text = if client.json { printable_json(event) } else { to_text(event) };
+            // The reader may close the pipe at any time, as `head` does.
             if print_to_reader(&(text + "\n")).is_err() {
                 return Ok(Answered::Done);
             }
@@ -29,7 +29,7 @@ pub(super) async fn show(asking: &Asking, children: &[String]) -> Result<Answere
     Ok(Answered::Done)
 }
 
-/// Whether an event is about one of these children; any is where there are none.
+/// Returns whether the event is about one of `children`. An empty list matches every event.
 fn concerns(event: &str, children: &[String]) -> bool {
     #[derive(serde::Deserialize)]
     struct Named {
@@ -39,12 +39,12 @@ fn concerns(event: &str, children: &[String]) -> bool {
     children.is_empty() || about().is_some_and(|id| children.contains(&id))
 }
 
-/// Puts together lines that come in pieces.
+/// Reassembles lines from chunks of a byte stream.
 #[derive(Debug, Default)]
 pub(super) struct Lines(Vec<u8>);
 
 impl Lines {
-    /// The lines that `data` completes.
+    /// Appends `data` and returns the lines that are now complete.
     pub(super) fn take(&mut self, data: &[u8]) -> Vec<String> {
         self.0.extend_from_slice(data);
         let Some(end) = self.0.iter().rposition(|byte| *byte == b'\n') else { return Vec::new() };
@@ -54,8 +54,8 @@ impl Lines {
     }
 }
 
-/// An event in one line: its name, what it is about, and the rest as it came.
-fn in_words(event: &str) -> String {
+/// Formats an event as its name followed by `key=value` pairs.
+fn to_text(event: &str) -> String {
     let Ok(Value::Object(mut fields)) = serde_json::from_str(event) else {
         return printable(event);
     };
@@ -68,13 +68,13 @@ fn in_words(event: &str) -> String {
         return format!("snapshot     {members} members, {children} children");
     }
     let mut text = format!("{name:<12}");
-    // What it is about comes first.
+    // Print the id first.
     let id = take("id").map(|id| ("id".to_owned(), id));
     for (field, value) in id.into_iter().chain(fields) {
         let value = match &value {
             Value::Null => continue,
             Value::String(value) => value.clone(),
-            // What matters of the nested ones has a name.
+            // Abbreviate a nested object to its name or state.
             Value::Object(inner) => inner
                 .get("name")
                 .or_else(|| inner.get("state"))
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_in_pieces_come_out_whole() {
+    fn lines_are_reassembled_from_chunks() {
         let mut lines = Lines::default();
         assert!(lines.take(b"data: a").is_empty());
         assert_eq!(lines.take("ü\n\ndata".as_bytes()), ["data: aü", ""]);
@@ -100,15 +100,15 @@ mod tests {
     }
 
     #[test]
-    fn event_is_told_in_one_line() {
-        let text = in_words(
+    fn event_is_formatted_as_one_line() {
+        let text = to_text(
             r#"{"event":"child","attempt":1,"id":"a\nb","status":{"state":"running"},"member":"m","token":null}"#,
         );
         assert_eq!(text, "child        id=a b attempt=1 member=m status=running");
         let text =
-            in_words(r#"{"event":"snapshot","members":[1],"children":[],"health":"healthy"}"#);
+            to_text(r#"{"event":"snapshot","members":[1],"children":[],"health":"healthy"}"#);
         assert_eq!(text, "snapshot     1 members, 0 children");
-        let text = in_words(r#"{"event":"member-gone","member":{"name":"m"},"reason":"failed"}"#);
+        let text = to_text(r#"{"event":"member-gone","member":{"name":"m"},"reason":"failed"}"#);
         assert_eq!(text, "member-gone  member=m reason=failed");
     }
 }

@@ -1,4 +1,4 @@
-//! Commands about members.
+//! Commands that list, cordon and drain members.
 
 use std::time::Duration;
 
@@ -8,35 +8,34 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    Answered, Asking, ClientError,
+    Answered, Client, ClientError, display,
     table::{printable, table},
-    words,
 };
 use crate::text::segment;
 
-/// Between two looks at what is waited for.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Polling interval for commands that wait.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A member, here or gone.
+/// A current or recently departed member.
 #[derive(Debug, Serialize, Deserialize)]
 struct Listed {
     #[serde(flatten)]
     member: MemberView,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    gone: Option<Farewell>,
+    gone: Option<Departure>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Farewell {
+struct Departure {
     since: String,
     reason: Option<DownReason>,
 }
 
-pub(super) async fn list(asking: &Asking, gone: bool) -> Result<Answered, ClientError> {
-    // Programs get those that are gone where they ask for them, people in any case.
-    let path = if gone || !asking.json { "/v1/members?gone=true" } else { "/v1/members" };
-    let members: Vec<Listed> = asking.agent.ask(Method::GET, path, None).await?;
-    asking.show(&members, |members| {
+pub(super) async fn list(client: &Client, gone: bool) -> Result<Answered, ClientError> {
+    // The table always includes departed members. JSON includes them only with `--gone`.
+    let path = if gone || !client.json { "/v1/members?gone=true" } else { "/v1/members" };
+    let members: Vec<Listed> = client.agent.request(Method::GET, path, None).await?;
+    client.show(&members, |members| {
         let rows: Vec<_> = members.iter().map(row).collect();
         table(["MEMBER", "STATUS", "WEIGHT", "KINDS", "LABELS", "VERSION", "ADDRESS"], &rows)
     })?;
@@ -45,16 +44,16 @@ pub(super) async fn list(asking: &Asking, gone: bool) -> Result<Answered, Client
 
 fn row(Listed { member, gone }: &Listed) -> [String; 7] {
     let status = match gone {
-        None => words::member_status(member),
-        Some(Farewell { since, reason: Some(DownReason::Left) }) => {
-            format!("left {}", words::ago(since))
+        None => display::member_status(member),
+        Some(Departure { since, reason: Some(DownReason::Left) }) => {
+            format!("left {}", display::ago(since))
         }
-        Some(Farewell { since, .. }) => format!("FAILED {}", words::ago(since)),
+        Some(Departure { since, .. }) => format!("FAILED {}", display::ago(since)),
     };
     let kinds: Vec<_> = member.kinds.iter().map(ToString::to_string).collect();
     let labels: Vec<_> = member.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
     [
-        format!("{}{}", member.id.name, if member.is_me { " (asked)" } else { "" }),
+        format!("{}{}", member.id.name, if member.is_me { " (queried)" } else { "" }),
         status,
         member.weight.to_string(),
         kinds.join(","),
@@ -64,7 +63,7 @@ fn row(Listed { member, gone }: &Listed) -> [String; 7] {
     ]
 }
 
-/// What was done to a member.
+/// The response to a cordon, uncordon or drain request.
 #[derive(Debug, Serialize, Deserialize)]
 struct Done {
     member: String,
@@ -73,7 +72,7 @@ struct Done {
     children: Option<Drained>,
 }
 
-/// What a drain came to.
+/// The children affected by a completed drain.
 #[derive(Debug, Serialize, Deserialize)]
 struct Drained {
     moved: Vec<String>,
@@ -82,49 +81,49 @@ struct Drained {
 }
 
 pub(super) async fn cordon(
-    asking: &Asking,
+    client: &Client,
     member: &str,
     what: &str,
 ) -> Result<Answered, ClientError> {
     let path = format!("/v1/members/{}/{what}", segment(member));
-    let done: Done = asking.agent.ask(Method::POST, &path, None).await?;
-    asking.show(&done, |done| format!("{} is {}\n", printable(&done.member), done.result))?;
+    let done: Done = client.agent.request(Method::POST, &path, None).await?;
+    client.show(&done, |done| format!("{} is {}\n", printable(&done.member), done.result))?;
     Ok(Answered::Done)
 }
 
 pub(super) async fn drain(
-    asking: &Asking,
+    client: &Client,
     member: &str,
     within: Option<Duration>,
     wait: Option<Duration>,
 ) -> Result<Answered, ClientError> {
     let query = within.map(|within| format!("?within={}ms", within.as_millis()));
     let path = format!("/v1/members/{}/drain{}", segment(member), query.unwrap_or_default());
-    // Children have their own time to stop after that to move.
-    let patience = within.unwrap_or_default().saturating_add(Duration::from_secs(180));
+    // Allow for the children's grace periods, which start after the drain timeout.
+    let timeout = within.unwrap_or_default().saturating_add(Duration::from_secs(180));
     let (status, done): (_, Done) =
-        asking.agent.ask_within(patience, Method::POST, &path, None).await?;
+        client.agent.request_within(timeout, Method::POST, &path, None).await?;
     if status == StatusCode::ACCEPTED
         && let Some(wait) = wait
     {
-        wait_until_gone(asking, member, wait).await?;
+        wait_until_gone(client, member, wait).await?;
     }
-    asking.show(&done, |done| in_words(done, wait.is_some()))?;
+    client.show(&done, |done| to_text(done, wait.is_some()))?;
     let left_behind = done.children.is_some_and(|children| !children.left_behind.is_empty());
     Ok(if left_behind { Answered::LeftChildrenBehind } else { Answered::Done })
 }
 
-fn in_words(done: &Done, waited: bool) -> String {
+fn to_text(done: &Done, waited: bool) -> String {
     let member = printable(&done.member);
     let Some(children) = &done.children else {
-        let how = if waited { "has drained and left" } else { "was told to drain" };
+        let how = if waited { "has drained and left" } else { "was asked to drain" };
         return format!("{member} {how}\n");
     };
     let mut text = format!("{member} has drained and left\n");
     for (what, children) in [
         ("moved", &children.moved),
-        ("stopped, as nobody else may run them", &children.stopped),
-        ("left behind, as nobody took them up in time", &children.left_behind),
+        ("stopped (no other eligible member)", &children.stopped),
+        ("left behind (no member took over before the timeout)", &children.left_behind),
     ] {
         text.extend([&format!("{:>7} ", children.len()), what, "\n"]);
     }
@@ -134,30 +133,32 @@ fn in_words(done: &Done, waited: bool) -> String {
     text
 }
 
-async fn wait_until_gone(asking: &Asking, member: &str, wait: Duration) -> Result<(), ClientError> {
+async fn wait_until_gone(client: &Client, member: &str, wait: Duration) -> Result<(), ClientError> {
     let since = Instant::now();
     loop {
-        let members: Vec<MemberView> = asking.agent.ask(Method::GET, "/v1/members", None).await?;
+        let members: Vec<MemberView> =
+            client.agent.request(Method::GET, "/v1/members", None).await?;
         if members.iter().all(|other| other.id.name.as_str() != member) {
             return Ok(());
         }
         if since.elapsed() >= wait {
-            let text = format!("{member} has not left after {wait:?}: its drain goes on");
+            let text =
+                format!("{member} has not left after {wait:?}: the drain is still in progress");
             return Err(ClientError::TooLate(text));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-pub(super) async fn plan(asking: &Asking, member: &str) -> Result<Answered, ClientError> {
+pub(super) async fn plan(client: &Client, member: &str) -> Result<Answered, ClientError> {
     let path = format!("/v1/members/{}/plan-leave", segment(member));
-    let plan: LeavePlan = asking.agent.ask(Method::GET, &path, None).await?;
-    asking.show(&plan, |plan| {
+    let plan: LeavePlan = client.agent.request(Method::GET, &path, None).await?;
+    client.show(&plan, |plan| {
         let to = |(id, member): &(_, _)| [ToString::to_string(id), ToString::to_string(member)];
         let mut rows: Vec<[String; 2]> = plan.moves.iter().map(to).collect();
-        let nobody = |id: &pogo::ChildId| [id.to_string(), "(nobody may run it)".to_owned()];
+        let nobody = |id: &pogo::ChildId| [id.to_string(), "(no eligible member)".to_owned()];
         rows.extend(plan.unplaceable.iter().map(nobody));
-        table(["CHILD", "WOULD GO TO"], &rows)
+        table(["CHILD", "WOULD MOVE TO"], &rows)
     })?;
     Ok(Answered::Done)
 }

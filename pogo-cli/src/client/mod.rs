@@ -1,22 +1,21 @@
-//! The commands that ask an agent: `pogo members`, `start`, `stop` and so on.
+//! Client commands that use an agent's HTTP API: `pogo members`, `start`, `stop` and others.
 //!
-//! Each prints a table, or with `--json` what the agent answered. A refusal says why, and what to
-//! do.
+//! Commands print tables by default, and the agent's response with `--json`.
 
+mod app_status;
 mod apply;
 mod call;
 mod children;
 mod colour;
 mod connection;
+mod display;
 mod events;
 mod logs;
 mod members;
 mod options;
-mod sight;
 mod specs;
 mod table;
 mod top;
-mod words;
 
 use std::{
     io::{self, Write},
@@ -35,102 +34,104 @@ pub use self::options::{
 };
 use crate::text::{NameError, printable_json, printable_lines};
 
-/// Why a command did not do what it was told.
+/// An error from a client command.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The agent refused. It says itself what was changed.
+    /// The agent returned an error response. Its message states whether anything was changed.
     #[error("{error}")]
     Refused {
-        /// Why.
+        /// The human-readable message.
         error: String,
-        /// The same for programs.
+        /// The machine-readable error code.
         code: String,
     },
-    /// Nobody answers there. Nothing was changed.
+    /// Connecting to the agent failed. Nothing was changed.
     #[error(
-        "no agent answers at {address} ({source}): is it running? Start one with `pogo agent`, or \
-         name another with --http"
+        "cannot connect to the agent at {address} ({source}): is it running? Start one with \
+         `pogo agent`, or set another address with --http"
     )]
     Unreachable {
-        /// Where.
+        /// The agent's address.
         address: String,
-        /// What the system said.
+        /// The connection error.
         source: io::Error,
     },
-    /// The connection cannot be encrypted as it should be. Nothing was asked.
-    #[error("{address} was not asked: {reason}")]
+    /// A trusted TLS connection could not be established. No request was sent.
+    #[error("cannot establish a TLS connection to {address}: {reason}")]
     Untrusted {
-        /// Where.
+        /// The agent's address.
         address: String,
-        /// What stands in the way, and what to do.
+        /// The cause and the remedy.
         reason: String,
     },
-    /// The connection broke. What was asked for may have been done.
-    #[error("the agent at {address} gave no answer ({source}): what was asked may have been done")]
+    /// The connection broke or timed out. The request may have been applied.
+    #[error(
+        "no response from the agent at {address} ({source}): the request may have been applied"
+    )]
     Broken {
-        /// Where.
+        /// The agent's address.
         address: String,
-        /// What was seen.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The answer is none that an agent gives.
-    #[error("what answers at {address} is no agent of this version ({source})")]
+    /// The response does not have the expected JSON format.
+    #[error("unexpected response from {address} ({source}): is it a compatible Pogo agent?")]
     Strange {
-        /// Where.
+        /// The agent's address.
         address: String,
-        /// What was wrong with it.
+        /// The decoding error.
         source: serde_json::Error,
     },
-    /// What was waited for did not come in time.
+    /// The `--wait` timeout expired.
     #[error("{0}")]
     TooLate(String),
-    /// What was waited for has ended otherwise.
+    /// The child failed, or the agent exited, while the command was waiting.
     #[error("{0}")]
     Ended(String),
-    /// The address cannot be asked.
-    #[error("--http: {address:?} is no address: write it as in 127.0.0.1:7900")]
+    /// The `--http` address is invalid.
+    #[error("--http: {address:?} is not a valid address: use HOST:PORT, such as 127.0.0.1:7900")]
     Address {
-        /// As given.
+        /// The address as the user entered it.
         address: String,
     },
-    /// The token cannot be used.
+    /// The bearer token is unreadable or invalid.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The authority of certificates cannot be used.
+    /// The `--http-ca` file is unreadable or invalid.
     #[cfg(feature = "tls")]
     #[error("--http-ca {0}")]
     Authority(#[from] pogo::http::TlsError),
-    /// An id, kind or label is not acceptable.
+    /// An id, kind or label is invalid.
     #[error(transparent)]
     Id(#[from] IdError),
-    /// A name has what nobody sees.
+    /// A name contains an invisible character.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// The spec is not acceptable.
+    /// The child spec is invalid.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// The arguments are no JSON.
-    #[error("--args is no JSON ({0}): a text is written in quotes, as in --args '\"text\"'")]
+    /// The value of `--args` is not valid JSON.
+    #[error("--args is not valid JSON ({0}): strings need double quotes, as in --args '\"text\"'")]
     Args(serde_json::Error),
-    /// What a child is asked is no JSON.
-    #[error("the request is no JSON ({0}): a text is written in quotes, as in '\"status\"'")]
+    /// The request passed to `pogo call` is not valid JSON.
+    #[error("the request is not valid JSON ({0}): strings need double quotes, as in '\"status\"'")]
     Request(serde_json::Error),
-    /// The file of specs cannot be used.
+    /// A spec file is unreadable or invalid.
     #[error("{}: {reason}", path.display())]
     File {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         reason: String,
     },
-    /// The system refused something.
+    /// A local I/O operation failed.
     #[error(transparent)]
     System(#[from] io::Error),
 }
 
 impl ClientError {
-    /// Whether the command itself is at fault.
+    /// Returns whether this is a usage error, such as an invalid argument or input file.
     pub const fn is_usage(&self) -> bool {
         #[cfg(feature = "tls")]
         if matches!(self, Self::Authority(_)) {
@@ -151,83 +152,85 @@ impl ClientError {
 }
 
 impl ClientError {
-    /// Whether another child may fare better.
-    fn is_of_one_child(&self) -> bool {
+    /// Returns whether the error affects only one child, so the command can continue with others.
+    fn affects_one_child(&self) -> bool {
         matches!(self, Self::Refused { code, .. } if code != "unauthorized")
             || matches!(self, Self::TooLate(_) | Self::Ended(_))
     }
 }
 
-/// What a command that was carried out came to.
+/// The result of a client command that ran to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answered {
-    /// It was done.
+    /// The command succeeded.
     Done,
-    /// Some of it was refused, which was printed.
+    /// At least one request was refused. The errors have been printed.
     Refused,
-    /// A drain left children behind.
+    /// A drain timed out before other members took over all children.
     LeftChildrenBehind,
 }
 
-/// Carries out a command.
+/// Runs a client command and prints its output.
 ///
 /// # Errors
-/// [`ClientError`].
+/// Returns [`ClientError`] if the input is invalid or a request fails.
 pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
     use ClientCommand as C;
     match command {
-        C::Members { gone, target } => members::list(&Asking::of(&target)?, gone).await,
+        C::Members { gone, target } => members::list(&Client::of(&target)?, gone).await,
         C::Children { local, specs, filter, target } => {
-            let (asking, filter) = (Asking::of(&target)?, children::query(&filter, local));
+            let (client, filter) = (Client::of(&target)?, children::query(&filter, local));
             if specs {
-                specs::show_all(&asking, &filter).await
+                specs::show_all(&client, &filter).await
             } else {
-                children::list(&asking, &filter).await
+                children::list(&client, &filter).await
             }
         }
-        C::Apply { apply, target } => apply::run(&Asking::of(&target)?.patient(), &apply).await,
-        C::Logs { id, follow, lines, target } => {
-            logs::show(&Asking::of(&target)?, &id, lines, follow).await
+        C::Apply { apply, target } => {
+            apply::run(&Client::of(&target)?.wait_for_startup(), &apply).await
         }
-        C::Top { target } => top::show(&Asking::of(&target)?).await,
+        C::Logs { id, follow, lines, target } => {
+            logs::show(&Client::of(&target)?, &id, lines, follow).await
+        }
+        C::Top { target } => top::show(&Client::of(&target)?).await,
         C::Start { start, target } => {
-            children::start(&Asking::of(&target)?.patient(), &start).await
+            children::start(&Client::of(&target)?.wait_for_startup(), &start).await
         }
         C::Replace { id, change, target } => {
-            children::replace(&Asking::of(&target)?, &id, &change).await
+            children::replace(&Client::of(&target)?, &id, &change).await
         }
         C::Stop { ids, wait, target } => {
-            let asking = Asking::about(&ids, &target)?;
-            each(&ids, async |id| children::stop(&asking, id, wait).await).await
+            let client = Client::about(&ids, &target)?;
+            each(&ids, async |id| children::stop(&client, id, wait).await).await
         }
         C::Restart { ids, target } => {
-            let asking = Asking::about(&ids, &target)?;
-            each(&ids, async |id| children::restart(&asking, id).await).await
+            let client = Client::about(&ids, &target)?;
+            each(&ids, async |id| children::restart(&client, id).await).await
         }
         C::Lookup { ids, spec, target } => {
-            let asking = Asking::about(&ids, &target)?;
-            each(&ids, async |id| specs::lookup(&asking, id, spec).await).await
+            let client = Client::about(&ids, &target)?;
+            each(&ids, async |id| specs::lookup(&client, id, spec).await).await
         }
         C::Call { id, request, within, target } => {
-            call::ask(&Asking::of(&target)?, &id, request, within).await
+            call::request(&Client::of(&target)?, &id, request, within).await
         }
-        C::Explain { id, target } => children::explain(&Asking::of(&target)?, &id).await,
+        C::Explain { id, target } => children::explain(&Client::of(&target)?, &id).await,
         C::Cordon { member, target } => {
-            members::cordon(&Asking::of(&target)?, &member, "cordon").await
+            members::cordon(&Client::of(&target)?, &member, "cordon").await
         }
         C::Uncordon { member, target } => {
-            members::cordon(&Asking::of(&target)?, &member, "uncordon").await
+            members::cordon(&Client::of(&target)?, &member, "uncordon").await
         }
         C::Drain { member, within, wait, target } => {
-            members::drain(&Asking::of(&target)?, &member, within, wait).await
+            members::drain(&Client::of(&target)?, &member, within, wait).await
         }
-        C::Plan { member, target } => members::plan(&Asking::of(&target)?, &member).await,
-        C::Events { children, target, .. } => events::show(&Asking::of(&target)?, &children).await,
+        C::Plan { member, target } => members::plan(&Client::of(&target)?, &member).await,
+        C::Events { children, target, .. } => events::show(&Client::of(&target)?, &children).await,
     }
 }
 
-/// Does something to each child. What is refused for one keeps nothing from the others.
+/// Runs `act` for each child. An error that affects one child does not skip the others.
 async fn each(
     ids: &[String],
     act: impl AsyncFn(&str) -> Result<Answered, ClientError>,
@@ -236,7 +239,7 @@ async fn each(
     for id in ids {
         let refusal = match act(id).await {
             Ok(_) => continue,
-            Err(refusal) if ids.len() > 1 && refusal.is_of_one_child() => refusal,
+            Err(refusal) if ids.len() > 1 && refusal.affects_one_child() => refusal,
             Err(error) => return Err(error),
         };
         drop(writeln!(io::stderr(), "pogo: {}", printable_lines(&refusal.to_string())));
@@ -245,51 +248,51 @@ async fn each(
     Ok(all)
 }
 
-/// Whom to ask, and how to show the answer.
+/// The agent connection and output format of a command.
 #[derive(Debug)]
-struct Asking {
+struct Client {
     agent: Connection,
     json: bool,
 }
 
-impl Asking {
+impl Client {
     fn of(target: &Target) -> Result<Self, ClientError> {
         let token = Token::find(target.http_token_file.as_deref())?;
         let agent = Connection::new(&target.http, token);
         #[cfg(feature = "tls")]
-        let agent = agent.trusting(target.http_ca.as_deref())?;
+        let agent = agent.with_ca(target.http_ca.as_deref())?;
         Ok(Self { agent, json: target.json })
     }
 
-    /// The same; refuses what cannot be an id before anything is done to the others.
+    /// Creates a client after validating all `ids`, so that an invalid id changes no child.
     fn about(ids: &[String], target: &Target) -> Result<Self, ClientError> {
-        let asking = Self::of(target)?;
+        let client = Self::of(target)?;
         ids.iter().try_for_each(|id| children::path_of(id).map(drop))?;
-        Ok(asking)
+        Ok(client)
     }
 
-    /// Waits for an agent that was started a moment ago.
-    fn patient(self) -> Self {
-        Self { agent: self.agent.patient(), ..self }
+    /// Enables connection retries, for an agent that is still starting.
+    fn wait_for_startup(self) -> Self {
+        Self { agent: self.agent.wait_for_startup(), ..self }
     }
 
-    /// Prints an answer: as it is, or in words.
+    /// Prints a response as JSON with `--json`, and as human-readable text otherwise.
     fn show<T: Serialize>(
         &self,
-        answer: &T,
-        words: impl FnOnce(&T) -> String,
+        response: &T,
+        render: impl FnOnce(&T) -> String,
     ) -> Result<(), ClientError> {
         let text = if self.json {
-            printable_json(&serde_json::to_string(answer).map_err(io::Error::from)?) + "\n"
+            printable_json(&serde_json::to_string(response).map_err(io::Error::from)?) + "\n"
         } else {
-            words(answer)
+            render(response)
         };
         print(&text)?;
         Ok(())
     }
 }
 
-/// Prints, for as long as somebody reads: `pogo children | head` has what it wants.
+/// Prints to stdout and ignores a broken pipe, so that `pogo children | head` succeeds.
 fn print(text: &str) -> io::Result<()> {
     match print_to_reader(text) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
@@ -297,7 +300,7 @@ fn print(text: &str) -> io::Result<()> {
     }
 }
 
-/// Prints; an error where nobody reads any more.
+/// Prints to stdout and flushes. Fails if the reader has closed the pipe.
 fn print_to_reader(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush())

@@ -1,4 +1,4 @@
-//! The flags of the commands that ask an agent.
+//! Command-line options of the client commands.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -7,207 +7,208 @@ use pogo::{Restart, Status};
 
 use crate::text::{duration, label, target};
 
-/// Commands that ask an agent.
+/// Commands that use an agent's HTTP API.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
-    /// Lists the members of the cluster, and those that failed or left within the last hour
+    /// Lists cluster members, including those that failed or left in the last hour
     Members {
-        /// With --json: those that are gone, too
+        /// Include departed members in --json output (the table always includes them)
         #[arg(long)]
         gone: bool,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Lists the children
+    /// Lists the children in the cluster
     Children {
-        /// Only those that the agent itself runs
+        /// List only children that run on the queried agent
         #[arg(long)]
         local: bool,
-        /// Show what they were started with, as JSON that `pogo apply` takes
+        /// Print the children's specs as JSON, in the format that `pogo apply` reads
         #[arg(long)]
         specs: bool,
-        /// Which of them
+        /// Filters for the list
         #[command(flatten)]
         filter: ChildFilter,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
     /// Starts children; each runs on one member of the cluster
     Start {
-        /// What to start
+        /// The children to start
         #[command(flatten)]
         start: Box<StartArgs>,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Changes what a child that is present was started with, and starts it anew so
+    /// Updates the spec of an existing child and restarts it
     ///
-    /// Only what is named changes; `pogo lookup ID --spec` shows all of it.
+    /// Only the given options change. Use `pogo lookup ID --spec` to see the full spec.
     Replace {
-        /// The child
+        /// Child id
         id: String,
-        /// What changes
+        /// The spec fields to change
         #[command(flatten)]
         change: Box<ReplaceArgs>,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Gives the cluster the children that files say: creates and changes what differs
+    /// Creates or updates children from JSON, YAML or TOML spec files
     ///
-    /// A file is JSON, YAML or TOML with one child or more; in a folder all such files are read, also
-    /// those below it. The same files twice change nothing. `pogo children --specs` writes such a file.
+    /// Each file contains one or more specs. Directories are read recursively. Applying the same
+    /// files again changes nothing. `pogo children --specs` exports the current specs.
     Apply {
-        /// What to apply
+        /// The spec files and how to apply them
         #[command(flatten)]
         apply: ApplyArgs,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Stops children for good, wherever they run
+    /// Stops children and removes them from the cluster
     Stop {
-        /// The children
+        /// Child ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
-        /// Wait this long until it is gone
-        #[arg(long, value_name = "D", value_parser = duration)]
+        /// Wait up to this long for each child to stop, e.g. 30s
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
         wait: Option<Duration>,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Stops and starts children where they are, and ends their back-off or quarantine
+    /// Restarts children on their current members, clearing any backoff or quarantine
     Restart {
-        /// The children
+        /// Child ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Shows what a program wrote, on whichever member it runs: the last 1,000 lines at most
+    /// Prints the output of a `command` child (up to the last 1,000 lines) from any member
     Logs {
-        /// The child
+        /// Child id
         id: String,
-        /// Show what it writes from now on, too, until Ctrl-C
+        /// Keep printing new output until Ctrl-C
         #[arg(short, long)]
         follow: bool,
-        /// How many of the last lines
+        /// Number of most recent lines to print
         #[arg(short = 'n', long, value_name = "N", default_value_t = 1000)]
         lines: usize,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Shows members and children as they change, until q
+    /// Shows a live view of members and children; press q to quit
     Top {
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Shows children
+    /// Shows the status and member of the given children
     Lookup {
-        /// The children
+        /// Child ids
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
-        /// Show what it was started with, as JSON
+        /// Print the child's spec as JSON
         #[arg(long)]
         spec: bool,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Asks a child, wherever it runs, and prints its reply
+    /// Sends a request to a child on any member and prints the reply
     Call {
-        /// The child
+        /// Child id
         id: String,
-        /// What it is asked, as JSON; its kind says what it takes, a monitor of a service '"status"'
+        /// Request as JSON. The format depends on the kind; `service_monitor` accepts '"status"'
         #[arg(value_name = "JSON")]
         request: String,
-        /// How long its reply may take, up to 50s
-        #[arg(long, value_name = "D", value_parser = duration, default_value = "5s")]
+        /// Timeout for the reply, at most 50s
+        #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "5s")]
         within: Duration,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Says why a child is where it is
+    /// Explains a child's placement and shows its recent history
     Explain {
-        /// The child
+        /// Child id
         id: String,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Lets a member take no more children; those that it has stay
+    /// Stops placing new children on a member; its current children keep running
     Cordon {
-        /// The member
+        /// Member name
         member: String,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Undoes a cordon
+    /// Allows new children on a cordoned member again
     Uncordon {
-        /// The member
+        /// Member name
         member: String,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Moves a member's children away and lets it leave
+    /// Moves a member's children to other members, then makes it leave the cluster
     ///
-    /// The agent that is asked tells the outcome where it is the member itself; the exit code is 3
-    /// where children were left behind. Another member is only told to; --wait waits until it is gone.
+    /// If the member is the queried agent, the command prints the result and exits with code 3 if
+    /// any children were left behind. For any other member, it only requests the drain; use --wait
+    /// to wait until that member has left.
     Drain {
-        /// The member
+        /// Member name
         member: String,
-        /// How long its children may take to move [default: as the agent was started]
-        #[arg(long, value_name = "D", value_parser = duration)]
+        /// Timeout for moving the children [default: the agent's --drain setting]
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
         within: Option<Duration>,
-        /// Wait this long until another member is gone
-        #[arg(long, value_name = "D", value_parser = duration)]
+        /// When draining another member, wait up to this long for it to leave
+        #[arg(long, value_name = "DURATION", value_parser = duration)]
         wait: Option<Duration>,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Says what the departure of a member would do
+    /// Shows where a member's children would move if it left
     Plan {
-        /// The member
+        /// Member name
         member: String,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
-    /// Shows what happens, until Ctrl-C
+    /// Prints cluster events until Ctrl-C
     Events {
-        /// Follow what happens, as is always done
+        /// Has no effect: events are always followed
         #[arg(short, long)]
         follow: bool,
-        /// Only what concerns this child; may be repeated
+        /// Print only events about this child; may be repeated
         #[arg(long = "child", value_name = "ID")]
         children: Vec<String>,
-        /// Whom to ask
+        /// Connection and output options
         #[command(flatten)]
         target: Target,
     },
 }
 
-/// Which agent is asked, and how it is shown.
+/// Connection and output options shared by all client commands.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
-    /// The agent's HTTP interface, as in 127.0.0.1:7900 or its URL; a token is taken from `POGO_HTTP_TOKEN`
+    /// Address (HOST:PORT) or URL of the agent's HTTP API
     #[arg(long, env = "POGO_HTTP", value_name = "ADDR", default_value = pogo::http::DEFAULT_ADDRESS, value_parser = target)]
     pub http: String,
-    /// File with the token of the agent
+    /// File containing the agent's bearer token; alternatively, put the token in `POGO_HTTP_TOKEN`
     #[arg(long, value_name = "FILE")]
     pub http_token_file: Option<PathBuf>,
-    /// PEM file with the authority that vouches for an agent at https://
+    /// PEM file with the CA certificate used to verify an HTTPS agent
     #[cfg(feature = "tls")]
     #[arg(long, env = "POGO_HTTP_CA", value_name = "FILE")]
     pub http_ca: Option<PathBuf>,
@@ -216,117 +217,118 @@ pub struct Target {
     pub json: bool,
 }
 
-/// Which children to list: those for which all of this holds.
+/// Filters for `pogo children`. A child must match all of them.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ChildFilter {
-    /// Of this kind; several mean any of them, also below
-    #[arg(long = "kind", value_name = "K")]
+    /// Filter by kind; repeat to match any of several
+    #[arg(long = "kind", value_name = "KIND")]
     pub kinds: Vec<String>,
-    /// On this member
+    /// Filter by member; repeat to match any of several
     #[arg(long = "member", value_name = "MEMBER")]
     pub members: Vec<String>,
-    /// In this state, as in running or backoff
+    /// Filter by status; repeat to match any of several
     #[arg(long = "status", value_name = "STATUS", value_parser = PossibleValuesParser::new(Status::NAMES))]
     pub statuses: Vec<String>,
-    /// With this label; several must all be there
-    #[arg(long = "label", value_name = "K=V", value_parser = label)]
+    /// Filter by label; repeat to require several labels
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
 }
 
-/// What to apply, and how.
+/// Options of `pogo apply`.
 #[derive(Debug, Clone, Args)]
 pub struct ApplyArgs {
-    /// Files or folders; - is standard input
-    #[arg(required = true, value_name = "FILE|FOLDER")]
+    /// Spec files or directories; use - for standard input
+    #[arg(required = true, value_name = "FILE|DIR")]
     pub paths: Vec<PathBuf>,
-    /// Stop all children of the cluster that are not in the files
+    /// Stop every child in the cluster that the files do not define
     #[arg(long)]
     pub prune: bool,
-    /// Say what would be done, and do nothing
+    /// Print the planned changes without applying them
     #[arg(long)]
     pub dry_run: bool,
 }
 
-/// What to start.
+/// Options of `pogo start`.
 #[derive(Debug, Clone, Args)]
 pub struct StartArgs {
-    /// The child, by a name that is unique in the cluster
+    /// Child id, unique in the cluster
     #[arg(required_unless_present = "file")]
     pub id: Option<String>,
-    /// The code that runs it, as in `service_monitor`, `idle` or `command`
-    #[arg(long, value_name = "K", required_unless_present = "file")]
+    /// Kind of child, such as `service_monitor`, `idle` or `command`
+    #[arg(long, value_name = "KIND", required_unless_present = "file")]
     pub kind: Option<String>,
-    /// The rest of its spec
+    /// The remaining spec fields
     #[command(flatten)]
     pub spec: SpecArgs,
-    /// JSON file with an array of specs, or one a line, - for standard input; docs/settings.md has their form
+    /// JSON file with an array of specs or one spec per line (see docs/settings.md); use - for
+    /// standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["id", "kind"])]
     pub file: Option<PathBuf>,
-    /// With a file: start all of them or none
+    /// With --file, start no child if any spec is refused
     #[arg(long, requires = "file")]
     pub all_or_nothing: bool,
-    /// Wait this long until all of them run, or have ended well
-    #[arg(long, value_name = "D", value_parser = duration)]
+    /// Wait up to this long for all children to be running or completed, e.g. 30s
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub wait: Option<Duration>,
 }
 
-/// The spec of one child but for its id and kind.
+/// The spec fields of a child, other than its id and kind.
 #[derive(Debug, Clone, Args)]
 pub struct SpecArgs {
-    /// What that code is given
+    /// Arguments for the child, as JSON
     #[arg(long, value_name = "JSON", default_value = "null")]
     pub args: String,
-    /// When it is started again after its end
+    /// Restart policy
     #[arg(long, value_enum, ignore_case = true, default_value_t = When::Permanent)]
     pub restart: When,
-    /// How long it may take to stop [default: 5s]
-    #[arg(long, value_name = "D", value_parser = duration)]
+    /// Grace period for the child to stop before it is killed [default: 5s]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub grace: Option<Duration>,
-    /// A label for people and filters; may be repeated
-    #[arg(long = "label", value_name = "K=V", value_parser = label)]
+    /// Label to attach to the child; may be repeated
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
-    /// A label that its member must have; may be repeated
-    #[arg(long, value_name = "K=V", value_parser = label)]
+    /// Run only on members with this label; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     pub require: Vec<(String, String)>,
-    /// Never two instances, whatever happens: over etcd or Redis, whose claims bear tokens
+    /// Never run two instances at once, using a lock with a fencing token (needs etcd or Redis)
     #[arg(long, conflicts_with = "quorum")]
     pub strict: bool,
-    /// Only where so many members see each other, a majority of all
+    /// Run only while at least N members can reach each other; choose a majority of the cluster
     #[arg(long, value_name = "N")]
     pub quorum: Option<std::num::NonZeroU32>,
 }
 
-/// What `pogo replace` changes.
+/// The spec fields that `pogo replace` can change.
 #[derive(Debug, Clone, Args)]
 pub struct ReplaceArgs {
-    /// The code that runs it
-    #[arg(long, value_name = "K")]
+    /// New kind
+    #[arg(long, value_name = "KIND")]
     pub kind: Option<String>,
-    /// What that code is given
+    /// New arguments, as JSON
     #[arg(long, value_name = "JSON")]
     pub args: Option<String>,
-    /// When it is started again after its end
+    /// New restart policy
     #[arg(long, value_enum)]
     pub restart: Option<When>,
-    /// How long it may take to stop
-    #[arg(long, value_name = "D", value_parser = duration)]
+    /// New grace period for the child to stop before it is killed
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub grace: Option<Duration>,
-    /// A label for people and filters, added or changed; may be repeated
-    #[arg(long = "label", value_name = "K=V", value_parser = label)]
+    /// Add or update a label on the child; may be repeated
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
-    /// A label that its member must have, added or changed; may be repeated
-    #[arg(long, value_name = "K=V", value_parser = label)]
+    /// Add or update a label that the child's member must have; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     pub require: Vec<(String, String)>,
 }
 
-/// When a child is started again.
+/// The restart policy, as a command-line value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum When {
-    /// Always
+    /// Always restart
     Permanent,
-    /// After a failure only
+    /// Restart only after a failure
     Transient,
-    /// Never
+    /// Never restart
     Temporary,
 }
 

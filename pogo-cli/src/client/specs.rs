@@ -1,35 +1,35 @@
-//! What children were started with: shown, and changed in parts.
+//! Fetches, prints and updates child specs.
 
 use hyper::Method;
 use pogo::{Args, ChildId, ChildSpec, Kind, Shutdown};
 use serde_json::Value;
 
-use super::{Answered, Asking, ClientError, children::path_of, options::ReplaceArgs, print};
+use super::{Answered, Client, ClientError, children::path_of, options::ReplaceArgs, print};
 use crate::text::printable_json;
 
-/// Shows a child, or what it was started with.
-pub(super) async fn lookup(asking: &Asking, id: &str, spec: bool) -> Result<Answered, ClientError> {
+/// Prints a child's spec if `spec` is set, and its status otherwise.
+pub(super) async fn lookup(client: &Client, id: &str, spec: bool) -> Result<Answered, ClientError> {
     if spec {
-        print_json(asking, &read(asking, id).await?)
+        print_json(client, &read(client, id).await?)
     } else {
-        super::children::lookup(asking, id).await
+        super::children::lookup(client, id).await
     }
 }
 
-pub(super) async fn show_all(asking: &Asking, query: &str) -> Result<Answered, ClientError> {
-    let mut specs: Vec<ChildSpec> = asking.agent.ask(Method::GET, "/v1/specs", None).await?;
+pub(super) async fn show_all(client: &Client, query: &str) -> Result<Answered, ClientError> {
+    let mut specs: Vec<ChildSpec> = client.agent.request(Method::GET, "/v1/specs", None).await?;
     if query != "?listing=global" {
         let path = format!("/v1/children{query}");
-        let children: Vec<pogo::ChildInfo> = asking.agent.ask(Method::GET, &path, None).await?;
+        let children: Vec<pogo::ChildInfo> = client.agent.request(Method::GET, &path, None).await?;
         let here: std::collections::BTreeSet<_> = children.iter().map(|child| &child.id).collect();
         specs.retain(|spec| here.contains(&spec.id));
     }
-    print_json(asking, &specs)
+    print_json(client, &specs)
 }
 
-/// In a form that `pogo apply` takes, in lines for people.
-fn print_json<T: serde::Serialize>(asking: &Asking, value: &T) -> Result<Answered, ClientError> {
-    let text = if asking.json {
+/// Prints JSON that `pogo apply` can read: compact with `--json`, indented otherwise.
+fn print_json<T: serde::Serialize>(client: &Client, value: &T) -> Result<Answered, ClientError> {
+    let text = if client.json {
         serde_json::to_string(value)
     } else {
         serde_json::to_string_pretty(value)
@@ -38,18 +38,18 @@ fn print_json<T: serde::Serialize>(asking: &Asking, value: &T) -> Result<Answere
     Ok(Answered::Done)
 }
 
-async fn read(asking: &Asking, id: &str) -> Result<ChildSpec, ClientError> {
+async fn read(client: &Client, id: &str) -> Result<ChildSpec, ClientError> {
     let path = format!("{}/spec", path_of(id)?);
-    asking.agent.ask(Method::GET, &path, None).await
+    client.agent.request(Method::GET, &path, None).await
 }
 
-/// The spec that is present with what `change` names changed.
+/// Fetches the child's current spec and returns it with `change` applied.
 pub(super) async fn changed(
-    asking: &Asking,
+    client: &Client,
     id: &str,
     change: &ReplaceArgs,
 ) -> Result<ChildSpec, ClientError> {
-    let mut spec = read(asking, id).await?;
+    let mut spec = read(client, id).await?;
     spec.id = ChildId::new(id)?;
     if let Some(kind) = &change.kind {
         spec.kind = Kind::new(kind.as_str())?;

@@ -1,9 +1,9 @@
-//! Text for people: aligned columns, and nothing that a terminal would take for a command.
+//! Text tables with aligned columns and escaped control characters.
 
 use super::colour::paint;
 use crate::text;
 
-/// Rows under a head, each column as wide as its widest text.
+/// Formats a header and rows. Each column is as wide as its widest cell.
 pub(super) fn table<const N: usize>(head: [&str; N], rows: &[[String; N]]) -> String {
     let head = head.map(str::to_owned);
     let rows: Vec<[String; N]> = std::iter::once(&head)
@@ -31,7 +31,7 @@ fn line<const N: usize>(row: &[String; N], widths: &[usize; N]) -> String {
     line
 }
 
-/// `text` in one line, as a terminal may show it; `-` where there is none.
+/// Escapes `text` for a single terminal line. Returns `-` if it is empty.
 pub(super) fn printable(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text::printable(text) }
 }
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn text_of_others_cannot_steer_the_terminal() {
+    fn terminal_control_characters_are_escaped() {
         let row = ["a\u{1b}[2J\nb".to_owned(), String::new()];
         assert_eq!(table(["A", "B"], &[row]), "A             B\na\\u{1b}[2J b  -\n");
     }

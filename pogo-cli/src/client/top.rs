@@ -1,4 +1,4 @@
-//! `pogo top`: members and children in a terminal, as they change.
+//! `pogo top`: a live terminal view of members and children.
 
 use std::{
     collections::BTreeMap,
@@ -20,24 +20,24 @@ use serde_json::Value;
 use tokio::{sync::mpsc, task::spawn_blocking};
 
 use super::{
-    Answered, Asking, ClientError,
-    colour::{Mood, mood},
+    Answered, Client, ClientError,
+    colour::{Severity, severity},
+    display,
     events::Lines,
-    words,
 };
 use crate::text::printable;
 
-/// Between two pictures.
+/// Interval between redraws.
 const FRAME: Duration = Duration::from_millis(100);
-const HELP: &str = "type to search, up and down to move, Esc to clear, q to leave";
+const HELP: &str = "type to search, Up/Down to scroll, Esc to clear, q to quit";
 
-/// What is known of the cluster.
+/// The displayed cluster state, search text and scroll position.
 #[derive(Debug, Default)]
-struct Picture {
+struct View {
     members: BTreeMap<String, MemberView>,
     children: BTreeMap<String, ChildInfo>,
     search: String,
-    /// The first row that is shown.
+    /// Index of the first visible row.
     top: usize,
     is_live: bool,
 }
@@ -48,8 +48,8 @@ struct Snapshot {
     children: Vec<ChildInfo>,
 }
 
-impl Picture {
-    /// Takes an event as the agent tells it.
+impl View {
+    /// Applies one JSON event from the agent.
     fn take(&mut self, event: &str) {
         let Ok(event) = serde_json::from_str::<Value>(event) else { return };
         let kind = event.get("event").and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -85,8 +85,8 @@ impl Picture {
         }
     }
 
-    /// Takes a key; whether that was the last.
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most keys mean nothing here")]
+    /// Handles a key press. Returns `true` if the user wants to quit.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "other keys are ignored")]
     fn press(&mut self, key: KeyEvent) -> bool {
         let is_control = key.modifiers.contains(KeyModifiers::CONTROL);
         match key.code {
@@ -108,17 +108,17 @@ impl Picture {
         false
     }
 
-    /// The children to show: those in trouble first.
+    /// Returns the rows that match the search, with failing children first.
     fn rows(&self) -> Vec<[String; 5]> {
         let search = self.search.to_lowercase();
-        let rows = self.children.values().map(words::child);
+        let rows = self.children.values().map(display::child);
         let mut rows: Vec<_> =
             rows.filter(|row| row.iter().any(|it| it.to_lowercase().contains(&search))).collect();
-        // The order of ids stays among those that are alike.
-        rows.sort_by_key(|row| match mood(row.get(3).map_or("", String::as_str)) {
-            Some(Mood::Trouble) => 0,
-            Some(Mood::Changes) => 1,
-            Some(Mood::Well) | None => 2,
+        // The sort is stable, so rows of equal severity stay ordered by id.
+        rows.sort_by_key(|row| match severity(row.get(3).map_or("", String::as_str)) {
+            Some(Severity::Failing) => 0,
+            Some(Severity::Changing) => 1,
+            Some(Severity::Healthy) | None => 2,
         });
         rows
     }
@@ -129,10 +129,10 @@ impl Picture {
         let [top, middle, bottom] = Layout::vertical(parts).areas(frame.area());
         frame.render_widget(self.members_table(), top);
         let rows = self.rows();
-        let room = usize::from(middle.height.saturating_sub(3));
-        self.top = self.top.min(rows.len().saturating_sub(room));
+        let visible_rows = usize::from(middle.height.saturating_sub(3));
+        self.top = self.top.min(rows.len().saturating_sub(visible_rows));
         let title = format!(" children: {} of {} ", rows.len(), self.children.len());
-        let shown = rows.iter().skip(self.top).take(room).map(cells);
+        let shown = rows.iter().skip(self.top).take(visible_rows).map(cells);
         let widths = [
             Constraint::Fill(3),
             Constraint::Fill(2),
@@ -140,7 +140,7 @@ impl Picture {
             Constraint::Fill(5),
             Constraint::Length(8),
         ];
-        let table = Table::new(shown, widths).header(head(words::CHILD));
+        let table = Table::new(shown, widths).header(head(display::CHILD));
         frame.render_widget(table.block(Block::bordered().title(title)), middle);
         let state = if self.is_live { "" } else { "waiting for the agent; " };
         let line = if self.search.is_empty() {
@@ -161,7 +161,7 @@ impl Picture {
         let rows = self.members.iter().map(|(name, member)| {
             let count = load.get(name.as_str()).copied().unwrap_or_default();
             let labels: Vec<_> = member.labels.iter().map(|(k, v)| format!("{k}={v}")).collect();
-            let (status, labels) = (words::member_status(member), labels.join(","));
+            let (status, labels) = (display::member_status(member), labels.join(","));
             cells(&[name.clone(), status, count.to_string(), member.version.clone(), labels])
         });
         let widths = [Constraint::Fill(1); 5];
@@ -178,43 +178,43 @@ fn head(names: [&'static str; 5]) -> Row<'static> {
 
 fn cells(texts: &[String; 5]) -> Row<'static> {
     Row::new(texts.iter().map(|text| {
-        let style = match mood(text) {
-            Some(Mood::Well) => Style::new().fg(Color::Green),
-            Some(Mood::Changes) => Style::new().fg(Color::Yellow),
-            Some(Mood::Trouble) => Style::new().fg(Color::Red),
+        let style = match severity(text) {
+            Some(Severity::Healthy) => Style::new().fg(Color::Green),
+            Some(Severity::Changing) => Style::new().fg(Color::Yellow),
+            Some(Severity::Failing) => Style::new().fg(Color::Red),
             None => Style::new(),
         };
         Cell::new(printable(text)).style(style)
     }))
 }
 
-pub(super) async fn show(asking: &Asking) -> Result<Answered, ClientError> {
-    // Before the screen is taken, so that a refusal is read on it.
-    let mut body = asking.agent.open("/v1/events").await?;
+pub(super) async fn show(client: &Client) -> Result<Answered, ClientError> {
+    // Connect before switching to the alternate screen, so that an error stays visible.
+    let mut body = client.agent.open("/v1/events").await?;
     let mut terminal = ratatui::try_init()?;
     let mut keys = keys();
-    let (mut picture, mut lines) = (Picture::default(), Lines::default());
+    let (mut view, mut lines) = (View::default(), Lines::default());
     let mut due = Instant::now();
     let ended = loop {
-        if Instant::now() >= due || !picture.is_live {
-            if let Err(error) = terminal.draw(|frame| picture.draw(frame)) {
+        if Instant::now() >= due || !view.is_live {
+            if let Err(error) = terminal.draw(|frame| view.draw(frame)) {
                 break Err(error.into());
             }
             due = Instant::now() + FRAME;
         }
         tokio::select! {
             key = keys.recv() => match key {
-                Some(key) if !picture.press(key) => due = Instant::now(),
+                Some(key) if !view.press(key) => due = Instant::now(),
                 _ => break Ok(Answered::Done),
             },
             frame = body.frame() => {
                 let Some(Ok(frame)) = frame else {
-                    let error = "the agent has ended: start `pogo top` again with another --http";
+                    let error = "lost the connection to the agent: restart it or use another with --http";
                     break Err(ClientError::Ended(error.to_owned()));
                 };
                 for line in frame.data_ref().map(|data| lines.take(data)).unwrap_or_default() {
                     if let Some(event) = line.strip_prefix("data:") {
-                        picture.take(event);
+                        view.take(event);
                     }
                 }
             }
@@ -225,7 +225,7 @@ pub(super) async fn show(asking: &Asking) -> Result<Answered, ClientError> {
     ended
 }
 
-/// What is typed. A thread of its own reads, and ends with the process.
+/// Reads key presses on a blocking thread until the returned receiver is dropped.
 fn keys() -> mpsc::Receiver<KeyEvent> {
     let (sender, keys) = mpsc::channel(16);
     let read = move || -> io::Result<()> {
@@ -256,32 +256,31 @@ mod tests {
             "token": null, "restarts": 0, "generation": 1, "labels": {}})
     }
 
-    fn drawn(picture: &mut Picture) -> String {
+    fn drawn(view: &mut View) -> String {
         let mut terminal = Terminal::new(TestBackend::new(100, 20)).unwrap();
-        terminal.draw(|frame| picture.draw(frame)).unwrap();
+        terminal.draw(|frame| view.draw(frame)).unwrap();
         terminal.backend().to_string()
     }
 
     #[test]
-    fn children_in_trouble_stand_first_and_others_are_found_by_typing() {
-        let mut picture = Picture::default();
+    fn failing_children_sort_first_and_typing_filters_rows() {
+        let mut view = View::default();
         let member = json!({"id": {"name": "m", "incarnation": 1, "boot": format!("{:032x}", 1)}, "status": "active",
             "cordoned": false, "weight": 1, "labels": {}, "kinds": [], "version": "1", "is_me": true});
-        picture
-            .take(&json!({"event": "snapshot", "members": [member], "children": []}).to_string());
-        picture.take(&child("a/1", &json!({"state": "running"})).to_string());
-        picture.take(&child("z/1", &json!({"state": "backoff", "last": "no route"})).to_string());
-        let text = drawn(&mut picture);
+        view.take(&json!({"event": "snapshot", "members": [member], "children": []}).to_string());
+        view.take(&child("a/1", &json!({"state": "running"})).to_string());
+        view.take(&child("z/1", &json!({"state": "backoff", "last": "no route"})).to_string());
+        let text = drawn(&mut view);
         assert!(text.find("z/1").unwrap() < text.find("a/1").unwrap(), "{text}");
         assert!(text.contains("children: 2 of 2") && text.contains("members: 1"), "{text}");
         for c in "a/".chars() {
-            assert!(!picture.press(KeyEvent::from(KeyCode::Char(c))));
+            assert!(!view.press(KeyEvent::from(KeyCode::Char(c))));
         }
-        let text = drawn(&mut picture);
+        let text = drawn(&mut view);
         assert!(text.contains("children: 1 of 2") && !text.contains("z/1"), "{text}");
-        picture.take(&json!({"event": "child-gone", "id": "a/1"}).to_string());
-        picture.press(KeyEvent::from(KeyCode::Esc));
-        assert!(drawn(&mut picture).contains("children: 1 of 1"));
-        assert!(picture.press(KeyEvent::from(KeyCode::Char('q'))));
+        view.take(&json!({"event": "child-gone", "id": "a/1"}).to_string());
+        view.press(KeyEvent::from(KeyCode::Esc));
+        assert!(drawn(&mut view).contains("children: 1 of 1"));
+        assert!(view.press(KeyEvent::from(KeyCode::Char('q'))));
     }
 }

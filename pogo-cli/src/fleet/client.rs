@@ -50,7 +50,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn members(&self) -> Result<Vec<MemberView>, ClientError> {
-        self.connection().ask(Method::GET, "/v1/members", None).await
+        self.connection().request(Method::GET, "/v1/members", None).await
     }
 
     /// Asks for children in one request, all or none.
@@ -61,7 +61,7 @@ impl Client {
         let specs: Vec<_> = specs.iter().map(ChildSpec::without_defaults).collect();
         let body = serde_json::to_vec(&specs).map_err(std::io::Error::from)?;
         let path = "/v1/children?all_or_nothing=true";
-        let outcomes: Vec<Outcome> = self.connection().ask_for_each(path, body.into()).await?;
+        let outcomes: Vec<Outcome> = self.connection().request_batch(path, body.into()).await?;
         match outcomes.into_iter().find_map(|it| it.error.zip(it.code)) {
             Some((error, code)) => Err(ClientError::Refused { error, code }),
             None => Ok(()),
@@ -73,7 +73,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn count(&self) -> Result<Count, ClientError> {
-        self.connection().ask(Method::GET, "/v1/count", None).await
+        self.connection().request(Method::GET, "/v1/count", None).await
     }
 
     /// The agent's figures, in Prometheus' text format.

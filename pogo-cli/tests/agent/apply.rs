@@ -66,7 +66,7 @@ fn child_that_is_not_there_keeps_nothing_from_the_others() {
         let said = String::from_utf8(said).unwrap();
         assert_eq!(output.status.code(), Some(1), "{said}{errors}");
         assert!(["a ", "c "].iter().all(|id| said.lines().any(|it| it.starts_with(id))), "{said}");
-        assert!(errors.contains("\"b\" is not present"), "{errors}");
+        assert!(errors.contains("child \"b\" not found"), "{errors}");
     }
 }
 

@@ -55,7 +55,7 @@ fn call_that_cannot_be_is_refused_with_what_is_wrong() {
     let agent = Agent::alone();
     agent.run_child("a", &json!({"kind": "idle"}));
     for (args, code, said) in [
-        (["call", "a", "status"], 2, "a text is written in quotes"),
+        (["call", "a", "status"], 2, "strings need double quotes"),
         (["call", "none", "1"], 1, "no child \"none\" is present"),
     ] {
         let output = agent.command(&args);

@@ -25,7 +25,7 @@ fn child_is_started_looked_up_and_stopped_by_commands() {
     assert_eq!(agent.done_json(&["children", "--local"]).as_array().unwrap().len(), 1);
     assert_eq!(agent.done_json(&["explain", "a/1"])["owner"], "solo");
     assert!(agent.done(&["explain", "a/1"]).contains("1. solo"));
-    assert!(agent.done(&["members"]).contains("solo (asked)  active"));
+    assert!(agent.done(&["members"]).contains("solo (queried)  active"));
     assert!(agent.done(&["restart", "a/1"]).contains("a/1"));
     let plan = agent.done_json(&["plan", "solo"]);
     assert_eq!(plan["unplaceable"], json!(["a/1"]));
@@ -33,7 +33,7 @@ fn child_is_started_looked_up_and_stopped_by_commands() {
     agent.done(&["stop", "a/1", "--wait", "20s"]);
     assert_eq!(agent.done_json(&["children"]), json!([]));
     let (code, said) = refused(&agent, &["lookup", "a/1"]);
-    assert_eq!((code, said.contains("not present")), (1, true), "{said}");
+    assert_eq!((code, said.contains("not found")), (1, true), "{said}");
 }
 
 #[test]

@@ -173,7 +173,7 @@ impl Drop for Agent {
 /// What an agent has logged but for what it was asked, which is told whatever comes of it.
 pub(crate) fn log_of_itself(log: &std::path::Path) -> String {
     let log = std::fs::read_to_string(log).unwrap();
-    let lines = log.split_inclusive('\n').filter(|line| !line.contains("a change was asked for"));
+    let lines = log.split_inclusive('\n').filter(|line| !line.contains("change requested"));
     lines.collect()
 }
 

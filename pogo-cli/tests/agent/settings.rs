@@ -73,7 +73,7 @@ fn file_that_cannot_be_used_is_refused_at_its_place() {
         ("[restart]\nfirst_delay = \"1m\"\n", &["pogo.toml:1:", "`longest_delay` 30s"]),
         ("[restart]\nfirst_delay = 5\n", &["pogo.toml:2:15", "string"]),
         ("[restart]\nfirst_delay = \"0s\"\n", &["pogo.toml:2:15", "above zero"]),
-        ("[command]\nallow = [\"/no/such\"]\n", &["pogo.toml:2:10", "\"/no/such\" is not there"]),
+        ("[command]\nallow = [\"/no/such\"]\n", &["pogo.toml:2:10", "\"/no/such\" does not exist"]),
     ] {
         let (_dir, path) = file(text);
         let output = pogo(&["agent", "--config", path.to_str().unwrap()]).output().unwrap();

@@ -48,10 +48,10 @@ fn encrypted_agents_answer_who_has_their_certificate_and_each_other() {
     let plain = Agent::alone();
     for (url, ca, reason) in [
         (url.clone(), None, "--http-ca FILE"),
-        (url.clone(), Some(&other), "does not vouch for its certificate"),
-        (url.replace("127.0.0.1", "localhost"), Some(&cert), "is not for localhost"),
-        (format!("http://{}", two.address), None, "ask it at https://"),
-        (format!("https://{}", plain.address), Some(&cert), "it does not speak HTTPS"),
+        (url.clone(), Some(&other), "is not signed by a CA in the --http-ca file"),
+        (url.replace("127.0.0.1", "localhost"), Some(&cert), "is not valid for localhost"),
+        (format!("http://{}", two.address), None, "use an https:// address"),
+        (format!("https://{}", plain.address), Some(&cert), "does not use HTTPS"),
     ] {
         let ca = ca.map(|file| ["--http-ca", file.as_str()]);
         let args = [&["members"][..], ca.as_ref().map(|it| &it[..]).unwrap_or_default()].concat();

@@ -97,7 +97,7 @@ fn value_that_cannot_be_is_refused_with_its_cause() {
     let said = refusal(pogo(&["agent", "--backend", "memory://x"]).env("POGO_LOG", "verbose"));
     assert!(said.contains("POGO_LOG: \"verbose\" is no level"), "{said}");
     let said = refusal(pogo(&["agent", "--backend", "memory://x"]).env("POGO_HTTP", "nowhere"));
-    assert!(said.contains("POGO_HTTP: \"nowhere\" is no address"), "{said}");
+    assert!(said.contains("POGO_HTTP: \"nowhere\" is not a valid address"), "{said}");
 }
 
 #[test]

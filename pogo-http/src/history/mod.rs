@@ -1,7 +1,8 @@
-//! `/v1/children/{id}/history`: what became of a child while this member watched, with the times in
-//! which it ran nowhere, and those in which it ran here beside another instance.
+//! `/v1/children/{id}/history`: a child's status changes, as observed by this member.
 //!
-//! Only changes are kept, the last ones of the whole cluster: a calm child costs nothing.
+//! The history also reports gaps (no instance was running) and overlaps (a local instance ran
+//! alongside another). All children share one bounded buffer of changes, so a child in steady state
+//! adds nothing to it.
 
 mod ring;
 
@@ -20,63 +21,65 @@ use pogo_core::{
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use serde::Serialize;
 
-use self::ring::{Change, Number, Ring};
+use self::ring::{Change, Ring, Sequence};
 use super::{
     Interface,
     children::absent,
+    display::{self, rfc3339},
     error::ApiError,
-    path::ChildPath,
-    words::{self, rfc3339},
+    extract::ChildPath,
 };
 
-/// Changes that are kept, of all children together.
-const KEPT: usize = 50_000;
-/// Among so many children that are gone those are forgotten of which no change is kept.
-const ENDED: usize = KEPT + KEPT / 10;
-/// Changes of one child that are told.
-const TOLD: usize = 100;
-/// States that are remembered to be shared, at most.
-const RECENT: usize = 1024;
+/// Maximum number of changes kept, across all children.
+const MAX_CHANGES: usize = 50_000;
+/// Number of removed children at which those with no remaining changes are pruned.
+const MAX_ENDED: usize = MAX_CHANGES + MAX_CHANGES / 10;
+/// Maximum number of changes returned for one child.
+const MAX_RETURNED: usize = 100;
+/// Maximum number of states in the interning cache.
+const MAX_INTERNED: usize = 1024;
 
-/// Written and read on the driver's thread for as long as that runs, so its lock makes nobody wait.
+/// The status history of all children. While the driver runs, only its thread accesses the history,
+/// so the lock is uncontended.
 #[derive(Debug)]
-pub(super) struct History(Mutex<Known>);
+pub(super) struct History(Mutex<Inner>);
 
 #[derive(Debug)]
-struct Known {
+struct Inner {
     since: SystemTime,
     changes: Ring,
-    /// How each child that is listed was last seen, to tell a change from a repetition.
+    /// The last state of each listed child, used to ignore events that change nothing.
     last: FxHashMap<ChildId, Last>,
-    /// The last changes of children that are gone; some are kept no more.
-    ended: FxHashMap<ChildId, Number>,
-    /// What was seen lately: many children change alike, and share it. By a hash of status and member.
-    recent: FxHashMap<u64, Arc<Seen>>,
-    /// What all share that are gone.
-    gone: Arc<Seen>,
-    /// Instances here that give way to another, and since when.
-    beside: BTreeMap<ChildId, Instant>,
-    overlaps: BTreeMap<ChildId, Spans>,
+    /// The last change of each removed child. It may already have been evicted from `changes`.
+    ended: FxHashMap<ChildId, Sequence>,
+    /// Interned states, keyed by a hash of status and member. Many children share the same state.
+    recent: FxHashMap<u64, Arc<ChildState>>,
+    /// The state shared by all removed children.
+    gone: Arc<ChildState>,
+    /// Local instances that were superseded but have not exited yet, and when they were superseded.
+    superseded: BTreeMap<ChildId, Instant>,
+    overlaps: BTreeMap<ChildId, DurationStats>,
 }
 
 #[derive(Debug)]
 struct Last {
-    seen: Arc<Seen>,
-    change: Option<Number>,
+    seen: Arc<ChildState>,
+    change: Option<Sequence>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
-    /// None where it is gone.
+struct ChildState {
+    /// The child's status, or `None` if it was removed.
     status: Option<Status>,
     member: Option<MemberName>,
     why: String,
 }
 
-impl Seen {
+impl ChildState {
     fn of(child: &ChildInfo) -> Self {
-        // What a running one has found is what it does, and not why.
-        let why = if child.status == Status::Running { String::new() } else { words::note(child) };
+        // The application status of a running child is not the reason for the change.
+        let why =
+            if child.status == Status::Running { String::new() } else { display::note(child) };
         Self { status: Some(child.status.clone()), member: child.member.clone(), why }
     }
 
@@ -85,7 +88,7 @@ impl Seen {
     }
 }
 
-/// One change, as it is told.
+/// One status change in the response.
 #[derive(Debug, Serialize)]
 struct Transition {
     at: String,
@@ -95,15 +98,15 @@ struct Transition {
     why: String,
 }
 
-/// How often something happened, and how long it took.
+/// The count, latest duration and longest duration of gaps or overlaps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
-struct Spans {
+struct DurationStats {
     count: u64,
     last_ms: Option<u64>,
     longest_ms: Option<u64>,
 }
 
-impl Spans {
+impl DurationStats {
     fn take(&mut self, span: Duration) {
         let span = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         self.count += 1;
@@ -112,121 +115,123 @@ impl Spans {
     }
 }
 
-/// What is known of one child.
+/// The history of one child, as returned to the client.
 #[derive(Debug, Serialize)]
-pub(super) struct Told {
-    /// Since when this member has watched.
+pub(super) struct ChildHistory {
+    /// When this member started recording history.
     since: String,
     transitions: Vec<Transition>,
-    gaps: Spans,
-    overlaps: Spans,
+    gaps: DurationStats,
+    overlaps: DurationStats,
 }
 
 impl Default for History {
     fn default() -> Self {
-        Self(Mutex::new(Known {
+        Self(Mutex::new(Inner {
             since: SystemTime::now(),
             changes: Ring::default(),
             last: FxHashMap::default(),
             ended: FxHashMap::default(),
             recent: FxHashMap::default(),
             gone: Arc::default(),
-            beside: BTreeMap::new(),
+            superseded: BTreeMap::new(),
             overlaps: BTreeMap::new(),
         }))
     }
 }
 
 impl History {
-    /// Takes events that came together.
+    /// Records a batch of events with one timestamp.
     pub(super) fn note(&self, events: &[Event]) {
         self.lock().on_events(events);
     }
 
-    /// Takes all as it is: the first time, or where events were missed.
+    /// Synchronizes with a snapshot, at startup or after missed events.
     pub(super) fn compare(&self, children: &[ChildInfo]) {
         self.lock().compare(children);
     }
 
-    fn tell(&self, id: &ChildId) -> Told {
-        let known = self.lock();
-        let last = known.last.get(id).map_or_else(|| known.ended.get(id).copied(), |it| it.change);
-        let of_child = last.map(|last| known.changes.up_to(last)).unwrap_or_default();
-        let skipped = of_child.len().saturating_sub(TOLD);
+    fn of_child(&self, id: &ChildId) -> ChildHistory {
+        let inner = self.lock();
+        let last = inner.last.get(id).map_or_else(|| inner.ended.get(id).copied(), |it| it.change);
+        let of_child = last.map(|last| inner.changes.up_to(last)).unwrap_or_default();
+        let skipped = of_child.len().saturating_sub(MAX_RETURNED);
         let transitions = of_child.iter().skip(skipped).map(|change| Transition {
             at: rfc3339(change.at.wall),
             state: change.to.state(),
             member: change.to.member.clone(),
             why: change.to.why.clone(),
         });
-        Told {
-            since: rfc3339(known.since),
+        ChildHistory {
+            since: rfc3339(inner.since),
             transitions: transitions.collect(),
             gaps: gaps(&of_child),
-            overlaps: known.overlaps.get(id).copied().unwrap_or_default(),
+            overlaps: inner.overlaps.get(id).copied().unwrap_or_default(),
         }
     }
 
-    /// What a panic left is still whole: at worst one change is missing from it.
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    /// Locks the state, ignoring poisoning: after a panic, at most one change is missing.
+    fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// How a child is seen, shared with others where its status and member say all.
-fn share(recent: &mut FxHashMap<u64, Arc<Seen>>, child: &ChildInfo) -> Arc<Seen> {
+/// Returns the child's state. The state is interned if status and member fully determine it.
+fn intern(recent: &mut FxHashMap<u64, Arc<ChildState>>, child: &ChildInfo) -> Arc<ChildState> {
     if child.status != Status::Running && (child.finding.is_some() || child.waits_for.is_some()) {
-        return Arc::new(Seen::of(child));
+        return Arc::new(ChildState::of(child));
     }
     let hash = FxBuildHasher.hash_one((&child.status, &child.member));
-    let is_it =
-        |it: &&Arc<Seen>| it.status.as_ref() == Some(&child.status) && it.member == child.member;
+    let is_it = |it: &&Arc<ChildState>| {
+        it.status.as_ref() == Some(&child.status) && it.member == child.member
+    };
     if let Some(equal) = recent.get(&hash).filter(is_it) {
         return Arc::clone(equal);
     }
-    if recent.len() == RECENT {
+    if recent.len() == MAX_INTERNED {
         recent.clear();
     }
-    let seen = Arc::new(Seen::of(child));
+    let seen = Arc::new(ChildState::of(child));
     recent.insert(hash, Arc::clone(&seen));
     seen
 }
 
-impl Known {
+impl Inner {
     fn compare(&mut self, children: &[ChildInfo]) {
-        self.changes.next_moment();
+        self.changes.next_batch();
         if self.last.is_empty() {
-            // What was so before anybody watched is no change.
+            // The first snapshot is the baseline and records no changes.
             self.last.extend(children.iter().map(|child| {
-                let (seen, change) = (share(&mut self.recent, child), self.ended.remove(&child.id));
+                let (seen, change) =
+                    (intern(&mut self.recent, child), self.ended.remove(&child.id));
                 (child.id.clone(), Last { seen, change })
             }));
             return;
         }
-        // Their ends may be among what was missed.
-        self.beside.clear();
+        // The exits of superseded instances may be among the missed events.
+        self.superseded.clear();
         let listed: BTreeSet<&ChildId> = children.iter().map(|child| &child.id).collect();
         let gone: Vec<ChildId> =
             self.last.keys().filter(|id| !listed.contains(id)).cloned().collect();
         for id in &gone {
-            self.part_from(id);
+            self.record_removal(id);
         }
         for child in children {
-            self.see(child);
+            self.record_state(child);
         }
     }
 
-    fn part_from(&mut self, id: &ChildId) {
+    fn record_removal(&mut self, id: &ChildId) {
         let Some(last) = self.last.remove(id) else { return };
-        if self.ended.len() >= ENDED {
+        if self.ended.len() >= MAX_ENDED {
             self.ended.retain(|_, change| self.changes.has(*change));
         }
         self.ended.insert(id.clone(), self.changes.add(last.change, Arc::clone(&self.gone), false));
     }
 
     fn on_events(&mut self, events: &[Event]) {
-        self.changes.next_moment();
-        // In a loop that does nothing else the processor waits for the entries of several at once.
+        self.changes.next_batch();
+        // Besides counting, this tight loop lets the CPU overlap the cache misses of the lookups.
         let is_new =
             |it: &&Event| matches!(it, Event::Child(it) if !self.last.contains_key(&it.id));
         self.last.reserve(events.iter().filter(is_new).count());
@@ -237,22 +242,22 @@ impl Known {
 
     fn on_event(&mut self, event: &Event) {
         if let Event::Child(child) = event {
-            self.see(child);
+            self.record_state(child);
         } else if let Event::ChildGone { id } = event {
-            self.part_from(id);
+            self.record_removal(id);
         } else if let Event::Superseded { id, .. } = event {
-            self.beside.insert(id.clone(), Instant::now());
+            self.superseded.insert(id.clone(), Instant::now());
         } else if let Event::RunExited { id, .. } = event
-            && let Some(since) = self.beside.remove(id)
+            && let Some(since) = self.superseded.remove(id)
         {
-            if self.overlaps.len() >= KEPT {
+            if self.overlaps.len() >= MAX_CHANGES {
                 self.overlaps.pop_first();
             }
             self.overlaps.entry(id.clone()).or_default().take(since.elapsed());
         }
     }
 
-    fn see(&mut self, child: &ChildInfo) {
+    fn record_state(&mut self, child: &ChildInfo) {
         let entry = self.last.entry(child.id.clone());
         let (former, ran) = if let Entry::Occupied(last) = &entry {
             let Last { seen, change } = last.get();
@@ -263,22 +268,22 @@ impl Known {
         } else {
             (self.ended.remove(&child.id), false)
         };
-        let seen = share(&mut self.recent, child);
+        let seen = intern(&mut self.recent, child);
         let change = Some(self.changes.add(former, Arc::clone(&seen), ran));
         entry.insert_entry(Last { seen, change });
     }
 }
 
-/// The times between two runs.
-fn gaps(changes: &[&Change]) -> Spans {
-    let (mut gaps, mut away) = (Spans::default(), None);
+/// Measures the periods between runs in which no instance was running.
+fn gaps(changes: &[&Change]) -> DurationStats {
+    let (mut gaps, mut away) = (DurationStats::default(), None);
     for change in changes {
         if change.to.state() == "running" {
             if let Some(since) = away.take() {
                 gaps.take(change.at.instant.saturating_duration_since(since));
             }
         } else if change.to.status.is_none() {
-            // Whoever starts it under the same id begins anew.
+            // The time between a removal and a new start with the same id is not a gap.
             away = None;
         } else if change.ran && away.is_none() {
             away = Some(change.at.instant);
@@ -290,14 +295,14 @@ fn gaps(changes: &[&Change]) -> Spans {
 pub(super) async fn show(
     State(api): State<Interface>,
     ChildPath(id): ChildPath,
-) -> Result<Json<Told>, ApiError> {
+) -> Result<Json<ChildHistory>, ApiError> {
     let (supervisor, history, child) = (api.supervisor()?, Arc::clone(api.history()), id.clone());
-    let told = supervisor.beside_sieves(move || history.tell(&child)).await;
-    let told = told.unwrap_or_else(|_stopped| api.history().tell(&id));
-    if told.transitions.is_empty() && supervisor.lookup(&id).await?.is_none() {
+    let response = supervisor.beside_sieves(move || history.of_child(&child)).await;
+    let response = response.unwrap_or_else(|_stopped| api.history().of_child(&id));
+    if response.transitions.is_empty() && supervisor.lookup(&id).await?.is_none() {
         return Err(absent(&id));
     }
-    Ok(Json(told))
+    Ok(Json(response))
 }
 
 #[cfg(test)]
@@ -319,9 +324,10 @@ mod tests {
     }
 
     #[test]
-    fn changes_outlast_their_child_until_those_of_others_take_their_room() {
+    fn history_of_removed_child_is_kept_until_evicted() {
         let (history, id) = (History::default(), ChildId::new("a").unwrap());
-        let states = || history.tell(&id).transitions.iter().map(|it| it.state).collect::<Vec<_>>();
+        let states =
+            || history.of_child(&id).transitions.iter().map(|it| it.state).collect::<Vec<_>>();
         let running = child("m", &json!({"state": "running"}));
         let come_and_go = |numbers: std::ops::Range<usize>| {
             for number in numbers {
@@ -337,32 +343,36 @@ mod tests {
         come_and_go(0..10);
         came(&history, "m", &json!({"state": "starting"}));
         assert_eq!(states(), ["running", "gone", "starting"]);
-        come_and_go(10..KEPT / 2 - 1);
+        come_and_go(10..MAX_CHANGES / 2 - 1);
         assert_eq!(states(), ["gone", "starting"]);
 
-        come_and_go(KEPT..2 * KEPT);
+        come_and_go(MAX_CHANGES..2 * MAX_CHANGES);
         history.note(&[Event::Child(running.clone())]);
         assert_eq!(states(), ["running"]);
-        assert!(history.lock().ended.len() <= ENDED);
-        let oldest = ChildId::new((KEPT + KEPT / 2).to_string()).unwrap();
-        assert_eq!(history.tell(&oldest).transitions.len(), 1);
+        assert!(history.lock().ended.len() <= MAX_ENDED);
+        let oldest = ChildId::new((MAX_CHANGES + MAX_CHANGES / 2).to_string()).unwrap();
+        assert_eq!(history.of_child(&oldest).transitions.len(), 1);
     }
 
     #[test]
-    fn times_in_which_a_child_ran_nowhere_are_counted() {
+    fn gaps_between_runs_are_counted() {
         let (history, id) = (History::default(), ChildId::new("a").unwrap());
         let running = json!({"state": "running"});
         came(&history, "m", &json!({"state": "starting"}));
         came(&history, "m", &running);
         came(&history, "m", &running);
-        assert_eq!(history.tell(&id).gaps, Spans::default(), "its first start is none");
+        assert_eq!(
+            history.of_child(&id).gaps,
+            DurationStats::default(),
+            "the first start is not a gap"
+        );
         came(&history, "m", &json!({"state": "backoff", "last": "no route"}));
         came(&history, "n", &json!({"state": "starting"}));
         came(&history, "n", &running);
-        let told = history.tell(&id);
-        assert_eq!(told.gaps.count, 1);
+        let response = history.of_child(&id);
+        assert_eq!(response.gaps.count, 1);
         let states: Vec<_> =
-            told.transitions.iter().map(|it| (it.state, it.why.as_str())).collect();
+            response.transitions.iter().map(|it| (it.state, it.why.as_str())).collect();
         let wanted = [
             ("starting", ""),
             ("running", ""),
@@ -371,26 +381,26 @@ mod tests {
             ("running", ""),
         ];
         assert_eq!(states, wanted);
-        assert_eq!(history.tell(&ChildId::new("b").unwrap()).transitions.len(), 0);
+        assert_eq!(history.of_child(&ChildId::new("b").unwrap()).transitions.len(), 0);
     }
 
     #[test]
-    fn changes_share_their_moment_only_where_they_came_together() {
+    fn only_changes_in_one_batch_share_a_timestamp() {
         let history = History::default();
         let on = |member| child(member, &json!({"state": "running"}));
         history.note(&[on("k"), on("l")].map(Event::Child));
         history.note(&[Event::Child(on("m"))]);
         history.compare(&[on("n")]);
-        let known = history.lock();
-        let changes = known.changes.up_to(Number::new(4).unwrap());
+        let inner = history.lock();
+        let changes = inner.changes.up_to(Sequence::new(4).unwrap());
         let shared: Vec<_> =
             changes.windows(2).map(|two| Arc::ptr_eq(&two[0].at, &two[1].at)).collect();
-        drop(known);
+        drop(inner);
         assert_eq!(shared, [true, false, false]);
     }
 
     #[test]
-    fn children_that_change_alike_keep_their_own_reasons() {
+    fn interning_preserves_per_child_reasons() {
         let history = History::default();
         let reasons = [("a", None), ("b", Some("no claim")), ("c", None)];
         for (id, why) in reasons {
@@ -401,21 +411,21 @@ mod tests {
             history.note(&[Event::Child(child.unwrap())]);
         }
         for (id, why) in reasons {
-            let told = history.tell(&ChildId::new(id).unwrap());
-            assert_eq!(told.transitions[0].why, why.unwrap_or_default());
+            let response = history.of_child(&ChildId::new(id).unwrap());
+            assert_eq!(response.transitions[0].why, why.unwrap_or_default());
         }
     }
 
     #[test]
-    fn overlap_lasts_until_the_instance_that_gives_way_has_ended() {
+    fn overlap_lasts_until_the_superseded_instance_exits() {
         let (history, id) = (History::default(), ChildId::new("a").unwrap());
         let by = MemberName::new("n").unwrap();
         history.note(&[Event::Superseded { id: id.clone(), by }]);
-        assert_eq!(history.tell(&id).overlaps.count, 0);
+        assert_eq!(history.of_child(&id).overlaps.count, 0);
         let reason = pogo_core::node::ExitReason::Normal;
         let run = pogo_core::id::RunId::new(1);
         let exited = Event::RunExited { id: id.clone(), run, reason, completed: false };
         history.note(std::slice::from_ref(&exited));
-        assert_eq!(history.tell(&id).overlaps.count, 1);
+        assert_eq!(history.of_child(&id).overlaps.count, 1);
     }
 }

@@ -1,26 +1,26 @@
-//! Files that people write: settings, services, tokens, specs.
+//! Reads user-provided files: settings, services, tokens and specs.
 
 use std::{fs, io, path::Path};
 
 use pogo_core::runtime::BackendUrl;
 
-/// What each file may have at most, in bytes: far above what people bring, and little enough that
-/// reading the wrong file does no harm.
+/// File size limits, in bytes. They are far above normal sizes, but low enough that reading the
+/// wrong file is harmless.
 pub mod limits {
-    /// The settings of an agent.
+    /// Maximum size of an agent's configuration file.
     pub const SETTINGS: u64 = 1024 * 1024;
-    /// Services to watch, some 100,000.
+    /// Maximum size of a services file, enough for about 100,000 services.
     pub const SERVICES: u64 = 16 * 1024 * 1024;
-    /// The token of requests.
+    /// Maximum size of a bearer token file.
     pub const TOKEN: u64 = 16 * 1024;
-    /// Specs of children, some 100,000 with what they are given.
+    /// Maximum size of a spec file, enough for about 100,000 specs with arguments.
     pub const SPECS: u64 = 64 * 1024 * 1024;
 }
 
-/// The text of the file at `path`, of at most `limit` bytes; `-` is standard input.
+/// Reads a text file of at most `limit` bytes. The path `-` means standard input.
 ///
 /// # Errors
-/// What the system says, that the file is too large, or which line is in another encoding.
+/// Fails if the file is unreadable, too large or in an unsupported encoding.
 pub fn read(path: &Path, limit: u64) -> io::Result<String> {
     if path == Path::new("-") {
         return BackendUrl::read_text_from(io::stdin(), limit);
@@ -28,32 +28,32 @@ pub fn read(path: &Path, limit: u64) -> io::Result<String> {
     BackendUrl::read_text(path, limit)
 }
 
-/// What to do about a line that was copied from elsewhere, where that may be why it cannot be read; it begins
-/// with a semicolon.
+/// Returns a hint if `line` contains copy-and-paste artifacts, and an empty string otherwise. The
+/// hint starts with a semicolon so that it can be appended to a parse error.
 pub fn advice(line: &str) -> &'static str {
     if line.contains("```") {
-        "; the lines with ``` around copied text are no part of it: remove them"
+        "; remove the Markdown code fences (```)"
     } else if line.contains(['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}']) {
-        "; it has the quotes of printed text: write straight ones, \"\""
+        "; the line contains curly quotes: replace them with straight ones, \"\""
     } else if line.contains(['\u{a0}', '\u{200b}', '\u{feff}']) {
-        "; it has a blank that is none, as text from web pages does: type it anew"
+        "; the line contains a non-breaking or zero-width space: retype it"
     } else {
         ""
     }
 }
 
-/// Why `path` is neither a program nor a folder on this machine; `None` where it is one.
+/// Returns an error message unless `path` is an executable file or a directory.
 pub fn program_fault(path: &str) -> Option<String> {
     let about = match fs::metadata(path) {
         Ok(about) => about,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Some(format!("{path:?} is not there on this machine"));
+            return Some(format!("{path:?} does not exist on this machine"));
         }
         Err(error) => return Some(format!("{path:?}: {error}")),
     };
     let is_program = about.is_file() && is_executable(&about);
     (!about.is_dir() && !is_program)
-        .then(|| format!("{path:?} is no program: it is there and cannot be executed"))
+        .then(|| format!("{path:?} is not executable: check its permissions"))
 }
 
 #[cfg(unix)]
@@ -72,11 +72,11 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn program_is_there_and_can_be_executed() {
+    fn program_must_exist_and_be_executable() {
         assert_eq!((program_fault("/bin/sh"), program_fault("/bin")), (None, None));
-        assert!(program_fault("/no/such").unwrap().contains("not there"));
+        assert!(program_fault("/no/such").unwrap().contains("does not exist"));
         let file = tempfile::NamedTempFile::new().unwrap();
         let fault = program_fault(file.path().to_str().unwrap()).unwrap();
-        assert!(fault.contains("no program"), "{fault}");
+        assert!(fault.contains("not executable"), "{fault}");
     }
 }

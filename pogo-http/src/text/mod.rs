@@ -1,11 +1,11 @@
-//! Text as people give it, and text as terminals may show it.
+//! Parses user input and escapes terminal output.
 //!
-//! What comes in through options, variables, files, URLs and requests is read here, so that a form
-//! that is taken in one place is taken in all, and a mistake is told in the same words. What goes out
-//! to a terminal passes [`printable()`] or its kin: what others wrote is shown and never obeyed.
+//! Options, environment variables, files, URLs and requests share these parsers, so they accept the
+//! same formats and report the same errors. Untrusted text passes through [`printable()`] or one of
+//! its variants, which prevents terminal escape injection.
 
 mod files;
-mod marks;
+mod invisible;
 mod names;
 mod printable;
 mod segment;

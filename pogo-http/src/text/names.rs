@@ -1,8 +1,8 @@
-//! Ids, kinds, names and labels as people type them.
+//! Normalizes user-entered ids, kinds, names and labels.
 //!
-//! What looks the same is the same: blanks and unseen marks around a name do not count, letters that can
-//! be written in two ways are written in one (NFC), and marks that nobody sees within it are refused. The types of the library
-//! take more, and what is stored stays: [`may_mean`] finds it.
+//! Names that look the same should be equal. Normalization trims whitespace and invisible
+//! characters, converts to Unicode NFC, and rejects invisible characters inside a name. The
+//! library's types accept more, so [`may_mean`] also finds stored names that are not normalized.
 
 use std::collections::BTreeSet;
 
@@ -10,50 +10,51 @@ use pogo_core::runtime::BackendUrl;
 use unicode_normalization::UnicodeNormalization;
 
 use super::{
-    marks::{marked, unseen},
+    invisible::{classify_chars, describe_invisible},
     printable::printable,
 };
 
-/// A name that nobody could type again.
+/// The error for a name that contains an invisible character.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("\"{shown}\" has the character U+{code:04X}, which {does}: leave it out")]
+#[error("\"{shown}\" contains the character U+{code:04X}, which {does}: remove it")]
 pub struct NameError {
     shown: String,
     code: u32,
     does: &'static str,
 }
 
-/// What something new is called that was given as `text`. An empty one is left to the type of the id.
+/// Normalizes a new name. Empty names are left for the id types to reject.
 ///
 /// # Errors
-/// [`NameError`], which names the character.
+/// Returns [`NameError`] if the name contains an invisible character.
 pub fn name(text: &str) -> Result<String, NameError> {
     if text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(text.to_owned());
     }
-    let name = written_once(text);
-    // Control characters are refused by the type, which says where they are.
-    let hidden = marked(&name).find_map(|(c, mark)| Some((c, mark.filter(|_| !c.is_control())?)));
+    let name = normalize(text);
+    // The id types reject control characters and report their position.
+    let hidden =
+        classify_chars(&name).find_map(|(c, mark)| Some((c, mark.filter(|_| !c.is_control())?)));
     match hidden {
         Some((c, does)) => Err(NameError { shown: printable(&name), code: c.into(), does }),
         None => Ok(name),
     }
 }
 
-/// A name from an option or a variable: there quotes may be left around it.
+/// Normalizes a name from an option or environment variable, removing surrounding quotes.
 ///
 /// # Errors
-/// As [`name`].
+/// See [`name`].
 pub fn option_name(text: &str) -> Result<String, NameError> {
     name(BackendUrl::plain(text))
 }
 
-/// Reads `key=value`.
+/// Parses a `key=value` label.
 ///
 /// # Errors
-/// What to write, or which character nobody sees.
+/// Fails if the key or `=` is missing, or if the label contains an invisible character.
 pub fn label(text: &str) -> Result<(String, String), String> {
-    let form = || "write it as in `disk=ssd`".to_owned();
+    let form = || "expected a label as KEY=VALUE, such as `disk=ssd`".to_owned();
     let (key, value) = BackendUrl::plain(text).split_once('=').ok_or_else(form)?;
     let part = |text: &str| option_name(text).map_err(|error| error.to_string());
     match (part(key)?, part(value)?) {
@@ -62,11 +63,11 @@ pub fn label(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// What something present may be called that a person calls `text`, the most likely first: exactly so;
-/// as it would be called were it new; as [`printable_name`](super::printable_name) shows it.
+/// Returns the stored names that `text` may refer to, most likely first: the exact text, its
+/// normalized forms, and the text with [`printable_name`](super::printable_name) escapes decoded.
 pub fn may_mean(text: &str) -> Vec<String> {
     let mut names = vec![text.to_owned()];
-    for other in [written_once(text), written_once(BackendUrl::plain(text)), read_back(text)] {
+    for other in [normalize(text), normalize(BackendUrl::plain(text)), unescape(text)] {
         if !other.is_empty() && !names.contains(&other) {
             names.push(other);
         }
@@ -74,8 +75,8 @@ pub fn may_mean(text: &str) -> Vec<String> {
     names
 }
 
-/// A warning for the start of a child whose `kind` none of those is that members offer: it is accepted,
-/// as a member that offers the kind may come, and waits until then.
+/// Returns a warning if `kind` is not among the `offered` kinds. A child of that kind is accepted,
+/// but stays pending until a member offers the kind.
 pub fn unoffered<'a>(kind: &str, offered: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let offered: BTreeSet<&str> = offered.into_iter().collect();
     if offered.contains(kind) {
@@ -83,20 +84,23 @@ pub fn unoffered<'a>(kind: &str, offered: impl IntoIterator<Item = &'a str>) -> 
     }
     let kinds = offered.into_iter().map(printable).collect::<Vec<_>>().join(", ");
     let kind = printable(kind);
-    Some(format!("no member offers the kind {kind}, so it waits for one; there are: {kinds}"))
+    Some(format!(
+        "no member offers the kind {kind}, so the child stays pending; available kinds: {kinds}"
+    ))
 }
 
-fn written_once(text: &str) -> String {
-    // Joiners may be a part of the last letter.
-    let is_mark = |c| !matches!(c, '\u{200c}' | '\u{200d}') && unseen(None, c).is_some();
+fn normalize(text: &str) -> String {
+    // Do not trim joiners: they may be part of the last letter.
+    let is_mark =
+        |c| !matches!(c, '\u{200c}' | '\u{200d}') && describe_invisible(None, c).is_some();
     let is_around = |c: char| c.is_whitespace() || (is_mark(c) && !c.is_control());
-    // Text that is copied from a page has blanks of other kinds.
+    // Text copied from web pages often contains non-ASCII spaces.
     let blank = |c: char| if c.is_whitespace() && !c.is_control() { ' ' } else { c };
     text.trim_matches(is_around).nfc().map(blank).collect()
 }
 
-/// `text` with each `\u{..}` as the character that it stands for.
-fn read_back(text: &str) -> String {
+/// Decodes the `\u{..}` escapes in `text`.
+fn unescape(text: &str) -> String {
     let mut parts = text.split("\\u{");
     let mut out = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -130,15 +134,18 @@ mod tests {
     }
 
     #[test]
-    fn mark_that_nobody_sees_is_refused_by_its_number() {
-        for (text, said) in [
-            ("a\u{202e}b", "\"a\\u{202e}b\" has the character U+202E, which turns the direction"),
-            ("a\u{200b}b", "U+200B, which cannot be seen"),
+    fn invisible_character_error_names_the_code_point() {
+        for (text, expected) in [
+            (
+                "a\u{202e}b",
+                "\"a\\u{202e}b\" contains the character U+202E, which changes the text direction",
+            ),
+            ("a\u{200b}b", "U+200B, which is invisible"),
             ("we\u{200d}b", "U+200D"),
             ("w\u{2066}eb\u{2069}", "U+2066"),
         ] {
             let error = name(text).unwrap_err().to_string();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(expected), "{error}");
         }
         for text in ["می\u{200c}خواهم", "👩\u{200d}🔬", "a\nb", ""] {
             assert_eq!(name(text).unwrap(), text);
@@ -158,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn kind_that_nobody_offers_is_told_with_those_that_there_are() {
+    fn unknown_kind_warning_lists_available_kinds() {
         assert_eq!(unoffered("idle", ["idle", "command"]), None);
         let warning = unoffered("idel", ["idle", "command", "idle"]).unwrap();
         assert!(
@@ -168,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn label_is_read_with_what_surrounds_it() {
+    fn label_ignores_surrounding_whitespace_and_quotes() {
         for text in ["disk=ssd", " disk = ssd ", "'disk=ssd'", "disk=\"ssd\""] {
             assert_eq!(label(text).unwrap(), ("disk".to_owned(), "ssd".to_owned()), "{text}");
         }

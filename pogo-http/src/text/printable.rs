@@ -1,32 +1,33 @@
-//! Text that others wrote, as a terminal may show it.
+//! Escapes untrusted text for display in a terminal.
 
 use std::fmt::Write as _;
 
-use super::marks::marked;
+use super::invisible::classify_chars;
 
-/// `text` in one line. What is not seen is written out, as in `\u{202e}`.
+/// Returns `text` as a single line, with invisible characters escaped as in `\u{202e}`.
 pub fn printable(text: &str) -> String {
     shown(text, |c| matches!(c, '\n' | '\r' | '\t').then_some(' '))
 }
 
-/// `text` in the lines that it has.
+/// Like [`printable`], but keeps line breaks and tabs.
 pub fn printable_lines(text: &str) -> String {
     shown(&text.replace("\r\n", "\n"), |c| matches!(c, '\n' | '\t').then_some(c))
 }
 
-/// A name, so that [`may_mean`](super::may_mean) takes it back: blanks at its ends are written out.
+/// Escapes a name, including leading and trailing whitespace. [`may_mean`](super::may_mean)
+/// reverses the escaping.
 pub fn printable_name(text: &str) -> String {
     let inner = text.trim();
     let (before, after) = text.split_once(inner).unwrap_or_default();
-    let ends = |blanks: &str| blanks.chars().fold(String::new(), written_out);
+    let ends = |blanks: &str| blanks.chars().fold(String::new(), push_escaped);
     ends(before) + &printable(inner) + &ends(after)
 }
 
-/// A JSON text, which says the same afterwards.
+/// Escapes invisible characters in JSON text without changing its value.
 pub fn printable_json(json: &str) -> String {
     let mut out = String::with_capacity(json.len());
-    for (c, mark) in marked(json) {
-        // Between values there are blanks only, so whatever else is unseen stands in a string.
+    for (c, mark) in classify_chars(json) {
+        // Only whitespace can appear between tokens, so other invisible characters are in strings.
         if mark.is_none() || matches!(c, '\n' | '\r' | '\t') {
             out.push(c);
             continue;
@@ -40,17 +41,17 @@ pub fn printable_json(json: &str) -> String {
 }
 
 fn shown(text: &str, blank: fn(char) -> Option<char>) -> String {
-    marked(text).fold(String::with_capacity(text.len()), |mut out, (c, mark)| {
+    classify_chars(text).fold(String::with_capacity(text.len()), |mut out, (c, mark)| {
         match (mark, blank(c)) {
             (None, _) => out.push(c),
             (Some(_), Some(blank)) => out.push(blank),
-            (Some(_), None) => return written_out(out, c),
+            (Some(_), None) => return push_escaped(out, c),
         }
         out
     })
 }
 
-fn written_out(mut out: String, c: char) -> String {
+fn push_escaped(mut out: String, c: char) -> String {
     out.extend(c.escape_unicode());
     out
 }
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_others_cannot_steer_the_terminal() {
+    fn terminal_control_characters_are_escaped() {
         assert_eq!(printable("a\u{1b}[2J\nb\u{9b}2J"), "a\\u{1b}[2J b\\u{9b}2J");
         assert_eq!(printable("gpj\u{202e}exe\u{200b}"), "gpj\\u{202e}exe\\u{200b}");
         assert_eq!(printable_lines("a\r\n\tb\u{7}\r"), "a\n\tb\\u{7}\\u{d}");
@@ -78,14 +79,14 @@ mod tests {
     }
 
     #[test]
-    fn blanks_at_the_ends_of_a_name_are_seen() {
+    fn whitespace_around_a_name_is_escaped() {
         assert_eq!(printable_name(" web\u{a0}"), "\\u{20}web\\u{a0}");
         assert_eq!((printable_name("a b"), printable_name("")), ("a b".to_owned(), String::new()));
         assert_eq!(printable_name("  "), "\\u{20}\\u{20}");
     }
 
     #[test]
-    fn json_says_the_same_without_raw_marks() {
+    fn escaping_json_preserves_its_value() {
         let value = serde_json::json!({"a\u{9b}": ["\u{202e}\u{1b}\n", "\u{e0001}", "ä"]});
         for json in [value.to_string(), serde_json::to_string_pretty(&value).unwrap()] {
             let shown = printable_json(&json);

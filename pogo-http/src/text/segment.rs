@@ -1,12 +1,12 @@
-//! Names in paths.
+//! Percent-encoding for URL path segments.
 
-/// `text` as one segment of a path, or as one value of its query.
+/// Percent-encodes `text` as one path segment or query value.
 pub fn segment(text: &str) -> String {
     let encoded = text.bytes().map(|byte| {
         if byte.is_ascii_alphanumeric() || b"-_~".contains(&byte) {
             char::from(byte).to_string()
         } else {
-            // A dot as well: `.` and `..` are no segments that arrive.
+            // Encode dots too, because URL normalization removes `.` and `..` segments.
             format!("%{byte:02X}")
         }
     });

@@ -1,4 +1,4 @@
-//! Specs of children as JSON, with the defaults and the short forms of the command line.
+//! Parses child specs from JSON, with the same defaults and shorthands as the command line.
 
 use std::time::Duration;
 
@@ -7,25 +7,25 @@ use serde_json::{Map, Value};
 
 use super::{names::name, values::duration};
 
-/// The largest body that an agent takes.
+/// Maximum size of a request body, in bytes.
 pub const BODY_BYTES: usize = 16 * 1024 * 1024;
-/// Specs that it takes in one.
+/// Maximum number of specs in one request.
 pub const BODY_SPECS: usize = 100_000;
 
-/// Reads one spec as people and programs write it.
+/// Parses one child spec and normalizes its names.
 ///
-/// Its names are read as all names are; `args` may be left out. For `shutdown` and `placement`, which
-/// say more, there are the words of the command line: `"grace": "5s"` and `"require": {"disk": "ssd"}`.
+/// `args` is optional. `"grace": "5s"` is shorthand for `shutdown`, and
+/// `"require": {"disk": "ssd"}` is shorthand for `placement`.
 ///
 /// # Errors
-/// What is wrong with which field.
+/// Returns a message that names the invalid field.
 pub fn spec(mut spec: Value) -> Result<ChildSpec, String> {
     if let Value::Object(fields) = &mut spec {
         complete(fields)?;
     }
     serde_json::from_value(spec).map_err(|error| {
         let error = error.to_string();
-        // The short forms are no fields of their own.
+        // serde does not know the shorthands, so add them to its list of expected fields.
         let is_of_spec = error.starts_with("unknown field") && error.contains("`shutdown`");
         if is_of_spec { error + ", `grace`, `require`" } else { error }
     })
@@ -39,7 +39,7 @@ fn complete(fields: &mut Map<String, Value>) -> Result<(), String> {
         }
     }
     if let Some(grace) = fields.remove("grace") {
-        let grace = grace.as_str().ok_or("`grace` is a duration in quotes, as in \"5s\"")?;
+        let grace = grace.as_str().ok_or("`grace` must be a duration string, such as \"5s\"")?;
         let grace = duration(grace).map_err(|error| format!("`grace`: {error}"))?;
         put_once(fields, "shutdown", "grace", &shutdown(grace))?;
     }
@@ -65,7 +65,7 @@ const fn shutdown(grace: Duration) -> Shutdown {
     if grace.is_zero() { Shutdown::Immediate } else { Shutdown::Grace(grace) }
 }
 
-/// Says `value` under its long name, which must not be there as well.
+/// Inserts an expanded shorthand under the field name `long`. Fails if that field is already set.
 fn put_once(
     fields: &mut Map<String, Value>,
     long: &str,
@@ -74,7 +74,7 @@ fn put_once(
 ) -> Result<(), String> {
     match fields.insert(long.to_owned(), json(value)?) {
         None => Ok(()),
-        Some(_) => Err(format!("`{short}` is a short form of `{long}`: give one of them")),
+        Some(_) => Err(format!("`{short}` is shorthand for `{long}`: set only one of them")),
     }
 }
 
@@ -88,7 +88,7 @@ fn name_labels(labels: &mut Value) -> Result<(), String> {
     for (label, mut value) in std::mem::take(given) {
         let Value::String(text) = &mut value else {
             return Err(format!(
-                "label {label:?} is {value}: write it in quotes, as in \"{value}\""
+                "label {label:?} must be a string: put the value in quotes, as in \"{value}\""
             ));
         };
         *text = name(text).map_err(|error| format!("label {error}"))?;
@@ -117,16 +117,16 @@ mod tests {
             "id": "a", "kind": "idle", "shutdown": {"grace": "2s"}, "placement": {"require": {"disk": "ssd"}}
         }));
         assert_eq!(between, long);
-        let at_once = spec(json!({"id": "a", "kind": "idle", "grace": "0"})).unwrap();
-        assert_eq!(at_once.shutdown, Shutdown::Immediate);
+        let try_acquire = spec(json!({"id": "a", "kind": "idle", "grace": "0"})).unwrap();
+        assert_eq!(try_acquire.shutdown, Shutdown::Immediate);
     }
 
     #[test]
-    fn spec_that_cannot_be_is_refused_with_its_field() {
-        for (value, said) in [
+    fn invalid_spec_error_names_the_field() {
+        for (value, expected) in [
             (
                 json!({"id": "a\u{202e}b", "kind": "idle"}),
-                "id \"a\\u{202e}b\" has the character U+202E",
+                "id \"a\\u{202e}b\" contains the character U+202E",
             ),
             (json!({"id": "", "kind": "idle"}), "child id is empty"),
             (json!({"id": "a"}), "kind"),
@@ -134,7 +134,7 @@ mod tests {
             (json!({"id": "a", "kind": "idle", "grace": "5"}), "`grace`: \"5\" has no unit"),
             (
                 json!({"id": "a", "kind": "idle", "grace": "5s", "shutdown": "immediate"}),
-                "give one of them",
+                "set only one of them",
             ),
             (json!({"id": "a", "kind": "idle", "labels": {"a": "x\u{200b}y"}}), "label"),
             (json!({"id": "a", "kind": "idle", "arg": 1}), "unknown field `arg`"),
@@ -143,7 +143,7 @@ mod tests {
             (json!(1), "expected struct"),
         ] {
             let error = spec(value).unwrap_err();
-            assert!(error.contains(said), "{said}: {error}");
+            assert!(error.contains(expected), "{expected}: {error}");
         }
     }
 }

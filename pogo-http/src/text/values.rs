@@ -1,55 +1,59 @@
-//! Values of options and variables.
+//! Parses the values of command-line options and environment variables.
 
 use std::{env, ffi::OsStr, str::FromStr, time::Duration};
 
 use pogo_core::runtime::BackendUrl;
 
-/// What nobody means who types a longer one; clocks can still add it to any time.
+/// The longest accepted duration. The limit prevents overflow when a duration is added to a time.
 const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Whether the variable is set to nothing, which counts as not set: so composed files leave it.
+/// Returns whether the environment variable is set but blank. This counts as unset, because Compose
+/// files often produce blank variables.
 pub fn is_unset(name: &OsStr) -> bool {
     let value = env::var_os(name).and_then(|value| value.into_string().ok());
     value.is_some_and(|value| BackendUrl::plain(&value).is_empty())
 }
 
-/// The value of a variable, where it has one.
+/// Returns an environment variable without surrounding whitespace and quotes, unless it is unset or
+/// blank.
 pub fn variable(name: &str) -> Option<String> {
     let value = env::var_os(name)?.to_string_lossy().into_owned();
     Some(BackendUrl::plain(&value).to_owned()).filter(|value| !value.is_empty())
 }
 
-/// Any value that a type reads itself.
+/// Parses a value with [`FromStr`] after removing surrounding whitespace and quotes.
 ///
 /// # Errors
-/// Those of the type.
+/// Returns the parse error of `T`.
 pub fn parsed<T: FromStr>(text: &str) -> Result<T, T::Err> {
     BackendUrl::plain(text).parse()
 }
 
-/// A duration as people write it, of a year at most.
+/// Parses a duration such as `500ms` or `2m`.
 ///
 /// # Errors
-/// What is wrong, and good forms.
+/// Fails if the duration is malformed, has no unit or exceeds one year.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = BackendUrl::plain(text);
-    let too_long = || format!("{text:?} is too long: a year is the longest, 365d");
+    let too_long = || format!("{text:?} is too long: the maximum is a year (365d)");
     match humantime::parse_duration(text) {
         Ok(duration) if duration > LONGEST => Err(too_long()),
         Ok(duration) => Ok(duration),
-        // Seconds here are milliseconds elsewhere, so nothing is guessed.
+        // A bare number could mean seconds or milliseconds, so do not guess.
         Err(_) if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) => {
             Err(format!("{text:?} has no unit: write {text}s for seconds, or {text}ms"))
         }
         Err(humantime::DurationError::NumberOverflow) => Err(too_long()),
-        Err(_) => Err(format!(r#"{text:?} is no duration: write it as in "500ms", "5s" or "2m""#)),
+        Err(_) => Err(format!(
+            r#"{text:?} is not a valid duration: use a value like "500ms", "5s" or "2m""#
+        )),
     }
 }
 
-/// Where an agent is asked: its address, with `https://` before it where it speaks that.
+/// Parses an agent's address or URL into `HOST:PORT`, or `https://HOST:PORT` for HTTPS.
 ///
 /// # Errors
-/// What is wrong, and a good form.
+/// Fails if the scheme, host or port is invalid.
 pub fn target(text: &str) -> Result<String, String> {
     let plain = BackendUrl::plain(text);
     match plain.split_at_checked(8) {
@@ -60,15 +64,15 @@ pub fn target(text: &str) -> Result<String, String> {
     }
 }
 
-/// The address of an HTTP interface, `HOST:PORT`, of what may be a URL.
+/// Parses an address or `http://` URL into `HOST:PORT`.
 ///
 /// # Errors
-/// What is wrong, and a good form.
+/// Fails if the scheme, host or port is invalid.
 pub fn address(text: &str) -> Result<String, String> {
     let plain = BackendUrl::plain(text);
     let (scheme, rest) = plain.split_once("://").unwrap_or(("http", plain));
     if !scheme.eq_ignore_ascii_case("http") {
-        return Err(format!("agents speak http, and {text:?} asks for {scheme}"));
+        return Err(format!("unsupported scheme {scheme} in {text:?}: use HOST:PORT or http://"));
     }
     let address = rest.trim_end_matches('/');
     if let Some(fault) = BackendUrl::port_fault(address) {
@@ -82,7 +86,7 @@ pub fn address(text: &str) -> Result<String, String> {
         Some((host, port)) if is_host(host) && port.parse::<u16>().is_ok() => {
             Ok(address.to_owned())
         }
-        _ => Err(format!("{text:?} is no address: write it as in 127.0.0.1:7900")),
+        _ => Err(format!("{text:?} is not a valid address: use HOST:PORT, such as 127.0.0.1:7900")),
     }
 }
 
@@ -103,18 +107,18 @@ mod tests {
             assert_eq!(duration(text), Ok(Duration::from_millis(milliseconds)), "{text}");
         }
         assert_eq!(duration("365d"), Ok(LONGEST));
-        for (text, said) in [
+        for (text, expected) in [
             ("10", "write 10s for seconds, or 10ms"),
-            ("18446744073709551616s", "a year is the longest"),
-            ("18446744073709551615s", "a year is the longest"),
-            ("366d", "a year is the longest"),
+            ("18446744073709551616s", "the maximum is a year"),
+            ("18446744073709551615s", "the maximum is a year"),
+            ("366d", "the maximum is a year"),
             ("", "\"500ms\", \"5s\" or \"2m\""),
-            ("-1s", "no duration"),
-            ("soon", "no duration"),
-            ("5 parsecs", "no duration"),
+            ("-1s", "not a valid duration"),
+            ("soon", "not a valid duration"),
+            ("5 parsecs", "not a valid duration"),
         ] {
             let error = duration(text).unwrap_err();
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 
@@ -130,17 +134,17 @@ mod tests {
         }
         assert_eq!(target("HTTPS://host:1/").as_deref(), Ok("https://host:1"));
         assert_eq!(target("http://host:1").as_deref(), Ok("host:1"));
-        for (text, said) in [
+        for (text, expected) in [
             ("127.0.0.1:99999", "port 99999"),
-            ("nowhere", "as in 127.0.0.1:7900"),
-            ("", "as in 127.0.0.1:7900"),
-            (":7900", "as in 127.0.0.1:7900"),
-            ("::1:7900", "as in 127.0.0.1:7900"),
-            ("me@host:1", "as in 127.0.0.1:7900"),
-            ("https://a:1", "asks for https"),
+            ("nowhere", "such as 127.0.0.1:7900"),
+            ("", "such as 127.0.0.1:7900"),
+            (":7900", "such as 127.0.0.1:7900"),
+            ("::1:7900", "such as 127.0.0.1:7900"),
+            ("me@host:1", "such as 127.0.0.1:7900"),
+            ("https://a:1", "unsupported scheme https"),
         ] {
             let error = address(text).unwrap_err();
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 }

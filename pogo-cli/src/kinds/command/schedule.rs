@@ -217,7 +217,7 @@ impl Keeper<'_> {
         let next = table.after(began.max(due)).map(|next| table.show(next));
         self.tell(memory, next, Some(began))?;
         let scribe = Scribe::new(self.output, &self.cx);
-        let due_at = pogo_http::words::rfc3339(due);
+        let due_at = pogo_http::display::rfc3339(due);
         let mut settings = self.settings.clone();
         settings.env.insert(DUE.to_owned(), due_at.clone());
         let end = match Process::start(&scribe, &settings, &self.cx).await {
@@ -314,7 +314,7 @@ impl Keeper<'_> {
         next: Option<String>,
         running_since: Option<SystemTime>,
     ) -> Result<(), pogo::FindingError> {
-        let running_since = running_since.map(pogo_http::words::rfc3339);
+        let running_since = running_since.map(pogo_http::display::rfc3339);
         self.cx.tell(&Told { next, running_since, last: memory.last.as_ref() })
     }
 }
@@ -324,8 +324,8 @@ const OK: &str = "ok";
 
 fn round(due: SystemTime, began: SystemTime, took: Duration, outcome: &str) -> Round {
     Round {
-        due: pogo_http::words::rfc3339(due),
-        began: pogo_http::words::rfc3339(began),
+        due: pogo_http::display::rfc3339(due),
+        began: pogo_http::display::rfc3339(began),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
         // It travels with what the child tells, which has a limit.
         outcome: outcome.chars().take(200).collect(),

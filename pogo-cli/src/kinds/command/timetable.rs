@@ -14,7 +14,7 @@ use croner::{
     parser::{CronParser, FixedTimeRule, Year},
 };
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
-use pogo_http::words::rfc3339;
+use pogo_http::display::rfc3339;
 
 /// The times at which something is due.
 #[derive(Clone)]

@@ -1,4 +1,4 @@
-//! One connection, as whoever takes new ones sees it: whether it is idle, and since when.
+//! Per-connection idle tracking and write timeouts.
 
 use std::{
     io::IoSlice,
@@ -16,75 +16,75 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-/// Whether a connection is idle.
+/// Tracks whether a connection is idle, and since when.
 #[derive(Debug)]
-pub(super) struct Seat(Mutex<Use>);
+pub(super) struct Activity(Mutex<ActivityState>);
 
 #[derive(Debug)]
-struct Use {
-    /// Requests whose answers are not with the system yet.
-    under_way: usize,
+struct ActivityState {
+    /// Number of requests whose responses have not been fully written to the socket.
+    in_flight: usize,
     since: Instant,
 }
 
-impl Seat {
+impl Activity {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Use { under_way: 0, since: Instant::now() })))
+        Arc::new(Self(Mutex::new(ActivityState { in_flight: 0, since: Instant::now() })))
     }
 
-    /// It is busy until this is dropped.
+    /// Marks the connection as busy until the returned guard is dropped.
     pub(super) fn begin(self: &Arc<Self>) -> Busy {
-        self.lock().under_way += 1;
+        self.lock().in_flight += 1;
         Busy(Arc::clone(self))
     }
 
-    /// Since when it waits for a request; `None` where it is busy.
+    /// Returns when the connection became idle, or `None` if it is busy.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         let now = self.lock();
-        (now.under_way == 0).then_some(now.since)
+        (now.in_flight == 0).then_some(now.since)
     }
 
-    /// What a panic left is still whole: all is changed in single steps.
-    fn lock(&self) -> MutexGuard<'_, Use> {
+    /// Locks the state, ignoring poisoning: no update can leave it inconsistent.
+    fn lock(&self) -> MutexGuard<'_, ActivityState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A request under way.
+/// A guard that marks a connection as busy while a request is in flight.
 #[derive(Debug)]
-pub(super) struct Busy(Arc<Seat>);
+pub(super) struct Busy(Arc<Activity>);
 
 impl Drop for Busy {
     fn drop(&mut self) {
         let mut now = self.0.lock();
-        now.under_way = now.under_way.saturating_sub(1);
+        now.in_flight = now.in_flight.saturating_sub(1);
         now.since = Instant::now();
     }
 }
 
-/// The same body, which keeps `guard` until the system has taken its last byte.
-pub(super) fn held<G: Send + Sync + 'static>(body: Body, guard: G) -> Body {
-    Body::new(Held { body, guard: Arc::new(guard) })
+/// Wraps `body` so that `guard` lives until the last byte has been written to the socket.
+pub(super) fn with_guard<G: Send + Sync + 'static>(body: Body, guard: G) -> Body {
+    Body::new(GuardedBody { body, guard: Arc::new(guard) })
 }
 
-struct Held<G> {
+struct GuardedBody<G> {
     body: Body,
     guard: Arc<G>,
 }
 
-/// Bytes that wait to be written are kept as they are, and dropped once they are.
-struct Kept<G> {
+/// A response chunk that keeps the guard alive. hyper drops the chunk after writing it.
+struct GuardedBytes<G> {
     bytes: Bytes,
     _guard: Arc<G>,
 }
 
-impl<G> AsRef<[u8]> for Kept<G> {
+impl<G> AsRef<[u8]> for GuardedBytes<G> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
-impl<G: Send + Sync + 'static> hyper::body::Body for Held<G> {
+impl<G: Send + Sync + 'static> hyper::body::Body for GuardedBody<G> {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -93,7 +93,8 @@ impl<G: Send + Sync + 'static> hyper::body::Body for Held<G> {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        let keep = |bytes| Bytes::from_owner(Kept { bytes, _guard: Arc::clone(&self.guard) });
+        let keep =
+            |bytes| Bytes::from_owner(GuardedBytes { bytes, _guard: Arc::clone(&self.guard) });
         Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(keep))))
     }
 
@@ -106,18 +107,18 @@ impl<G: Send + Sync + 'static> hyper::body::Body for Held<G> {
     }
 }
 
-/// A stream to a reader that is given up once it takes nothing for too long.
+/// A TCP stream whose writes fail if they make no progress within a timeout.
 #[derive(Debug)]
-pub(super) struct Patient {
+pub(super) struct WriteTimeout {
     stream: TcpStream,
-    patience: Duration,
-    /// Runs out while the reader takes nothing.
+    timeout: Duration,
+    /// The timer for the currently blocked write.
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
-impl Patient {
-    pub(super) const fn new(stream: TcpStream, patience: Duration) -> Self {
-        Self { stream, patience, stalled: None }
+impl WriteTimeout {
+    pub(super) const fn new(stream: TcpStream, timeout: Duration) -> Self {
+        Self { stream, timeout, stalled: None }
     }
 
     fn wait<T>(
@@ -129,14 +130,14 @@ impl Patient {
             self.stalled = None;
             return written;
         }
-        let patience = self.patience;
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(patience)));
+        let timeout = self.timeout;
+        let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(timeout)));
         ready!(stalled.as_mut().poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
-impl AsyncRead for Patient {
+impl AsyncRead for WriteTimeout {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -146,7 +147,7 @@ impl AsyncRead for Patient {
     }
 }
 
-impl AsyncWrite for Patient {
+impl AsyncWrite for WriteTimeout {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! The dashboard: files that are part of the program.
+//! Serves the dashboard's static files, which are embedded in the binary.
 
 use axum::{
     extract::Path,
@@ -14,11 +14,11 @@ use axum::{
 
 use super::error::ApiError;
 
-/// Nothing but these files runs in the page, whatever text it shows.
+/// Content Security Policy: only the embedded scripts may run, whatever text the page displays.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
                       connect-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
 
-/// The files by name.
+/// Embeds asset files as `(name, contents)` pairs.
 macro_rules! assets {
     ($($name:literal),* $(,)?) => {
         &[$(($name, include_str!(concat!("../assets/", $name)))),*]
@@ -40,43 +40,43 @@ const ASSETS: &[(&str, &str)] = assets![
     "words.js",
 ];
 
-/// What the interface offers, for people who look without a browser.
+/// The plain-text route list that `/` returns to clients other than browsers.
 const INDEX: &str = "\
 pogo agent
 
 GET    /                                      the dashboard, for browsers
-GET    /v1/members?gone=false                 members of the cluster; true adds those gone of late
-POST   /v1/members/{name}/cordon              no new children there
-POST   /v1/members/{name}/uncordon            undoes it
-POST   /v1/members/{name}/drain?within=10s    moves its children away and lets it leave
-GET    /v1/members/{name}/plan-leave          what its departure would do
-GET    /v1/children?listing=global|local      children, of the cluster or of this member; also by
+GET    /v1/members?gone=false                 list members; gone=true adds recently departed ones
+POST   /v1/members/{name}/cordon              stop placing new children on a member
+POST   /v1/members/{name}/uncordon            allow new children on a member again
+POST   /v1/members/{name}/drain?within=10s    move a member's children away, then make it leave
+GET    /v1/members/{name}/plan-leave          preview where a member's children would move
+GET    /v1/children?listing=global|local      list all or only local children; filter by
                                               kind, member, status, label and id
-POST   /v1/children?all_or_nothing=true       starts children: a JSON array of specs; with dry_run=true
-                                              it only checks them
-GET    /v1/children/{id}                      one child
-PUT    /v1/children/{id}?replace=true         starts it, or replaces it: a spec without id
-DELETE /v1/children/{id}                      terminates it for good
-POST   /v1/children/{id}/call?within=5s       asks it: the body is the request, and `reply` what it says
-GET    /v1/children/{id}/explain              why it is where it is
-GET    /v1/children/{id}/history              what became of it, and when it ran nowhere
-GET    /v1/children/{id}/logs?follow=false    the last lines of a program, and those that follow
-POST   /v1/children/{id}/restart              stops and starts it where it is
-GET    /v1/children/{id}/spec                 what it was started with
-GET    /v1/children/{id}/ending               how it ended, where it is listed no more
-GET    /v1/specs                              what all children were started with
-GET    /v1/count                              number of children, and how long it took to list them
-GET    /v1/events                             server-sent events, a snapshot first
-GET    /v1/openapi.json                       all this for programs
-GET    /metrics                               for Prometheus
-GET    /healthz, /readyz                      whether the agent lives, whether it takes part
-GET    /v1/boot                               which process it is
+POST   /v1/children?all_or_nothing=true       start children from a JSON array of specs;
+                                              dry_run=true only validates them
+GET    /v1/children/{id}                      get a child's status and spec
+PUT    /v1/children/{id}?replace=true         start or replace a child from a spec without an id
+DELETE /v1/children/{id}                      stop and remove a child
+POST   /v1/children/{id}/call?within=5s       send the body to a child and return its `reply`
+GET    /v1/children/{id}/explain              explain a child's placement
+GET    /v1/children/{id}/history              get a child's status changes and downtime
+GET    /v1/children/{id}/logs?follow=false    get or follow a program's recent output
+POST   /v1/children/{id}/restart              restart a child on its current member
+GET    /v1/children/{id}/spec                 get a child's spec
+GET    /v1/children/{id}/ending               get the final outcome of a removed child
+GET    /v1/specs                              list the specs of all children
+GET    /v1/count                              count children and time the listing
+GET    /v1/events                             stream a snapshot, then events (server-sent events)
+GET    /v1/openapi.json                       OpenAPI description of this API
+GET    /metrics                               Prometheus metrics
+GET    /healthz, /readyz                      liveness and readiness probes
+GET    /v1/boot                               boot id of this process
 
-Ids and names are one percent-encoded segment of the path.
+Percent-encode each id or name as a single path segment.
 ";
 
-/// Whether a path is the page itself, which says nothing of the cluster.
-pub(super) fn is_part(path: &str, headers: &HeaderMap) -> bool {
+/// Returns whether the request is for a static dashboard file, which contains no cluster data.
+pub(super) fn is_static_file(path: &str, headers: &HeaderMap) -> bool {
     path.starts_with("/assets/") || (path == "/" && wants_page(headers))
 }
 
@@ -104,7 +104,7 @@ pub(super) async fn openapi() -> Response {
 
 fn file(name: &str) -> Response {
     let Some((_, text)) = ASSETS.iter().find(|(it, _)| *it == name) else {
-        return ApiError::not_found("there is no such file").into_response();
+        return ApiError::not_found("asset not found").into_response();
     };
     let kind = match name.rsplit_once('.') {
         Some((_, "html")) => "text/html; charset=utf-8",
@@ -114,7 +114,7 @@ fn file(name: &str) -> Response {
     };
     let headers: [(HeaderName, &str); 5] = [
         (CONTENT_TYPE, kind),
-        // A later release has others under the same names.
+        // File names stay the same across releases, so browsers must revalidate.
         (CACHE_CONTROL, "no-cache"),
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn page_names_only_files_that_are_there() {
+    fn referenced_assets_exist() {
         for (name, text) in ASSETS {
             for part in text.split(['"', '\'']) {
                 let file = part.strip_prefix("/assets/").or_else(|| part.strip_prefix("./"));

@@ -1,8 +1,9 @@
-//! Who may ask: whoever has the token, where there is one; on loopback whoever is on this machine,
-//! but not the pages of other sites that its browsers show.
+//! Request authorization and audit logging.
 //!
-//! A page can make a browser send requests to loopback. Where it does so under its own name the
-//! `Origin` gives it away; where it has made its name point here (DNS rebinding) the `Host` does.
+//! If a token is configured, requests must carry it. Otherwise any local client has access.
+//!
+//! A web page can make a browser send requests to loopback. The `Origin` check rejects such
+//! cross-site requests, and the `Host` check prevents DNS rebinding.
 
 use std::{
     net::SocketAddr,
@@ -20,22 +21,22 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::{Interface, LOG, error::ApiError, page, token::Tokens};
+use super::{Interface, LOG, dashboard, error::ApiError, token::Tokens};
 
-/// What whoever asks may do.
+/// The access level of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
-    /// Anything.
+    /// Full access.
     All,
-    /// Look, and change nothing.
+    /// Read-only access.
     Read,
 }
 
-/// Who asks, as far as the connection tells.
+/// The client's socket address, stored as a request extension.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct From(pub(super) SocketAddr);
+pub(super) struct ClientAddr(pub(super) SocketAddr);
 
-/// What requests are measured by.
+/// Checks the `Host`, `Origin` and `Authorization` headers of requests.
 #[derive(Debug)]
 pub(super) struct Guard {
     address: SocketAddr,
@@ -47,7 +48,7 @@ impl Guard {
         Self { address, tokens: RwLock::new(tokens) }
     }
 
-    /// Wants other tokens from now on; whether they are others.
+    /// Replaces the accepted tokens. Returns whether they changed.
     pub(super) fn change(&self, tokens: Tokens) -> bool {
         let mut known = self.tokens.write().unwrap_or_else(PoisonError::into_inner);
         let changes = *known != tokens;
@@ -55,22 +56,22 @@ impl Guard {
         changes
     }
 
-    /// The tokens that are wanted now.
+    /// Returns the currently accepted tokens.
     pub(super) fn tokens(&self) -> Tokens {
         self.tokens.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn check(&self, path: &str, headers: &HeaderMap) -> Result<Access, ApiError> {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-        if self.address.ip().is_loopback() && !is_here(host) {
+        if self.address.ip().is_loopback() && !is_loopback_host(host) {
             let error =
-                format!("{host:?} is not this machine: ask http://{} instead", self.address);
+                format!("Host header {host:?} is not a loopback name: use http://{}", self.address);
             return Err(ApiError::new(StatusCode::FORBIDDEN, "bad_host", error));
         }
         if let Some(origin) = headers.get(ORIGIN)
-            && !origin.to_str().is_ok_and(|origin| is_own(origin, host))
+            && !origin.to_str().is_ok_and(|origin| is_same_origin(origin, host))
         {
-            let error = "pages of other sites may not ask here";
+            let error = "cross-origin requests are not allowed";
             return Err(ApiError::new(StatusCode::FORBIDDEN, "bad_origin", error));
         }
         let tokens = self.tokens.read().unwrap_or_else(PoisonError::into_inner);
@@ -78,13 +79,16 @@ impl Guard {
         let is = |token: Option<&super::Token>| token.is_some_and(|it| it.is_in(given));
         if tokens.all.is_none() || is(tokens.all.as_ref()) {
             Ok(Access::All)
-        } else if is(tokens.read.as_ref()) || is_probe(path) || page::is_part(path, headers) {
-            // Whoever keeps the process running has no token, and learns nothing else. The dashboard asks
-            // for one, and has nothing in it before.
+        } else if is(tokens.read.as_ref())
+            || is_probe(path)
+            || dashboard::is_static_file(path, headers)
+        {
+            // Health probes and static dashboard files expose no cluster data, so they need no
+            // token. The dashboard prompts for one before it loads data.
             Ok(Access::Read)
         } else {
             let error = if given.is_some() {
-                "this token is not the one that is wanted"
+                "invalid bearer token"
             } else {
                 "a token is needed: send `Authorization: Bearer TOKEN`"
             };
@@ -93,15 +97,15 @@ impl Guard {
     }
 }
 
-/// Whether a path is for whoever keeps the process running, or looks for a member before it shows its token.
+/// Returns whether `path` is a health or identity probe, which needs no token.
 pub(super) fn is_probe(path: &str) -> bool {
     matches!(path, "/healthz" | "/readyz" | "/v1/boot")
 }
 
-/// Whether a page is one of this interface: `Origin` and `Host` name the same host and port. A proxy
-/// may have taken the encryption off, and the usual port of either scheme need not be named.
-fn is_own(origin: &str, host: &str) -> bool {
-    let (usual, origin) = match origin.split_once("://") {
+/// Returns whether `Origin` and `Host` have the same host and port. Either scheme is accepted,
+/// because a proxy may terminate TLS. Default ports may be omitted.
+fn is_same_origin(origin: &str, host: &str) -> bool {
+    let (default_port, origin) = match origin.split_once("://") {
         Some(("http", origin)) => (80, origin),
         Some(("https", origin)) => (443, origin),
         _ => return false,
@@ -109,12 +113,12 @@ fn is_own(origin: &str, host: &str) -> bool {
     let (Ok(origin), Ok(host)) = (origin.parse::<Authority>(), host.parse::<Authority>()) else {
         return false;
     };
-    let port = |authority: &Authority| authority.port_u16().unwrap_or(usual);
+    let port = |authority: &Authority| authority.port_u16().unwrap_or(default_port);
     origin.host().eq_ignore_ascii_case(host.host()) && port(&origin) == port(&host)
 }
 
-/// Whether a `Host` names loopback, whatever the port: it may be forwarded.
-fn is_here(host: &str) -> bool {
+/// Returns whether a `Host` header names loopback. The port is ignored to allow port forwarding.
+fn is_loopback_host(host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else { return false };
     if host.contains('@') {
         return false;
@@ -125,50 +129,50 @@ fn is_here(host: &str) -> bool {
         || address.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// A change that somebody asks for. It is written down when this is dropped, also where whoever asked has
-/// gone by then: what was asked for may have been done.
-struct Asked {
+/// An audit log entry for a mutating request. It is logged on drop, because the request may have
+/// been applied even if the client disconnected.
+struct AuditEntry {
     method: Method,
     path: String,
     from: Option<SocketAddr>,
     status: Option<StatusCode>,
 }
 
-impl Drop for Asked {
+impl Drop for AuditEntry {
     fn drop(&mut self) {
         let Self { method, path, from, status } = self;
         let from = from.map(|it| it.to_string()).unwrap_or_default();
-        let status = status.map_or_else(|| "unheard".to_owned(), |it| it.as_str().to_owned());
-        tracing::info!(target: LOG, %method, path, status, from, "a change was asked for");
+        let status = status.map_or_else(|| "disconnected".to_owned(), |it| it.as_str().to_owned());
+        tracing::info!(target: LOG, %method, path, status, from, "change requested");
     }
 }
 
-/// Lets a request in, or says why not.
-pub(super) async fn admit(
+/// Middleware that authorizes each request and logs the mutating ones.
+pub(super) async fn authorize(
     State(api): State<Interface>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let only_reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-    let from = request.extensions().get::<From>().map(|From(address)| *address);
+    let from = request.extensions().get::<ClientAddr>().map(|ClientAddr(address)| *address);
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-    // (An argument of `then_some` would be dropped, and so written down, for reads, too.)
-    let mut asked = (!only_reads).then(|| Asked { method, path, from, status: None });
+    // `then_some` would create and drop the entry for reads too, which would log them.
+    let mut audit = (!only_reads).then(|| AuditEntry { method, path, from, status: None });
     let access = api.guard().check(request.uri().path(), request.headers());
     let access = access.and_then(|access| {
         if only_reads || access == Access::All { Ok(access) } else { Err(ApiError::read_only()) }
     });
-    let answer = match access {
+    let response = match access {
         Ok(access) => {
             request.extensions_mut().insert(access);
             next.run(request).await
         }
         Err(error) => refuse(error),
     };
-    if let Some(asked) = &mut asked {
-        asked.status = Some(answer.status());
+    if let Some(audit) = &mut audit {
+        audit.status = Some(response.status());
     }
-    answer
+    response
 }
 
 fn refuse(error: ApiError) -> Response {
@@ -200,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn on_loopback_only_names_of_loopback_are_answered() {
+    fn loopback_server_accepts_only_loopback_hosts() {
         let guard = Guard::new("127.0.0.1:7900".parse().unwrap(), Tokens::default());
         for host in ["127.0.0.1:7900", "localhost:7900", "LOCALHOST", "[::1]:7900", "127.0.0.1:80"]
         {
@@ -215,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_other_sites_are_refused() {
+    fn cross_origin_requests_are_rejected() {
         let guard = Guard::new("127.0.0.1:7900".parse().unwrap(), Tokens::default());
         let ask = |origin| {
             let headers = [("host", "localhost:7900"), ("origin", origin)];
@@ -238,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn own_pages_are_answered_behind_a_proxy_that_ends_the_encryption() {
+    fn same_origin_is_accepted_behind_a_tls_proxy() {
         let guard = Guard::new("0.0.0.0:7900".parse().unwrap(), tokens("s3cret"));
         let ask = |origin, host| {
             let token = ("authorization", "Bearer s3cret");
@@ -264,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn changed_token_is_wanted_from_then_on() {
+    fn new_token_replaces_the_old_one() {
         let guard = Guard::new("127.0.0.1:7900".parse().unwrap(), tokens("old"));
         let ask = |token| {
             let headers = [("host", "localhost"), ("authorization", token)];
@@ -277,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn token_is_wanted_for_all_but_probes() {
+    fn token_is_required_except_for_probes() {
         let guard = Guard::new("0.0.0.0:7900".parse().unwrap(), tokens("s3cret"));
         let host = ("host", "pogo.example");
         let good = ("authorization", "Bearer s3cret");
@@ -295,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn token_for_readers_reads_and_the_page_needs_none() {
+    fn read_token_and_static_files_get_read_access() {
         let guard = Guard::new("0.0.0.0:7900".parse().unwrap(), tokens("s3cret"));
         let check = |path, headers: &[(&'static str, &str)]| {
             let headers =

@@ -1,14 +1,14 @@
-//! Characters that nobody sees: they turn the direction of text, take no room, or steer a terminal.
+//! Detects invisible characters: control, bidirectional and zero-width characters.
 
-/// What `c` does unseen where it stands after `before`; `None` of what is seen.
-pub(super) fn unseen(before: Option<char>, c: char) -> Option<&'static str> {
+/// Describes `c` if it is invisible when it follows `before`. Returns `None` if it is visible.
+pub(super) fn describe_invisible(before: Option<char>, c: char) -> Option<&'static str> {
     match c {
         _ if c.is_control() => Some("is a control character"),
         '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-            Some("turns the direction of text")
+            Some("changes the text direction")
         }
-        '\u{2028}' | '\u{2029}' => Some("ends a line"),
-        // They shape letters of Arabic and Indic scripts and put emoji together; elsewhere they do nothing.
+        '\u{2028}' | '\u{2029}' => Some("is a line separator"),
+        // Joiners are legitimate in Arabic and Indic scripts and in emoji sequences.
         '\u{200c}' | '\u{200d}' if before.is_some_and(|before| before > '\u{58f}') => None,
         '\u{ad}'
         | '\u{34f}'
@@ -25,16 +25,16 @@ pub(super) fn unseen(before: Option<char>, c: char) -> Option<&'static str> {
         | '\u{ffa0}'
         | '\u{fff9}'..='\u{fffb}'
         | '\u{1d173}'..='\u{1d17a}'
-        | '\u{e0000}'..='\u{e007f}' => Some("cannot be seen"),
+        | '\u{e0000}'..='\u{e007f}' => Some("is invisible"),
         _ => None,
     }
 }
 
-/// Each character of `text` with what it does unseen.
-pub(super) fn marked(text: &str) -> impl Iterator<Item = (char, Option<&'static str>)> {
+/// Iterates over the characters of `text`, with a description for each invisible one.
+pub(super) fn classify_chars(text: &str) -> impl Iterator<Item = (char, Option<&'static str>)> {
     let mut before = None;
     text.chars().map(move |c| {
-        let mark = unseen(before, c);
+        let mark = describe_invisible(before, c);
         before = Some(c);
         (c, mark)
     })

@@ -1,4 +1,4 @@
-//! What the cluster says, in a few words for people.
+//! Short, human-readable formatting of child statuses and times.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,12 +8,12 @@ use pogo_core::{
 };
 use serde::Deserialize;
 
-/// The longest finding that is shown beside a status, in characters.
+/// Maximum number of characters of raw JSON shown next to a status.
 const SHORT: usize = 80;
 
-/// What a monitor finds of its service.
+/// The status that a service monitor publishes.
 #[derive(Debug, Deserialize)]
-struct Sight {
+struct ServiceStatus {
     up: bool,
     #[serde(default)]
     latency_ms: Option<f64>,
@@ -23,39 +23,39 @@ struct Sight {
     last_error: Option<String>,
 }
 
-/// What a child on a schedule tells.
+/// The status that a scheduled command publishes.
 #[derive(Debug, Deserialize)]
-struct Timetable {
+struct ScheduleStatus {
     next: Option<String>,
     #[serde(default)]
-    last: Option<Round>,
+    last: Option<LastRun>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Round {
+struct LastRun {
     outcome: String,
 }
 
-/// A finding in a few words, to stand beside a status.
+/// Summarizes a child's application-defined status in one line.
 pub fn finding(finding: &Finding) -> String {
-    // A list would be taken for the fields in their order.
+    // Decode only objects: serde would also accept an array as positional struct fields.
     if !finding.as_json().starts_with('{') {
         return shorten(finding.as_json());
     }
-    if let Ok(sight) = finding.decode::<Sight>() {
-        let latency = sight.latency_ms.map(|it| format!(", {it} ms")).unwrap_or_default();
-        let since = sight.since.map(|it| format!(" since {it}")).unwrap_or_default();
-        let error = sight.last_error.map(|it| format!(": {it}")).unwrap_or_default();
-        return if sight.up { format!("up{latency}") } else { format!("DOWN{since}{error}") };
+    if let Ok(service) = finding.decode::<ServiceStatus>() {
+        let latency = service.latency_ms.map(|it| format!(", {it} ms")).unwrap_or_default();
+        let since = service.since.map(|it| format!(" since {it}")).unwrap_or_default();
+        let error = service.last_error.map(|it| format!(": {it}")).unwrap_or_default();
+        return if service.up { format!("up{latency}") } else { format!("DOWN{since}{error}") };
     }
-    if let Ok(Timetable { next: Some(next), last }) = finding.decode::<Timetable>() {
+    if let Ok(ScheduleStatus { next: Some(next), last }) = finding.decode::<ScheduleStatus>() {
         let last = last.map(|it| format!(", last: {}", it.outcome)).unwrap_or_default();
         return format!("next {next}{last}");
     }
     shorten(finding.as_json())
 }
 
-/// What is to be said of a child beside its status; empty where there is nothing.
+/// Returns the detail to show next to a child's status, such as its last error. May be empty.
 pub fn note(child: &ChildInfo) -> String {
     let last = match &child.status {
         Status::Pending { why } => why.to_string(),
@@ -68,12 +68,12 @@ pub fn note(child: &ChildInfo) -> String {
     if last.is_empty() { waits.or(found).unwrap_or_default() } else { last }
 }
 
-/// A time as people and programs read it.
+/// Formats a time as RFC 3339 in UTC, with millisecond precision.
 pub fn rfc3339(time: SystemTime) -> String {
     humantime::format_rfc3339_millis(time).to_string()
 }
 
-/// How long ago that was, or how long it is until then, in one unit.
+/// Formats `then` relative to `now`, such as "5 s ago" or "in 2 h".
 pub fn distance(now: SystemTime, then: SystemTime) -> String {
     match now.duration_since(then) {
         Ok(past) => format!("{} ago", length(past)),
@@ -103,26 +103,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn findings_are_told_in_a_few_words() {
-        for (told, words) in [
+    fn application_status_is_summarized() {
+        for (published, expected) in [
             (json!({"up": true, "latency_ms": 3}), "up, 3 ms"),
             (json!({"up": true, "latency_ms": 12.0}), "up, 12 ms"),
             (json!({"up": false, "since": "T", "last_error": "refused"}), "DOWN since T: refused"),
             (json!({"next": "T", "last": {"outcome": "ok"}}), "next T, last: ok"),
             (json!(["else"]), "[\"else\"]"),
         ] {
-            assert_eq!(finding(&Finding::new(&told).unwrap()), words);
+            assert_eq!(finding(&Finding::new(&published).unwrap()), expected);
         }
         assert!(finding(&Finding::new(&"x".repeat(500)).unwrap()).ends_with('…'));
     }
 
     #[test]
-    fn times_are_told_in_one_unit() {
+    fn relative_times_use_one_unit() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
-        for (seconds, words) in
+        for (seconds, expected) in
             [(5, "5 s ago"), (61, "1 min ago"), (7_200, "2 h ago"), (180_000, "2 days ago")]
         {
-            assert_eq!(distance(now, now - Duration::from_secs(seconds)), words);
+            assert_eq!(distance(now, now - Duration::from_secs(seconds)), expected);
         }
         assert_eq!(distance(now, now + Duration::from_secs(90)), "in 1 min");
     }

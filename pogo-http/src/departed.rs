@@ -1,4 +1,4 @@
-//! Members that are gone: remembered for a while, for those who come to see what happened.
+//! Tracks members that recently failed or left, so that operators can still see them.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -14,116 +14,117 @@ use pogo_core::{
 };
 use serde::Serialize;
 
-use super::words::rfc3339;
+use super::display::rfc3339;
 
-/// How long a member that is gone is told of.
-const KEPT: Duration = Duration::from_secs(60 * 60);
-/// How many are told of at most: the last ones.
-const MOST: usize = 256;
+/// How long a departed member stays listed.
+const RETENTION: Duration = Duration::from_secs(60 * 60);
+/// Maximum number of departed members to keep. The oldest are dropped first.
+const MAX_DEPARTED: usize = 256;
 
-/// Follows who is here, and keeps what was known of those who are not any more.
+/// Tracks current members and keeps the last known state of departed ones.
 #[derive(Debug, Default)]
-pub(super) struct Gone(Mutex<Known>);
+pub(super) struct DepartedMembers(Mutex<Members>);
 
 #[derive(Debug, Default)]
-struct Known {
-    here: BTreeMap<MemberName, MemberView>,
-    /// The last one at the end.
+struct Members {
+    current: BTreeMap<MemberName, MemberView>,
+    /// Departed members, oldest first.
     gone: VecDeque<(Instant, Departed)>,
 }
 
-/// A member as it was last seen, and its end.
+/// The last known state of a member, with the time and reason of its departure.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct Departed {
     #[serde(flatten)]
     member: MemberView,
-    gone: Farewell,
+    gone: Departure,
 }
 
 #[derive(Debug, Clone, Serialize)]
-struct Farewell {
-    /// When this member noticed.
+struct Departure {
+    /// When the local member noticed the departure.
     since: String,
-    /// `None` where the event was missed.
+    /// Why the member departed, or `None` if the event was missed.
     reason: Option<DownReason>,
 }
 
-impl Gone {
+impl DepartedMembers {
     pub(super) fn note(&self, item: &EventItem) {
         let mut known = self.lock();
         if let EventItem::Snapshot(snapshot) = item {
             known.compare(&snapshot.members);
         } else if let EventItem::Event(Event::Member(member)) = item {
-            known.welcome(member);
+            known.add(member);
         } else if let EventItem::Event(Event::MemberGone { member, reason }) = item {
-            known.part_from(member, Some(*reason));
+            known.remove(member, Some(*reason));
         }
     }
 
-    /// Takes where members are reached, which events do not tell.
-    pub(super) fn learn(&self, members: Vec<MemberView>) {
+    /// Records the members' addresses, which events do not include.
+    pub(super) fn update_addresses(&self, members: Vec<MemberView>) {
         let mut known = self.lock();
         for member in members.into_iter().filter(|member| !member.is_me) {
-            if let Some(here) = known.here.get_mut(&member.id.name).filter(|it| it.id == member.id)
+            if let Some(current) =
+                known.current.get_mut(&member.id.name).filter(|it| it.id == member.id)
             {
-                here.address = member.address.or_else(|| here.address.take());
+                current.address = member.address.or_else(|| current.address.take());
             }
         }
     }
 
-    /// Those of the last hour that have not come back, the last one first.
+    /// Returns the members that departed in the last hour and have not rejoined, newest first.
     pub(super) fn list(&self) -> Vec<Departed> {
         let mut known = self.lock();
-        known.forget();
+        known.prune();
         known.gone.iter().rev().map(|(_, departed)| departed.clone()).collect()
     }
 
-    /// What a panic left is still whole: at worst one member is missing from it.
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    /// Locks the state, ignoring poisoning: after a panic, at most one member is missing.
+    fn lock(&self) -> MutexGuard<'_, Members> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Known {
+impl Members {
     fn compare(&mut self, members: &[MemberView]) {
         let is_here = |id: &MemberId| members.iter().any(|member| member.id == *id);
         let missed: Vec<_> = self
-            .here
+            .current
             .values()
             .map(|member| &member.id)
             .filter(|id| !is_here(id))
             .cloned()
             .collect();
         for id in missed {
-            self.part_from(&id, None);
+            self.remove(&id, None);
         }
         for member in members {
-            self.welcome(member);
+            self.add(member);
         }
     }
 
-    fn welcome(&mut self, member: &MemberView) {
+    fn add(&mut self, member: &MemberView) {
         if !member.is_me {
             self.gone.retain(|(_, departed)| departed.member.id.name != member.id.name);
-            self.here.insert(member.id.name.clone(), member.clone());
+            self.current.insert(member.id.name.clone(), member.clone());
         }
     }
 
-    fn part_from(&mut self, id: &MemberId, reason: Option<DownReason>) {
-        // A later start may have its name by now.
-        let Some(member) = self.here.get(&id.name).filter(|member| member.id == *id).cloned()
+    fn remove(&mut self, id: &MemberId, reason: Option<DownReason>) {
+        // A newer incarnation may already be using the name.
+        let Some(member) = self.current.get(&id.name).filter(|member| member.id == *id).cloned()
         else {
             return;
         };
-        self.here.remove(&id.name);
-        let gone = Farewell { since: rfc3339(SystemTime::now()), reason };
+        self.current.remove(&id.name);
+        let gone = Departure { since: rfc3339(SystemTime::now()), reason };
         self.gone.push_back((Instant::now(), Departed { member, gone }));
-        self.forget();
+        self.prune();
     }
 
-    fn forget(&mut self) {
-        let is_old = |(since, _): &(Instant, Departed)| since.elapsed() > KEPT;
-        while self.gone.len() > MOST || self.gone.front().is_some_and(is_old) {
+    fn prune(&mut self) {
+        let is_old = |(since, _): &(Instant, Departed)| since.elapsed() > RETENTION;
+        while self.gone.len() > MAX_DEPARTED || self.gone.front().is_some_and(is_old) {
             self.gone.pop_front();
         }
     }
@@ -150,20 +151,20 @@ mod tests {
         EventItem::Event(Event::MemberGone { member: member.id.clone(), reason })
     }
 
-    fn listed(gone: &Gone) -> Vec<Value> {
+    fn listed(gone: &DepartedMembers) -> Vec<Value> {
         gone.list().iter().map(|it| serde_json::to_value(it).unwrap()).collect()
     }
 
     #[test]
-    fn failed_member_is_told_of_until_it_is_back() {
-        let (gone, a, b) = (Gone::default(), member("a", 1), member("b", 2));
+    fn failed_member_is_listed_until_it_rejoins() {
+        let (gone, a, b) = (DepartedMembers::default(), member("a", 1), member("b", 2));
         for item in [came(&a), came(&b), went(&a, DownReason::Left), went(&b, DownReason::Failed)] {
             gone.note(&item);
         }
         let list = listed(&gone);
-        let told: Vec<_> =
+        let reasons: Vec<_> =
             list.iter().map(|it| (&it["id"]["name"], &it["gone"]["reason"])).collect();
-        assert_eq!(told, [(&json!("b"), &json!("failed")), (&json!("a"), &json!("left"))]);
+        assert_eq!(reasons, [(&json!("b"), &json!("failed")), (&json!("a"), &json!("left"))]);
         assert_eq!(list[0]["version"], "1.2.3");
         assert!(list[0]["gone"]["since"].as_str().unwrap().ends_with('Z'), "{list:?}");
         gone.note(&came(&member("b", 3)));
@@ -172,14 +173,17 @@ mod tests {
     }
 
     #[test]
-    fn only_the_last_ones_are_kept() {
-        let gone = Gone::default();
-        for number in 0..MOST as u64 + 5 {
+    fn oldest_departures_are_evicted() {
+        let gone = DepartedMembers::default();
+        for number in 0..MAX_DEPARTED as u64 + 5 {
             let member = member(&number.to_string(), number);
             gone.note(&came(&member));
             gone.note(&went(&member, DownReason::Failed));
         }
         let list = listed(&gone);
-        assert_eq!((list.len(), &list[0]["id"]["name"]), (MOST, &json!((MOST + 4).to_string())));
+        assert_eq!(
+            (list.len(), &list[0]["id"]["name"]),
+            (MAX_DEPARTED, &json!((MAX_DEPARTED + 4).to_string()))
+        );
     }
 }

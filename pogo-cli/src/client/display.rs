@@ -1,21 +1,21 @@
-//! What things are called for people.
+//! Human-readable formatting of children, members and times.
 
 use std::time::{Duration, SystemTime};
 
 use pogo::{ChildInfo, Exclusion, MemberView, Status};
-use pogo_http::words::distance;
+use pogo_http::display::distance;
 
-use super::sight;
+use super::app_status;
 use crate::text::{printable, printable_name};
 
-/// How long ago a time was, as an agent writes it.
+/// Formats an RFC 3339 timestamp as a relative time, such as "5 s ago".
 pub(super) fn ago(time: &str) -> String {
     let then = humantime::parse_rfc3339_weak(time.trim_end_matches('Z')).ok();
     then.map_or_else(|| time.to_owned(), |then| distance(SystemTime::now(), then))
 }
 
-/// A line of a history, which begins with its time in milliseconds.
-pub(super) fn moment(line: &str) -> String {
+/// Replaces the epoch milliseconds at the start of a history line with a relative time.
+pub(super) fn history_line(line: &str) -> String {
     let read = || {
         let (millis, what) = line.split_once(" ms: ")?;
         let then = SystemTime::UNIX_EPOCH + Duration::from_millis(millis.parse().ok()?);
@@ -24,7 +24,7 @@ pub(super) fn moment(line: &str) -> String {
     read().unwrap_or_else(|| line.to_owned())
 }
 
-/// What a child does.
+/// Formats a child's status.
 pub(super) fn status(status: &Status) -> String {
     match status {
         Status::Pending { why } => format!("pending: {why}"),
@@ -39,13 +39,13 @@ pub(super) fn status(status: &Status) -> String {
     }
 }
 
-/// What a member does.
+/// Formats a member's status, including whether it is cordoned.
 pub(super) fn member_status(member: &MemberView) -> String {
     let cordoned = if member.cordoned { ", cordoned" } else { "" };
     format!("{}{cordoned}", member.status)
 }
 
-/// Why a member may not own a child.
+/// Formats the reason why a member is not eligible to run a child.
 pub(super) fn exclusion(exclusion: &Exclusion) -> String {
     match exclusion {
         Exclusion::Joining => "is joining".to_owned(),
@@ -53,16 +53,16 @@ pub(super) fn exclusion(exclusion: &Exclusion) -> String {
         Exclusion::Cordoned => "is cordoned".to_owned(),
         Exclusion::Observer => "has weight 0".to_owned(),
         Exclusion::KindNotOffered => "does not offer the kind".to_owned(),
-        Exclusion::LabelMissing { label, value } => format!("lacks {label}={value}"),
+        Exclusion::LabelMissing { label, value } => format!("lacks the label {label}={value}"),
         Exclusion::NotAllowed { field, value } => format!("does not allow the {field} {value}"),
         _ => "?".to_owned(),
     }
 }
 
-/// The columns of a child.
+/// Column headers of the children table.
 pub(super) const CHILD: [&str; 5] = ["ID", "KIND", "MEMBER", "STATUS", "RESTARTS"];
 
-/// A child in these columns.
+/// Formats a child as a row of the children table.
 pub(super) fn child(child: &ChildInfo) -> [String; 5] {
     [
         printable_name(child.id.as_str()),
@@ -70,7 +70,7 @@ pub(super) fn child(child: &ChildInfo) -> [String; 5] {
         child.member.as_ref().map(ToString::to_string).unwrap_or_default(),
         match (&child.finding, &child.waits_for) {
             (Some(finding), _) => {
-                format!("{} ({})", status(&child.status), sight::in_short(finding))
+                format!("{} ({})", status(&child.status), app_status::summary(finding))
             }
             (None, Some(reason)) => format!("{} ({})", status(&child.status), printable(reason)),
             (None, None) => status(&child.status),

@@ -1,4 +1,4 @@
-//! What paths, queries and bodies say, read with errors of our own.
+//! Extractors for paths, queries and bodies that report failures as JSON errors.
 
 use axum::{
     body::Body,
@@ -14,20 +14,21 @@ use pogo_core::{
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
-use super::{Interface, error::ApiError, limits::BODY_WITHIN};
+use super::{Interface, error::ApiError, limits::BODY_TIMEOUT};
 use crate::text;
 
-/// The child that a path names: one that is present and may be meant, else what a new one is called.
+/// The child id in a request path. Resolves to an existing child if one matches, and to the
+/// normalized id otherwise.
 #[derive(Debug)]
 pub(super) struct ChildPath(pub(super) ChildId);
 
-/// The member that a path names.
+/// The member name in a request path.
 #[derive(Debug)]
 pub(super) struct MemberPath(pub(super) MemberName);
 
-/// The parameters of a query; unknown ones are refused by those who derive it so.
+/// Query parameters. `T` rejects unknown parameters if it uses `deny_unknown_fields`.
 #[derive(Debug)]
-pub(super) struct Asked<T>(pub(super) T);
+pub(super) struct QueryParams<T>(pub(super) T);
 
 impl FromRequestParts<Interface> for ChildPath {
     type Rejection = ApiError;
@@ -55,7 +56,7 @@ impl<S: Send + Sync> FromRequestParts<S> for MemberPath {
     }
 }
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Asked<T> {
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T> {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
@@ -64,13 +65,13 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Asked<T> {
     }
 }
 
-/// Takes a body of JSON of at most `most` bytes.
+/// Reads a JSON request body of at most `max` bytes.
 pub(super) async fn read_body(
     headers: &HeaderMap,
     mut body: Body,
-    most: usize,
+    max: usize,
 ) -> Result<Vec<u8>, ApiError> {
-    // A page of another site can send a form or plain text here unasked, but not this type.
+    // CSRF protection: browsers cannot send this content type cross-origin without a preflight.
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     if !kind.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("application/json"))
     {
@@ -78,30 +79,30 @@ pub(super) async fn read_body(
         return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", error));
     }
     let too_large = || {
-        let error = format!("the body is above {most} bytes: send it in parts");
+        let error = format!("the request body exceeds {max} bytes: send smaller requests");
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error)
     };
-    // What says so beforehand need not be read.
+    // Reject an oversized `Content-Length` without reading the body.
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    if announced > most {
+    if announced > max {
         return Err(too_large());
     }
     let mut bytes = list_for(announced);
     let arrival = async {
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| {
-                ApiError::bad_request("bad_body", format!("the body did not arrive: {error}"))
+                ApiError::bad_request("bad_body", format!("cannot read the request body: {error}"))
             })?;
             let data = frame.into_data().unwrap_or_default();
-            if bytes.len().saturating_add(data.len()) > most {
+            if bytes.len().saturating_add(data.len()) > max {
                 return Err(too_large());
             }
             bytes.extend_from_slice(&data);
         }
         Ok(())
     };
-    timeout(BODY_WITHIN, arrival).await.map_err(|_elapsed| {
-        let error = format!("the body did not arrive within {BODY_WITHIN:?}");
+    timeout(BODY_TIMEOUT, arrival).await.map_err(|_elapsed| {
+        let error = format!("timed out reading the request body after {BODY_TIMEOUT:?}");
         ApiError::new(StatusCode::REQUEST_TIMEOUT, "too_slow", error)
     })??;
     Ok(bytes)
