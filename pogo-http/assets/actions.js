@@ -18,7 +18,7 @@ export const childPath = (id) => `/v1/children/${segment(id)}`;
 
 export class Refused extends Error {
   constructor(status, { error, code } = {}) {
-    super(error ?? `the member answered with status ${status}`);
+    super(error ?? `the member returned status ${status}`);
     this.status = status;
     this.code = code;
   }
@@ -27,7 +27,7 @@ export class Refused extends Error {
 export async function request(path, options = {}) {
   // `..` as a name is another path to every browser, however it is encoded.
   if (!new URL(path, location.origin).href.endsWith(path)) {
-    throw new Refused(0, { error: "browsers cannot ask for this name; the command pogo can" });
+    throw new Refused(0, { error: "browsers cannot use this name in a URL; use the pogo command instead" });
   }
   const response = await fetch(path, { ...options, headers: authorized(), cache: "no-store" });
   if (!response.ok) throw new Refused(response.status, await response.json().catch(() => undefined));
@@ -59,27 +59,27 @@ message.querySelector("button").addEventListener("click", unsay);
 const ACTIONS = {
   restart: (id, { member }) => ({
     title: `Restart ${id}?`,
-    text: member ? `It stops on ${member} and starts again.` : "It is tried again at once.",
-    button: "Restart", method: "POST", path: `${childPath(id)}/restart`, done: `${id} starts again.`,
+    text: member ? `The child will stop and start again on ${member}.` : "The child will be retried immediately.",
+    button: "Restart", method: "POST", path: `${childPath(id)}/restart`, done: `${id} is restarting.`,
   }),
   stop: (id, { member }) => ({
     title: `Stop ${id}?`,
-    text: `It ends${member ? ` on ${member}` : ""}, and the cluster forgets it. To have it again, start it anew.`,
-    button: "Stop for good", method: "DELETE", path: childPath(id), done: `${id} is stopped.`,
+    text: `The child will stop${member ? ` on ${member}` : ""} and be removed from the cluster. It will not restart automatically.`,
+    button: "Stop and remove", method: "DELETE", path: childPath(id), done: `${id} is stopped.`,
   }),
   cordon: (name, { load }) => ({
     title: `Cordon ${name}?`,
-    text: `It takes no new children. ${load > 0 ? `${count(load, "child", "children")} on it stay.` : "It runs none now."}`,
-    button: "Cordon", method: "POST", path: `/v1/members/${segment(name)}/cordon`, done: `${name} takes no new children.`,
+    text: `No new children will be placed on this member. ${load > 0 ? `${count(load, "child", "children")} will keep running on it.` : "It currently runs no children."}`,
+    button: "Cordon", method: "POST", path: `/v1/members/${segment(name)}/cordon`, done: `${name} is cordoned.`,
   }),
   uncordon: (name) => ({
     title: `Uncordon ${name}?`,
-    text: "It takes children again. Some may move to it.",
-    button: "Uncordon", method: "POST", path: `/v1/members/${segment(name)}/uncordon`, done: `${name} takes children again.`,
+    text: "The member will accept new children again. Existing children may move to it.",
+    button: "Uncordon", method: "POST", path: `/v1/members/${segment(name)}/uncordon`, done: `${name} is uncordoned.`,
   }),
   drain: (name, { load, isMe }) => ({
     title: `Drain ${name}?`,
-    text: `${load > 0 ? `${count(load, "child", "children")} on it move to other members, then it` : "It"} leaves the cluster.${isMe ? " This page is served by it, and will lose its connection." : ""}`,
+    text: `${load > 0 ? `${count(load, "child", "children")} will move to other members. Then this member` : "This member"} will leave the cluster.${isMe ? " It serves this dashboard, which will lose its connection." : ""}`,
     button: "Drain", method: "POST", path: `/v1/members/${segment(name)}/drain`, done: `${name} has left.`, begun: `${name} is draining.`,
   }),
 };

@@ -68,7 +68,7 @@ export class ChildPage {
       return;
     }
     const member = this.model.memberOf(child);
-    const parts = [stateElement(child.status), member ? `on ${member}` : "on no member", this.model.kinds[child.kind], count(child.restarts, "restart"), child.note];
+    const parts = [stateElement(child.status), member ? `on ${member}` : "unassigned", this.model.kinds[child.kind], count(child.restarts, "restart"), child.note];
     id("child-now").replaceChildren(...parts.filter(Boolean).map((part) => make("span", "", part)));
   }
 
@@ -94,9 +94,9 @@ export class ChildPage {
   facts(child) {
     const facts = {
       "Endpoint": child.endpoint,
-      "Waits for": child.waits_for,
-      "Ended last": child.status.last,
-      "Finding": finding(child.finding),
+      "Waiting for": child.waits_for,
+      "Last exit": child.status.last,
+      "Application status": finding(child.finding),
       "Labels": labels(child.labels),
       "Fencing token": child.token,
       "Generation": child.generation,
@@ -109,11 +109,11 @@ export class ChildPage {
   why({ owner, order, excluded, reports, history }) {
     const list = (title, lines, tag = "ul") => (lines.length === 0 ? [] : [make("h4", "", title), make(tag, "", ...lines.map((line) => make("li", "", line)))]);
     id("child-why").replaceChildren(
-      make("p", "", owner ? `Placement names ${owner}.` : "No member may run it."),
-      ...list("Placement prefers, in this order", order, "ol"),
-      ...list("Not eligible", excluded.map(([member, why]) => `${member} ${exclusion(why)}`)),
-      ...list("Reported by", reports.map(([member, phase]) => `${member}: ${phase}`)),
-      ...list("On the member that was asked", history),
+      make("p", "", owner ? `Assigned to ${owner}.` : "No member is eligible to run this child."),
+      ...list("Eligible members, in order of preference", order, "ol"),
+      ...list("Ineligible members", excluded.map(([member, why]) => `${member} ${exclusion(why)}`)),
+      ...list("Instance status, by member", reports.map(([member, phase]) => `${member}: ${phase}`)),
+      ...list("Recent history on the connected member", history.map((line) => line.replace(/^(\d+) ms:/, (_, ms) => `${new Date(Number(ms)).toLocaleString("en-GB")}:`))),
     );
   }
 
@@ -123,12 +123,12 @@ export class ChildPage {
       make("b", "", number(many)), ` ${many === 1 ? name : `${name}s`}`,
       many > 0 && longest !== null ? make("small", "", `last ${duration(last)}, longest ${duration(longest)}`) : null,
     );
-    id("child-measured").replaceChildren(measured("gap", gaps), measured("overlap", overlaps), make("small", "", "watched since ", timeElement(since)));
+    id("child-measured").replaceChildren(measured("gap", gaps), measured("overlap", overlaps), make("small", "", "recording started ", timeElement(since)));
     const rows = transitions.toReversed().map(({ at, state, member, why }) => {
       const status = STATES.findIndex(({ name }) => name === state);
       return make("li", "", timeElement(at), status < 0 ? make("span", "state", state) : stateElement(status), make("span", "", [member && `on ${member}`, why].filter(Boolean).join(": ")));
     });
-    id("child-history").replaceChildren(...(rows.length > 0 ? rows : [make("li", "", "Nothing since then.")]));
+    id("child-history").replaceChildren(...(rows.length > 0 ? rows : [make("li", "", "No changes recorded.")]));
   }
 
   async logs() {
@@ -143,7 +143,7 @@ export class ChildPage {
       if (!signal.aborted) setText(note, "The log has ended.");
     } catch (error) {
       if (signal.aborted) return;
-      setText(note, error.code === "no_logs" ? "Children of this kind write no log." : `No log: ${error.message}`);
+      setText(note, error.code === "no_logs" ? "No output was captured for this child." : `Cannot load the log: ${error.message}`);
     }
   }
 

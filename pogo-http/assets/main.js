@@ -31,11 +31,11 @@ const states = STATES.map((state, at) => {
 
 function drawHeader() {
   const me = [...model.members.values()].find((member) => member.is_me);
-  setText(id("asked"), me ? `asked: ${me.id.name}` : "");
+  setText(id("asked"), me ? `connected to ${me.id.name}` : "");
   const health = id("health");
   health.hidden = model.at === null;
   health.dataset.healthy = String(model.healthy);
-  setText(health, model.healthy ? "backend healthy" : `backend: ${model.trouble ?? "in trouble"}`);
+  setText(health, model.healthy ? "backend healthy" : `backend: ${model.trouble ?? "degraded"}`);
   setText(id("total"), `${count(model.children.size + model.toCome, "child", "children")} on ${count(model.members.size, "member")}`);
   states.forEach(({ button, many }, at) => {
     setText(many, number(model.byStatus[at]));
@@ -92,12 +92,12 @@ async function readGone() {
 
 function tell(state, rest) {
   const connection = id("connection");
-  const texts = { connecting: "connecting", live: "live", token: "token wanted", waiting: `reconnecting in ${duration(Math.ceil((rest ?? 0) / 1000) * 1000).replace(".0", "")}` };
+  const texts = { connecting: "connecting", live: "live", token: "token required", waiting: `reconnecting in ${duration(Math.ceil((rest ?? 0) / 1000) * 1000).replace(".0", "")}` };
   setText(connection, texts[state]);
   if (connection.dataset.state === state) return;
   connection.dataset.state = state;
   document.body.classList.toggle("stale", begun && state !== "live");
-  if (state !== "connecting") setText(id("said"), { live: "Connected", token: "A token is wanted", waiting: "Connection lost" }[state]);
+  if (state !== "connecting") setText(id("said"), { live: "Connected", token: "A token is required", waiting: "Connection lost" }[state]);
   id("token").hidden = state !== "token";
   if (state === "token") id("token-text").focus();
 }
@@ -110,7 +110,7 @@ id("token").addEventListener("submit", (event) => {
   if (!text) return;
   keepToken(text);
   id("token-text").value = "";
-  setText(id("token-note"), "The member did not take this token.");
+  setText(id("token-note"), "The member rejected this token.");
   feed.retry();
 });
 

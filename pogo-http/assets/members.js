@@ -56,8 +56,8 @@ export class Members {
   }
 
   item(name) {
-    const item = { state: make("span"), asked: make("span", "tag", "asked"), load_: make("b"), bar: make("span"), about: make("p", "about") };
-    item.asked.title = "This page is served by it";
+    const item = { state: make("span"), asked: make("span", "tag", "this agent"), load_: make("b"), bar: make("span"), about: make("p", "about") };
+    item.asked.title = "This member serves the dashboard";
     const button = (action, text) => {
       const element = make("button", "", text);
       element.type = "button";

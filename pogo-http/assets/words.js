@@ -81,7 +81,7 @@ export function exclusion(why) {
     case "cordoned": return "is cordoned";
     case "observer": return "has weight 0";
     case "kind-not-offered": return "does not offer the kind";
-    case "label-missing": return `lacks ${why.label}=${why.value}`;
+    case "label-missing": return `lacks the label ${why.label}=${why.value}`;
     case "not-allowed": return `does not allow the ${why.field} ${why.value}`;
     default: return String(why.exclusion);
   }

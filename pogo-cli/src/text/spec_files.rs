@@ -108,7 +108,7 @@ mod tests {
             ("{}", "array of specs"),
             ("[{},\n]", "trailing comma at line 2"),
             ("// mine\n[]", "JSON has no comments"),
-            ("```json\n[]\n```", "copied text"),
+            ("```json\n[]\n```", "code fences"),
             ("a,b\n", "array of specs"),
         ] {
             let error = specs_of(text).unwrap_err();

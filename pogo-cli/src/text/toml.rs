@@ -30,9 +30,9 @@ mod tests {
     #[test]
     fn copied_text_that_cannot_be_read_says_why() {
         for (text, said) in [
-            ("```toml\n[a]\n```\n", "``` around copied text"),
+            ("```toml\n[a]\n```\n", "code fences (```)"),
             ("a = \u{201c}b\u{201d}\n", "straight ones"),
-            ("a\u{a0}= 1\n", "type it anew"),
+            ("a\u{a0}= 1\n", "retype it"),
         ] {
             let (at, message) = from_toml::<toml::Table>(text).unwrap_err();
             assert!(at < text.len() && message.contains(said), "{at}: {message}");
