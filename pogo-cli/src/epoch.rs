@@ -1,4 +1,4 @@
-//! `pogo epoch`: the epoch of a store's fencing tokens (R18).
+//! `pogo epoch`: manages the epoch that keeps fencing tokens increasing after data loss (R18).
 
 use std::io::{self, Write};
 
@@ -9,19 +9,22 @@ use serde_json::json;
 
 /// Shows or raises the epoch of a cluster's fencing tokens.
 ///
-/// Where a store has lost its data and nobody is left who knew its epoch, strict children wait: a
-/// token must never be lower than one that was handed out before. Say then which epoch comes next,
-/// as in `pogo epoch --backend etcd://10.0.0.1/shop --bump --to 7`; a token's epoch is its upper 16 of 64
-/// bits. Every member joins again, and strict children start after one lease time.
+/// The epoch is the upper 16 bits of a 64-bit fencing token. If the store loses its data and no
+/// running member remembers the epoch, strict children stay pending, because tokens must never
+/// decrease.
+///
+/// To recover, set a higher epoch than any used before, for example with
+/// `pogo epoch --backend etcd://10.0.0.1/shop --bump --to 7`. All members then rejoin, and strict
+/// children start after one lease period.
 #[derive(Debug, Clone, Args)]
 pub struct EpochArgs {
-    /// The store, as members name it
+    /// etcd or Redis backend URL that the members use
     #[arg(long, value_name = "URL", env = "POGO_BACKEND")]
     pub backend: String,
-    /// Begin the next epoch
+    /// Increment the epoch
     #[arg(long)]
     pub bump: bool,
-    /// Begin this one; needed where the store has none
+    /// Raise the epoch to this value; required if the store has no epoch
     #[arg(long, value_name = "N", requires = "bump")]
     pub to: Option<u64>,
     /// Print JSON
@@ -29,28 +32,26 @@ pub struct EpochArgs {
     pub json: bool,
 }
 
-/// Why there is no epoch to show. Nothing was changed.
+/// An error from `pogo epoch`. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EpochError {
-    /// The URL names no backend.
+    /// The backend URL is invalid.
     #[error(transparent)]
     Backend(#[from] BackendError),
-    /// The backend keeps no epoch.
-    #[error(
-        "{0} keeps no epoch: tokens that outlive processes come from a store, as etcd or Redis"
-    )]
+    /// The backend does not support epochs.
+    #[error("{0} has no fencing epoch: use an etcd or Redis backend")]
     NoStore(&'static str),
-    /// The store did not do it.
+    /// The request to the store (etcd or Redis) failed.
     #[error(transparent)]
     Etcd(#[from] Refused),
-    /// There is no runtime, or nowhere to print.
+    /// Starting the runtime or writing to stdout failed.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
 impl EpochError {
-    /// Whether the command itself is at fault.
+    /// Returns whether this is a usage error, such as an invalid option or input file.
     pub const fn is_usage(&self) -> bool {
         match self {
             Self::Backend(_) | Self::NoStore(_) => true,
@@ -60,10 +61,10 @@ impl EpochError {
     }
 }
 
-/// Shows the epoch, or raises it and shows the one that stands then.
+/// Prints the epoch, after raising it if `--bump` is set.
 ///
 /// # Errors
-/// [`EpochError`]; nothing was changed.
+/// Returns [`EpochError`] if the backend has no epoch or the request fails.
 pub async fn run(args: EpochArgs) -> Result<(), EpochError> {
     let epoch = epoch(&args).await?;
     let text = match (args.json, epoch) {
@@ -75,7 +76,7 @@ pub async fn run(args: EpochArgs) -> Result<(), EpochError> {
 }
 
 async fn epoch(args: &EpochArgs) -> Result<Option<u64>, EpochError> {
-    // Opening reads the files that the URL names.
+    // Opening the backend may block on reading files named in the URL.
     let url = args.backend.clone();
     let opening = tokio::task::spawn_blocking(move || AllBackends::open(&url));
     let backend = opening.await.map_err(io::Error::other)??;
@@ -114,7 +115,10 @@ mod tests {
             json: false,
         };
         let error = run(args("memory://pogo")).await.unwrap_err();
-        assert!(error.is_usage() && error.to_string().contains("memory keeps no epoch"), "{error}");
+        assert!(
+            error.is_usage() && error.to_string().contains("memory has no fencing epoch"),
+            "{error}"
+        );
         let error = run(args("carrier://pigeon")).await.unwrap_err();
         assert!(error.is_usage() && error.to_string().contains("unknown backend"), "{error}");
     }

@@ -1,10 +1,10 @@
-//! Ctrl-C, and on Unix SIGTERM: somebody wants the program to end.
+//! Signal listeners for Ctrl-C, SIGTERM and SIGHUP.
 
 use std::io;
 
 use tokio::signal;
 
-/// Listens from when it is made, so that no interrupt is missed while others are handled.
+/// Listens for Ctrl-C and SIGTERM. Signals that arrive between calls to `next` are not lost.
 #[derive(Debug)]
 pub(crate) struct Interrupts {
     #[cfg(unix)]
@@ -14,26 +14,26 @@ pub(crate) struct Interrupts {
 }
 
 impl Interrupts {
-    /// Begins to listen.
+    /// Installs the signal handlers.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if a signal handler cannot be registered.
     #[cfg(unix)]
     pub(crate) fn listen() -> io::Result<Self> {
         use signal::unix::{SignalKind, signal};
         Ok(Self { signals: [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?] })
     }
 
-    /// Begins to listen.
+    /// Installs the signal handlers.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if a signal handler cannot be registered.
     #[cfg(windows)]
     pub(crate) fn listen() -> io::Result<Self> {
         Ok(Self { signals: [signal::windows::ctrl_c()?] })
     }
 
-    /// Resolves at the next interrupt.
+    /// Waits for the next Ctrl-C or SIGTERM.
     ///
     /// # Cancel safety
     /// Dropping the future loses nothing.
@@ -43,7 +43,7 @@ impl Interrupts {
     }
 }
 
-/// SIGHUP: the settings have changed. Elsewhere than on Unix nobody says so.
+/// Listens for SIGHUP, which requests a configuration reload. Never fires on non-Unix platforms.
 #[derive(Debug)]
 pub(crate) struct Hangups {
     #[cfg(unix)]
@@ -51,10 +51,10 @@ pub(crate) struct Hangups {
 }
 
 impl Hangups {
-    /// Begins to listen; from then on the signal no longer ends the program.
+    /// Installs the handler, so that SIGHUP no longer terminates the process.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if a signal handler cannot be registered.
     pub(crate) fn listen() -> io::Result<Self> {
         Ok(Self {
             #[cfg(unix)]
@@ -62,7 +62,7 @@ impl Hangups {
         })
     }
 
-    /// Resolves at the next one, or at the last that nobody waited for.
+    /// Waits for SIGHUP. Returns immediately if one arrived since the last call.
     ///
     /// # Cancel safety
     /// Dropping the future loses nothing.

@@ -1,4 +1,4 @@
-//! `pogo keygen` and `pogo peer-id`: keys of clusters and of peers.
+//! `pogo keygen` and `pogo peer-id`: cluster keys and libp2p identities.
 
 use std::{
     fs::OpenOptions,
@@ -12,25 +12,24 @@ use pogo::{
     gossip::key::{Key, KeyError},
 };
 
-/// Makes a key that the members of a cluster share.
+/// Generates a pre-shared key for a cluster.
 ///
-/// Every member names the file in its URL, as in `gossip://0.0.0.0:7946?key=pogo.key` or
-/// `libp2p://0.0.0.0:7947?psk=pogo.key`; whoever has the key takes part. With --out only you can read the
-/// file, and one that exists is left as it is.
+/// Reference the key file in every member's backend URL, as in `gossip://0.0.0.0:7946?key=pogo.key`
+/// or `libp2p://0.0.0.0:7947?psk=pogo.key`. Anyone with the key can join. --out creates a file that
+/// only you can read, and never overwrites an existing file.
 #[derive(Debug, Clone, Args)]
 pub struct KeygenArgs {
     /// Write the key into this new file instead of to standard output
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Make the key that one member is known by over libp2p, for `key=FILE`; it makes one itself where there
-    /// is none
+    /// Generate one member's libp2p identity key for `key=FILE` (members also create it if missing)
     #[arg(long)]
     pub libp2p: bool,
 }
 
-/// Prints the peer id of a member on libp2p, as allow-lists name it.
+/// Prints a member's libp2p peer id, for use in allow-lists.
 ///
-/// The file is the one that the member's URL names as `key`.
+/// Pass the file that the member's backend URL references as `key`.
 #[derive(Debug, Clone, Args)]
 pub struct PeerIdArgs {
     /// The member's key file
@@ -41,47 +40,47 @@ pub struct PeerIdArgs {
     pub json: bool,
 }
 
-/// Why there is no key.
+/// An error from generating, writing or reading a key.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeygenError {
-    /// It could not be made.
+    /// Generating the key failed.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The file is there already.
-    #[error("{} exists already: name another file, or move that one away", .0.display())]
+    /// The output file already exists.
+    #[error("{} already exists: choose another path, or move the existing file", .0.display())]
     Exists(PathBuf),
-    /// It could not be written.
+    /// Writing the key file failed.
     #[error("{}: {source}", path.display())]
     Write {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The key of a peer could not be made or read.
+    /// Generating or reading a libp2p identity key failed.
     #[cfg(feature = "libp2p")]
     #[error(transparent)]
     Peer(#[from] pogo::libp2p::key::PeerKeyError),
-    /// This build knows nothing of such keys.
+    /// This build does not include libp2p.
     #[error(transparent)]
     NotBuiltIn(#[from] BackendError),
-    /// It could not be printed.
+    /// Writing to stdout failed.
     #[error(transparent)]
     Print(#[from] io::Error),
 }
 
 impl KeygenError {
-    /// Whether the command itself is at fault.
+    /// Returns whether this is a usage error, such as an invalid option or input file.
     pub const fn is_usage(&self) -> bool {
         matches!(self, Self::Exists(_) | Self::NotBuiltIn(_))
     }
 }
 
-/// Makes a key and writes it.
+/// Generates a key and writes it to `--out` or stdout.
 ///
 /// # Errors
-/// [`KeygenError`]; a file that exists is left as it is.
+/// Fails if the key cannot be generated or written. An existing file is never overwritten.
 pub fn run(args: &KeygenArgs) -> Result<(), KeygenError> {
     let text = if args.libp2p { of_peer()? } else { Key::generate()?.to_text() + "\n" };
     let Some(path) = &args.out else { return Ok(io::stdout().write_all(text.as_bytes())?) };
@@ -94,10 +93,10 @@ pub fn run(args: &KeygenArgs) -> Result<(), KeygenError> {
     })
 }
 
-/// Prints who has a key.
+/// Prints the peer id of a libp2p key file.
 ///
 /// # Errors
-/// [`KeygenError`]; the file is as it was.
+/// Fails if the file is unreadable or is not a libp2p key.
 pub fn peer_id(args: &PeerIdArgs) -> Result<(), KeygenError> {
     let id = id_of(&args.key)?;
     let text = if args.json { serde_json::json!({ "peer_id": id }).to_string() } else { id };

@@ -1,5 +1,4 @@
-//! What the program `pogo` is made of: its commands, the built-in kinds of children, and what says
-//! of each run when it began and ended.
+//! Implementation of the `pogo` binary: its commands, built-in child kinds and run measurements.
 
 pub use pogo_http::clock;
 

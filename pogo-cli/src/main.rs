@@ -1,10 +1,10 @@
-//! The program `pogo`.
+//! Entry point of the `pogo` binary.
 
 use std::process::ExitCode;
 
 use pogo_cli::{program, sim::Build};
 
-/// The script that builds releases says which commit this is.
+/// Version information. The release script sets `POGO_COMMIT`.
 const BUILD: Build =
     Build { version: env!("CARGO_PKG_VERSION"), commit: option_env!("POGO_COMMIT") };
 

@@ -1,7 +1,7 @@
-//! The command line, and what each command ends with.
+//! Parses the command line, runs the command and maps its result to an exit code.
 //!
-//! It is here and not in `main.rs` as a future is compiled where it is awaited: what awaits every command would be
-//! compiled there a second time.
+//! This is in the library because a future is compiled in the crate that awaits it. Awaiting the
+//! commands in `main.rs` would compile them all twice.
 
 use std::{
     error::Error,
@@ -26,7 +26,7 @@ use crate::{
 };
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, builder::Resettable};
 
-/// Keeps a set of uniquely named children alive across the members of a cluster.
+/// A distributed supervisor that keeps each named child running on one member of a cluster.
 #[derive(Debug, Parser)]
 #[command(name = "pogo", version)]
 struct Pogo {
@@ -48,65 +48,65 @@ enum Command {
     Completions(CompletionsArgs),
 }
 
-/// The command is at fault.
+/// Exit code for a usage error.
 const USAGE: u8 = 2;
-/// A drain left children behind.
+/// Exit code for a drain that left children behind.
 const LEFT_BEHIND: u8 = 3;
 
-/// Does what the command line says.
+/// Runs the command given on the command line and returns its exit code.
 pub fn main(build: Build) -> ExitCode {
     if let Some(code) = command::play_part().or_else(agent::stand_in) {
         return code;
     }
     let command = match parse() {
         Ok(pogo) => pogo.command,
-        Err(error) => return misread(&error),
+        Err(error) => return report_parse_error(&error),
     };
     match command {
         Command::Agent(args) => match run(agent::run(args)) {
             Ok(Departure::Left) => ExitCode::SUCCESS,
             Ok(Departure::LeftChildrenBehind) => ExitCode::from(LEFT_BEHIND),
             Ok(_) => ExitCode::FAILURE,
-            Err(error) => refuse_with(&error, error.is_usage(), address_advice(&error)),
+            Err(error) => fail_with_hint(&error, error.is_usage(), address_advice(&error)),
         },
         Command::Demo(args) => match run(demo::run(args)) {
-            Ok(verdict) => judge(verdict),
-            Err(error) => refuse(&error, error.is_usage()),
+            Ok(verdict) => exit_code(verdict),
+            Err(error) => fail(&error, error.is_usage()),
         },
         Command::Bench(args) => match run(bench::run(args)) {
-            Ok(verdict) => judge(verdict),
-            Err(error) => refuse(&error, error.is_usage()),
+            Ok(verdict) => exit_code(verdict),
+            Err(error) => fail(&error, error.is_usage()),
         },
         Command::Sim(args) => match run(sim::run(args, build)) {
-            Ok(verdict) => judge(verdict),
-            Err(error) => refuse(&error, error.is_usage()),
+            Ok(verdict) => exit_code(verdict),
+            Err(error) => fail(&error, error.is_usage()),
         },
         Command::Client(command) => match run(client::run(command)) {
             Ok(Answered::Done) => ExitCode::SUCCESS,
             Ok(Answered::LeftChildrenBehind) => ExitCode::from(LEFT_BEHIND),
             Ok(_) => ExitCode::FAILURE,
-            Err(error) => refuse_with(&error, error.is_usage(), token_advice(&error)),
+            Err(error) => fail_with_hint(&error, error.is_usage(), token_advice(&error)),
         },
         Command::Keygen(args) => match keygen::run(&args) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => refuse(&error, error.is_usage()),
+            Err(error) => fail(&error, error.is_usage()),
         },
         Command::PeerId(args) => match keygen::peer_id(&args) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => refuse(&error, error.is_usage()),
+            Err(error) => fail(&error, error.is_usage()),
         },
         Command::Completions(args) => match completions::run(&args, Pogo::command()) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => refuse(&error, false),
+            Err(error) => fail(&error, false),
         },
         Command::Epoch(args) => match run(epoch::run(args)) {
             Ok(()) => ExitCode::SUCCESS,
-            Err(error) => refuse(&error, error.is_usage()),
+            Err(error) => fail(&error, error.is_usage()),
         },
     }
 }
 
-/// Reads the command line and the environment. A variable that is set to nothing counts as not set.
+/// Parses the command line and environment. Blank variables count as unset.
 fn parse() -> Result<Pogo, clap::Error> {
     let set = |arg: Arg| {
         if arg.get_env().is_some_and(is_unset) { arg.env(Resettable::Reset) } else { arg }
@@ -115,65 +115,65 @@ fn parse() -> Result<Pogo, clap::Error> {
     Pogo::from_arg_matches(&command.try_get_matches()?)
 }
 
-/// Prints help, or why the command line cannot be read, with what was typed as text.
-fn misread(error: &clap::Error) -> ExitCode {
+/// Prints help or a parse error, with control characters in the user's input escaped.
+fn report_parse_error(error: &clap::Error) -> ExitCode {
     let text = error.to_string();
     let shown = printable_lines(&text);
-    // As it is it may have colours.
+    // If nothing needs escaping, let clap print the message with its colours.
     let printed =
         if shown == text { error.print() } else { std::io::stderr().write_all(shown.as_bytes()) };
     drop(printed);
     if error.use_stderr() { ExitCode::from(USAGE) } else { ExitCode::SUCCESS }
 }
 
-/// What to do where the address of an agent is taken.
+/// Returns a hint if the agent's HTTP address is already in use.
 fn address_advice(error: &AgentError) -> &'static str {
     if let AgentError::Listen { source, .. } = error
         && source.kind() == ErrorKind::AddrInUse
     {
-        ". Another agent may run there: --http names another address, before POGO_HTTP and the settings \
-         file, and port 0 takes any"
+        ". Is another agent running? Choose another address with --http, which overrides \
+         POGO_HTTP and the configuration file; port 0 picks a free port"
     } else {
         ""
     }
 }
 
-/// What to do where an agent wants another token.
+/// Returns a hint if the agent rejected the request as unauthorized.
 fn token_advice(error: &ClientError) -> &'static str {
     if matches!(error, ClientError::Refused { code, .. } if code == "unauthorized") {
-        ". Commands take it from POGO_HTTP_TOKEN, or from the file that --http-token-file names"
+        ". Set the token with POGO_HTTP_TOKEN or --http-token-file"
     } else {
         ""
     }
 }
 
-const fn judge(verdict: Verdict) -> ExitCode {
+const fn exit_code(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Kept => ExitCode::SUCCESS,
         Verdict::Broken => ExitCode::FAILURE,
     }
 }
 
-/// Runs a command to its end.
+/// Runs an async command on a new tokio runtime.
 fn run<T, E: From<std::io::Error>>(command: impl Future<Output = Result<T, E>>) -> Result<T, E> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let outcome = runtime.block_on(command);
-    // Children that are left end now. A name look-up that hangs must not hold the end.
+    // Drop the remaining tasks. The timeout keeps a hung DNS lookup from blocking the exit.
     runtime.shutdown_timeout(Duration::from_millis(500));
     outcome
 }
 
-/// Says what went wrong: 2 where the command is at fault, else 1.
-fn refuse(error: &dyn Error, is_usage: bool) -> ExitCode {
-    refuse_with(error, is_usage, "")
+/// Prints an error. Returns exit code 2 for a usage error and 1 otherwise.
+fn fail(error: &dyn Error, is_usage: bool) -> ExitCode {
+    fail_with_hint(error, is_usage, "")
 }
 
-/// The same, and what to do.
-fn refuse_with(error: &dyn Error, is_usage: bool, advice: &str) -> ExitCode {
+/// Prints an error with its causes and a hint, and returns the exit code.
+fn fail_with_hint(error: &dyn Error, is_usage: bool, advice: &str) -> ExitCode {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        // Some texts have their cause in them already.
+        // Some messages already include their cause.
         let more = error.to_string();
         if !text.contains(&more) {
             text.push_str(": ");
@@ -181,11 +181,11 @@ fn refuse_with(error: &dyn Error, is_usage: bool, advice: &str) -> ExitCode {
         }
         cause = error.source();
     }
-    say(&(text + advice));
+    print_error(&(text + advice));
     if is_usage { ExitCode::from(USAGE) } else { ExitCode::FAILURE }
 }
 
-fn say(text: &str) {
-    // Where standard error is gone the exit code has to do.
+fn print_error(text: &str) {
+    // If stderr is closed, the exit code still reports the failure.
     drop(writeln!(std::io::stderr(), "pogo: {}", printable_lines(text)));
 }

@@ -1,8 +1,7 @@
-//! When each run of each child began and ended, on disk at once, for those who measure.
+//! Writes the start and end time of each run (a span) to a file, for benchmarks and tests.
 //!
-//! Each line is written with one call, so that a process killed with -9 loses nothing that
-//! happened before. The clock is the machine's monotonic one: spans of several processes on one
-//! machine can be put beside each other.
+//! Each line is a single unbuffered write, so SIGKILL loses no earlier record. Timestamps use the
+//! machine's monotonic clock and are comparable across processes.
 
 use std::{
     fs::{File, OpenOptions},
@@ -19,7 +18,7 @@ use serde::Serialize;
 
 use crate::clock::monotonic;
 
-/// A file of spans; a cheap handle. The one without a file writes nothing.
+/// A cloneable writer of run start and end records. The default value discards them.
 #[derive(Debug, Clone, Default)]
 pub struct SpanLog(Option<Arc<Log>>);
 
@@ -32,17 +31,17 @@ struct Log {
 #[derive(Debug, Serialize)]
 struct Line<'a> {
     child: &'a str,
-    /// Counts the runs of this process, from 1.
+    /// The sequence number of the run in this process, starting at 1.
     run: u64,
     event: &'static str,
     at_ns: u64,
 }
 
 impl SpanLog {
-    /// Appends to the file at `path`, which is made where it is missing.
+    /// Opens `path` for appending, and creates the file if necessary.
     ///
     /// # Errors
-    /// What the system says.
+    /// Fails if the file cannot be opened.
     pub fn append_to(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().append(true).create(true).open(path)?;
         Ok(Self(Some(Arc::new(Log { file, runs: AtomicU64::new(0) }))))
@@ -65,12 +64,12 @@ impl Log {
             (&self.file).write_all(&bytes)
         });
         if let Err(error) = written {
-            tracing::error!(%child, run, event, %error, "a span was not written");
+            tracing::error!(%child, run, event, %error, "failed to write to the span file");
         }
     }
 }
 
-/// A run under way; its end is written when this is dropped.
+/// A guard that writes a run's end record when dropped.
 #[derive(Debug)]
 struct Span {
     log: Arc<Log>,
@@ -84,7 +83,7 @@ impl Drop for Span {
     }
 }
 
-/// A kind whose runs are written down; it is the kind `C` in all else.
+/// Wraps the child kind `C` and records when each run starts and ends.
 #[derive(Debug, Clone)]
 pub struct Recorded<C> {
     child: C,
@@ -92,7 +91,7 @@ pub struct Recorded<C> {
 }
 
 impl<C> Recorded<C> {
-    /// Writes the runs of `child` to `spans`.
+    /// Wraps `child` so that its runs are recorded in `spans`.
     pub const fn new(child: C, spans: SpanLog) -> Self {
         Self { child, spans }
     }
@@ -112,7 +111,7 @@ impl<C: Child> Child for Recorded<C> {
     }
 
     async fn run(&self, args: C::Args, cx: ChildContext<C::State>) -> Exit {
-        // Dropped after the child's own future, so that nothing of the run is left at its end.
+        // Dropped after the child's future, so the end is recorded only after all cleanup.
         let _span = self.spans.begin(cx.id());
         self.child.run(args, cx).await
     }
@@ -140,15 +139,15 @@ mod tests {
         assert_eq!(lines().len(), 1);
         let second = log.begin(&child);
         drop((first, second));
-        let told: Vec<_> = lines()
+        let records: Vec<_> = lines()
             .iter()
             .map(|line| {
                 assert_eq!(line["child"], "a \"b\"");
                 (line["run"].as_u64().unwrap(), line["event"].as_str().unwrap().to_owned())
             })
             .collect();
-        let told: Vec<_> = told.iter().map(|(run, event)| (*run, event.as_str())).collect();
-        assert_eq!(told, [(1, "begin"), (2, "begin"), (1, "end"), (2, "end")]);
+        let records: Vec<_> = records.iter().map(|(run, event)| (*run, event.as_str())).collect();
+        assert_eq!(records, [(1, "begin"), (2, "begin"), (1, "end"), (2, "end")]);
         let times: Vec<_> = lines().iter().map(|line| line["at_ns"].as_u64().unwrap()).collect();
         assert!(times.is_sorted() && times[0] > 0, "{times:?}");
     }

@@ -1,10 +1,10 @@
-//! What a demo or a bench comes to.
+//! The pass or fail result of a demo, benchmark or simulation.
 
-/// Whether the cluster kept its promise.
+/// Whether the cluster's guarantees held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// No child was lost or ran twice.
     Kept,
-    /// One was, or did.
+    /// A child was lost or ran twice.
     Broken,
 }

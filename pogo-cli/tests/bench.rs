@@ -1,4 +1,4 @@
-//! `pogo bench` as a process, which starts agents as processes.
+//! End-to-end tests of `pogo bench`.
 
 use std::process::Output;
 
@@ -10,7 +10,7 @@ fn bench(args: &[&str]) -> Output {
     pogo(&["bench"]).args(args).output().unwrap()
 }
 
-/// The trials of a bench that must keep every promise.
+/// Runs a benchmark, checks that no child was lost or duplicated, and returns its trials.
 fn trials(args: &[&str]) -> Vec<Value> {
     let _alone = one_cluster();
     let output = bench(&[args, &["--json"]].concat());
@@ -30,7 +30,7 @@ fn figure(trial: &Value, name: &str) -> f64 {
 }
 
 #[test]
-fn start_tells_when_all_ran_and_when_all_saw_it() {
+fn start_reports_running_and_visible_times() {
     let trials = trials(&["--scenario", "start", "--children", "60", "--trials", "2"]);
     assert_eq!(trials.len(), 2);
     for (trial, number) in trials.iter().zip(1..) {
@@ -46,7 +46,7 @@ fn start_tells_when_all_ran_and_when_all_saw_it() {
 }
 
 #[test]
-fn idle_tells_what_an_agent_uses() {
+fn idle_reports_resource_usage() {
     let trials =
         trials(&["--scenario", "idle", "--children", "60", "--trials", "1", "--for", "2s"]);
     let [trial] = &trials[..] else { panic!("{trials:?}") };
@@ -63,7 +63,7 @@ fn idle_needs_no_children() {
     assert!((1.0..1e6).contains(&figure(&trials[0], "bytes_per_s_per_node")), "{trials:?}");
 }
 
-// The next three are shares of what docs/benchmarks.md names in full.
+// The next three tests are shorter versions of the benchmarks in docs/benchmarks.md.
 
 #[test]
 fn no_child_is_lost_or_doubled_when_one_of_three_processes_is_killed() {
@@ -100,7 +100,7 @@ fn children_of_an_agent_that_comes_back_run_once_again() {
 }
 
 #[test]
-fn other_build_that_is_not_there_is_named() {
+fn missing_binary_is_named_in_the_error() {
     let output = bench(&["--scenario", "start", "--program", "./no-such-pogo"]);
     assert!(!output.status.success());
     assert!(String::from_utf8(output.stderr).unwrap().contains("no-such-pogo"));
@@ -120,21 +120,21 @@ fn table_for_people_ends_with_medians() {
 }
 
 #[test]
-fn bench_that_cannot_be_is_refused() {
+fn invalid_options_are_rejected() {
     for (args, words) in [
-        (&["--scenario", "heal", "--nodes", "1"][..], "needs --nodes 2 at least"),
+        (&["--scenario", "heal", "--nodes", "1"][..], "needs --nodes 2 or more"),
         (&["--scenario", "rest"], "invalid value 'rest' for '--scenario"),
-        (&["--scenario", "join", "--nodes", "1"], "needs --nodes 2 at least"),
-        (&["--scenario", "idle", "--for", "10ms"], "--for must be 1s at least"),
-        (&["--scenario", "start", "--children", "0"], "needs --children 1 at least"),
+        (&["--scenario", "join", "--nodes", "1"], "needs --nodes 2 or more"),
+        (&["--scenario", "idle", "--for", "10ms"], "--for must be at least 1s"),
+        (&["--scenario", "start", "--children", "0"], "needs --children 1 or more"),
         (&["--scenario", "start", "--backend", "memory://x"], "all in one process"),
         (&["--scenario", "start", "--backend", "gossip://127.0.0.1:7946"], "port 0"),
         (&["--scenario", "start", "--backend", "carrier://pigeon"], "\"carrier\""),
         (&["--scenario", "start", "--backend", "gossip://127.0.0.1:0?colour=blue"], "\"colour\""),
     ] {
         let output = bench(args);
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{args:?}: {said}");
-        assert!(said.contains(words) && output.stdout.is_empty(), "{args:?}: {said}");
+        let message = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{args:?}: {message}");
+        assert!(message.contains(words) && output.stdout.is_empty(), "{args:?}: {message}");
     }
 }

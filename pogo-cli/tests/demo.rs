@@ -1,4 +1,4 @@
-//! `pogo demo` as a process.
+//! End-to-end tests of `pogo demo`.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,7 @@ use crate::{
     one_cluster,
 };
 
-/// All members in one process.
+/// The backend that runs all members in one process.
 const MEMORY: &str = "memory://demo";
 
 fn demo(args: &[&str]) -> Command {
@@ -44,7 +44,7 @@ fn refusal(args: &[&str]) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
-/// The failovers, each of them as it has to be.
+/// Checks that every kill led to a clean failover, and returns the failover events.
 fn failovers(events: &[Value]) -> Vec<&Value> {
     let killed = of_kind(events, "killed");
     let failovers = of_kind(events, "failover");
@@ -60,7 +60,7 @@ fn failovers(events: &[Value]) -> Vec<&Value> {
     failovers
 }
 
-/// A demo that kills members and keeps every promise.
+/// Runs a demo that kills members, and checks that no child was lost or duplicated.
 fn survives(args: &[&str]) -> Vec<Value> {
     let args = [&["--nodes", "3", "--children", "60"][..], args].concat();
     let (output, events) = events(&args);
@@ -77,7 +77,7 @@ fn survives(args: &[&str]) -> Vec<Value> {
     assert_eq!(summary["kills"], failovers);
     assert_eq!((&summary["lost"], &summary["duplicates"]), (&0.into(), &0.into()));
     assert_eq!((&summary["children"], &summary["running"]), (&60.into(), &60.into()));
-    assert_eq!(events.len(), 2 + 2 * failovers, "nothing else is told: {events:?}");
+    assert_eq!(events.len(), 2 + 2 * failovers, "nothing else is reported: {events:?}");
     events
 }
 
@@ -93,7 +93,7 @@ fn children_survive_processes_that_are_killed() {
     assert_eq!(events[0]["backend"], "gossip://127.0.0.1:0", "by default");
 }
 
-/// The processes that a demo says its members are.
+/// Reads the agents' process ids from the demo's output.
 #[cfg(unix)]
 fn agents(lines: &mut Lines<BufReader<ChildStdout>>) -> Vec<String> {
     let mut agents = Vec::new();
@@ -127,7 +127,7 @@ fn no_agent_outlives_its_demo_however_that_ends() {
         assert!(agents.iter().all(|agent| lives(agent)), "{agents:?}");
         let id = demo.id().to_string();
         assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
-        // After -KILL it is the end of their standard input that ends the agents.
+        // After SIGKILL, the agents exit because their stdin closes.
         lines.for_each(drop);
         assert_eq!(demo.wait().unwrap().success(), signal == "-INT");
         wait_for("the end of all agents", || {
@@ -179,7 +179,7 @@ fn pipe_gets_plain_lines() {
 }
 
 #[test]
-fn lost_reader_ends_the_demo() {
+fn closed_stdout_ends_the_demo() {
     let mut running =
         demo(&["--backend", MEMORY, "--kill-every", "2s"]).stdout(Stdio::piped()).spawn().unwrap();
     drop(running.stdout.take());
@@ -254,40 +254,43 @@ fn demo_over_libp2p_loses_no_child_either() {
 #[test]
 fn flags_that_make_no_sense_are_refused() {
     for (args, words) in [
-        (&["--kill-every", "4 parsecs"][..], "invalid value '4 parsecs' for '--kill-every <D>'"),
-        (&["--for", "soon"], "invalid value 'soon' for '--for <D>'"),
+        (
+            &["--kill-every", "4 parsecs"][..],
+            "invalid value '4 parsecs' for '--kill-every <DURATION>'",
+        ),
+        (&["--for", "soon"], "invalid value 'soon' for '--for <DURATION>'"),
         (&["--nodes", "0"], "0 is not in 1..=100"),
         (&["--children", "0"], "invalid value '0' for '--children <N>'"),
-        (&["--kill-every", "1999ms"], "must be 0, or 2s at least"),
+        (&["--kill-every", "1999ms"], "must be 0 or at least 2s"),
         (&["--nodes", "1"], "use --kill-every 0, or --nodes 2 or more"),
         (&["--backend", "gossip://127.0.0.1:7946"], "port 0"),
         (&["--colour"], "unexpected argument '--colour'"),
     ] {
-        let said = refusal(args);
-        assert!(said.contains(words), "{args:?}: {said}");
+        let message = refusal(args);
+        assert!(message.contains(words), "{args:?}: {message}");
     }
 }
 
 #[test]
-fn backend_that_is_not_there_is_refused_with_those_that_are() {
-    let said = refusal(&["--backend", "carrier-pigeon://loft"]);
-    assert!(said.contains("\"carrier-pigeon\"") && said.contains("memory"), "{said}");
-    let said = refusal(&["--backend", "memory://demo?colour=blue"]);
-    assert!(said.contains("\"colour\"") && said.contains("name"), "{said}");
-    let said = refusal(&["--backend", "memory"]);
-    assert!(said.contains("not a backend URL"), "{said}");
+fn unknown_backend_error_lists_valid_backends() {
+    let message = refusal(&["--backend", "carrier-pigeon://loft"]);
+    assert!(message.contains("\"carrier-pigeon\"") && message.contains("memory"), "{message}");
+    let message = refusal(&["--backend", "memory://demo?colour=blue"]);
+    assert!(message.contains("\"colour\"") && message.contains("name"), "{message}");
+    let message = refusal(&["--backend", "memory"]);
+    assert!(message.contains("not a backend URL"), "{message}");
 }
 
 #[test]
-fn services_file_that_cannot_be_used_is_refused_with_its_place() {
+fn invalid_services_file_error_has_a_position() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("services.toml");
     let path = file.to_str().unwrap();
     fs::write(&file, "[[service]]\nname = \"a\"\ntcp = \"a:1\"\nintervall = \"5s\"\n").unwrap();
-    let said = refusal(&["--services", path]);
-    assert!(said.contains(&format!("{path}:4:1: unknown field `intervall`")), "{said}");
-    let said = refusal(&["--services", "no/such/file.toml"]);
-    assert!(said.contains("no/such/file.toml: "), "{said}");
+    let message = refusal(&["--services", path]);
+    assert!(message.contains(&format!("{path}:4:1: unknown field `intervall`")), "{message}");
+    let message = refusal(&["--services", "no/such/file.toml"]);
+    assert!(message.contains("no/such/file.toml: "), "{message}");
 }
 
 #[test]
@@ -304,17 +307,17 @@ fn help_names_every_flag() {
 
 #[cfg(unix)]
 #[test]
-fn agent_that_somebody_else_kills_is_no_fault_of_the_demo_and_comes_back() {
+fn externally_killed_agent_is_restarted() {
     let _alone = one_cluster();
     let args = ["--kill-every", "0", "--for", "6s"];
     let mut demo = demo(&args).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(demo.stdout.take().unwrap()).lines();
     let agents = agents(&mut lines);
     assert!(Command::new("kill").args(["-KILL", &agents[0]]).status().unwrap().success());
-    let told: Vec<_> = lines.map_while(Result::ok).collect();
-    let at = |text: &str| told.iter().position(|line| line.contains(text));
-    let (fallen, back) = (at("pogo-1 has ended, and not by this demo"), at("pogo-1 is up"));
-    assert!(fallen.is_some() && fallen < back, "{told:?}");
-    assert!(at("0 lost, 0 ran twice").is_some(), "{told:?}");
+    let reported: Vec<_> = lines.map_while(Result::ok).collect();
+    let at = |text: &str| reported.iter().position(|line| line.contains(text));
+    let (fallen, back) = (at("pogo-1 exited unexpectedly"), at("pogo-1 is up"));
+    assert!(fallen.is_some() && fallen < back, "{reported:?}");
+    assert!(at("0 lost, 0 ran twice").is_some(), "{reported:?}");
     assert!(demo.wait().unwrap().success());
 }

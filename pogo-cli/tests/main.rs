@@ -1,4 +1,4 @@
-//! The program `pogo` as its users meet it: real processes, real services.
+//! End-to-end tests of the `pogo` binary, with real processes and services.
 
 #[cfg(test)]
 mod agent;
@@ -11,8 +11,8 @@ mod probes;
 #[cfg(test)]
 mod sim;
 
-/// Held by a test that starts a cluster of processes: several at once would take each other's time,
-/// and a process that gets none for a second is rightly held to be dead.
+/// Serializes tests that start a cluster. Concurrent clusters compete for CPU, and an agent that is
+/// starved for a second is declared failed.
 #[cfg(test)]
 fn one_cluster() -> std::sync::MutexGuard<'static, ()> {
     static MACHINE: std::sync::Mutex<()> = std::sync::Mutex::new(());

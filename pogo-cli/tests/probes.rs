@@ -1,4 +1,4 @@
-//! Probes of real servers: what a monitor finds is what is there.
+//! Tests of service monitor probes against real servers.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -19,7 +19,7 @@ async fn listen() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// A port on which nobody listens, and nobody else can, for as long as this is there.
+/// Reserves a port that refuses connections until the returned socket is dropped.
 fn closed() -> (TcpSocket, SocketAddr) {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
@@ -27,7 +27,7 @@ fn closed() -> (TcpSocket, SocketAddr) {
     (socket, address)
 }
 
-/// A server that reads a request and answers with exactly these bytes.
+/// Starts a server that reads one request and responds with exactly these bytes.
 async fn answering(answer: &'static str) -> (JoinHandle<String>, SocketAddr) {
     let (listener, address) = listen().await;
     let server = tokio::spawn(async move {
@@ -60,7 +60,7 @@ async fn outcome(service: &Service) -> Result<(), Trouble> {
 }
 
 #[tokio::test]
-async fn listening_port_is_well() {
+async fn listening_port_is_healthy() {
     let (_listener, address) = listen().await;
     assert_eq!(outcome(&tcp(address)).await, Ok(()));
 }
@@ -73,7 +73,7 @@ async fn closed_port_refuses() {
 }
 
 #[tokio::test]
-async fn good_status_is_well_and_the_request_is_as_servers_expect_it() {
+async fn probe_sends_a_valid_request_and_accepts_success() {
     let (server, address) = answering("HTTP/1.1 204 No Content\r\n\r\n").await;
     assert_eq!(outcome(&http(address, "/health?deep=1", None)).await, Ok(()));
     let request = server.await.unwrap().to_lowercase();
@@ -95,7 +95,7 @@ async fn answer_counts_whether_or_not_the_server_keeps_the_connection() {
 }
 
 #[tokio::test]
-async fn other_status_than_expected_is_trouble() {
+async fn unexpected_status_fails_the_probe() {
     let (_server, address) = answering("HTTP/1.1 503 Service Unavailable\r\n\r\n").await;
     assert_eq!(outcome(&http(address, "/", None)).await, Err(Trouble::Status(503)));
     let (_server, address) = answering("HTTP/1.1 200 OK\r\n\r\n").await;
@@ -105,7 +105,7 @@ async fn other_status_than_expected_is_trouble() {
 }
 
 #[tokio::test]
-async fn answer_that_is_no_http_is_trouble() {
+async fn non_http_response_fails_the_probe() {
     for answer in ["", "220 mail.example ESMTP\r\n"] {
         let (_server, address) = answering(answer).await;
         let found = outcome(&http(address, "/", None)).await;
@@ -115,7 +115,7 @@ async fn answer_that_is_no_http_is_trouble() {
 
 #[tokio::test]
 async fn server_that_never_answers_times_out_in_time() {
-    // The system takes the connection; nobody reads from it.
+    // The kernel accepts the connection, but the server never reads from it.
     let (_listener, address) = listen().await;
     let service = http(address, "/", None).timeout(Duration::from_millis(50));
     let Probe { latency, outcome } = probe(&service).await;

@@ -1,4 +1,4 @@
-//! `pogo sim` as a process.
+//! End-to-end tests of `pogo sim`.
 
 use std::{
     fs,
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::agent::process::pogo;
 
-/// A plan that cannot come to rest in the time that it gives itself.
+/// A plan that fails because its settle time is too short for the cluster to converge.
 const BROKEN: &str = "\
 # what it once was
 seed 3
@@ -152,7 +152,7 @@ fn time_ends_a_batch_that_has_no_end() {
     assert!(summary["seeds"].as_u64().unwrap() > 0, "{summary}");
 }
 
-/// Once it listens for Ctrl-C, as Linux tells.
+/// Uses `/proc` to wait until the SIGINT handler is installed.
 #[cfg(target_os = "linux")]
 #[test]
 fn interrupt_ends_it_with_the_summary_so_far() {

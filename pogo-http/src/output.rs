@@ -55,7 +55,7 @@ pub struct Output(Arc<Mutex<Buffers>>);
 
 #[derive(Debug, Default)]
 struct Buffers {
-    buffers: BTreeMap<ChildId, Buffer>,
+    by_child: BTreeMap<ChildId, Buffer>,
     bytes: usize,
     /// Total number of lines written, used as a sequence number.
     count: u64,
@@ -82,7 +82,7 @@ impl Output {
 
     /// Returns a child's latest lines, oldest first, or `None` if it has no output on this member.
     pub(super) fn last(&self, child: &ChildId, max: usize) -> Option<Vec<Arc<Line>>> {
-        self.lock().buffers.get(child).map(|buffer| buffer.last(max))
+        self.lock().by_child.get(child).map(|buffer| buffer.last(max))
     }
 
     /// Returns a child's latest lines and a receiver for all later lines.
@@ -106,7 +106,7 @@ impl Output {
 
 impl Buffers {
     fn buffer(&mut self, child: &ChildId) -> &mut Buffer {
-        self.buffers.entry(child.clone()).or_insert_with(|| Buffer {
+        self.by_child.entry(child.clone()).or_insert_with(|| Buffer {
             lines: VecDeque::new(),
             bytes: 0,
             written: 0,
@@ -127,12 +127,12 @@ impl Buffers {
         self.bytes = (self.bytes + after).saturating_sub(before);
         while self.bytes > ALL_BYTES && self.order.len() > 1 {
             let Some((_, oldest)) = self.order.pop_first() else { return };
-            let Some(buffer) = self.buffers.get_mut(&oldest) else { return };
+            let Some(buffer) = self.by_child.get_mut(&oldest) else { return };
             self.bytes = self.bytes.saturating_sub(std::mem::take(&mut buffer.bytes));
             buffer.lines.clear();
             // Keep the entry if clients follow it, so that they receive later lines.
             if buffer.readers.is_none() {
-                self.buffers.remove(&oldest);
+                self.by_child.remove(&oldest);
             }
         }
     }

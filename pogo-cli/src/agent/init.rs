@@ -1,8 +1,8 @@
-//! The first process of a container.
+//! A minimal init process, for running as PID 1 in a container.
 //!
-//! The system hands it every orphan, and gives it no signal that it does not ask for. An agent is made for
-//! neither: so this program starts itself anew and stays as a small one that passes signals on and buries
-//! the dead. When its agent ends it ends, and with it all that is left in the container.
+//! PID 1 inherits all orphaned processes and has no default signal handlers. Pogo therefore
+//! re-executes itself as a child, while the parent forwards signals and reaps zombies. The parent
+//! exits with the agent, which stops the container.
 
 #[cfg(target_os = "linux")]
 use std::{
@@ -18,36 +18,38 @@ use rustix::{
 #[cfg(target_os = "linux")]
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Stands in for this program where it is the first process, and returns its exit code; `None` where it is
-/// not, or cannot start itself anew and has to do without.
+/// If this process is PID 1, runs the program as a child and returns its exit code.
+///
+/// Returns `None` if this is not PID 1 or the child cannot be spawned. The caller then runs the
+/// program directly.
 #[cfg(target_os = "linux")]
 pub fn stand_in() -> Option<ExitCode> {
     if std::process::id() != 1 {
         return None;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
-    runtime.block_on(async { stay().await.ok() })
+    runtime.block_on(async { supervise().await.ok() })
 }
 
-/// Elsewhere no program stands in for another.
+/// Returns `None`: the init process is only needed on Linux.
 #[cfg(not(target_os = "linux"))]
 pub const fn stand_in() -> Option<std::process::ExitCode> {
     None
 }
 
 #[cfg(target_os = "linux")]
-async fn stay() -> io::Result<ExitCode> {
-    let mut ends = signal(SignalKind::child())?;
-    let mut calls = vec![
+async fn supervise() -> io::Result<ExitCode> {
+    let mut child_exits = signal(SignalKind::child())?;
+    let mut signals = vec![
         (signal(SignalKind::terminate())?, Signal::TERM),
         (signal(SignalKind::hangup())?, Signal::HUP),
         (signal(SignalKind::user_defined1())?, Signal::USR1),
         (signal(SignalKind::user_defined2())?, Signal::USR2),
     ];
-    // What is typed at a terminal reaches both by itself, and a second Ctrl-C means impatience.
+    // A terminal signals both processes. Forwarding would look like a second Ctrl-C.
     let (interrupt, quit) = (signal(SignalKind::interrupt())?, signal(SignalKind::quit())?);
     if !io::stdin().is_terminal() {
-        calls.extend([(interrupt, Signal::INT), (quit, Signal::QUIT)]);
+        signals.extend([(interrupt, Signal::INT), (quit, Signal::QUIT)]);
     }
     let mut args = std::env::args_os();
     let mut command = Command::new("/proc/self/exe");
@@ -56,32 +58,32 @@ async fn stay() -> io::Result<ExitCode> {
     }
     let child = Pid::from_child(&command.args(args).spawn()?);
     loop {
-        if let Some(code) = bury(child) {
+        if let Some(code) = reap(child) {
             return Ok(code);
         }
-        let calls = calls.iter_mut().map(|(call, signal)| {
+        let signals = signals.iter_mut().map(|(listener, signal)| {
             Box::pin(async {
-                call.recv().await;
+                listener.recv().await;
                 *signal
             })
         });
         tokio::select! {
-            _ = ends.recv() => {}
-            (signal, ..) = futures_util::future::select_all(calls) => {
-                // One that has just ended is buried next.
+            _ = child_exits.recv() => {}
+            (signal, ..) = futures_util::future::select_all(signals) => {
+                // If the child has just exited, the next iteration reaps it.
                 let _ = kill_process(child, signal);
             }
         }
     }
 }
 
-/// Buries whoever has ended; the exit code once that was `child`.
+/// Reaps all exited processes. Returns the exit code once `child` has exited.
 #[cfg(target_os = "linux")]
-fn bury(child: Pid) -> Option<ExitCode> {
+fn reap(child: Pid) -> Option<ExitCode> {
     loop {
         match wait(WaitOptions::NOHANG) {
             Ok(Some((ended, status))) if ended == child => {
-                // As shells tell a death by signal.
+                // Follow the shell convention of 128 plus the signal number.
                 let code =
                     status.exit_status().or_else(|| Some(128 + status.terminating_signal()?));
                 return Some(

@@ -1,7 +1,7 @@
-//! The log of an agent: lines on standard error, written by a thread of its own.
+//! Non-blocking logging to stderr from a dedicated thread.
 //!
-//! It never holds the agent up and never ends it. Where nobody takes the lines, or they cannot be
-//! written, they are dropped; how many is said once they can be written again.
+//! Logging never blocks or crashes the agent. If stderr is slow or broken, lines are dropped, and
+//! their count is logged once writing succeeds again.
 
 use std::{
     io::{self, Write},
@@ -23,23 +23,23 @@ use crate::{
     text::{log_filter, log_line},
 };
 
-/// Under which lines about the cluster stand, whatever module finds them.
+/// The `tracing` target for the agent's own messages.
 pub(super) const TARGET: &str = "agent";
-/// What is logged where nothing is set: warnings, what befalls members and children, who changed
-/// something over HTTP, and what programs write.
-const USUAL: &str = "warn,agent=info,pogo::http=info,output=info";
-/// Bytes that wait to be written.
-const WAITING: usize = 1024 * 1024;
-/// How long the end of the agent waits for the last lines.
-const LAST_WORDS: Duration = Duration::from_millis(500);
+/// The default log filter: warnings, member and child events, the HTTP audit log and program
+/// output.
+const DEFAULT_FILTER: &str = "warn,agent=info,pogo::http=info,output=info";
+/// Maximum number of bytes queued for writing.
+const QUEUE_BYTES: usize = 1024 * 1024;
+/// How long to wait for queued lines at exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Lines on their way to standard error; a cheap handle.
+/// A cloneable writer that queues lines for the logging thread.
 #[derive(Debug, Clone)]
 pub(super) struct Log {
     lines: mpsc::Sender<Item>,
     counts: Arc<Counts>,
-    /// How much may wait before a line is dropped.
-    room: usize,
+    /// The queue size, in bytes, above which this writer drops lines.
+    capacity: usize,
 }
 
 #[derive(Debug, Default)]
@@ -51,18 +51,19 @@ struct Counts {
 #[derive(Debug)]
 enum Item {
     Line(Vec<u8>),
-    /// Whoever waits for this knows that what came before is written.
-    Mark(mpsc::Sender<()>),
+    /// A flush marker, acknowledged once all earlier lines are written.
+    Flush(mpsc::Sender<()>),
 }
 
 impl Log {
-    /// Logs what `POGO_LOG` or `RUST_LOG` asks for, panics among it.
+    /// Installs the global logger and a panic hook. The filter comes from `POGO_LOG` or `RUST_LOG`.
     pub(super) fn begin() -> Self {
         let log = Self::to(io::stderr());
-        // Where `POGO_LOG` cannot be read the settings say so, and the agent does not start.
-        let filter = log_filter(USUAL).unwrap_or_else(|_refused| EnvFilter::new(USUAL));
+        // An invalid `POGO_LOG` is reported when the settings are loaded, which aborts startup.
+        let filter =
+            log_filter(DEFAULT_FILTER).unwrap_or_else(|_refused| EnvFilter::new(DEFAULT_FILTER));
         let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log.clone());
-        // Whoever set another logger in this process keeps it.
+        // If a global logger is already installed, keep it.
         if subscriber.log_internal_errors(false).try_init().is_ok() {
             panic::set_hook(Box::new(log_panic));
         }
@@ -72,46 +73,47 @@ impl Log {
     fn to(mut out: impl Write + Send + 'static) -> Self {
         let (lines, items) = mpsc::channel();
         let counts = Arc::new(Counts::default());
-        let log = Self { lines, counts: Arc::clone(&counts), room: WAITING };
+        let log = Self { lines, counts: Arc::clone(&counts), capacity: QUEUE_BYTES };
         let write = move || {
             for item in items {
                 match item {
                     Item::Line(line) => {
                         let dropped = counts.dropped.swap(0, Ordering::Relaxed);
-                        let said = if dropped > 0 {
-                            writeln!(out, "{dropped} lines of the log were dropped")
+                        let notice = if dropped > 0 {
+                            writeln!(out, "{dropped} log lines were dropped")
                         } else {
                             Ok(())
                         };
-                        if said.and_then(|()| out.write_all(&log_line(&line))).is_err() {
+                        if notice.and_then(|()| out.write_all(&log_line(&line))).is_err() {
                             counts.dropped.fetch_add(dropped + 1, Ordering::Relaxed);
                         }
                         counts.waiting.fetch_sub(line.len(), Ordering::Relaxed);
                     }
-                    // Who waited may have gone.
-                    Item::Mark(written) => drop(written.send(())),
+                    // The waiter may have timed out.
+                    Item::Flush(written) => drop(written.send(())),
                 }
             }
         };
-        // Where the system gives no thread there is no log.
+        // If the thread cannot be spawned, run without logging.
         drop(thread::Builder::new().name("log".to_owned()).spawn(write));
         log
     }
 
-    /// Waits a moment until all is written.
+    /// Waits up to [`FLUSH_TIMEOUT`] for the queued lines to be written.
     pub(super) fn finish(&self) {
         let (written, wait) = mpsc::channel();
-        if self.lines.send(Item::Mark(written)).is_ok() {
-            let _ = wait.recv_timeout(LAST_WORDS);
+        if self.lines.send(Item::Flush(written)).is_ok() {
+            let _ = wait.recv_timeout(FLUSH_TIMEOUT);
         }
     }
 }
 
-/// Each call is one line, whatever others wrote in it.
+/// Each `write` call produces exactly one log line, even if it contains line breaks.
 impl Write for Log {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
         let waiting = self.counts.waiting.fetch_add(buf.len(), Ordering::Relaxed);
-        if waiting + buf.len() > self.room || self.lines.send(Item::Line(buf.to_vec())).is_err() {
+        if waiting + buf.len() > self.capacity || self.lines.send(Item::Line(buf.to_vec())).is_err()
+        {
             self.counts.waiting.fetch_sub(buf.len(), Ordering::Relaxed);
             self.counts.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -130,10 +132,11 @@ impl MakeWriter<'_> for Log {
         self.clone()
     }
 
-    /// Programs leave half of the room to the agent itself.
+    /// Limits program output to half of the queue, so that it cannot crowd out the agent's
+    /// messages.
     fn make_writer_for(&self, meta: &Metadata<'_>) -> Self {
-        let room = if meta.target() == OUTPUT { WAITING / 2 } else { WAITING };
-        Self { room, ..self.clone() }
+        let capacity = if meta.target() == OUTPUT { QUEUE_BYTES / 2 } else { QUEUE_BYTES };
+        Self { capacity, ..self.clone() }
     }
 }
 
@@ -142,7 +145,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     let text = payload.downcast_ref::<&str>().copied();
     let text = text.or_else(|| payload.downcast_ref::<String>().map(String::as_str));
     let place = panic.location().map(ToString::to_string).unwrap_or_default();
-    tracing::error!(target: TARGET, place, reason = text.unwrap_or_default(), "a panic");
+    tracing::error!(target: TARGET, place, reason = text.unwrap_or_default(), "thread panicked");
 }
 
 #[cfg(test)]
@@ -151,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    /// Writes once it is let.
+    /// A test writer that blocks while its mutex is held.
     #[derive(Clone, Default)]
     struct Gate(Arc<Mutex<Vec<u8>>>);
 
@@ -168,12 +171,12 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_nobody_takes_are_dropped_and_counted() {
+    fn lines_are_dropped_and_counted_while_output_blocks() {
         let gate = Gate::default();
         let mut log = Log::to(gate.clone());
         let closed = gate.0.lock().unwrap();
         let line = [b'x'; 1024];
-        for _ in 0..WAITING / 1024 + 7 {
+        for _ in 0..QUEUE_BYTES / 1024 + 7 {
             log.write_all(&line).unwrap();
         }
         drop(closed);
@@ -181,17 +184,17 @@ mod tests {
         log.write_all(b"last\n").unwrap();
         log.finish();
         let text = String::from_utf8(gate.0.lock().unwrap().clone()).unwrap();
-        assert!(text.contains("7 lines of the log were dropped"), "{}", text.len());
+        assert!(text.contains("7 log lines were dropped"), "{}", text.len());
         assert!(text.ends_with("last\n"));
     }
 
     #[test]
-    fn programs_leave_room_for_what_the_agent_says() {
+    fn program_output_cannot_crowd_out_agent_messages() {
         let gate = Gate::default();
         let log = Log::to(gate.clone());
         let closed = gate.0.lock().unwrap();
-        let mut of_programs = Log { room: WAITING / 2, ..log.clone() };
-        for _ in 0..WAITING / 1024 {
+        let mut of_programs = Log { capacity: QUEUE_BYTES / 2, ..log.clone() };
+        for _ in 0..QUEUE_BYTES / 1024 {
             of_programs.write_all(&[b'x'; 1024]).unwrap();
         }
         log.clone().write_all(b"a member failed\n").unwrap();
@@ -202,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn log_that_cannot_be_written_disturbs_nobody() {
+    fn write_errors_only_drop_lines() {
         struct Full;
         impl Write for Full {
             fn write(&mut self, _buf: &[u8]) -> io::Result<usize> {

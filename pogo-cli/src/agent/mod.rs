@@ -1,21 +1,21 @@
-//! `pogo agent`: one member of a cluster as a process.
+//! `pogo agent`: runs one cluster member as a standalone process.
 //!
-//! It listens before it joins, so that an address in use is told at once, and says that it serves
-//! when it takes part. However its end begins (a signal, a drain by an operator, the loss of its
-//! supervisor), it leaves by the same way. Signals are heard at every stage.
+//! The agent binds its HTTP address before joining, so that an address conflict fails fast. It
+//! prints a ready line once it has joined. Signals, drain requests and a stopped supervisor all
+//! lead to the same shutdown path. Signals are handled at every stage.
 
-mod calls;
-mod chronicle;
-mod figures;
+mod event_filter;
+mod event_log;
 mod init;
-mod life;
+mod lifecycle;
 mod log;
+mod metrics;
 pub(crate) mod open_files;
 mod options;
 mod otlp;
 mod reload;
 mod settings;
-mod troubles;
+mod shutdown;
 
 use std::{
     io::{self, Write},
@@ -32,15 +32,15 @@ use pogo::{
 use serde::Serialize;
 use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
 
+pub use self::{init::stand_in, options::AgentArgs};
 use self::{
-    calls::Calls,
-    figures::Shown,
-    life::{End, Life},
+    lifecycle::{End, Lifecycle},
     log::Log,
+    metrics::AgentMetrics,
     reload::Reload,
     settings::Settings,
+    shutdown::ShutdownSignal,
 };
-pub use self::{init::stand_in, options::AgentArgs};
 use crate::{
     interrupts::Hangups,
     kinds::{
@@ -51,63 +51,63 @@ use crate::{
     spans::{Recorded, SpanLog},
 };
 
-/// Why an agent does not run.
+/// An error from starting or running an agent.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AgentError {
-    /// The settings file cannot be used. Nothing was started.
+    /// The configuration is unreadable or invalid. Nothing was started.
     #[error("{}{reason}", path.display())]
     Settings {
-        /// The file.
+        /// The file or environment variable that has the error.
         path: PathBuf,
-        /// The place in it, and what is wrong there.
+        /// The position and description of the error.
         reason: String,
     },
-    /// The token cannot be used. Nothing was started.
+    /// A bearer token is unreadable or invalid. Nothing was started.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The HTTP interface would be open to everybody. Nothing was started.
+    /// The HTTP address is not loopback and no token is set. Nothing was started.
     #[error(
-        "the HTTP interface is not on loopback ({address}), which needs a token: set \
+        "the HTTP API needs a token on the non-loopback address {address}: set \
          POGO_HTTP_TOKEN or --http-token-file, or use --http 127.0.0.1:7900"
     )]
     NoToken {
-        /// Where it would have listened.
+        /// The requested listen address.
         address: SocketAddr,
     },
-    /// The HTTP interface cannot listen. Nothing was started.
-    #[error("the HTTP interface cannot listen on {address}: {source}{}", advice(source))]
+    /// Binding the HTTP listener failed. Nothing was started.
+    #[error("the HTTP API cannot listen on {address}: {source}{}", advice(source))]
     Listen {
-        /// Where.
+        /// The requested listen address.
         address: String,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The file of spans cannot be written. Nothing was started.
+    /// The `--spans` file cannot be opened. Nothing was started.
     #[error("{}: {source}", path.display())]
     Spans {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: io::Error,
     },
-    /// The certificates cannot be used. Nothing was started.
+    /// The TLS certificate or key is unreadable or invalid. Nothing was started.
     #[cfg(feature = "tls")]
     #[error(transparent)]
     Certificates(#[from] pogo::http::TlsError),
-    /// The member did not start.
+    /// The supervisor failed to start.
     #[error(transparent)]
     Start(#[from] pogo::StartError),
-    /// The member stopped by itself.
+    /// The supervisor stopped unexpectedly.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// The system refused something.
+    /// A local I/O operation failed.
     #[error(transparent)]
     System(#[from] io::Error),
 }
 
 impl AgentError {
-    /// Whether the command or its files are at fault.
+    /// Returns whether this is a usage error, such as an invalid option or input file.
     pub const fn is_usage(&self) -> bool {
         match self {
             Self::Settings { .. } | Self::Token(_) | Self::NoToken { .. } | Self::Spans { .. } => {
@@ -127,60 +127,60 @@ impl AgentError {
     }
 }
 
-/// What to do where the HTTP interface cannot listen.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the system has errors without number")]
+/// Returns a hint to append to a bind error.
+#[expect(clippy::wildcard_enum_match_arm, reason = "`ErrorKind` has many variants")]
 fn advice(error: &io::Error) -> &'static str {
     match error.kind() {
-        // The program says it, as it knows where else the address may stand.
+        // The `program` module adds this hint, including the precedence of the settings.
         io::ErrorKind::AddrInUse => "",
         io::ErrorKind::AddrNotAvailable => {
-            "; this machine has no such address: name one of its own with --http, or 0.0.0.0 for all"
+            "; this machine has no such address: set --http to a local address, or 0.0.0.0 for all"
         }
         io::ErrorKind::PermissionDenied => {
-            "; the system does not let this user listen there: name a port above 1023 with --http"
+            "; this user may not bind that port: set --http to a port above 1023"
         }
-        _ => "; name an address and a port with --http, as in 127.0.0.1:7900",
+        _ => "; set --http to an address and port, such as 127.0.0.1:7900",
     }
 }
 
-/// How an agent came to its end.
+/// How an agent exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Departure {
-    /// It left, and its children were taken up or could run nowhere else.
+    /// The agent left. Each child either moved or had no other eligible member.
     Left,
-    /// It left, and children were stopped that nobody had taken up in time, or that nobody knows of any
-    /// more, as it was the last of a cluster that keeps nothing.
+    /// The agent left, but some children were not taken over in time, or their specs were lost
+    /// because it was the last member of a non-persistent cluster.
     LeftChildrenBehind,
-    /// It was told twice to end.
+    /// A second signal forced an immediate exit.
     Cut,
 }
 
-/// What is printed once the member takes part.
+/// The JSON line printed when the member is ready.
 #[derive(Debug, Serialize)]
 #[serde(tag = "event", rename = "ready")]
 struct Ready<'a> {
     name: &'a str,
     http: String,
     backend: String,
-    /// Where members on other machines reach it, where it has found that out itself.
+    /// The advertised address, if it was detected automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     address: Option<SocketAddr>,
 }
 
-/// Runs an agent to its end.
+/// Runs an agent until it shuts down.
 ///
 /// # Errors
-/// [`AgentError`]; nothing is left running.
+/// Returns [`AgentError`] if startup fails or the supervisor stops. Nothing is left running.
 pub async fn run(args: AgentArgs) -> Result<Departure, AgentError> {
     let log = Log::begin();
-    open_files::take_all();
+    open_files::raise_limit();
     let outcome = live(args).await;
     log.finish();
     outcome
 }
 
-/// What is there before the member is.
+/// The configuration and resources acquired before joining the cluster.
 #[derive(Debug)]
 struct Prepared {
     settings: Settings,
@@ -191,77 +191,78 @@ struct Prepared {
 }
 
 async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
-    let calls = Calls::listen(args.until_stdin_closes)?;
+    let shutdown = ShutdownSignal::listen(args.until_stdin_closes)?;
     let hangups = Hangups::listen()?;
     let prepared = tokio::select! {
         prepared = prepare(&args) => prepared?,
-        () = calls.first() => return Ok(Departure::Left),
+        () = shutdown.first() => return Ok(Departure::Left),
     };
     let Prepared { settings, mut http, spans, listener, address } = prepared;
     let programs = Command::new(settings.programs.clone(), http.output.clone());
-    let figures = Shown::new(programs.as_ref());
-    let board = figures.board.clone();
-    http.metrics = Some(figures.to_figures());
+    let metrics = AgentMetrics::new(programs.as_ref());
+    let board = metrics.board.clone();
+    http.metrics = Some(metrics.to_callback());
     let scheme = scheme(&http);
     let interface = Interface::new(address, http);
     let server = interface.serve(listener);
 
     let builder = builder(&args, &settings, programs, spans, board);
     let outcome = tokio::select! {
-        started = builder.http(format!("{scheme}://{}", told(address, &settings.backend))).start() => started,
-        () = calls.first() => return Ok(Departure::Left),
+        started = builder.http(format!("{scheme}://{}", advertised_address(address, &settings.backend))).start() => started,
+        () = shutdown.first() => return Ok(Departure::Left),
     };
     let supervisor = outcome?;
-    figures.open(supervisor.clone());
-    let told = tokio::spawn(chronicle::follow(supervisor.events()));
-    drop(tokio::spawn(otlp::export(supervisor.clone(), figures.clone())));
+    metrics.open(supervisor.clone());
+    let logger = tokio::spawn(event_log::follow(supervisor.events()));
+    drop(tokio::spawn(otlp::export(supervisor.clone(), metrics.clone())));
     interface.open(supervisor.over());
-    let stay = Stay { supervisor, calls, address, hangups };
-    let departure = finish(stay.run(args, settings, interface).await?);
+    let agent = RunningAgent { supervisor, shutdown, address, hangups };
+    let departure = finish(agent.run(args, settings, interface).await?);
     if departure != Departure::Cut {
         server.stop().await;
-        // It ends with the supervisor, after the last that there is to tell.
-        drop(timeout(Duration::from_secs(1), told).await);
+        // Let the event logger write its last messages. It exits when the supervisor stops.
+        drop(timeout(Duration::from_secs(1), logger).await);
     }
     Ok(departure)
 }
 
-/// What a member lives with.
-struct Stay {
+/// A started agent and its signal handlers.
+struct RunningAgent {
     supervisor: Supervisor,
-    calls: Calls,
+    shutdown: ShutdownSignal,
     address: SocketAddr,
     hangups: Hangups,
 }
 
-impl Stay {
-    /// Takes part until somebody calls for the end.
+impl RunningAgent {
+    /// Prints the ready line, then handles reloads until shutdown.
     async fn run(
         self,
         args: AgentArgs,
         settings: Settings,
         interface: Interface,
     ) -> Result<End, AgentError> {
-        let Self { supervisor, calls, address, hangups } = self;
-        let forgets = forgets(&settings.backend);
-        let life = Life::new(supervisor.clone(), calls.clone(), args.drain, forgets);
-        if let Some(end) = life.until_ready().await {
+        let Self { supervisor, shutdown, address, hangups } = self;
+        let is_volatile = is_volatile(&settings.backend);
+        let lifecycle =
+            Lifecycle::new(supervisor.clone(), shutdown.clone(), args.drain, is_volatile);
+        if let Some(end) = lifecycle.until_ready().await {
             return Ok(end);
         }
         let ready = ready_line(&args, &settings, &supervisor, address).await?;
         tokio::select! {
             () = announce(ready) => {}
-            () = calls.first() => {}
+            () = shutdown.first() => {}
         }
         let reload = tokio::spawn(Reload { args, settings, interface }.run(hangups));
-        let end = life.until_end().await;
+        let end = lifecycle.until_end().await;
         reload.abort();
         Ok(end)
     }
 }
 
-/// Reads the files and begins to listen. A file may be a pipe that nobody has written to yet, and a
-/// name may take long to be looked up.
+/// Loads the configuration and binds the HTTP listener. This can wait for a long time on a named
+/// pipe or a DNS lookup.
 async fn prepare(args: &AgentArgs) -> Result<Prepared, AgentError> {
     let read = args.clone();
     let read = spawn_blocking(move || -> Result<_, AgentError> {
@@ -289,19 +290,21 @@ fn interface_settings(args: &AgentArgs) -> Result<pogo::http::Settings, AgentErr
     Ok(http)
 }
 
-/// The address of the interface, as others are told it. A backend that knows how members are reached fills in
-/// the host where it listens on all; else it is that on the way to everywhere, which sends nothing there.
-fn told(address: SocketAddr, backend: &str) -> SocketAddr {
+/// Returns the HTTP address to advertise to other members.
+///
+/// With gossip and libp2p, peers replace a wildcard IP with the member's backend IP. Other backends
+/// use the source IP of the default route, which is found without sending any packet.
+fn advertised_address(address: SocketAddr, backend: &str) -> SocketAddr {
     let is_known = backend.starts_with("gossip:") || backend.starts_with("libp2p:");
     if !address.ip().is_unspecified() || is_known {
         return address;
     }
-    let way = |to: &str| {
+    let source_ip = |to: &str| {
         let socket = std::net::UdpSocket::bind((address.ip(), 0)).ok()?;
         socket.connect(to).ok()?;
         Some(socket.local_addr().ok()?.ip())
     };
-    let ip = way("192.0.2.1:9").or_else(|| way("[2001:db8::1]:9"));
+    let ip = source_ip("192.0.2.1:9").or_else(|| source_ip("[2001:db8::1]:9"));
     ip.map_or(address, |ip| SocketAddr::new(ip, address.port()))
 }
 
@@ -315,7 +318,7 @@ const fn scheme(_: &pogo::http::Settings) -> &'static str {
     "http"
 }
 
-/// What requests have to carry.
+/// Loads the full-access and read-only bearer tokens.
 fn tokens(args: &AgentArgs) -> Result<Tokens, TokenError> {
     let all = Token::find(args.http_token_file.as_deref())?;
     let read = Token::find_for_readers(args.http_read_token_file.as_deref())?;
@@ -357,7 +360,7 @@ fn open_spans(args: &AgentArgs) -> Result<SpanLog, AgentError> {
     SpanLog::append_to(path).map_err(|source| AgentError::Spans { path: path.clone(), source })
 }
 
-/// What whoever started the agent is told once it serves.
+/// Formats the line that announces that the agent is ready.
 async fn ready_line(
     args: &AgentArgs,
     settings: &Settings,
@@ -368,45 +371,46 @@ async fn ready_line(
     let me = members.iter().find(|member| member.is_me);
     let name = me.map_or("", |member| member.id.name.as_str());
     let backend = with_port(&without_login(&settings.backend));
-    let ready = Ready { name, http: address.to_string(), backend, address: found_out(settings) };
+    let ready =
+        Ready { name, http: address.to_string(), backend, address: detected_address(settings) };
     Ok(if args.json {
         serde_json::to_string(&ready).map_err(io::Error::from)?
     } else {
-        let reached = ready.address.map(|it| format!(", reached by others at {it}"));
+        let reached = ready.address.map(|it| format!(", advertised address {it}"));
         let reached = reached.unwrap_or_default();
-        format!("{name} takes part by {}{reached}, HTTP on http://{address}", ready.backend)
+        format!("{name} is ready: backend {}{reached}, HTTP on http://{address}", ready.backend)
     })
 }
 
-/// Prints a line, which may take long where nobody reads it.
+/// Prints a line on a blocking thread, because stdout may be a full pipe.
 async fn announce(line: String) {
     let written = spawn_blocking(move || {
-        // Where standard output is gone there is nobody to tell, and that is no reason to end.
+        // A closed stdout is no reason to stop the agent.
         let mut out = io::stdout();
         drop(writeln!(out, "{line}").and_then(|()| out.flush()));
     });
     drop(written.await);
 }
 
-/// Whether what was asked of the cluster lives only as long as one of its members: so it is with
-/// gossip and libp2p that have no folder. What is in `memory://` ends with its process, as whoever chose it knows.
-fn forgets(url: &str) -> bool {
+/// Returns whether specs are lost when the last member leaves, as with gossip or libp2p without
+/// `data=DIR`. `memory://` is excluded because its users expect the loss.
+fn is_volatile(url: &str) -> bool {
     let query = url.split_once('?').map_or("", |(_, query)| query);
     let is_store = !url.starts_with("gossip:") && !url.starts_with("libp2p:");
     !is_store && !query.split('&').any(|it| it.starts_with("data="))
 }
 
-/// The address that a member gives to the others where its URL names none.
-fn found_out(settings: &Settings) -> Option<SocketAddr> {
+/// Returns the auto-detected gossip address, if the URL binds a wildcard and has no `advertise`.
+fn detected_address(settings: &Settings) -> Option<SocketAddr> {
     let url = &settings.backend;
     let listens_everywhere =
         url.starts_with("gossip://0.0.0.0") || url.starts_with("gossip://[::]");
-    let finds_out = listens_everywhere && !url.contains("advertise=");
+    let is_detected = listens_everywhere && !url.contains("advertise=");
     let endpoints = pogo::gossip::endpoints();
-    endpoints.first().filter(|_| finds_out).map(|it| it.addr)
+    endpoints.first().filter(|_| is_detected).map(|it| it.addr)
 }
 
-/// `url` with the port that the system chose, where it was asked to: others need it as their seed.
+/// Replaces port 0 in `url` with the bound port, so that others can use the address as a seed.
 fn with_port(url: &str) -> String {
     let query = url.find('?').unwrap_or(url.len());
     let (bind, query) = url.split_at_checked(query).unwrap_or((url, ""));
@@ -419,8 +423,8 @@ fn with_port(url: &str) -> String {
     }
 }
 
-/// The same with the addresses that a member on libp2p gives to others, where one has a port that the
-/// system chose: each of them is one that it listens on, and where others may find it.
+/// Replaces the addresses in a libp2p URL with the advertised listen addresses, if the operating
+/// system chose any port.
 #[cfg(feature = "libp2p")]
 fn with_addresses(url: &str, query: &str) -> String {
     let endpoints = pogo::libp2p::endpoints();
@@ -435,7 +439,7 @@ fn with_addresses(url: &str, _query: &str) -> String {
     url.to_owned()
 }
 
-/// `url` without user and password, where it has them.
+/// Removes the user name and password from `url`.
 fn without_login(url: &str) -> String {
     let Some((scheme, tail)) = url.split_once("://") else { return String::new() };
     let (rest, query) =
@@ -456,12 +460,12 @@ fn finish(end: End) -> Departure {
                     target: log::TARGET,
                     children = left_behind,
                     %first,
-                    "children were left behind: nobody took them up in time"
+                    "children were left behind: no member took them over before the drain timeout"
                 );
             }
-            // That these are forgotten the supervisor has said.
-            let all_go_on = left_behind == 0 && forgotten == 0;
-            if all_go_on { Departure::Left } else { Departure::LeftChildrenBehind }
+            // The supervisor has already logged any lost specs.
+            let is_clean = left_behind == 0 && forgotten == 0;
+            if is_clean { Departure::Left } else { Departure::LeftChildrenBehind }
         }
     }
 }
@@ -482,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_store_and_no_folder_is_forgotten_with_the_last_member() {
+    fn backend_without_store_or_data_directory_is_volatile() {
         for (url, forgotten) in [
             ("gossip://127.0.0.1:7946", true),
             ("gossip://127.0.0.1:7946?seeds=data=x", true),
@@ -491,7 +495,7 @@ mod tests {
             ("etcd://10.0.0.1/x", false),
             ("memory://x", false),
         ] {
-            assert_eq!(forgets(url), forgotten, "{url}");
+            assert_eq!(is_volatile(url), forgotten, "{url}");
         }
     }
 }

@@ -1,37 +1,36 @@
-//! How many files an agent may have open.
+//! Raises the agent's open-file limit (`RLIMIT_NOFILE`).
 //!
-//! Each child takes some, and what a process is given to begin with is often little: 1024, as some programs
-//! break above that. It may take more by itself. So the agent takes all that it can, and its programs get
-//! back what the agent was given.
+//! Each child needs file descriptors, and the soft limit is often only 1024. The agent raises it to
+//! the hard limit. Supervised programs get the original limit, because some break above 1024.
 
 use std::{io, sync::OnceLock};
 
-static GIVEN: OnceLock<u64> = OnceLock::new();
+static ORIGINAL_LIMIT: OnceLock<u64> = OnceLock::new();
 
-/// Takes as many as this process may.
+/// Raises the soft limit to the hard limit.
 #[cfg(unix)]
-pub(super) fn take_all() {
+pub(super) fn raise_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
     let limit = getrlimit(Resource::Nofile);
     let Some(given) = limit.current.filter(|_| limit.current != limit.maximum) else { return };
     match setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        Ok(()) => drop(GIVEN.set(given)),
-        // What there is has to do.
-        Err(error) => tracing::warn!(%error, given, "the limit of open files stays as it is"),
+        Ok(()) => drop(ORIGINAL_LIMIT.set(given)),
+        // Continue with the current limit.
+        Err(error) => tracing::warn!(%error, given, "failed to raise the open-file limit"),
     }
 }
 
-/// There is no such limit here.
+/// Does nothing: this platform has no such limit.
 #[cfg(not(unix))]
-pub(super) const fn take_all() {}
+pub(super) const fn raise_limit() {}
 
-/// How many it was given, where it took more.
+/// Returns the original soft limit, if it was raised.
 pub(crate) fn given() -> Option<u64> {
-    GIVEN.get().copied()
+    ORIGINAL_LIMIT.get().copied()
 }
 
-/// Leaves this process so many, and may take more again.
+/// Sets the soft limit and leaves the hard limit unchanged.
 #[cfg(unix)]
 pub(crate) fn limit(most: u64) -> io::Result<()> {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

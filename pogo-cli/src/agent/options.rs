@@ -6,73 +6,86 @@ use clap::Args;
 
 use crate::text::{address, backend, duration, label, option_name, parsed};
 
-/// Runs one member of a cluster, with the built-in kinds of children and an HTTP interface.
+/// Runs a cluster member with the built-in child kinds, an HTTP API and a dashboard.
 ///
-/// The built-in kinds are `service_monitor`, `idle`, and, where the settings file allows programs,
-/// `command`. SIGTERM or Ctrl-C moves the children to other members and leaves the cluster; another one,
-/// at least a second later, ends at once. SIGHUP reads the settings and the token again. The exit code is 0, 3 where children were left behind, 2 where the command
-/// itself is at fault, else 1.
+/// The built-in kinds are `service_monitor`, `idle` and `command`. `command` is available only if
+/// the configuration file allows at least one program.
 ///
-/// The settings file is TOML: `backend` in `[membership]`; `name`, `http`, `labels` and `weight` in
-/// `[agent]`; `allow`, a list of absolute paths of programs, in `[command]`; `path`, a file or folder of
-/// children to begin with, in `[children]`; delays of failing children in `[restart]`; docs/settings.md has every key. Flags beat the environment, and that beats the file; an empty variable counts as unset. The HTTP
-/// interface wants a token wherever it is not on loopback, in `POGO_HTTP_TOKEN` or a file. `POGO_LOG`
-/// sets what is logged to standard error: off, error, warn, info, debug or trace; by default warnings, and
-/// which members are back. `OTEL_EXPORTER_OTLP_ENDPOINT` names a collector that is told all metrics.
+/// Signals: SIGTERM or Ctrl-C moves the children to other members and leaves the cluster. A second
+/// signal, at least one second later, exits immediately. SIGHUP reloads the HTTP tokens and logs
+/// which changed settings need a restart.
 ///
-/// Durations have a unit, as in 500ms, 10s or 2m, and end at a year.
+/// Exit codes: 0 on success, 2 for a usage error, 3 if children were left behind, 1 otherwise.
+///
+/// Configuration: flags override environment variables, which override the TOML file. Empty
+/// variables count as unset. The file has the tables `[membership]` (backend), `[agent]` (name,
+/// http, labels, weight), `[command]` (allow: absolute program paths), `[children]` (path: a file
+/// or directory of initial specs) and `[restart]` (backoff delays). See docs/settings.md for all
+/// keys.
+///
+/// Authentication: the HTTP API requires a bearer token unless it listens on loopback.
+///
+/// Logging: `POGO_LOG` sets the level (off, error, warn, info, debug or trace). By default, stderr
+/// shows warnings, rejoined members, HTTP change requests and program output. Set
+/// `OTEL_EXPORTER_OTLP_ENDPOINT` to export metrics to an OpenTelemetry collector.
+///
+/// Durations need a unit, as in 500ms, 10s or 2m. The maximum is one year.
 #[derive(Debug, Clone, Args)]
 pub struct AgentArgs {
-    /// The member's name, the same at each start [default: as the backend's URL says, else the host's]
+    /// Member name; keep it stable across restarts [default: from the backend URL, or the host
+    /// name]
     #[arg(long, env = "POGO_NAME", value_name = "NAME", value_parser = option_name)]
     pub name: Option<String>,
-    /// What the members share [default: `gossip://127.0.0.1:7946`]
+    /// URL of the membership backend (gossip, etcd, Redis or libp2p, depending on build features)
+    /// [default: `gossip://127.0.0.1:7946`]
     #[arg(long, env = "POGO_BACKEND", hide_env_values = true, value_name = "URL", value_parser = backend)]
     pub backend: Option<String>,
-    /// Where the HTTP interface listens; port 0 takes any [env: `POGO_HTTP`, where that is an address of this
-    /// machine] [default: 127.0.0.1:7900]
+    /// Listen address of the HTTP API; port 0 picks a free port [env: `POGO_HTTP`, if it is a local
+    /// address] [default: 127.0.0.1:7900]
     #[arg(long, value_name = "ADDR", value_parser = address)]
     pub http: Option<String>,
-    /// File with the token that HTTP requests must carry
+    /// File containing the bearer token that HTTP requests need; alternatively, put the token in
+    /// `POGO_HTTP_TOKEN`
     #[arg(long, value_name = "FILE")]
     pub http_token_file: Option<PathBuf>,
-    /// File with another token, whose bearers may look and change nothing; `POGO_HTTP_READ_TOKEN` has it, too
+    /// File containing a read-only bearer token; alternatively, put the token in
+    /// `POGO_HTTP_READ_TOKEN`
     #[arg(long, value_name = "FILE")]
     pub http_read_token_file: Option<PathBuf>,
-    /// PEM file with the certificate by which the HTTP interface is encrypted
+    /// PEM file with the server certificate; enables HTTPS
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires = "http_key")]
     pub http_cert: Option<PathBuf>,
-    /// PEM file with the key of that certificate
+    /// PEM file with the private key for --http-cert
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires = "http_cert")]
     pub http_key: Option<PathBuf>,
-    /// PEM file with the authority that vouches for the certificates of other agents [default: the certificate]
+    /// PEM file with the CA certificate used to verify other agents [default: the --http-cert file]
     #[cfg(feature = "tls")]
     #[arg(long, value_name = "FILE", requires = "http_cert")]
     pub http_ca: Option<PathBuf>,
-    /// A label of this member, for children that require it; may be repeated
-    #[arg(long = "label", value_name = "K=V", value_parser = label)]
+    /// Member label that children can require for placement; may be repeated
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     pub labels: Vec<(String, String)>,
     /// This member's share of children relative to others; 0 runs none [default: 1]
     #[arg(long, value_name = "N", value_parser = parsed::<u16>)]
     pub weight: Option<u16>,
-    /// The namespace of children; several in one cluster are independent
+    /// Namespace for children; scopes in the same cluster are independent
     #[arg(long, value_name = "SCOPE", default_value = "pogo", value_parser = option_name)]
     pub scope: String,
-    /// Settings file
+    /// TOML configuration file
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How long children may take to move away at the end
-    #[arg(long, value_name = "D", default_value = "10s", value_parser = duration)]
+    /// Timeout for moving children to other members at shutdown
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub drain: Duration,
-    /// Print one JSON object when the member takes part
+    /// Print the ready message as JSON
     #[arg(long)]
     pub json: bool,
-    /// End as at SIGTERM when standard input closes, as it does with whoever started this
+    /// Shut down gracefully when standard input closes, e.g. because the parent process exited
     #[arg(long, hide = true)]
     pub until_stdin_closes: bool,
-    /// Append the begin and end of each run to this file
+    /// Append the start and end time of each run to this file
     #[arg(long, value_name = "FILE", hide = true)]
     pub spans: Option<PathBuf>,
 }

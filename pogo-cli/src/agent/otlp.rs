@@ -1,6 +1,6 @@
-//! The same metrics for a collector of OpenTelemetry, in its protocol's JSON over HTTP.
+//! Exports metrics to an OpenTelemetry collector, using OTLP/HTTP with JSON.
 //!
-//! They are written from the text that Prometheus reads, so both have the same names and numbers.
+//! The metrics are converted from the Prometheus text, so both have the same names and values.
 
 use std::{
     collections::BTreeMap,
@@ -13,55 +13,55 @@ use pogo::Supervisor;
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{figures::Shown, log::TARGET};
+use super::{log::TARGET, metrics::AgentMetrics};
 use crate::{client::Connection, text};
 
-/// Where a collector listens, as all of OpenTelemetry's exporters read it.
+/// The standard environment variable for the collector's URL.
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
-/// How often it is told, in milliseconds.
-const EVERY: &str = "OTEL_METRIC_EXPORT_INTERVAL";
-const USUAL: Duration = Duration::from_secs(60);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// The standard environment variable for the export interval, in milliseconds.
+const INTERVAL: &str = "OTEL_METRIC_EXPORT_INTERVAL";
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(60);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Tells a collector, where the environment names one, until the member has stopped.
-pub(super) async fn export(supervisor: Supervisor, shown: Shown) {
+/// Exports metrics periodically until the supervisor stops. Does nothing if no collector is set.
+pub(super) async fn export(supervisor: Supervisor, extra: AgentMetrics) {
     let Some(endpoint) = text::variable(ENDPOINT) else { return };
     let address = match text::target(&endpoint) {
         Ok(address) => address,
         Err(reason) => {
-            tracing::warn!(target: TARGET, reason, "{ENDPOINT} cannot be used: nothing is exported");
+            tracing::warn!(target: TARGET, reason, "invalid {ENDPOINT}; metrics are not exported");
             return;
         }
     };
     let collector = Connection::new(&address, None);
-    let millis = text::variable(EVERY).and_then(|it| it.parse().ok()).filter(|it| *it > 0);
-    let mut ticks = interval(millis.map_or(USUAL, Duration::from_millis));
+    let millis = text::variable(INTERVAL).and_then(|it| it.parse().ok()).filter(|it| *it > 0);
+    let mut ticks = interval(millis.map_or(DEFAULT_INTERVAL, Duration::from_millis));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (began, mut is_well) = (SystemTime::now(), true);
+    let (began, mut is_ok) = (SystemTime::now(), true);
     loop {
         ticks.tick().await;
         let (Ok(metrics), Ok(me)) = (supervisor.metrics().await, supervisor.me().await) else {
             return;
         };
-        let page = metrics.to_string() + &shown.write().await;
+        let page = metrics.to_string() + &extra.write().await;
         let body = request(&page, me.id.name.as_str(), began, SystemTime::now()).to_string();
-        let told = collector.ask_within::<Value>(
-            ANSWER_WITHIN,
+        let exported = collector.request_within::<Value>(
+            EXPORT_TIMEOUT,
             Method::POST,
             "/v1/metrics",
             Some(body.into()),
         );
-        let told = told.await;
-        if let (Err(error), true) = (&told, is_well) {
-            // What is said to the users of commands does not help here.
+        let exported = exported.await;
+        if let (Err(error), true) = (&exported, is_ok) {
+            // Log only the cause: the outer message has advice meant for CLI users.
             let error = error.source().map_or_else(|| error.to_string(), ToString::to_string);
-            tracing::warn!(target: TARGET, error, "a collector takes no metrics: trying again");
+            tracing::warn!(target: TARGET, error, "failed to export OTLP metrics; will retry");
         }
-        is_well = told.is_ok();
+        is_ok = exported.is_ok();
     }
 }
 
-/// A metric as the page has it.
+/// A metric family parsed from Prometheus text.
 #[derive(Debug, Default)]
 struct Metric {
     help: String,
@@ -69,10 +69,10 @@ struct Metric {
     samples: Vec<Sample>,
 }
 
-/// What stands behind the name of its metric, its labels, and its value.
+/// A sample's name suffix (such as `_sum`), labels and value.
 type Sample = (String, BTreeMap<String, String>, f64);
 
-/// What a collector is sent.
+/// Builds the body of an OTLP export request from Prometheus text.
 fn request(page: &str, member: &str, began: SystemTime, now: SystemTime) -> Value {
     let times = [began, now].map(|time| {
         time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos().to_string()
@@ -111,7 +111,7 @@ fn read(page: &str) -> BTreeMap<String, Metric> {
     metrics
 }
 
-/// Reads `name{label="value"} 1`.
+/// Parses a sample line such as `name{label="value"} 1`.
 fn sample(line: &str) -> Option<(&str, BTreeMap<String, String>, f64)> {
     let (head, value) = line.rsplit_once(' ')?;
     let value = if value == "+Inf" { f64::INFINITY } else { value.parse().ok()? };
@@ -144,7 +144,7 @@ fn to_json(name: &str, metric: &Metric, [began, now]: &[String; 2]) -> Value {
     };
     let point = |(_, labels, value): &Sample| json!({"attributes": attributes(labels), "startTimeUnixNano": began, "timeUnixNano": now, "asDouble": value});
     let points = || metric.samples.iter().map(point).collect::<Vec<_>>();
-    // 2 is "cumulative": since the start of the member.
+    // Temporality 2 means cumulative since the member started.
     let (kind, data) = match metric.kind.as_str() {
         "counter" => (
             "sum",
@@ -159,7 +159,7 @@ fn to_json(name: &str, metric: &Metric, [began, now]: &[String; 2]) -> Value {
     json!({"name": name, "description": metric.help, "unit": unit, kind: data})
 }
 
-/// A histogram without labels of its own; its buckets count what is not in those below them.
+/// Converts an unlabelled histogram from cumulative Prometheus buckets to OTLP per-bucket counts.
 fn distribution(samples: &[Sample], [began, now]: [&String; 2]) -> Value {
     let one = |part: &str| samples.iter().find(|it| it.0 == part).map_or(0.0, |it| it.2);
     let (mut bounds, mut counts, mut below) = (Vec::new(), Vec::new(), 0.0);
@@ -185,12 +185,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn page_is_read_with_labels_and_histograms() {
+    fn prometheus_labels_and_histograms_are_converted() {
         let page = "# HELP a_total Help.\n# TYPE a_total counter\na_total{x=\"1\\\"\\\\\",y=\"\\n\"} 7\n\
                     # HELP t_seconds Time.\n# TYPE t_seconds histogram\nt_seconds_bucket{le=\"0.5\"} 2\n\
                     t_seconds_bucket{le=\"+Inf\"} 5\nt_seconds_sum 1.5\nt_seconds_count 5\n";
-        let told = request(page, "m", SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
-        let metrics = &told["resourceMetrics"][0]["scopeMetrics"][0]["metrics"];
+        let exported = request(page, "m", SystemTime::UNIX_EPOCH, SystemTime::UNIX_EPOCH);
+        let metrics = &exported["resourceMetrics"][0]["scopeMetrics"][0]["metrics"];
         let point = &metrics[0]["sum"]["dataPoints"][0];
         assert_eq!(
             (&metrics[0]["description"], &point["asDouble"]),

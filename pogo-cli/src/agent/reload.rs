@@ -1,7 +1,7 @@
-//! SIGHUP: the files are read again, and what can change while the agent runs does so.
+//! Reloads the configuration and token files on SIGHUP.
 //!
-//! A file that cannot be used changes nothing. What needs a new start is named in the log and stays as
-//! it is until then.
+//! If any file is invalid, nothing changes. Changed settings that need a restart are logged but not
+//! applied.
 
 use std::{fs, path::Path};
 
@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use super::{AgentArgs, AgentError, log::TARGET, settings::Settings};
 use crate::interrupts::Hangups;
 
-/// What the agent runs by, and what can change of it.
+/// The active configuration, and the HTTP API whose tokens can be reloaded.
 #[derive(Debug)]
 pub(super) struct Reload {
     pub(super) args: AgentArgs,
@@ -20,7 +20,7 @@ pub(super) struct Reload {
 }
 
 impl Reload {
-    /// Reads the files again at each SIGHUP.
+    /// Reloads the files on each SIGHUP.
     pub(super) async fn run(self, mut hangups: Hangups) {
         loop {
             hangups.next().await;
@@ -28,9 +28,9 @@ impl Reload {
             match spawn_blocking(move || read_again(&args)).await {
                 Ok(Ok((settings, tokens))) => self.apply(settings, tokens),
                 Ok(Err(reason)) => {
-                    tracing::warn!(target: TARGET, reason, "no setting was changed");
+                    tracing::warn!(target: TARGET, reason, "cannot reload; no setting was changed");
                 }
-                // The agent ends.
+                // The runtime is shutting down.
                 Err(_) => return,
             }
         }
@@ -38,7 +38,7 @@ impl Reload {
 
     fn apply(&self, settings: Settings, tokens: Tokens) {
         let changed = if self.interface.change_tokens(tokens) { "HTTP token" } else { "nothing" };
-        // Whoever adds a setting says here whether it can change.
+        // Destructure exhaustively, so that a new setting must be handled here.
         let Settings {
             name,
             backend,
@@ -59,16 +59,16 @@ impl Reload {
             ("labels", labels != known.labels),
             ("weight", weight != known.weight),
             ("restart", restarts != known.restarts),
-            // The others place children by what a member allows as it begins.
+            // Peers place children using the allow-list that this member advertised at startup.
             ("allowed programs", programs != known.programs),
         ]
         .into_iter()
         .filter_map(|(setting, differs)| differs.then_some(setting))
         .collect();
-        tracing::info!(target: TARGET, changed, "the settings were read again");
+        tracing::info!(target: TARGET, changed, "configuration reloaded");
         if !waiting.is_empty() {
             let settings = waiting.join(", ");
-            tracing::warn!(target: TARGET, settings, "changed settings wait for a new start");
+            tracing::warn!(target: TARGET, settings, "these changed settings require a restart");
         }
     }
 }
@@ -84,11 +84,11 @@ fn read_again(args: &AgentArgs) -> Result<(Settings, Tokens), String> {
     Ok((settings, tokens))
 }
 
-/// What came through a pipe is gone: a second look would find nothing, and take that for the settings.
+/// Checks that `path` is a regular file. Reading a pipe again would yield an empty configuration.
 fn check_file(path: &Path) -> Result<(), String> {
     match fs::metadata(path) {
         Ok(file) if file.is_file() => Ok(()),
-        Ok(_) => Err(format!("{} is no regular file and cannot be read again", path.display())),
+        Ok(_) => Err(format!("{} is not a regular file and cannot be reloaded", path.display())),
         Err(error) => Err(format!("{}: {error}", path.display())),
     }
 }

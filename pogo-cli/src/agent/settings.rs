@@ -1,6 +1,7 @@
-//! What an agent is told: flags, the environment, and the settings file, in this order.
+//! Merges the agent's flags, environment variables and configuration file, in that order of
+//! precedence.
 //!
-//! What stands in a file is read as a flag would be; `docs/settings.md` has every key.
+//! File values use the same parsers as flags. `docs/settings.md` lists every key.
 
 use std::{
     collections::BTreeMap,
@@ -16,10 +17,10 @@ use toml::Spanned;
 use super::{AgentError, options::AgentArgs};
 use crate::{kinds::command::AllowedPrograms, text};
 
-/// Where commands find their agent, and where an agent listens that runs there.
+/// The environment variable for the HTTP address, used by both the agent and client commands.
 const HTTP: &str = "POGO_HTTP";
 
-/// What an agent runs by.
+/// The agent's effective configuration.
 #[derive(Debug)]
 pub(super) struct Settings {
     pub(super) name: Option<String>,
@@ -30,11 +31,11 @@ pub(super) struct Settings {
     pub(super) weight: u16,
     pub(super) programs: AllowedPrograms,
     pub(super) restarts: Restarts,
-    /// Those that the cluster is to have from the first.
+    /// The initial children from the `[children]` table.
     pub(super) children: Vec<ChildSpec>,
 }
 
-/// How children that fail are started again: ever later, and seldom once they have failed for long.
+/// Restart backoff and quarantine timing for failing children.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "RestartTable")]
 pub(super) struct Restarts {
@@ -101,27 +102,27 @@ impl TryFrom<RestartTable> for Restarts {
     type Error = String;
 
     fn try_from(table: RestartTable) -> Result<Self, String> {
-        let usual = Self::default();
+        let default = Self::default();
         let delays = (
-            table.first_delay.unwrap_or(usual.delays.0),
-            table.longest_delay.unwrap_or(usual.delays.1),
+            table.first_delay.unwrap_or(default.delays.0),
+            table.longest_delay.unwrap_or(default.delays.1),
         );
         if delays.0 > delays.1 {
             let (first, longest) = delays;
             return Err(format!(
-                "`first_delay` is {first:?} and `longest_delay` {longest:?}: it must not be shorter"
+                "`first_delay` {first:?} must not exceed `longest_delay` {longest:?}"
             ));
         }
         let quarantine = (
-            table.quarantine_after.unwrap_or(usual.quarantine.0),
-            table.quarantine_retry.unwrap_or(usual.quarantine.1),
+            table.quarantine_after.unwrap_or(default.quarantine.0),
+            table.quarantine_retry.unwrap_or(default.quarantine.1),
         );
         Ok(Self { delays, quarantine })
     }
 }
 
 impl Default for Restarts {
-    /// As a supervisor has them that is told nothing (R11).
+    /// Returns the same defaults that the supervisor uses.
     fn default() -> Self {
         let seconds = Duration::from_secs;
         Self {
@@ -131,16 +132,16 @@ impl Default for Restarts {
     }
 }
 
-/// A duration above zero.
+/// Deserializes a non-zero duration.
 fn period<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let period = text::duration(&String::deserialize(deserializer)?).map_err(D::Error::custom)?;
     if period.is_zero() {
-        return Err(D::Error::custom("it must be above zero"));
+        return Err(D::Error::custom("the duration must be above zero"));
     }
     Ok(Some(period))
 }
 
-/// A value that `read` reads as it reads a flag's. An empty one counts as not given.
+/// Deserializes a string with the flag parser `read`. An empty value counts as unset.
 fn value<'de, D: Deserializer<'de>>(
     deserializer: D,
     read: fn(&str) -> Result<String, String>,
@@ -172,20 +173,21 @@ fn labels<'de, D: Deserializer<'de>>(
 }
 
 impl Settings {
-    /// Puts flags above the file; the environment has become flags already, but for `POGO_HTTP`.
+    /// Loads the file and overrides it with `args`. clap has already applied the environment
+    /// variables, except `POGO_HTTP`.
     pub(super) fn of(args: &AgentArgs) -> Result<Self, AgentError> {
-        text::log_filter("").map_err(|reason| refusal("POGO_LOG", &reason))?;
+        text::log_filter("").map_err(|reason| config_error("POGO_LOG", &reason))?;
         let (file, programs) = args.config.as_deref().map(read).transpose()?.unwrap_or_default();
         let mut labels = file.agent.labels;
         labels.extend(args.labels.iter().cloned());
-        let usual = |text: &str| text.to_owned();
+        let default = |text: &str| text.to_owned();
         let backend = args.backend.clone().or(file.membership.backend);
-        let http = file.agent.http.unwrap_or_else(|| usual(pogo::http::DEFAULT_ADDRESS));
+        let http = file.agent.http.unwrap_or_else(|| default(pogo::http::DEFAULT_ADDRESS));
         Ok(Self {
             name: args.name.clone().or(file.agent.name),
             accepts_best_effort_claims: file.membership.accept_best_effort_claims,
-            backend: backend.unwrap_or_else(|| usual("gossip://127.0.0.1:7946")),
-            http: args.http.clone().map_or_else(|| exported(http), Ok)?,
+            backend: backend.unwrap_or_else(|| default("gossip://127.0.0.1:7946")),
+            http: args.http.clone().map_or_else(|| http_from_env(http), Ok)?,
             labels,
             weight: args.weight.or(file.agent.weight).unwrap_or(1),
             programs,
@@ -194,52 +196,53 @@ impl Settings {
         })
     }
 
-    /// Tells a supervisor how children that fail are started again.
+    /// Applies the backoff and quarantine settings to `builder`.
     pub(super) fn restarts(&self, builder: pogo::Builder) -> pogo::Builder {
         let Restarts { delays: (first, longest), quarantine: (after, retry) } = self.restarts;
         builder.restart_delays(first, longest).quarantine(after, retry)
     }
 }
 
-/// The address in `POGO_HTTP`, else `own`.
+/// Returns the address in `POGO_HTTP` if it is local, and `fallback` otherwise.
 ///
-/// People export the variable for their commands. Where it names an agent on another machine it says
-/// nothing about this one, which could not listen there.
-fn exported(own: String) -> Result<String, AgentError> {
-    let Some(given) = text::variable(HTTP) else { return Ok(own) };
-    let address = text::address(&given).map_err(|reason| refusal(HTTP, &reason))?;
-    if is_here(&address) {
+/// Users often export the variable to point client commands at a remote agent. That must not
+/// prevent a local agent from starting.
+fn http_from_env(fallback: String) -> Result<String, AgentError> {
+    let Some(given) = text::variable(HTTP) else { return Ok(fallback) };
+    let address = text::address(&given).map_err(|reason| config_error(HTTP, &reason))?;
+    if is_local(&address) {
         return Ok(address);
     }
     tracing::warn!(
-        "{HTTP} is {address}, which is no address of this machine, so it is left to commands: the HTTP \
-         interface is to listen on {own}; --http names another"
+        "{HTTP} is {address}, which is not a local address, so the agent ignores it and \
+         listens on {fallback}; use --http to choose another address"
     );
-    Ok(own)
+    Ok(fallback)
 }
 
-/// Whether this machine can listen there, whatever the port.
-fn is_here(address: &str) -> bool {
+/// Returns whether the host in `address` is one that this machine can bind.
+fn is_local(address: &str) -> bool {
     let addresses = address.to_socket_addrs().into_iter().flatten();
     addresses.into_iter().any(|address| TcpListener::bind((address.ip(), 0)).is_ok())
 }
 
-/// The children of a file or folder.
+/// Reads child specs from a file or directory.
 fn children(path: &Path) -> Result<Vec<ChildSpec>, AgentError> {
-    text::read_folder(path).map_err(|(file, reason)| refusal(file, &reason))
+    text::read_folder(path).map_err(|(file, reason)| config_error(file, &reason))
 }
 
-/// At a variable or a file.
-fn refusal(place: impl AsRef<Path>, reason: &str) -> AgentError {
+/// Builds a configuration error for a file or environment variable.
+fn config_error(place: impl AsRef<Path>, reason: &str) -> AgentError {
     AgentError::Settings { path: place.as_ref().to_owned(), reason: format!(": {reason}") }
 }
 
 fn read(path: &Path) -> Result<(File, AllowedPrograms), AgentError> {
     let text = text::read(path, text::limits::SETTINGS)
-        .map_err(|error| refusal(path, &error.to_string()))?;
+        .map_err(|error| config_error(path, &error.to_string()))?;
     if text.trim().is_empty() {
-        // As a script leaves it that failed: this member may be meant for another cluster.
-        tracing::warn!("{} is empty: every setting is the default", path.display());
+        // A failed script may have left the file empty, and the defaults may join the wrong
+        // cluster.
+        tracing::warn!("{} is empty: using the default settings", path.display());
     }
     let at = |(offset, message): (usize, String)| {
         let (line, column) = text::position(&text, offset);
@@ -253,13 +256,13 @@ fn read(path: &Path) -> Result<(File, AllowedPrograms), AgentError> {
     Ok((file, programs))
 }
 
-/// The programs, each of which must be there: else its children fail wherever this member takes them up.
+/// Validates the allowed programs. Each must exist, or children placed on this member would fail.
 fn programs(allow: Vec<Spanned<String>>) -> Result<AllowedPrograms, (usize, String)> {
     let mut programs = Vec::new();
     for program in allow {
         let start = program.span().start;
         let path = program.into_inner().trim().to_owned();
-        // First whether it can be one at all, on any machine.
+        // Check the path's syntax before checking the file system.
         AllowedPrograms::try_from(vec![path.clone()])
             .map_err(|error| (start, error.to_string()))?;
         if let Some(fault) = text::program_fault(&path) {

@@ -1,4 +1,4 @@
-//! `pogo bench`: how fast a cluster of real processes is, and whether it keeps its promises.
+//! `pogo bench`: benchmarks a cluster of local processes and checks for lost or duplicate children.
 
 mod options;
 mod report;
@@ -26,100 +26,100 @@ use crate::{
     verdict::Verdict,
 };
 
-/// Why a bench did not come to its end.
+/// An error that aborted a benchmark.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BenchError {
-    /// The backend's URL is not acceptable. Nothing was started.
+    /// The backend URL is invalid. Nothing was started.
     #[error("--backend")]
     Backend(#[from] BackendError),
-    /// The backend's URL leaves nothing to fill in. Nothing was started.
+    /// Per-agent URLs cannot be derived from the backend URL. Nothing was started.
     #[error("--backend")]
     Template(#[from] TemplateError),
     /// This system cannot freeze a process. Nothing was started.
     #[error("--scenario heal freezes a process, which needs Unix")]
     Heal,
     /// The children of a frozen agent were not started elsewhere.
-    #[error("the others have not taken over from {name} after 60 s")]
+    #[error("the children of the frozen agent {name} did not fail over within 60 s")]
     NotTakenOver {
-        /// The agent.
+        /// The name of the frozen agent.
         name: String,
     },
     /// Too few agents for the scenario.
-    #[error("--scenario {scenario} needs --nodes {least} at least")]
+    #[error("--scenario {scenario} needs --nodes {least} or more")]
     Nodes {
-        /// The scenario.
+        /// The selected scenario.
         scenario: Scenario,
-        /// The fewest agents.
+        /// The minimum number of agents.
         least: u16,
     },
-    /// There is nothing to measure.
-    #[error("--scenario {scenario} needs --children 1 at least")]
+    /// The scenario needs at least one child.
+    #[error("--scenario {scenario} needs --children 1 or more")]
     Children {
-        /// The scenario.
+        /// The selected scenario.
         scenario: Scenario,
     },
-    /// Too short to say anything.
-    #[error("--for must be 1s at least")]
+    /// The `--for` duration is too short to measure.
+    #[error("--for must be at least 1s")]
     Looks,
-    /// An agent does not do what it should.
+    /// Starting or controlling an agent process failed.
     #[error(transparent)]
     Fleet(#[from] FleetError),
-    /// An agent does not answer as it should.
+    /// An HTTP request to an agent failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// A child's spec is not acceptable.
+    /// A child's spec is invalid.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// A name is not acceptable.
+    /// A name is invalid.
     #[error(transparent)]
     Id(#[from] IdError),
-    /// Not every child came to run.
-    #[error("only {running} of {children} children run after 60 s")]
+    /// Some children did not start in time.
+    #[error("only {running} of {children} children are running after 60 s")]
     NotRunning {
-        /// Children that run.
+        /// The number of running children.
         running: usize,
-        /// Children that were asked for.
+        /// The number of requested children.
         children: usize,
     },
-    /// An agent does not see what there is.
+    /// An agent did not list all children as running in time.
     #[error("{name} lists only {running} children as running after 60 s")]
     NotVisible {
-        /// The agent.
+        /// The name of the agent.
         name: String,
-        /// How many it lists.
+        /// The number of running children that the agent lists.
         running: usize,
     },
-    /// No agent lives.
-    #[error("no agent lives")]
+    /// No agent is running.
+    #[error("no agent is running")]
     NoMember,
-    /// The store does not tell what it has counted.
+    /// Reading the store's traffic counters failed.
     #[error(transparent)]
     Store(#[from] MembershipError),
-    /// Nobody counts what goes over the backend.
+    /// The backend has no readable traffic counters.
     #[error(
-        "--scenario idle needs somebody who counts bytes, and over {scheme}:// nobody does who can be read: measure over gossip://, libp2p://, etcd:// or redis://"
+        "--scenario idle cannot read traffic counters for {scheme}://; use gossip://, libp2p://, etcd:// or redis://"
     )]
     NoMeter {
         /// The backend's scheme.
         scheme: String,
     },
-    /// Whoever should count bytes does not.
-    #[error("there is no {counter} among the metrics")]
+    /// An expected traffic counter is missing from the metrics.
+    #[error("the metric {counter} is missing")]
     NoCounter {
-        /// What is missing.
+        /// The name of the missing counter.
         counter: &'static str,
     },
-    /// Somebody wanted it to end.
-    #[error("interrupted before the end")]
+    /// A signal interrupted the benchmark.
+    #[error("interrupted by a signal")]
     Interrupted,
-    /// The system refused something.
+    /// A local I/O operation failed.
     #[error(transparent)]
     System(#[from] io::Error),
 }
 
 impl BenchError {
-    /// Whether the command itself is at fault, and nothing was started.
+    /// Returns whether this is a usage error, such as an invalid option or input file.
     pub const fn is_usage(&self) -> bool {
         matches!(
             self,
@@ -134,21 +134,21 @@ impl BenchError {
     }
 }
 
-/// Runs all trials and prints each on standard output as it ends.
+/// Runs all trials and prints each result to stdout.
 ///
 /// # Errors
-/// [`BenchError`]; nothing is left running.
+/// Returns [`BenchError`] if the options are invalid or a trial fails. Nothing is left running.
 pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
     let plan = plan(&args)?;
     let mut interrupts = Interrupts::listen()?;
     let mut printer = Printer::new(args.json);
     let mut verdict = Verdict::Kept;
     for number in 1..=args.trials {
-        let figures = tokio::select! {
-            figures = plan.run(number) => figures?,
+        let results = tokio::select! {
+            results = plan.run(number) => results?,
             () = interrupts.next() => return Err(BenchError::Interrupted),
         };
-        if !figures.is_clean() {
+        if !results.is_clean() {
             verdict = Verdict::Broken;
         }
         printer.add(Row {
@@ -157,7 +157,7 @@ pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
             nodes: args.nodes,
             children: args.children,
             trial: number,
-            figures,
+            results,
         })?;
     }
     printer.close()?;
@@ -169,7 +169,7 @@ fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
     if scenario == Scenario::Heal && !cfg!(unix) {
         return Err(BenchError::Heal);
     }
-    let least = scenario.least_nodes();
+    let least = scenario.min_nodes();
     if args.nodes < least {
         return Err(BenchError::Nodes { scenario, least });
     }
@@ -185,8 +185,8 @@ fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
     if scenario == Scenario::Idle && meter.is_none() {
         return Err(BenchError::NoMeter { scheme: template.scheme().to_owned() });
     }
-    let mark = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+    let run_id = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let (nodes, children, looks) = (args.nodes, args.children, args.looks);
     let program = args.program.clone().map_or_else(std::env::current_exe, Ok)?;
-    Ok(Plan { program, scenario, template, nodes, children, looks, meter, mark })
+    Ok(Plan { program, scenario, template, nodes, children, looks, meter, run_id })
 }

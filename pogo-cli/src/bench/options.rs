@@ -6,77 +6,82 @@ use clap::{Args, ValueEnum, value_parser};
 
 use crate::text::{backend, duration};
 
-/// Measures a cluster of agents, real processes on this machine.
+/// Benchmarks a cluster of agent processes on this machine
 ///
-/// Each trial starts its own agents, and children of the kind `idle` in one request. When a child ran
-/// is read from what the agents write as its runs begin and end, on the machine's monotonic clock; a
-/// run that is killed ends with the signal to its process. So gaps and overlaps do not depend on how often
-/// anybody looks. What is visible is asked of each agent once all children run.
+/// Each trial starts new agents, then starts all children (kind `idle`) in one request. The agents
+/// record when each run starts and ends on the machine's monotonic clock, so gaps and overlaps do
+/// not depend on polling. A killed run ends when the signal is sent. Once all children run, each
+/// agent is polled until it lists them.
 ///
-/// start: all running, all visible on every agent, the time to list all.
-/// failover: one agent is killed with -9; detected is the first restart, all running the last. Over a
-///   store nobody is held to be dead before its lease has run out; restarting is the time after that.
-/// join: one agent more; the children that moved, beside the fewest that placement allows.
-/// idle: processor, memory and bytes of a calm cluster. Over gossip the agents count bytes. Over etcd
-///   and Redis the servers do, for all who use them: let nobody else.
-/// acknowledged: the agent that took the starts is killed with -9 as soon as it has answered.
-/// heal: one agent is frozen until the others run its children, then goes on; healed is when each
-///   child runs once again. Duplicates are those that are left then, and all that it did not cause.
+/// Scenarios:
 ///
-/// Over a store each trial has a cluster of its own: the name in the URL, and a number. What it wrote
-/// stays there: use a store that can be thrown away. The same holds of the folder that gossip keeps records
-/// in (`--backend 'gossip://127.0.0.1:0?data=DIR'`): in it each agent of each trial has its own.
+/// - start: time until all children run, until every agent lists them, and to list them.
+/// - failover: kills one agent with SIGKILL. `detected` is the time to the first restart,
+///   `all_running` to the last, and `restarting` the time in between. With etcd or Redis, detection
+///   waits for the lease to expire.
+/// - join: adds one agent. Compares the number of moved children with the minimum possible.
+/// - idle: CPU, memory and traffic in steady state. With gossip, the agents count traffic. etcd and
+///   Redis count the traffic of all their clients, so use a dedicated server.
+/// - acknowledged: kills an agent with SIGKILL as soon as it has acknowledged the starts.
+/// - heal: pauses one agent until its children fail over, then resumes it. `healed` is the time
+///   until each child has one instance again. `duplicates` counts the extra instances that remain,
+///   and any overlaps that the pause did not cause.
 ///
-/// The exit code is 1 where a child was lost or ran twice, 2 where the command itself is at fault.
+/// With etcd or Redis, each trial appends a number to the cluster name and leaves its data behind,
+/// so use a disposable store. With `--backend 'gossip://127.0.0.1:0?data=DIR'`, each agent of each
+/// trial leaves a subdirectory in DIR.
+///
+/// Exit codes: 1 if a child was lost or ran twice, 2 for a usage error.
 #[derive(Debug, Clone, Args)]
 #[command(verbatim_doc_comment)]
 pub struct BenchArgs {
-    /// What the members share; ports and seeds are filled in, and after a cluster's name a number
+    /// URL of the membership backend; ports, seeds and a cluster name suffix are added
+    /// automatically
     #[arg(long, value_name = "URL", default_value = "gossip://127.0.0.1:0", value_parser = backend)]
     pub backend: String,
-    /// What is measured
+    /// Scenario to run
     #[arg(long, value_enum, ignore_case = true)]
     pub scenario: Scenario,
-    /// Agents, the one that joins included
+    /// Number of agents, including the one added by the `join` scenario
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u16).range(1..=100))]
     pub nodes: u16,
-    /// Children; `idle` can do without
+    /// Number of children; may be 0 for the `idle` scenario
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = value_parser!(u32).range(0..=1_000_000))]
     pub children: u32,
-    /// How often it is measured
+    /// Number of trials
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
     pub trials: u32,
-    /// How long `idle` looks, 1s at least
-    #[arg(long = "for", value_name = "D", default_value = "20s", value_parser = duration)]
+    /// Measurement time of the `idle` scenario, at least 1s
+    #[arg(long = "for", value_name = "DURATION", default_value = "20s", value_parser = duration)]
     pub looks: Duration,
-    /// Another build of pogo to run the agents, to compare it with this one
+    /// Run the agents with another pogo binary, to compare builds
     #[arg(long, value_name = "FILE")]
     pub program: Option<PathBuf>,
-    /// Print one JSON object a trial
+    /// Print one JSON object per trial
     #[arg(long)]
     pub json: bool,
 }
 
-/// What is measured.
+/// A benchmark scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
-    /// All children are asked for at once
+    /// Start all children at once
     Start,
-    /// An agent is killed
+    /// Kill an agent
     Failover,
-    /// An agent joins
+    /// Add an agent
     Join,
-    /// Nothing happens
+    /// Measure resource use in steady state
     Idle,
-    /// The agent that has just accepted all children is killed
+    /// Kill the agent that has just acknowledged all starts
     Acknowledged,
-    /// An agent that was held to be dead comes back with its children
+    /// Pause an agent until it is declared failed, then resume it
     Heal,
 }
 
 impl Scenario {
-    /// The fewest agents that it makes sense with.
-    pub(super) const fn least_nodes(self) -> u16 {
+    /// Returns the minimum number of agents for this scenario.
+    pub(super) const fn min_nodes(self) -> u16 {
         match self {
             Self::Start | Self::Idle => 1,
             Self::Failover | Self::Join | Self::Acknowledged | Self::Heal => 2,

@@ -1,4 +1,4 @@
-//! What a trial found: a JSON object, a line of a table, and what many come to.
+//! Prints benchmark results as JSON lines or as a table with summary rows.
 
 use std::{
     io::{self, Write},
@@ -7,7 +7,7 @@ use std::{
 
 use serde::Serialize;
 
-/// One trial. A figure that its scenario does not give is absent.
+/// The parameters and results of one trial.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub(super) struct Row {
     pub(super) scenario: String,
@@ -16,71 +16,71 @@ pub(super) struct Row {
     pub(super) children: u32,
     pub(super) trial: u32,
     #[serde(flatten)]
-    pub(super) figures: Figures,
+    pub(super) results: Measurements,
 }
 
-/// What was measured.
+/// The results of one trial. Fields that do not apply to the scenario are `None`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
-pub(super) struct Figures {
-    /// Until the last child that this is about began to run.
+pub(super) struct Measurements {
+    /// Time until the last affected child started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) all_running_ms: Option<f64>,
-    /// Until every agent lists all children as running.
+    /// Time until every agent listed all children as running.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) all_visible_ms: Option<f64>,
-    /// Until the first child of a killed agent ran again.
+    /// Time from the kill until the first child restarted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) detected_ms: Option<f64>,
-    /// From the first child of a killed agent that ran again to the last.
+    /// Time between the first and the last restart after the kill.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) restarting_ms: Option<f64>,
-    /// Children that ran on a frozen agent and on another.
+    /// Number of children that ran on both the frozen agent and another agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) doubled: Option<usize>,
-    /// From when that agent went on until the last run began or ended.
+    /// Time from resuming the frozen agent until the last run started or ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) healed_ms: Option<f64>,
-    /// Children that began a run because of the join, wherever.
+    /// Number of children that restarted on any agent because of the join.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) moved: Option<usize>,
-    /// Children that placement gives to the newcomer.
+    /// Number of children that placement assigns to the new agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) moved_minimum: Option<usize>,
-    /// Children that do not run at the end.
+    /// Number of children not running at the end of the trial.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lost: Option<usize>,
-    /// Runs that began while another run of the same child was under way.
+    /// Number of runs that started while another run of the same child was active.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) duplicates: Option<u64>,
-    /// An agent's own time to list all children of the cluster.
+    /// Time for one agent to list all children, measured inside the agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) list_ms: Option<f64>,
-    /// The longest time that a child was away.
+    /// The longest downtime of any child.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_gap_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cpu_percent_per_node: Option<f64>,
-    /// In millions of bytes.
+    /// Resident memory per agent, in millions of bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rss_mb_per_node: Option<f64>,
-    /// Sent, without the headers of the transport.
+    /// Bytes sent per second and agent, excluding transport headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) bytes_per_s_per_node: Option<f64>,
-    /// Received, in the same way.
+    /// Bytes received per second and agent, excluding transport headers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) received_bytes_per_s_per_node: Option<f64>,
-    /// Requests and renewals sent to a store.
+    /// Requests and lease renewals sent to the store per second and agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) messages_per_s_per_node: Option<f64>,
 }
 
-impl Figures {
-    /// Whether no child was lost or ran twice.
+impl Measurements {
+    /// Returns `true` if no child was lost or ran twice.
     pub(super) fn is_clean(&self) -> bool {
         self.lost.unwrap_or(0) == 0 && self.duplicates.unwrap_or(0) == 0
     }
 
-    /// Those that apply, by name and in their order.
+    /// Returns the measured values with their names, in column order.
     fn all(&self) -> Vec<(&'static str, f64)> {
         let count = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
         let doubled = self.duplicates.and_then(|number| usize::try_from(number).ok());
@@ -103,16 +103,16 @@ impl Figures {
             ("received_bytes_per_s_per_node", self.received_bytes_per_s_per_node),
             ("messages_per_s_per_node", self.messages_per_s_per_node),
         ];
-        all.into_iter().filter_map(|(name, figure)| Some((name, figure?))).collect()
+        all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
     }
 }
 
-/// Milliseconds, to the microsecond.
+/// Converts a duration to milliseconds, with microsecond precision.
 pub(super) fn ms(time: Duration) -> f64 {
     (time.as_secs_f64() * 1e6).round() / 1e3
 }
 
-/// `number` with two digits after the point.
+/// Rounds to two decimal places.
 pub(super) fn rounded(number: f64) -> f64 {
     (number * 100.0).round() / 100.0
 }
@@ -142,12 +142,12 @@ impl Printer {
                     "{} on {}: {} agents, {} children",
                     trial.scenario, trial.backend, trial.nodes, trial.children
                 )?;
-                let names = trial.figures.all().into_iter().map(|(name, _)| name);
+                let names = trial.results.all().into_iter().map(|(name, _)| name);
                 let cells = names.map(|name| (name.len(), name.to_owned()));
                 writeln!(out, "{}", line("trial", cells))?;
             }
-            let figures = trial.figures.all();
-            let cells = figures.iter().map(|(name, value)| (name.len(), value.to_string()));
+            let results = trial.results.all();
+            let cells = results.iter().map(|(name, value)| (name.len(), value.to_string()));
             writeln!(out, "{}", line(&trial.trial.to_string(), cells))?;
         }
         out.flush()?;
@@ -155,15 +155,15 @@ impl Printer {
         Ok(())
     }
 
-    /// Prints what the trials come to, for people.
+    /// Prints the median and worst value of each column, unless the output is JSON.
     pub(super) fn close(&self) -> io::Result<()> {
         if self.json {
             return Ok(());
         }
         let mut out = io::stdout().lock();
         for (what, pick) in [("median", median as fn(&[f64]) -> Option<f64>), ("worst", worst)] {
-            let figures = self.trials.first().map(|trial| trial.figures.all()).unwrap_or_default();
-            let cells = figures.into_iter().map(|(name, _)| {
+            let results = self.trials.first().map(|trial| trial.results.all()).unwrap_or_default();
+            let cells = results.into_iter().map(|(name, _)| {
                 let found = pick(&self.column(name)).map(|number| number.to_string());
                 (name.len(), found.unwrap_or_default())
             });
@@ -174,8 +174,8 @@ impl Printer {
 
     fn column(&self, name: &str) -> Vec<f64> {
         let number = |trial: &Row| {
-            let figures = trial.figures.all();
-            figures.into_iter().find(|(other, _)| *other == name).map(|(_, figure)| figure)
+            let results = trial.results.all();
+            results.into_iter().find(|(other, _)| *other == name).map(|(_, value)| value)
         };
         let mut numbers: Vec<_> = self.trials.iter().filter_map(number).collect();
         numbers.sort_unstable_by(f64::total_cmp);
@@ -188,7 +188,7 @@ fn line(head: &str, cells: impl Iterator<Item = (usize, String)>) -> String {
     format!("{head:>6}{}", cells.collect::<String>())
 }
 
-/// The middle one of sorted numbers; of two the lower.
+/// Returns the median of sorted numbers, or the lower median for an even count.
 fn median(numbers: &[f64]) -> Option<f64> {
     numbers.get(numbers.len().saturating_sub(1) / 2).copied()
 }
@@ -204,14 +204,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn object_of_a_trial_has_only_what_applies() {
-        let figures = Figures {
+    fn trial_json_omits_unmeasured_fields() {
+        let results = Measurements {
             all_running_ms: Some(ms(Duration::from_nanos(12_345_678))),
             lost: Some(0),
-            ..Figures::default()
+            ..Measurements::default()
         };
         let (scenario, backend) = ("start".to_owned(), "gossip".to_owned());
-        let trial = Row { scenario, backend, nodes: 3, children: 10, trial: 1, figures };
+        let trial = Row { scenario, backend, nodes: 3, children: 10, trial: 1, results };
         assert_eq!(
             serde_json::to_value(&trial).unwrap(),
             json!({
@@ -219,16 +219,17 @@ mod tests {
                 "all_running_ms": 12.346, "lost": 0,
             })
         );
-        assert!(trial.figures.is_clean());
-        assert!(!Figures { duplicates: Some(1), ..trial.figures }.is_clean());
+        assert!(trial.results.is_clean());
+        assert!(!Measurements { duplicates: Some(1), ..trial.results }.is_clean());
     }
 
     #[test]
     fn medians_are_of_all_trials() {
         let mut printer = Printer::new(true);
         for all_running in [9.0, 1.0, 5.0] {
-            let figures = Figures { all_running_ms: Some(all_running), ..Figures::default() };
-            printer.trials.push(Row { figures, ..Row::default() });
+            let results =
+                Measurements { all_running_ms: Some(all_running), ..Measurements::default() };
+            printer.trials.push(Row { results, ..Row::default() });
         }
         let column = printer.column("all_running_ms");
         assert_eq!((median(&column), worst(&column)), (Some(5.0), Some(9.0)));

@@ -1,25 +1,24 @@
-//! What agents send and receive over their backend, as told by whoever counts it: each agent for
-//! its own sockets, or the servers of a store for all their clients.
+//! Reads backend traffic counters from the agents or from the store's servers.
 
 use pogo::BackendError;
 
 use super::BenchError;
 use crate::{client::Connection, fleet::Member};
 
-/// Who counts.
+/// The source of the traffic counters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Meter {
-    /// Each agent, under the name of its backend.
+    /// Each agent's metrics for the named backend.
     Agents(&'static str),
-    /// The servers at these addresses. Nobody else may use them meanwhile.
+    /// The metrics of these etcd servers, which must have no other clients.
     #[cfg_attr(not(feature = "etcd"), expect(dead_code, reason = "no store is built in"))]
     Servers(Vec<String>),
-    /// The server of this URL, as it tells its clients. The same holds.
+    /// The statistics of the Redis server at this URL, which must have no other clients.
     #[cfg(feature = "redis")]
     Redis(String),
 }
 
-/// Counts since whoever counts began.
+/// Cumulative traffic counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(super) struct Traffic {
     /// Bytes that agents sent.
@@ -31,7 +30,7 @@ pub(super) struct Traffic {
 }
 
 impl Meter {
-    /// Who counts for the backend of this URL; `None` where nobody does.
+    /// Returns the counter source for a backend URL, or `None` if there is none.
     pub(super) fn of(url: &str) -> Result<Option<Self>, BackendError> {
         #[cfg(feature = "redis")]
         if url.starts_with("redis") {
@@ -53,15 +52,15 @@ impl Meter {
     }
 
     #[cfg(not(feature = "etcd"))]
-    #[expect(clippy::unnecessary_wraps, reason = "as with a store")]
+    #[expect(clippy::unnecessary_wraps, reason = "same signature as with the etcd feature")]
     const fn of_store(_url: &str) -> Result<Option<Self>, BackendError> {
         Ok(None)
     }
 
-    /// What was counted up to now, of all agents together.
+    /// Reads the current counters, summed over all agents.
     pub(super) async fn read(&self, agents: &[Member]) -> Result<Traffic, BenchError> {
         let mut pages = Vec::new();
-        // What a server receives was sent by an agent.
+        // For servers, the directions are swapped: they receive what the agents send.
         let (sent, received, messages) = match self {
             Self::Agents(backend) => {
                 for agent in agents {
@@ -104,7 +103,7 @@ async fn of_redis(url: &str) -> Result<Traffic, BenchError> {
     let (config, cluster) = pogo::redis::RedisConfig::from_url(url)?;
     let counts = pogo::redis::ServerTraffic::read(&config, &cluster).await?;
     let counts = counts.ok_or(BenchError::NoCounter { counter: "total_net_input_bytes" })?;
-    #[expect(clippy::cast_precision_loss, reason = "as all that counts bytes here")]
+    #[expect(clippy::cast_precision_loss, reason = "all traffic counters are f64")]
     let count = |count: u64| count as f64;
     Ok(Traffic {
         sent: count(counts.received),
@@ -114,7 +113,7 @@ async fn of_redis(url: &str) -> Result<Traffic, BenchError> {
 }
 
 impl Traffic {
-    /// What came since `earlier`.
+    /// Returns the traffic since the reading `earlier`.
     pub(super) fn since(self, earlier: Self) -> Self {
         Self {
             sent: self.sent - earlier.sent,
@@ -124,7 +123,7 @@ impl Traffic {
     }
 }
 
-/// The sum of a counter over its labels, in Prometheus' text format.
+/// Sums a counter over all its labels in Prometheus text.
 fn sum_of(counter: &str, metrics: &str) -> Option<f64> {
     let value = |line: &str| {
         let rest = line.strip_prefix(counter)?;
@@ -149,13 +148,13 @@ mod tests {
              pogo_gossip_sent_bytes_total_other 7\n";
         assert_eq!(sum_of(SENT, metrics), Some(120.0));
         assert_eq!(sum_of(SENT, "pogo_gossip_sent_bytes_total 5\n"), Some(5.0));
-        // As etcd writes what is large.
+        // etcd writes large values in scientific notation.
         assert_eq!(sum_of(SENT, "pogo_gossip_sent_bytes_total 1.5e+06\n"), Some(1_500_000.0));
         assert_eq!(sum_of(SENT, "up 1\n"), None);
     }
 
     #[test]
-    fn whoever_can_count_does() {
+    fn meter_matches_the_backend() {
         assert_eq!(Meter::of("gossip://127.0.0.1:0"), Ok(Some(Meter::Agents("gossip"))));
         assert_eq!(Meter::of("carrier://pigeon"), Ok(None));
         #[cfg(feature = "etcd")]

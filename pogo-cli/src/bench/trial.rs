@@ -1,4 +1,4 @@
-//! The scenarios: what one trial does and reads.
+//! Runs one trial of a benchmark scenario.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::{
     BenchError,
     options::Scenario,
-    report::{Figures, ms, rounded},
+    report::{Measurements, ms, rounded},
     traffic::Meter,
 };
 use crate::{
@@ -24,20 +24,20 @@ use crate::{
     ledger::{Ledger, Totals},
 };
 
-/// What every trial of a bench is given.
+/// The parameters shared by all trials.
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// What runs the agents.
+    /// The pogo binary that runs the agents.
     pub(super) program: PathBuf,
     pub(super) scenario: Scenario,
     pub(super) template: Template,
     pub(super) nodes: u16,
     pub(super) children: u32,
     pub(super) looks: Duration,
-    /// Who counts the traffic of `idle`.
+    /// The source of traffic counters for the `idle` scenario.
     pub(super) meter: Option<Meter>,
-    /// What the names of the clusters of this bench have in them, and no other bench's.
-    pub(super) mark: u128,
+    /// A timestamp that makes cluster names unique across benchmark runs.
+    pub(super) run_id: u128,
 }
 
 /// One trial's cluster.
@@ -50,27 +50,27 @@ struct Trial {
     children: BTreeSet<String>,
 }
 
-/// After this a child that does not run counts as lost.
+/// A child that is not running after this timeout counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 /// A cluster in which no run begins for this long has settled.
 const QUIET: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_millis(1);
-/// Of more agents than this one is asked first whether all is visible.
-const ASKED_AT_ONCE: usize = 5;
-/// How often an agent is asked for the time that a list takes.
-const LISTS: usize = 5;
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// In larger clusters, one agent is polled until it lists all children before the rest are polled.
+const MAX_POLLED_AT_ONCE: usize = 5;
+/// Number of samples taken of the time to list all children.
+const LIST_SAMPLES: usize = 5;
 
 impl Plan {
-    /// Runs one trial, the `number`th.
-    pub(super) async fn run(&self, number: u32) -> Result<Figures, BenchError> {
+    /// Runs the trial with the given number.
+    pub(super) async fn run(&self, number: u32) -> Result<Measurements, BenchError> {
         let ledger = Ledger::default();
-        let template = self.template.apart(&format!("{}-{number}", self.mark));
+        let template = self.template.apart(&format!("{}-{number}", self.run_id));
         let fleet = Fleet::of(self.program.clone(), template, ledger.clone())?;
         let specs = specs(self.children)?;
         let children = specs.iter().map(|spec| spec.id.to_string()).collect();
         let names = (1..=self.nodes).map(|n| format!("pogo-{n}")).collect();
         let mut trial = Trial { names, fleet, ledger, specs, children };
-        let figures = match self.scenario {
+        let results = match self.scenario {
             Scenario::Start => trial.start().await,
             Scenario::Failover => trial.fail_over(number).await,
             Scenario::Join => trial.join().await,
@@ -82,50 +82,54 @@ impl Plan {
             Scenario::Heal => trial.heal(number).await,
         }?;
         trial.fleet.read_spans()?;
-        let figures = Figures {
+        let results = Measurements {
             lost: Some(trial.children.len() - trial.ledger.standing(&trial.children).running),
-            duplicates: figures.duplicates.or_else(|| Some(trial.ledger.overlaps())),
-            ..figures
+            duplicates: results.duplicates.or_else(|| Some(trial.ledger.overlaps())),
+            ..results
         };
         trial.fleet.kill_all().await?;
-        Ok(figures)
+        Ok(results)
     }
 }
 
 impl Trial {
-    async fn start(&mut self) -> Result<Figures, BenchError> {
-        let (begun, visible_at) = self.ask_for_all(self.names.len()).await?;
+    async fn start(&mut self) -> Result<Measurements, BenchError> {
+        let (begun, visible_at) = self.start_cluster(self.names.len()).await?;
         let all_running = self.ledger.standing(&self.children).last_began_at.checked_sub(begun);
         let list_ms = match self.fleet.members().first() {
             Some(member) => Some(list_ms(member).await?),
             None => None,
         };
-        Ok(Figures {
+        Ok(Measurements {
             all_running_ms: all_running.map(ms),
             all_visible_ms: Some(ms(visible_at.saturating_sub(begun))),
             list_ms,
-            ..Figures::default()
+            ..Measurements::default()
         })
     }
 
-    async fn fail_over(&mut self, number: u32) -> Result<Figures, BenchError> {
-        self.ask_for_all(self.names.len()).await?;
+    async fn fail_over(&mut self, number: u32) -> Result<Measurements, BenchError> {
+        self.start_cluster(self.names.len()).await?;
         self.settle().await;
-        let victim = self.turn(number);
-        self.survive(&victim, self.children_of(&victim)).await
+        let victim = self.victim(number);
+        self.kill_and_measure(&victim, self.children_of(&victim)).await
     }
 
-    async fn acknowledged(&mut self, number: u32) -> Result<Figures, BenchError> {
+    async fn acknowledged(&mut self, number: u32) -> Result<Measurements, BenchError> {
         self.fleet.start_all(&self.names).await?;
-        let victim = self.turn(number);
+        let victim = self.victim(number);
         let member = self.fleet.member(&victim).ok_or(BenchError::NoMember)?;
         member.client.start_children(&self.specs).await?;
-        // Others may still be at their first starts.
-        Ok(Figures { restarting_ms: None, ..self.survive(&victim, 0).await? })
+        // Other agents may still be starting children for the first time, so omit the restart time.
+        Ok(Measurements { restarting_ms: None, ..self.kill_and_measure(&victim, 0).await? })
     }
 
-    /// Kills an agent that is known to run so many `orphans`, and waits until all children run without it.
-    async fn survive(&mut self, victim: &str, orphans: usize) -> Result<Figures, BenchError> {
+    /// Kills `victim`, which runs at least `orphans` children, and measures the failover.
+    async fn kill_and_measure(
+        &mut self,
+        victim: &str,
+        orphans: usize,
+    ) -> Result<Measurements, BenchError> {
         let written = self.fleet.spans_written()?;
         self.fleet.hold_spans(true);
         let killed = self.fleet.kill(victim).await?.ok_or(BenchError::NoMember)?;
@@ -139,17 +143,17 @@ impl Trial {
         let was_needed = !restarts.began.is_empty();
         let all_back = was_needed && came_back;
         let restarting = restarts.last_began_at.saturating_sub(restarts.first_began_at);
-        Ok(Figures {
+        Ok(Measurements {
             detected_ms: was_needed.then_some(since(restarts.first_began_at)),
             all_running_ms: all_back.then_some(since(restarts.last_began_at)),
             restarting_ms: all_back.then_some(ms(restarting)),
             max_gap_ms: Some(ms(restarts.longest_gap)),
-            ..Figures::default()
+            ..Measurements::default()
         })
     }
 
-    async fn join(&mut self) -> Result<Figures, BenchError> {
-        self.ask_for_all(self.names.len() - 1).await?;
+    async fn join(&mut self) -> Result<Measurements, BenchError> {
+        self.start_cluster(self.names.len() - 1).await?;
         self.settle().await;
         let newcomer = self.names.last().cloned().unwrap_or_default();
         let expected = placed_on(&newcomer, &self.names, &self.children)?;
@@ -157,25 +161,25 @@ impl Trial {
         let written = self.fleet.spans_written()?;
         self.fleet.hold_spans(true);
         self.fleet.start(&newcomer).await?;
-        // Each ends, and begins again.
+        // Each moved child writes two records: an end and a start.
         self.until_written(written + 2 * expected).await?;
         self.catch_up()?;
         drop(timeout(LOST_AFTER, self.ledger.all_running(&self.children)).await);
         self.settle().await;
         let changes = self.ledger.changes_since(begun);
-        Ok(Figures {
+        Ok(Measurements {
             all_running_ms: Some(ms(changes.last_began_at.saturating_sub(begun))),
             moved: Some(changes.began.len()),
             moved_minimum: Some(expected),
             max_gap_ms: Some(ms(changes.longest_gap)),
-            ..Figures::default()
+            ..Measurements::default()
         })
     }
 
-    async fn heal(&mut self, number: u32) -> Result<Figures, BenchError> {
-        self.ask_for_all(self.names.len()).await?;
+    async fn heal(&mut self, number: u32) -> Result<Measurements, BenchError> {
+        self.start_cluster(self.names.len()).await?;
         self.settle().await;
-        let (name, children) = (self.turn(number), self.children.len());
+        let (name, children) = (self.victim(number), self.children.len());
         let doubled = self.children_of(&name);
         self.fleet.freeze(&name, true)?;
         if !self.until(|runs| runs.open >= children + doubled).await? {
@@ -188,18 +192,18 @@ impl Trial {
         self.settle().await;
         let runs = self.ledger.totals();
         let left = runs.open.saturating_sub(self.ledger.standing(&self.children).running);
-        Ok(Figures {
+        Ok(Measurements {
             doubled: Some(doubled),
             healed_ms: (is_healed && doubled > 0)
                 .then(|| ms(runs.changed_at.saturating_sub(begun))),
             duplicates: Some(left as u64 + self.ledger.overlaps().saturating_sub(doubled as u64)),
             max_gap_ms: Some(ms(self.ledger.changes_since(begun).longest_gap)),
-            ..Figures::default()
+            ..Measurements::default()
         })
     }
 
-    async fn idle(&mut self, looks: Duration, meter: &Meter) -> Result<Figures, BenchError> {
-        self.ask_for_all(self.names.len()).await?;
+    async fn idle(&mut self, looks: Duration, meter: &Meter) -> Result<Measurements, BenchError> {
+        self.start_cluster(self.names.len()).await?;
         self.settle().await;
         let members = self.fleet.members();
         let (earlier, used) = (meter.read(&members).await?, self.used()?);
@@ -210,19 +214,19 @@ impl Trial {
         let agents = f64::from(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
         let per_s = |count: f64| rounded(count / took / agents);
         let cpu = (now_used.cpu.saturating_sub(used.cpu)).as_secs_f64();
-        Ok(Figures {
+        Ok(Measurements {
             cpu_percent_per_node: Some(rounded(cpu / took / agents * 100.0)),
             rss_mb_per_node: Some(rounded(float(now_used.resident) / agents / 1e6)),
             bytes_per_s_per_node: Some(per_s(traffic.sent)),
             received_bytes_per_s_per_node: Some(per_s(traffic.received)),
             messages_per_s_per_node: traffic.messages.map(per_s),
-            ..Figures::default()
+            ..Measurements::default()
         })
     }
 
-    /// Starts `agents` agents and asks for all children; returns when it began to ask, and when all were visible
-    /// everywhere.
-    async fn ask_for_all(&mut self, agents: usize) -> Result<(Duration, Duration), BenchError> {
+    /// Starts `agents` agents and all children. Returns when the request was sent and when every
+    /// agent listed all children as running.
+    async fn start_cluster(&mut self, agents: usize) -> Result<(Duration, Duration), BenchError> {
         let names: Vec<_> = self.names.iter().take(agents).cloned().collect();
         self.fleet.start_all(&names).await?;
         let members = self.fleet.members();
@@ -240,12 +244,13 @@ impl Trial {
         Ok((begun, visible_at))
     }
 
-    /// Waits until so many spans are written, without reading them; whether they were in time.
+    /// Waits until the agents have written `spans` records, without parsing them. Returns `false`
+    /// on timeout.
     async fn until_written(&self, spans: usize) -> Result<bool, BenchError> {
         in_time(|| Ok(self.fleet.spans_written()? >= spans)).await
     }
 
-    /// What is measured is over: spans are read again.
+    /// Resumes parsing span records after a timed section.
     fn catch_up(&self) -> Result<(), BenchError> {
         self.fleet.hold_spans(false);
         Ok(self.fleet.read_spans()?)
@@ -254,8 +259,8 @@ impl Trial {
     /// Waits until every agent lists every child as running; returns when the last one did.
     async fn all_visible(&self) -> Result<Duration, BenchError> {
         let members = self.fleet.members();
-        // While that takes, many who are asked would take the processors from each other.
-        if let Some(first) = members.first().filter(|_| members.len() > ASKED_AT_ONCE) {
+        // Polling many agents at once would take CPU time from the work being measured.
+        if let Some(first) = members.first().filter(|_| members.len() > MAX_POLLED_AT_ONCE) {
             self.visible_at(first).await?;
         }
         let seen = members.iter().map(|member| self.visible_at(member));
@@ -275,12 +280,12 @@ impl Trial {
                 let (name, running) = (member.name.clone(), count.running);
                 return Err(BenchError::NotVisible { name, running });
             }
-            // Asking must not be what keeps the agent busy.
-            sleep(LOOK_EVERY.max(asked.elapsed())).await;
+            // Wait at least as long as the request took, so that polling cannot saturate the agent.
+            sleep(POLL_INTERVAL.max(asked.elapsed())).await;
         }
     }
 
-    /// Waits until something holds of the runs; whether it did in time.
+    /// Waits until the run totals satisfy `holds`. Returns `false` on timeout.
     async fn until(&self, holds: impl Fn(Totals) -> bool) -> Result<bool, BenchError> {
         in_time(|| {
             self.fleet.read_spans()?;
@@ -289,7 +294,7 @@ impl Trial {
         .await
     }
 
-    /// Waits until no run has begun or ended for a while.
+    /// Waits until no run has started or ended for [`QUIET`].
     async fn settle(&self) {
         while let Some(rest) =
             (self.ledger.totals().changed_at + QUIET).checked_sub(self.ledger.now())
@@ -302,10 +307,10 @@ impl Trial {
         self.ledger.by_member().get(agent).map_or(0, BTreeSet::len)
     }
 
-    /// Each agent in turn.
-    fn turn(&self, number: u32) -> String {
-        let place = usize::try_from(number).unwrap_or_default() % self.names.len().max(1);
-        self.names.get(place).cloned().unwrap_or_default()
+    /// Picks the agent to kill or freeze in trial `number`, round-robin.
+    fn victim(&self, number: u32) -> String {
+        let index = usize::try_from(number).unwrap_or_default() % self.names.len().max(1);
+        self.names.get(index).cloned().unwrap_or_default()
     }
 
     fn used(&self) -> Result<Usage, BenchError> {
@@ -319,25 +324,25 @@ impl Trial {
     }
 }
 
-/// Waits until something holds; whether it did before children count as lost.
+/// Polls until `holds` returns `true`. Returns `false` after [`LOST_AFTER`].
 async fn in_time(holds: impl Fn() -> Result<bool, BenchError>) -> Result<bool, BenchError> {
     let deadline = Instant::now() + LOST_AFTER;
     while !holds()? {
         if Instant::now() > deadline {
             return Ok(false);
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(true)
 }
 
 async fn list_ms(member: &Member) -> Result<f64, BenchError> {
     let mut times = Vec::new();
-    for _ in 0..LISTS {
+    for _ in 0..LIST_SAMPLES {
         times.push(member.client.count().await?.list_ms);
     }
     times.sort_unstable_by(f64::total_cmp);
-    let middle = times.get(LISTS / 2).copied().unwrap_or_default();
+    let middle = times.get(LIST_SAMPLES / 2).copied().unwrap_or_default();
     Ok(ms(Duration::try_from_secs_f64(middle / 1e3).unwrap_or_default()))
 }
 
@@ -349,7 +354,7 @@ fn specs(children: u32) -> Result<Vec<ChildSpec>, SpecError> {
     (1..=children).map(spec).collect()
 }
 
-/// How many children placement gives to `newcomer` among `names`.
+/// Counts the children that placement assigns to `newcomer` in a cluster of `names`.
 fn placed_on(
     newcomer: &str,
     names: &[String],
@@ -374,7 +379,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn newcomer_is_due_about_its_share() {
+    fn new_member_gets_a_fair_share() {
         let names = ["pogo-1", "pogo-2", "pogo-3"].map(str::to_owned);
         let children = specs(1000).unwrap().iter().map(|spec| spec.id.to_string()).collect();
         let due = |name| placed_on(name, &names, &children).unwrap();

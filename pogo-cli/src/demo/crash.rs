@@ -1,9 +1,8 @@
-//! A crash, for a member that shares its process with the others.
+//! Simulates the crash of an in-process member by wrapping its membership backend.
 //!
-//! It stands in the one seam through which a member touches its cluster. Once cut off, nothing of
-//! the member gets out or in, as after a `kill -9`; its session is dropped, which is a crash to the
-//! others and no leave; and its supervisor, which knows nothing of it, can then be stopped without
-//! anybody hearing of that.
+//! The wrapper first blocks all traffic, as `kill -9` would. It then drops the session, so peers
+//! see a failure instead of a graceful leave. After that, the supervisor can be stopped without any
+//! effect on the cluster.
 
 use std::{
     future::{Future, pending},
@@ -24,28 +23,28 @@ use pogo::{
 };
 use tokio::sync::watch;
 
-/// One member's way to its backend, which can be cut.
+/// A membership backend wrapper that can simulate a crash.
 #[derive(Debug)]
 pub(crate) struct Crashable {
     backend: Arc<dyn Membership>,
-    line: Arc<Line>,
+    proxy: Arc<SessionProxy>,
 }
 
-/// Cuts a member off.
+/// The handle that triggers a simulated crash.
 #[derive(Debug)]
 pub(crate) struct Crash {
-    line: Arc<Line>,
+    proxy: Arc<SessionProxy>,
 }
 
 #[derive(Debug)]
-struct Line {
+struct SessionProxy {
     state: watch::Sender<State>,
-    held: Mutex<Option<Held>>,
+    handles: Mutex<Option<SessionHandles>>,
 }
 
-/// The parts of the session that answer; dropping them and the feed ends it.
+/// The request handles of the real session. Dropping them and the event stream ends the session.
 #[derive(Debug, Clone)]
-struct Held {
+struct SessionHandles {
     presence: Arc<dyn Presence>,
     records: Arc<dyn SharedRecords>,
     claims: Option<Arc<dyn Claims>>,
@@ -53,58 +52,62 @@ struct Held {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum State {
-    Whole,
-    /// Nothing gets through, and the others do not know it yet.
+    Connected,
+    /// All traffic is blocked, but peers have not noticed yet.
     Frozen,
-    /// The session is gone.
+    /// The session has been dropped.
     Gone,
 }
 
 impl Crashable {
-    /// Puts a cut-off switch before `backend`.
+    /// Wraps `backend` and returns the handle that crashes it.
     pub(crate) fn new(backend: Arc<dyn Membership>) -> (Self, Crash) {
-        let state = watch::Sender::new(State::Whole);
-        let line = Arc::new(Line { state, held: Mutex::default() });
-        (Self { backend, line: Arc::clone(&line) }, Crash { line })
+        let state = watch::Sender::new(State::Connected);
+        let proxy = Arc::new(SessionProxy { state, handles: Mutex::default() });
+        (Self { backend, proxy: Arc::clone(&proxy) }, Crash { proxy })
     }
 }
 
 impl Crash {
-    /// From here on nothing gets out or in.
+    /// Blocks all requests and events from now on.
     pub(crate) fn freeze(&self) {
-        self.line.state.send_replace(State::Frozen);
+        self.proxy.state.send_replace(State::Frozen);
     }
 
     /// Drops the session: the others see the member crash.
     pub(crate) fn drop_session(&self) {
-        self.line.state.send_replace(State::Gone);
-        drop(self.line.held.lock().unwrap_or_else(PoisonError::into_inner).take());
+        self.proxy.state.send_replace(State::Gone);
+        drop(self.proxy.handles.lock().unwrap_or_else(PoisonError::into_inner).take());
     }
 }
 
-impl Line {
-    /// Waits until the session is gone, if it ever is.
+impl SessionProxy {
+    /// Waits until the session is dropped.
     async fn gone(&self) {
         let mut state = self.state.subscribe();
-        // The sender lives as long as the line does, so there is nothing to go wrong.
+        // This cannot fail, because `self` owns the sender.
         drop(state.wait_for(|state| *state == State::Gone).await);
     }
 
-    /// Asks the session, unless the member is cut off; a member that is frozen waits in vain.
-    async fn ask<T, F>(&self, ask: impl FnOnce(Held) -> F + Send) -> Result<T, MembershipError>
+    /// Forwards a request to the session. If the member is frozen, waits until the session is
+    /// dropped and then fails.
+    async fn forward<T, F>(
+        &self,
+        forward: impl FnOnce(SessionHandles) -> F + Send,
+    ) -> Result<T, MembershipError>
     where
         F: Future<Output = Result<T, MembershipError>> + Send,
     {
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let is_whole = *self.state.borrow() == State::Whole;
-        let answer = async {
-            match held.filter(|_| is_whole) {
-                Some(held) => ask(held).await,
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let is_connected = *self.state.borrow() == State::Connected;
+        let response = async {
+            match handles.filter(|_| is_connected) {
+                Some(handles) => forward(handles).await,
                 None => pending().await,
             }
         };
         tokio::select! {
-            answer = answer => answer,
+            response = response => response,
             () = self.gone() => Err(MembershipError::SessionEnded),
         }
     }
@@ -121,42 +124,42 @@ impl Membership for Crashable {
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        if *self.line.state.borrow() != State::Whole {
-            self.line.gone().await;
+        if *self.proxy.state.borrow() != State::Connected {
+            self.proxy.gone().await;
             return Err(MembershipError::SessionEnded);
         }
         let Session { me, presence, records, claims, events } = self.backend.join(join).await?;
         let has_claims = claims.is_some();
-        let held = Held { presence, records, claims };
-        *self.line.held.lock().unwrap_or_else(PoisonError::into_inner) = Some(held);
-        let line = &self.line;
+        let handles = SessionHandles { presence, records, claims };
+        *self.proxy.handles.lock().unwrap_or_else(PoisonError::into_inner) = Some(handles);
+        let proxy = &self.proxy;
         Ok(Session {
             me,
-            presence: Arc::<Line>::clone(line),
-            records: Arc::<Line>::clone(line),
-            claims: has_claims.then(|| Arc::<Line>::clone(line) as Arc<dyn Claims>),
-            events: feed(events, line),
+            presence: Arc::<SessionProxy>::clone(proxy),
+            records: Arc::<SessionProxy>::clone(proxy),
+            claims: has_claims.then(|| Arc::<SessionProxy>::clone(proxy) as Arc<dyn Claims>),
+            events: feed(events, proxy),
         })
     }
 }
 
 type Feed = std::pin::Pin<Box<dyn stream::Stream<Item = Event> + Send>>;
 
-/// `events` until the member is cut off, and silence from then on.
-fn feed(events: Feed, line: &Line) -> Feed {
-    let state = line.state.subscribe();
+/// Forwards `events` until the member is frozen. Emits `Evicted` once the session is dropped.
+fn feed(events: Feed, proxy: &SessionProxy) -> Feed {
+    let state = proxy.state.subscribe();
     Box::pin(stream::unfold((events, state), |(mut events, mut state)| async move {
         let event = tokio::select! {
             biased;
-            _ = state.wait_for(|state| *state != State::Whole) => None,
+            _ = state.wait_for(|state| *state != State::Connected) => None,
             event = events.next() => event,
         };
         match event {
             Some(event) => Some((event, (events, state))),
-            None if *state.borrow() == State::Whole => None,
+            None if *state.borrow() == State::Connected => None,
             None => {
                 drop(state.wait_for(|state| *state == State::Gone).await);
-                // Told that it is out of the cluster, the supervisor ends without delay.
+                // The eviction lets the supervisor shut down without delay.
                 Some((Event::Evicted, (Box::pin(stream::pending()) as Feed, state)))
             }
         }
@@ -164,13 +167,13 @@ fn feed(events: Feed, line: &Line) -> Feed {
 }
 
 #[async_trait]
-impl Presence for Line {
+impl Presence for SessionProxy {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
-        self.ask(|held| async move { held.presence.set_status(status).await }).await
+        self.forward(|handles| async move { handles.presence.set_status(status).await }).await
     }
 
     async fn publish(&self, batch: Vec<OwnedUpdate>) -> Result<(), MembershipError> {
-        self.ask(|held| async move { held.presence.publish(batch).await }).await
+        self.forward(|handles| async move { handles.presence.publish(batch).await }).await
     }
 
     async fn owned(
@@ -178,56 +181,56 @@ impl Presence for Line {
         member: &MemberId,
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
-        self.ask(|held| async move { held.presence.owned(member, keys).await }).await
+        self.forward(|handles| async move { handles.presence.owned(member, keys).await }).await
     }
 
     fn lease_deadline(&self) -> Option<Timestamp> {
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        held.as_ref().and_then(|held| held.presence.lease_deadline())
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.as_ref().and_then(|handles| handles.presence.lease_deadline())
     }
 
     fn contacts(&self) -> Vec<(BootId, Timestamp)> {
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        held.as_ref().map(|held| held.presence.contacts()).unwrap_or_default()
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.as_ref().map(|handles| handles.presence.contacts()).unwrap_or_default()
     }
 
     fn probe_all(&self, on: bool) {
-        if let Some(held) = &*self.held.lock().unwrap_or_else(PoisonError::into_inner) {
-            held.presence.probe_all(on);
+        if let Some(handles) = &*self.handles.lock().unwrap_or_else(PoisonError::into_inner) {
+            handles.presence.probe_all(on);
         }
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {
-        match self.ask(|held| async move { held.presence.leave().await }).await {
-            // Nobody is told, and the supervisor has what it needs to end.
+        match self.forward(|handles| async move { handles.presence.leave().await }).await {
+            // Report success so that the supervisor can finish. Peers are not notified.
             Err(MembershipError::SessionEnded) => Ok(()),
-            answer => answer,
+            response => response,
         }
     }
 }
 
 #[async_trait]
-impl SharedRecords for Line {
+impl SharedRecords for SessionProxy {
     async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError> {
-        self.ask(|held| async move { held.records.put(batch).await }).await
+        self.forward(|handles| async move { handles.records.put(batch).await }).await
     }
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
-        self.ask(|held| async move { held.records.get(keys).await }).await
+        self.forward(|handles| async move { handles.records.get(keys).await }).await
     }
 }
 
 #[async_trait]
-impl Claims for Line {
+impl Claims for SessionProxy {
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
-        self.ask(|held| async move { claims(held)?.acquire(keys).await }).await
+        self.forward(|handles| async move { claims(handles)?.acquire(keys).await }).await
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
-        self.ask(|held| async move { claims(held)?.release(keys).await }).await
+        self.forward(|handles| async move { claims(handles)?.release(keys).await }).await
     }
 }
 
-fn claims(held: Held) -> Result<Arc<dyn Claims>, MembershipError> {
-    held.claims.ok_or(MembershipError::SessionEnded)
+fn claims(handles: SessionHandles) -> Result<Arc<dyn Claims>, MembershipError> {
+    handles.claims.ok_or(MembershipError::SessionEnded)
 }

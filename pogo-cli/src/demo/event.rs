@@ -1,4 +1,4 @@
-//! What a demo tells: one JSON object a line for programs, one sentence for people.
+//! Demo events, with their JSON and text formats.
 
 use std::{fmt, net::SocketAddr, time::Duration};
 
@@ -6,67 +6,67 @@ use serde::{Serialize, Serializer};
 
 use super::service_report::ServiceReport;
 
-/// Something that happened in the demo.
+/// An event in the demo's output.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 pub(crate) enum Event {
-    /// Every child runs for the first time.
+    /// All children have started.
     Ready(Ready),
-    /// A member was crashed.
+    /// The demo killed a member.
     Killed(Killed),
-    /// What a crash did to its children.
+    /// A failover completed or timed out.
     Failover(Failover),
-    /// A member ended, and not by this demo.
+    /// A member exited unexpectedly.
     Fallen(Fallen),
-    /// A member takes part, for the first time or again.
+    /// A member joined or rejoined.
     #[serde(skip)]
     Up(Up),
-    /// How the demo went.
+    /// The final results.
     Summary(Summary),
 }
 
-/// Every child runs for the first time.
+/// The event emitted when all children have started.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Ready {
     pub(crate) backend: String,
     pub(crate) nodes: usize,
     pub(crate) services: usize,
     pub(crate) children: usize,
-    /// From the request to start the children until the last of them ran.
+    /// Time from the start request until the last child was running.
     #[serde(rename = "all_running_ms")]
     pub(crate) all_running: Millis,
-    /// Where a browser sees the cluster, as long as that member lives.
+    /// The dashboard URL of one member, valid while that member is up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dashboard: Option<String>,
 }
 
-/// A member was crashed.
+/// The event emitted when the demo kills a member.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Killed {
     pub(crate) member: String,
-    /// How many children ran there.
+    /// Number of children that the member was running.
     pub(crate) children: usize,
 }
 
-/// A member ended, and not by this demo.
+/// The event emitted when a member exits unexpectedly.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Fallen {
     pub(crate) member: String,
 }
 
-/// What a crash did to the children of a member.
+/// The measurements of one failover.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Failover {
     pub(crate) member: String,
-    /// How many children ran there.
+    /// Number of children that the killed member was running.
     pub(crate) children: usize,
-    /// From the crash until the first of the children ran again; absent where none did in time.
+    /// Time from the kill to the first restart, or `None` if no child restarted in time.
     #[serde(rename = "detected_ms")]
     pub(crate) detected: Option<Millis>,
-    /// From the crash until the last child ran again; absent where one did not in time.
+    /// Time from the kill to the last restart, or `None` if any child did not restart in time.
     #[serde(rename = "all_running_ms")]
     pub(crate) all_running: Option<Millis>,
-    /// The longest time that one of the children did not run.
+    /// The longest downtime of any affected child.
     #[serde(rename = "longest_gap_ms")]
     pub(crate) longest_gap: Millis,
     /// Children that did not run again in time.
@@ -75,32 +75,32 @@ pub(crate) struct Failover {
     pub(crate) duplicates: u64,
 }
 
-/// A member takes part.
+/// The event emitted when a member has joined.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Up {
     pub(crate) member: String,
-    /// From its start until it took part.
+    /// Time from starting the member until it joined.
     pub(crate) after: Millis,
-    pub(crate) seat: Option<Seat>,
+    pub(crate) process: Option<ProcessInfo>,
 }
 
-/// Where a member is to be found that has a process of its own.
+/// The process id and HTTP address of a member that runs as a separate process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Seat {
+pub(crate) struct ProcessInfo {
     pub(crate) pid: u32,
     pub(crate) http: SocketAddr,
 }
 
-/// How the demo went.
+/// The final results of the demo.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Summary {
     #[serde(rename = "elapsed_ms")]
     pub(crate) elapsed: Millis,
     pub(crate) nodes: usize,
     pub(crate) children: usize,
-    /// Children that run at the end.
+    /// Number of children running at the end.
     pub(crate) running: usize,
-    /// Children that do not.
+    /// Number of children not running at the end.
     pub(crate) lost: usize,
     /// Runs that overlapped another run of the same child, over the whole demo.
     pub(crate) duplicates: u64,
@@ -109,10 +109,10 @@ pub(crate) struct Summary {
     pub(crate) failover_median: Option<Millis>,
     #[serde(rename = "failover_max_ms")]
     pub(crate) failover_max: Option<Millis>,
-    /// The longest time that a child did not run in a failover.
+    /// The longest downtime of any child during a failover.
     #[serde(rename = "longest_gap_ms")]
     pub(crate) longest_gap: Millis,
-    /// What the monitors did and found, where they ran in this process.
+    /// Total number of probes, if the monitors ran in this process.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) probes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -120,13 +120,13 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
-    /// Whether the cluster kept its promise.
+    /// Returns `true` if no child was lost or ran twice.
     pub(crate) const fn is_clean(&self) -> bool {
         self.lost == 0 && self.duplicates == 0
     }
 }
 
-/// The middle and the end of some times.
+/// The median and maximum of a set of durations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Spread {
     pub(crate) median: Millis,
@@ -134,7 +134,7 @@ pub(crate) struct Spread {
 }
 
 impl Spread {
-    /// `None` where there are no times.
+    /// Computes the statistics, or returns `None` if `times` is empty.
     pub(crate) fn of(times: &[Millis]) -> Option<Self> {
         let mut sorted = times.to_vec();
         sorted.sort_unstable();
@@ -145,7 +145,7 @@ impl Spread {
     }
 }
 
-/// A duration shown in milliseconds with as many digits as anyone reads.
+/// A duration displayed in milliseconds, with two decimals below 10 ms and none above.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Millis(pub(crate) Duration);
 
@@ -174,8 +174,12 @@ impl fmt::Display for Event {
         match self {
             Self::Ready(ready) => write!(
                 f,
-                "{}ready: {} of {} on {} of {} after {}",
-                ready.dashboard.as_ref().map(|it| format!("see it at {it} - ")).unwrap_or_default(),
+                "{}ready: {} of {} on {} using {} after {}",
+                ready
+                    .dashboard
+                    .as_ref()
+                    .map(|it| format!("dashboard at {it} - "))
+                    .unwrap_or_default(),
                 count(ready.children, "child", "children"),
                 count(ready.services, "service", "services"),
                 count(ready.nodes, "member", "members"),
@@ -190,7 +194,7 @@ impl fmt::Display for Event {
             ),
             Self::Failover(failover) => failover.fmt(f),
             Self::Fallen(fallen) => {
-                write!(f, "{} has ended, and not by this demo: it comes back", fallen.member)
+                write!(f, "{} exited unexpectedly and will be restarted", fallen.member)
             }
             Self::Up(up) => up.fmt(f),
             Self::Summary(summary) => summary.fmt(f),
@@ -201,8 +205,8 @@ impl fmt::Display for Event {
 impl fmt::Display for Up {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} is up after {}", self.member, self.after)?;
-        match self.seat {
-            Some(Seat { pid, http }) => write!(f, ": process {pid}, http://{http}"),
+        match self.process {
+            Some(ProcessInfo { pid, http }) => write!(f, ": process {pid}, http://{http}"),
             None => Ok(()),
         }
     }
@@ -288,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn spread_is_of_all_times() {
+    fn spread_has_the_median_and_maximum() {
         let times = [9, 1, 5].map(|ms| Millis(Duration::from_millis(ms)));
         let [longest, _, median] = times;
         assert_eq!(Spread::of(&times), Some(Spread { median, longest }));

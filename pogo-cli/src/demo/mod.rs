@@ -1,19 +1,19 @@
-//! `pogo demo`: what Pogo does, in one command.
+//! `pogo demo`: demonstrates failover on a local cluster.
 //!
-//! A director runs the script and tells events; the stage here shows them, draws the table, and
-//! listens for Ctrl-C.
+//! The `runner` module drives the cluster and emits events. This module displays them and handles
+//! Ctrl-C.
 
-mod cast;
 mod cluster;
 mod crash;
-mod director;
 mod event;
-mod line;
+mod in_process;
 mod options;
-mod picture;
 mod processes;
+mod runner;
 mod screen;
 mod service_report;
+mod styled_line;
+mod view;
 
 use std::{io, time::Duration};
 
@@ -27,13 +27,13 @@ use tokio::{
 
 pub use self::options::DemoArgs;
 use self::{
-    cast::Cast,
-    cluster::Cluster,
-    director::{Director, Script, Told},
+    cluster::DemoCluster,
     event::Event,
-    picture::{Frame, Picture},
+    in_process::InProcessCluster,
+    runner::{Plan, Runner, TimedEvent},
     screen::Screen,
     service_report::ServiceReport,
+    view::{Frame, View},
 };
 use crate::{
     client::ClientError,
@@ -45,17 +45,17 @@ use crate::{
     verdict::Verdict,
 };
 
-/// Why a demo did not come to its end.
+/// An error that aborted the demo.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DemoError {
-    /// The services file cannot be used. Nothing was started.
+    /// The services file is unreadable or invalid. Nothing was started.
     #[error(transparent)]
     Services(#[from] ServicesError),
-    /// The backend's URL is not acceptable. Nothing was started.
+    /// The backend URL is invalid. Nothing was started.
     #[error("--backend")]
     Backend(#[from] BackendError),
-    /// The backend's URL leaves nothing to fill in. Nothing was started.
+    /// Per-agent URLs cannot be derived from the backend URL. Nothing was started.
     #[error("--backend")]
     Template(#[from] TemplateError),
     /// The flags contradict each other. Nothing was started.
@@ -64,63 +64,63 @@ pub enum DemoError {
     /// A member did not start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// A member stopped by itself.
+    /// A member stopped unexpectedly.
     #[error(transparent)]
     Stopped(#[from] Stopped),
-    /// A child's spec is not acceptable.
+    /// A child's spec is invalid.
     #[error(transparent)]
     Spec(#[from] SpecError),
     /// The children were not accepted.
     #[error(transparent)]
     Child(#[from] StartChildError),
-    /// An agent does not do what it should.
+    /// Starting or controlling an agent process failed.
     #[error(transparent)]
     Fleet(#[from] FleetError),
-    /// An agent does not answer as it should.
+    /// An HTTP request to an agent failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// Not every child came to run.
-    #[error("only {running} of {children} children run after 30 s")]
+    /// Some children did not start in time.
+    #[error("only {running} of {children} children are running after 30 s")]
     NotRunning {
-        /// Children that run.
+        /// The number of running children.
         running: usize,
-        /// Children that were asked for.
+        /// The number of requested children.
         children: usize,
     },
-    /// No member lives.
-    #[error("no member lives")]
+    /// No member is running.
+    #[error("no member is running")]
     NoMember,
-    /// Interrupted again while it was ending.
-    #[error("interrupted before the end")]
+    /// A second signal interrupted the shutdown.
+    #[error("interrupted by a signal")]
     Interrupted,
-    /// The system refused something.
+    /// A local I/O operation failed.
     #[error(transparent)]
     System(#[from] io::Error),
 }
 
 impl DemoError {
-    /// Whether the command itself is at fault, and nothing was started.
+    /// Returns whether this is a usage error, such as an invalid option or input file.
     pub const fn is_usage(&self) -> bool {
         matches!(self, Self::Services(_) | Self::Backend(_) | Self::Template(_) | Self::Flags(_))
     }
 }
 
-/// A member that dies within a second after a child's start is a strike against the child (R11);
-/// twice that keeps a demo of crashes from looking like a demo of poison.
-const LEAST_PAUSE: Duration = Duration::from_secs(2);
+/// The minimum interval between kills. If a member dies within one second of starting a child, the
+/// crash is attributed to that child (R11), so faster kills would quarantine healthy children.
+const MIN_KILL_INTERVAL: Duration = Duration::from_secs(2);
 
 const FRAME: Duration = Duration::from_millis(200);
 
-/// Runs a demo to its end and tells on standard output how it goes.
+/// Runs the demo and prints its progress to stdout.
 ///
 /// # Errors
-/// [`DemoError`]; nothing is left running.
+/// Returns [`DemoError`] if the options are invalid or the cluster fails. Nothing is left running.
 pub async fn run(args: DemoArgs) -> Result<Verdict, DemoError> {
     let kill_every = Some(args.kill_every).filter(|every| !every.is_zero());
     check_kills(args.nodes, kill_every)?;
-    let place = Place::of(&args.backend)?;
+    let mode = Mode::of(&args.backend)?;
     let (services, local) = open_services(&args).await?;
-    let script = Script {
+    let plan = Plan {
         backend: args.backend,
         members: (1..=args.nodes).map(|number| format!("pogo-{number}")).collect(),
         children: args.children.map_or(services.len(), usize::from),
@@ -128,64 +128,65 @@ pub async fn run(args: DemoArgs) -> Result<Verdict, DemoError> {
         kill_every,
         lasts: args.lasts,
     };
-    let verdict = match place {
-        Place::Here(backend) => {
+    let verdict = match mode {
+        Mode::InProcess(backend) => {
             let monitor = ServiceMonitor::default();
             let (ledger, board) = (monitor.ledger.clone(), Some(monitor.board.clone()));
-            play(script, Cluster::new(backend, monitor), ledger, board, args.json).await
+            run_with(plan, InProcessCluster::new(backend, monitor), ledger, board, args.json).await
         }
-        Place::Processes(template) => {
+        Mode::Processes(template) => {
             let ledger = Ledger::default();
             let fleet = Fleet::new(template, ledger.clone())?;
-            play(script, fleet, ledger, None, args.json).await
+            run_with(plan, fleet, ledger, None, args.json).await
         }
     };
     drop(local);
     verdict
 }
 
-/// Where the members are.
-enum Place {
-    Here(Backend),
+/// Whether the members run in this process or as separate processes.
+enum Mode {
+    InProcess(Backend),
     Processes(Template),
 }
 
-impl Place {
+impl Mode {
     fn of(url: &str) -> Result<Self, DemoError> {
         let backend = AllBackends::open(url)?;
         if url.starts_with("memory://") {
-            Ok(Self::Here(backend))
+            Ok(Self::InProcess(backend))
         } else {
             Ok(Self::Processes(Template::new(url)?))
         }
     }
 }
 
-async fn play(
-    script: Script,
-    cast: impl Cast,
+async fn run_with(
+    plan: Plan,
+    cluster: impl DemoCluster,
     ledger: Ledger,
     board: Option<Board>,
     json: bool,
 ) -> Result<Verdict, DemoError> {
-    let stage = Stage::new(&script, &ledger, board.as_ref(), json)?;
-    let (tell, told) = mpsc::unbounded_channel();
-    stage.show(Director::new(script, cast, ledger, board, tell), told).await
+    let ui = Ui::new(&plan, &ledger, board.as_ref(), json)?;
+    let (emit, events) = mpsc::unbounded_channel();
+    ui.show(Runner::new(plan, cluster, ledger, board, emit), events).await
 }
 
 fn check_kills(nodes: u16, kill_every: Option<Duration>) -> Result<(), DemoError> {
     match kill_every {
         Some(_) if nodes == 1 => Err(DemoError::Flags(
-            "a single member has nobody to take over: use --kill-every 0, or --nodes 2 or more",
+            "failover needs a second member: use --kill-every 0, or --nodes 2 or more",
         )),
-        Some(every) if every < LEAST_PAUSE => Err(DemoError::Flags(
-            "--kill-every must be 0, or 2s at least: a child that is seen starting each time a member dies is taken for the cause and quarantined",
+        Some(every) if every < MIN_KILL_INTERVAL => Err(DemoError::Flags(
+            "--kill-every must be 0 or at least 2s: with faster kills, starting children are blamed for the crashes and quarantined",
         )),
         _ => Ok(()),
     }
 }
 
-/// The services of the file, or local ones, which end when the second value is dropped.
+/// Reads the `--services` file, or starts local services. Local services stop when the second
+/// return value is dropped.
 async fn open_services(
     args: &DemoArgs,
 ) -> Result<(Vec<Service>, Option<LocalServices>), DemoError> {
@@ -195,23 +196,23 @@ async fn open_services(
         services.truncate(monitors);
         return Ok((services, None));
     }
-    let local = LocalServices::open(gentle_interval(args.children.map_or(0, usize::from))).await?;
+    let local = LocalServices::open(probe_interval(args.children.map_or(0, usize::from))).await?;
     let services = local.services().iter().take(monitors).cloned().collect();
     Ok((services, Some(local)))
 }
 
-/// Once a second, and more seldom where that were more than 500 probes a second in all.
-fn gentle_interval(monitors: usize) -> Duration {
+/// Returns the probe interval: one second, or longer to stay within 500 probes per second in total.
+fn probe_interval(monitors: usize) -> Duration {
     Duration::from_millis(2)
         .saturating_mul(u32::try_from(monitors).unwrap_or(u32::MAX))
         .max(Duration::from_secs(1))
 }
 
-/// What the demo looks like.
+/// The demo's display state and output.
 #[derive(Debug)]
-struct Stage {
+struct Ui {
     screen: Screen,
-    picture: Picture,
+    view: View,
     ledger: Ledger,
     board: Option<Board>,
     services: Vec<Service>,
@@ -219,44 +220,40 @@ struct Stage {
     verdict: Verdict,
 }
 
-impl Stage {
+impl Ui {
     fn new(
-        script: &Script,
+        plan: &Plan,
         ledger: &Ledger,
         board: Option<&Board>,
         json: bool,
     ) -> Result<Self, DemoError> {
-        let title = format!(
-            "{} members, {} children, {}",
-            script.members.len(),
-            script.children,
-            script.backend
-        );
+        let title =
+            format!("{} members, {} children, {}", plan.members.len(), plan.children, plan.backend);
         Ok(Self {
             screen: Screen::open(json)?,
-            picture: Picture::new(title, script.members.clone()),
+            view: View::new(title, plan.members.clone()),
             ledger: ledger.clone(),
             board: board.cloned(),
-            services: script.services.clone(),
-            children: script.children,
+            services: plan.services.clone(),
+            children: plan.children,
             verdict: Verdict::Broken,
         })
     }
 
     async fn show(
         mut self,
-        director: Director<impl Cast>,
-        mut told: mpsc::UnboundedReceiver<Told>,
+        runner: Runner<impl DemoCluster>,
+        mut events: mpsc::UnboundedReceiver<TimedEvent>,
     ) -> Result<Verdict, DemoError> {
         let stop = watch::Sender::new(false);
-        let mut script = std::pin::pin!(director.run(stop.subscribe()));
+        let mut plan = std::pin::pin!(runner.run(stop.subscribe()));
         let mut interrupts = Interrupts::listen()?;
         let mut frames = interval(FRAME);
         frames.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let outcome = loop {
             tokio::select! {
-                outcome = &mut script => break outcome,
-                Some((at, event)) = told.recv() => self.tell(at, &event)?,
+                outcome = &mut plan => break outcome,
+                Some((at, event)) = events.recv() => self.emit(at, &event)?,
                 _ = frames.tick() => self.draw()?,
                 () = interrupts.next() => {
                     if stop.send_replace(true) {
@@ -266,24 +263,24 @@ impl Stage {
             }
         };
         self.screen = self.screen.close();
-        while let Ok((at, event)) = told.try_recv() {
-            self.tell(at, &event)?;
+        while let Ok((at, event)) = events.try_recv() {
+            self.emit(at, &event)?;
         }
         outcome.map(|()| self.verdict)
     }
 
-    fn tell(&mut self, at: Duration, event: &Event) -> io::Result<()> {
+    fn emit(&mut self, at: Duration, event: &Event) -> io::Result<()> {
         if let Event::Summary(summary) = event
             && summary.is_clean()
         {
             self.verdict = Verdict::Kept;
         }
-        self.picture.observe(at, event);
-        self.screen.tell(at, event)
+        self.view.observe(at, event);
+        self.screen.emit(at, event)
     }
 
     fn draw(&self) -> io::Result<()> {
-        self.screen.draw(&self.picture, || Frame {
+        self.screen.draw(&self.view, || Frame {
             at: self.ledger.now(),
             children: self.children,
             by_member: self.ledger.by_member(),

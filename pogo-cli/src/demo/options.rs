@@ -6,36 +6,38 @@ use clap::{Args, value_parser};
 
 use crate::text::{backend, duration};
 
-/// Supervises monitors of real services on several members, and kills members to show what happens.
+/// Demonstrates failover by running service monitors on a local cluster and killing members.
 ///
-/// Each member is an agent, a process of its own on this machine; with --backend memory:// all are in
-/// this process.
+/// Each member is a separate agent process. With --backend memory://, all members run in this
+/// process.
 ///
-/// Without --services it opens a few services on loopback: some that are well, a slow one and one
-/// that fails now and then. Every now and then one member is killed with -9: the table shows
-/// its monitors start on the others, and how long that took; then the member is started again.
-/// Ctrl-C ends the demo with a summary. The exit code is 1 where a child was lost or ran twice.
+/// Without --services, the demo starts healthy, slow and flaky services on loopback. It
+/// periodically kills one member with SIGKILL, shows how long its monitors take to start on the
+/// other members, and restarts it.
+///
+/// Ctrl-C stops the demo and prints a summary. The exit code is 1 if a child was lost or ran twice.
 #[derive(Debug, Clone, Args)]
 pub struct DemoArgs {
-    /// Members of the cluster
+    /// Number of cluster members
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = value_parser!(u16).range(1..=100))]
     pub nodes: u16,
-    /// What the members share; ports and seeds are filled in
+    /// URL of the membership backend; ports and seeds are added automatically
     #[arg(long, value_name = "URL", default_value = "gossip://127.0.0.1:0", value_parser = backend)]
     pub backend: String,
-    /// TOML file of services to watch: a `[[service]]` for each, with `name`, and `tcp` or `http`
+    /// TOML file of services to monitor: one `[[service]]` table each, with `name` and `tcp` or
+    /// `http`
     #[arg(long, value_name = "FILE")]
     pub services: Option<PathBuf>,
-    /// Monitors, spread over the services [default: one for each service]
+    /// Number of monitors, spread over the services [default: one per service]
     #[arg(long, value_name = "N")]
     pub children: Option<NonZeroUsize>,
-    /// Time from one kill to the next, as in 4s or 2m, 2s at least; 0 never kills
-    #[arg(long, value_name = "D", default_value = "10s", value_parser = duration)]
+    /// Interval between kills, such as 4s or 2m (at least 2s); 0 disables kills
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub kill_every: Duration,
-    /// How long the demo lasts, counted from when every child runs [default: until Ctrl-C]
-    #[arg(long = "for", value_name = "D", value_parser = duration)]
+    /// Duration of the demo after all children have started [default: until Ctrl-C]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     pub lasts: Option<Duration>,
-    /// Print one JSON object a line: ready, killed, failover, summary
+    /// Print events as JSON lines: ready, killed, failover, summary
     #[arg(long)]
     pub json: bool,
 }

@@ -1,13 +1,13 @@
-//! Members that are processes of their own, killed with -9.
+//! A demo cluster whose members are separate processes, killed with SIGKILL.
 
 use std::time::Duration;
 
 use pogo::ChildSpec;
 
-use super::{DemoError, cast::Cast, event::Seat};
+use super::{DemoError, cluster::DemoCluster, event::ProcessInfo};
 use crate::fleet::Fleet;
 
-impl Cast for Fleet {
+impl DemoCluster for Fleet {
     async fn start_all(&mut self, names: &[String]) -> Result<(), DemoError> {
         Ok(Self::start_all(self, names).await?)
     }
@@ -16,9 +16,9 @@ impl Cast for Fleet {
         Ok(Self::start(self, name).await?)
     }
 
-    fn seat(&self, name: &str) -> Option<Seat> {
+    fn process(&self, name: &str) -> Option<ProcessInfo> {
         let member = self.member(name)?;
-        Some(Seat { pid: member.pid, http: member.client.address() })
+        Some(ProcessInfo { pid: member.pid, http: member.client.address() })
     }
 
     async fn start_children(&mut self, specs: Vec<ChildSpec>) -> Result<(), DemoError> {

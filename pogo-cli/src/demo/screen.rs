@@ -1,4 +1,4 @@
-//! Where the demo's events go: JSON lines, plain lines, or the live table.
+//! Demo output: JSON lines, plain text or a live table.
 
 use std::{
     env,
@@ -18,26 +18,26 @@ use crossterm::{
 
 use super::{
     event::Event,
-    line::Line,
-    picture::{Frame, Picture, clock},
+    styled_line::Line,
+    view::{Frame, View, clock},
 };
 
-/// The demo's standard output.
+/// The output mode of the demo.
 #[derive(Debug)]
 pub(crate) enum Screen {
-    /// One JSON object a line.
+    /// One JSON object per event.
     Json,
-    /// One sentence a line, for pipes and log files.
+    /// One line of text per event, for pipes and log files.
     Lines,
-    /// A table that is drawn anew in its place.
+    /// A table that is redrawn in place.
     Table(Table),
 }
 
 impl Screen {
-    /// The screen that suits the output: the table needs a terminal.
+    /// Selects the output mode. The live table requires a terminal.
     ///
     /// # Errors
-    /// What the terminal says.
+    /// Fails if the terminal cannot be set up.
     pub(crate) fn open(json: bool) -> io::Result<Self> {
         if json {
             Ok(Self::Json)
@@ -48,11 +48,11 @@ impl Screen {
         }
     }
 
-    /// Tells what happened at `at`. The table shows it with the next frame.
+    /// Prints an event. In table mode, the next redraw shows it instead.
     ///
     /// # Errors
-    /// What the output says.
-    pub(crate) fn tell(&self, at: Duration, event: &Event) -> io::Result<()> {
+    /// Fails if writing to stdout fails.
+    pub(crate) fn emit(&self, at: Duration, event: &Event) -> io::Result<()> {
         let mut out = io::stdout().lock();
         match self {
             Self::Json if matches!(event, Event::Up(_)) => Ok(()),
@@ -66,18 +66,18 @@ impl Screen {
         }
     }
 
-    /// Draws the table, where there is one.
+    /// Redraws the table. Does nothing in the other modes.
     ///
     /// # Errors
-    /// What the terminal says.
-    pub(crate) fn draw(&self, picture: &Picture, frame: impl FnOnce() -> Frame) -> io::Result<()> {
+    /// Fails if writing to the terminal fails.
+    pub(crate) fn draw(&self, view: &View, frame: impl FnOnce() -> Frame) -> io::Result<()> {
         match self {
             Self::Json | Self::Lines => Ok(()),
-            Self::Table(table) => table.draw(picture, &frame()),
+            Self::Table(table) => table.draw(view, &frame()),
         }
     }
 
-    /// Gives the terminal back; what is told after that are lines.
+    /// Restores the terminal and switches from the table to plain lines.
     pub(crate) fn close(self) -> Self {
         match self {
             Self::Json => Self::Json,
@@ -86,7 +86,7 @@ impl Screen {
     }
 }
 
-/// The terminal's second screen; dropping this gives the first one back as it was.
+/// The terminal's alternate screen. Dropping this restores the main screen.
 #[derive(Debug)]
 pub(crate) struct Table {
     colour: bool,
@@ -94,16 +94,16 @@ pub(crate) struct Table {
 
 impl Table {
     fn open() -> io::Result<Self> {
-        // Whoever sets it to nothing has not set it: https://no-color.org.
+        // An empty value counts as unset: https://no-color.org.
         let colour = env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         let table = Self { colour };
         execute!(io::stdout(), EnterAlternateScreen, Hide, Clear(ClearType::All))?;
         Ok(table)
     }
 
-    fn draw(&self, picture: &Picture, frame: &Frame) -> io::Result<()> {
+    fn draw(&self, view: &View, frame: &Frame) -> io::Result<()> {
         let (width, height) = size().unwrap_or((80, 24));
-        let lines = picture.lines(frame, usize::from(height));
+        let lines = view.lines(frame, usize::from(height));
         let mut out = io::stdout().lock();
         queue!(out, BeginSynchronizedUpdate)?;
         for (row, line) in (0..height).zip(&lines) {
@@ -127,7 +127,7 @@ impl Table {
 
 impl Drop for Table {
     fn drop(&mut self) {
-        // A terminal that is gone needs nothing given back.
+        // A closed terminal does not need restoring.
         drop(execute!(io::stdout(), Show, LeaveAlternateScreen));
     }
 }

@@ -1,4 +1,4 @@
-//! What the monitors of one service found last, summed up.
+//! Aggregates the probe results of all monitors of a service.
 
 use std::fmt;
 
@@ -12,25 +12,25 @@ use crate::kinds::service_monitor::{Board, Reading, Service, Totals};
 pub(crate) struct ServiceReport {
     pub(crate) name: String,
     pub(crate) target: String,
-    /// Monitors that have reported.
+    /// Number of monitors that have reported.
     pub(crate) monitors: usize,
-    /// Those whose last probe was good.
+    /// Number of monitors whose last probe succeeded.
     pub(crate) ok: usize,
-    /// Of the last probe of all.
+    /// Latency of the most recent probe.
     #[serde(rename = "last_latency_ms")]
     pub(crate) last_latency: Option<Millis>,
-    /// What the last probe of all found wrong.
+    /// The error of the most recent probe, if it failed.
     pub(crate) trouble: Option<String>,
-    /// The most failures in a row that a monitor has now.
+    /// The longest current streak of failures among the monitors.
     pub(crate) consecutive_failures: u64,
-    /// Probes of all monitors.
+    /// Total number of probes.
     pub(crate) probes: u64,
-    /// Those that found trouble.
+    /// Total number of failed probes.
     pub(crate) failures: u64,
 }
 
 impl ServiceReport {
-    /// The reports of `services`, in their order.
+    /// Returns one report per service, in the same order.
     pub(crate) fn all(services: &[Service], board: &Board) -> Vec<Self> {
         let readings = board.readings();
         services
@@ -60,7 +60,7 @@ impl ServiceReport {
         }
     }
 
-    /// The last result in a word or two.
+    /// Returns a short description of the latest probe result.
     pub(crate) fn last(&self) -> &str {
         match (&self.trouble, self.last_latency) {
             (Some(trouble), _) => trouble,
@@ -79,7 +79,7 @@ impl fmt::Display for ServiceReport {
         write!(f, ", {} of {} probes failed", self.failures, self.probes)?;
         match self.consecutive_failures {
             0 => Ok(()),
-            failures => write!(f, ", {failures} in a row up to now"),
+            failures => write!(f, ", the last {failures} in a row"),
         }
     }
 }
@@ -112,7 +112,7 @@ mod tests {
         assert_eq!((web.monitors, web.ok, web.consecutive_failures), (2, 1, 3));
         assert_eq!(
             web.to_string(),
-            "web          refused in 7 ms, 1 of 2 probes failed, 3 in a row up to now"
+            "web          refused in 7 ms, 1 of 2 probes failed, the last 3 in a row"
         );
         assert_eq!((idle.monitors, idle.last()), (0, "not probed yet"));
     }

@@ -1,4 +1,4 @@
-//! Addresses of agents on this machine: free ports, and each agent's backend URL.
+//! Allocates ports and builds backend URLs for local agents.
 
 use std::{
     io,
@@ -7,59 +7,60 @@ use std::{
     sync::atomic::{AtomicU32, Ordering},
 };
 
-/// A backend URL from which the agents' own are made. `Debug` shows nothing that may be secret.
+/// A backend URL from which per-agent URLs are derived. `Debug` prints only the scheme, because the
+/// URL may contain secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Template {
     url: String,
     peers: Option<Peers>,
 }
 
-/// Agents that find each other, and listen for that.
+/// The parts of a peer-to-peer (gossip or libp2p) URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Peers {
     scheme: &'static str,
     host: IpAddr,
     query: String,
-    /// Where each agent has a folder, by its port.
+    /// The parent of the agents' data directories, which are named by port.
     data: Option<String>,
 }
 
-/// A URL from which no agents' URLs can be made. Nothing was started.
+/// The reason why a URL cannot be used as a [`Template`]. Nothing was started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TemplateError {
-    /// Processes share no memory.
+    /// The in-memory backend cannot connect separate processes.
     #[error(
-        "memory:// members are all in one process: name a backend between processes, as in gossip://127.0.0.1:0"
+        "memory:// members are all in one process: use a network backend, such as gossip://127.0.0.1:0"
     )]
     Memory,
-    /// The ports are not free to choose.
+    /// The URL does not have a specific IP address and port 0.
     #[error(
-        "the agents' ports are filled in, and there is one for each: write an address of this machine and port 0, as in gossip://127.0.0.1:0"
+        "ports are assigned automatically: use an address of this machine with port 0, such as gossip://127.0.0.1:0"
     )]
     Port,
-    /// A parameter is given that differs from agent to agent.
-    #[error("{0:?} differs from agent to agent and is filled in: leave it out")]
+    /// The URL sets a parameter that is generated for each agent.
+    #[error("{0:?} is set automatically for each agent: remove it from the URL")]
     FilledIn(&'static str),
 }
 
-/// Where an agent listens; kept free until it starts.
+/// An agent's listen addresses, reserved until it starts.
 #[derive(Debug)]
-pub(super) struct Place {
-    /// For the others, where the backend needs that.
+pub(super) struct Ports {
+    /// The peer-to-peer address, if the backend needs one.
     pub(super) address: Option<SocketAddr>,
-    /// For browsers and commands, which find it there again after a restart.
+    /// The HTTP address, which stays the same across restarts.
     pub(super) http: SocketAddr,
-    /// Nobody else takes the ports while these are open.
+    /// Open sockets that keep other processes from taking the ports.
     reserved: Vec<(UdpSocket, TcpListener)>,
 }
 
 impl Template {
-    /// Takes a backend's URL; for gossip and libp2p its port is 0, and there are no seeds. In a folder `data` each
-    /// agent gets its own.
+    /// Parses a backend URL. Gossip and libp2p URLs must have port 0 and no seeds. With `data=DIR`,
+    /// each agent gets its own subdirectory.
     ///
     /// # Errors
-    /// [`TemplateError`].
+    /// Returns [`TemplateError`] if per-agent URLs cannot be derived.
     pub fn new(url: &str) -> Result<Self, TemplateError> {
         let (scheme, rest) = url.split_once("://").unwrap_or((url, ""));
         let (bind, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -88,18 +89,19 @@ impl Template {
         Ok(Self { url: url.to_owned(), peers })
     }
 
-    /// What comes before `://`.
+    /// Returns the URL scheme.
     pub fn scheme(&self) -> &str {
         self.url.split("://").next().unwrap_or_default()
     }
 
-    /// The same for a cluster apart from others of the same template: a store keeps what earlier ones
-    /// wrote, so there `suffix` is added to the cluster's name. Without a store agents know nobody but each
-    /// other anyway, and have folders in another one.
+    /// Returns a template for a separate cluster that shares no data with earlier ones.
+    ///
+    /// For etcd and Redis, appends `suffix` to the cluster name. For gossip and libp2p, uses it as
+    /// a subdirectory of the data directory.
     #[must_use]
     pub fn apart(&self, suffix: &str) -> Self {
         if let Some(peers) = &self.peers {
-            let data = peers.data.as_ref().map(|folder| format!("{folder}/{suffix}"));
+            let data = peers.data.as_ref().map(|dir| format!("{dir}/{suffix}"));
             return Self { peers: Some(Peers { data, ..peers.clone() }), ..self.clone() };
         }
         let (place, query) = match self.url.split_once('?') {
@@ -123,10 +125,10 @@ impl Template {
         Self { url: format!("{scheme}://{hosts}/{cluster}-{suffix}{query}"), peers: None }
     }
 
-    /// A place for one more agent.
-    pub(super) fn reserve(&self) -> io::Result<Place> {
+    /// Reserves the ports for a new agent.
+    pub(super) fn reserve(&self) -> io::Result<Ports> {
         let (http, sockets) = free_port(Ipv4Addr::LOCALHOST.into())?;
-        let mut place = Place { address: None, http, reserved: vec![sockets] };
+        let mut place = Ports { address: None, http, reserved: vec![sockets] };
         if let Some(peers) = &self.peers {
             let (address, sockets) = free_port(peers.host)?;
             place.address = Some(address);
@@ -135,13 +137,13 @@ impl Template {
         Ok(place)
     }
 
-    /// The URL of the agent at `place`, among `others`.
-    pub(super) fn url(&self, place: &Place, others: &[SocketAddr]) -> String {
+    /// Returns the backend URL for an agent, with `others` as its seeds.
+    pub(super) fn url(&self, place: &Ports, others: &[SocketAddr]) -> String {
         let (Some(peers), Some(address)) = (&self.peers, place.address) else {
             return self.url.clone();
         };
         let seeds = others.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let data = peers.data.as_ref().map(|folder| format!("{folder}/{}", address.port()));
+        let data = peers.data.as_ref().map(|dir| format!("{dir}/{}", address.port()));
         let data = data.unwrap_or_default();
         let parameters =
             [("seeds=", seeds.as_str()), ("", peers.query.as_str()), ("data=", data.as_str())];
@@ -161,22 +163,22 @@ impl std::fmt::Debug for Template {
     }
 }
 
-impl Place {
-    /// Lets the ports go, for the agent to take.
+impl Ports {
+    /// Releases the ports so that the agent can bind them.
     pub(super) fn release(&mut self) {
         self.reserved.clear();
     }
 }
 
-/// Below the ports that systems give to outgoing connections: a peer that dials a dead one's port
-/// again and again would else come to be connected to itself.
+/// The port range, below the ephemeral ports. Repeatedly dialing a closed ephemeral port can cause
+/// a TCP self-connection.
 const PORTS: std::ops::Range<u32> = 20_000..32_000;
 
-/// A port that is free for datagrams and streams alike.
+/// Binds a port that is free for both UDP and TCP.
 fn free_port(host: IpAddr) -> io::Result<(SocketAddr, (UdpSocket, TcpListener))> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let count = PORTS.end - PORTS.start;
-    // Programs that run side by side begin at different ports.
+    // Start at a different port in each process, to avoid collisions.
     let first = process::id().wrapping_mul(97);
     let mut last = io::ErrorKind::AddrInUse.into();
     for _ in 0..count {
@@ -214,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn each_agent_and_each_cluster_has_a_folder_of_its_own() {
+    fn each_agent_and_cluster_gets_its_own_directory() {
         let template = Template::new("gossip://127.0.0.1:0?data=/tmp/a&preset=lan").unwrap();
         let place = template.reserve().unwrap();
         let address = place.address.unwrap();
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn cluster_apart_has_a_name_of_its_own_in_the_same_store() {
+    fn separate_cluster_gets_a_name_suffix() {
         for (url, wanted) in [
             ("etcd://a,b:4001/demo?ttl=5s&new=yes", "etcd://a,b:4001/demo-7?ttl=5s&new=yes"),
             ("etcd://a/demo", "etcd://a/demo-7"),
@@ -261,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn url_that_leaves_nothing_to_fill_in_is_refused() {
+    fn url_with_per_agent_values_is_rejected() {
         for (url, words) in [
             ("memory://demo", "one process"),
             ("gossip://127.0.0.1:7946", "port 0"),

@@ -1,4 +1,4 @@
-//! What a fleet asks of its agents over HTTP.
+//! HTTP client for the agents that the demo and benchmarks start.
 
 use std::net::SocketAddr;
 
@@ -8,26 +8,26 @@ use serde::Deserialize;
 
 use crate::client::{ClientError, Connection};
 
-/// An agent's HTTP interface.
+/// A client for one agent's HTTP API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Client {
     address: SocketAddr,
 }
 
-/// How many children an agent lists.
+/// The response of `/v1/count`.
 #[derive(Debug, Clone, Copy, PartialEq, Deserialize)]
 pub struct Count {
-    /// All of them.
+    /// Total number of children.
     pub children: usize,
-    /// Those that run.
+    /// Number of running children.
     pub running: usize,
-    /// How long it took the agent to list them, in milliseconds.
+    /// Time that the agent took to list the children, in milliseconds.
     pub list_ms: f64,
-    /// When it had listed them, on the machine's monotonic clock.
+    /// When the listing finished, in nanoseconds on the machine's monotonic clock.
     pub at_ns: u64,
 }
 
-/// What became of one spec.
+/// The result for one spec in a batch request.
 #[derive(Debug, Deserialize)]
 struct Outcome {
     error: Option<String>,
@@ -35,28 +35,28 @@ struct Outcome {
 }
 
 impl Client {
-    /// A client of the agent that serves at `address`.
+    /// Creates a client for the agent at `address`.
     pub const fn new(address: SocketAddr) -> Self {
         Self { address }
     }
 
-    /// Where the agent serves.
+    /// Returns the agent's HTTP address.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// The members as the agent sees them.
+    /// Fetches the agent's member list.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns [`ClientError`] if the request fails.
     pub async fn members(&self) -> Result<Vec<MemberView>, ClientError> {
         self.connection().request(Method::GET, "/v1/members", None).await
     }
 
-    /// Asks for children in one request, all or none.
+    /// Starts children in one all-or-nothing request.
     ///
     /// # Errors
-    /// [`ClientError`], also where they are refused.
+    /// Fails if the request fails or any spec is refused.
     pub async fn start_children(&self, specs: &[ChildSpec]) -> Result<(), ClientError> {
         let specs: Vec<_> = specs.iter().map(ChildSpec::without_defaults).collect();
         let body = serde_json::to_vec(&specs).map_err(std::io::Error::from)?;
@@ -68,18 +68,18 @@ impl Client {
         }
     }
 
-    /// How many children the agent lists.
+    /// Fetches the number of children that the agent lists.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns [`ClientError`] if the request fails.
     pub async fn count(&self) -> Result<Count, ClientError> {
         self.connection().request(Method::GET, "/v1/count", None).await
     }
 
-    /// The agent's figures, in Prometheus' text format.
+    /// Fetches the agent's metrics in Prometheus text format.
     ///
     /// # Errors
-    /// [`ClientError`].
+    /// Returns [`ClientError`] if the request fails.
     pub async fn metrics(&self) -> Result<String, ClientError> {
         self.connection().text("/metrics").await
     }

@@ -1,10 +1,10 @@
-//! A fleet: agents of this program as real processes on this machine, for the demo and for
-//! measuring.
+//! Manages a cluster of local agent processes for the demo and benchmarks.
 //!
-//! It fills in names, ports and seeds, waits until all see each other, kills with -9 and starts
-//! again at the same address. What the agents' children do it reads from the files that the agents
-//! write, into a [`Ledger`]. No agent outlives the fleet: dropping it kills them, and should this
-//! program itself be killed, their standard input ends, and so do they.
+//! A [`Fleet`] assigns names, ports and seeds, kills agents, and restarts them at the same address.
+//! It reads the start and end time of each run from the agents' span files into a [`Ledger`].
+//!
+//! Dropping the fleet kills its agents. If this process is killed, they exit because their stdin
+//! closes.
 
 mod address;
 mod client;
@@ -29,7 +29,7 @@ use tokio::{
 };
 
 use self::{
-    address::Place,
+    address::Ports,
     process::{Launch, Process},
     spans::SpanReader,
 };
@@ -42,40 +42,40 @@ pub use self::{
 };
 use crate::{client::ClientError, ledger::Ledger};
 
-/// Why a fleet does not do what it should.
+/// An error from managing local agent processes.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FleetError {
     /// An agent's process cannot be started.
     #[error("cannot start an agent: {program}")]
     Spawn {
-        /// The program.
+        /// The path of the pogo binary.
         program: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// An agent does not do what it should.
-    #[error("agent {name} {what}; its log ends:\n{log}")]
+    /// An agent failed to start or to join the cluster.
+    #[error("agent {name} {what}; last lines of its log:\n{log}")]
     Agent {
-        /// The agent.
+        /// The name of the agent.
         name: String,
-        /// What it does, or does not.
+        /// A description of the failure.
         what: &'static str,
-        /// The last lines of its log.
+        /// The last lines of the agent's log.
         log: String,
     },
-    /// An agent does not answer as it should.
+    /// An HTTP request to an agent failed.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The spans cannot be read.
+    /// An agent's span file is unreadable or invalid.
     #[error(transparent)]
     Spans(#[from] SpansError),
-    /// The system refused something.
+    /// A local I/O operation failed.
     #[error(transparent)]
     System(#[from] io::Error),
 }
 
-/// Agents on this machine.
+/// A cluster of agent processes on this machine.
 #[derive(Debug)]
 pub struct Fleet {
     program: PathBuf,
@@ -84,41 +84,41 @@ pub struct Fleet {
     reader: Arc<Mutex<SpanReader>>,
     watch: JoinHandle<()>,
     processes: BTreeMap<String, (u64, Process)>,
-    places: BTreeMap<String, Place>,
+    places: BTreeMap<String, Ports>,
     next_process: u64,
-    // Last, so that it is removed after nobody writes there any more.
+    // Declared last, so that the directory is removed after the processes have exited.
     dir: TempDir,
 }
 
-/// An agent of a fleet.
+/// A running agent process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Member {
-    /// Its name.
+    /// The member name.
     pub name: String,
-    /// Its process.
+    /// The process id.
     pub pid: u32,
-    /// Its HTTP interface.
+    /// A client for the agent's HTTP API.
     pub client: Client,
 }
 
-/// How often the agents' spans are read. The times in them do not depend on it.
-const PASS_EVERY: Duration = Duration::from_millis(2);
-const LOOK_EVERY: Duration = Duration::from_millis(5);
-const TOGETHER_WITHIN: Duration = Duration::from_secs(30);
+/// Interval for reading the span files. It does not affect the recorded times.
+const READ_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Fleet {
-    /// A fleet without agents. Runs of its children are written into `ledger`.
+    /// Creates an empty fleet that runs the current executable and records runs in `ledger`.
     ///
     /// # Errors
-    /// [`FleetError::System`].
+    /// Fails if the executable cannot be located or the temporary directory cannot be created.
     pub fn new(template: Template, ledger: Ledger) -> Result<Self, FleetError> {
         Self::of(env::current_exe()?, template, ledger)
     }
 
-    /// A fleet of agents that are run by `program`.
+    /// Creates an empty fleet that runs the pogo binary at `program`.
     ///
     /// # Errors
-    /// [`FleetError::System`].
+    /// Fails if the temporary directory cannot be created.
     pub fn of(program: PathBuf, template: Template, ledger: Ledger) -> Result<Self, FleetError> {
         let reader = Arc::new(Mutex::new(SpanReader::new(ledger.clone())));
         let watch = tokio::spawn(read_spans(Arc::clone(&reader)));
@@ -135,27 +135,27 @@ impl Fleet {
         })
     }
 
-    /// Starts several agents, the first before the others, and waits until all see each other.
+    /// Starts the first agent, then the rest, and waits until all see each other.
     ///
     /// # Errors
-    /// [`FleetError`]; agents that have started go on until the fleet is dropped.
+    /// Fails if an agent does not start or join. Started agents run until the fleet is dropped.
     pub async fn start_all(&mut self, names: &[String]) -> Result<(), FleetError> {
         let (first, others) = names.split_at(names.len().min(1));
         for batch in [first, others] {
             self.start_batch(batch).await?;
         }
-        self.together().await
+        self.wait_until_converged().await
     }
 
-    /// Starts one agent, at its former address where it had one, and waits until all see it;
-    /// returns how long that took.
+    /// Starts one agent, reusing its previous address, and returns the time until all agents saw
+    /// it.
     ///
     /// # Errors
-    /// [`FleetError`].
+    /// Fails if the agent does not start or join.
     pub async fn start(&mut self, name: &str) -> Result<Duration, FleetError> {
         let begun = Instant::now();
         self.start_batch(&[name.to_owned()]).await?;
-        self.together().await?;
+        self.wait_until_converged().await?;
         Ok(begun.elapsed())
     }
 
@@ -189,53 +189,52 @@ impl Fleet {
         Ok(())
     }
 
-    /// Waits until every agent sees every other one take part, and nobody else.
-    async fn together(&self) -> Result<(), FleetError> {
-        let deadline = Instant::now() + TOGETHER_WITHIN;
+    /// Waits until every agent lists exactly the live agents, all of them active.
+    async fn wait_until_converged(&self) -> Result<(), FleetError> {
+        let deadline = Instant::now() + CONVERGE_TIMEOUT;
         for (_, process) in self.processes.values() {
-            // One that ended meanwhile does not answer, and is found by whoever looks for the fallen.
+            // Skip an agent that has exited. `fallen` reports it later.
             while process.ended.get().is_none()
-                && !self.is_seen_whole_by(process).await.unwrap_or_default()
+                && !self.sees_all_agents(process).await.unwrap_or_default()
             {
                 if Instant::now() > deadline {
-                    return Err(process.failure("does not see all others within 30 s"));
+                    return Err(process.failure("did not see all other agents within 30 s"));
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         Ok(())
     }
 
-    async fn is_seen_whole_by(&self, process: &Process) -> Result<bool, FleetError> {
+    async fn sees_all_agents(&self, process: &Process) -> Result<bool, FleetError> {
         let seen = Client::new(process.http).members().await?;
-        let takes_part = |name: &str| {
+        let is_active = |name: &str| {
             seen.iter().any(|it| it.id.name.as_str() == name && it.status == MemberStatus::Active)
         };
         let live = self.processes.values().filter(|(_, process)| process.ended.get().is_none());
         let live: Vec<_> = live.map(|(_, process)| process.name.as_str()).collect();
-        Ok(seen.len() == live.len() && live.iter().all(|it| takes_part(it)))
+        Ok(seen.len() == live.len() && live.iter().all(|it| is_active(it)))
     }
 
-    /// Kills an agent as `kill -9` does and returns when it is reaped; `None` where there is none
-    /// of that name.
+    /// Kills an agent with SIGKILL and reaps it. Returns `None` if no agent has that name.
     ///
     /// # Errors
-    /// [`FleetError`].
+    /// Fails if the signal cannot be sent or the span file cannot be read.
     pub async fn kill(&mut self, name: &str) -> Result<Option<Killed>, FleetError> {
         let Some((number, process)) = self.processes.remove(name) else { return Ok(None) };
         let spans = process.spans.clone();
         self.reader().expect_death();
         let killed = process.kill().await?;
         self.reader().end_process(number, killed.at)?;
-        // A demo may run for days.
+        // Delete the file now, because a demo may run for days.
         remove(&spans);
         Ok(Some(killed))
     }
 
-    /// Stops an agent where it is, as `kill -STOP` does, or lets it go on.
+    /// Pauses an agent with SIGSTOP, or resumes it with SIGCONT.
     ///
     /// # Errors
-    /// What the system says, or that there is no such agent. Nothing was changed.
+    /// Fails if the agent does not exist or the signal cannot be sent.
     pub fn freeze(&self, name: &str, is_frozen: bool) -> io::Result<()> {
         let (_, process) = self.processes.get(name).ok_or(io::ErrorKind::NotFound)?;
         process.freeze(is_frozen)
@@ -253,13 +252,13 @@ impl Fleet {
         Ok(())
     }
 
-    /// Asks every agent to end, and kills those that do not.
+    /// Shuts down all agents gracefully, and kills those that do not exit in time.
     pub async fn stop(&mut self) {
         let processes = std::mem::take(&mut self.processes).into_values();
         join_all(processes.map(|(_, process)| process.stop())).await;
     }
 
-    /// The agents that run, by name.
+    /// Returns the running agents, ordered by name.
     pub fn members(&self) -> Vec<Member> {
         let member = |(_, process): &(u64, Process)| Member {
             name: process.name.clone(),
@@ -269,39 +268,39 @@ impl Fleet {
         self.processes.values().map(member).collect()
     }
 
-    /// An agent that has ended without being told to; [`kill`](Self::kill) buries it.
+    /// Returns an agent that exited unexpectedly. Call [`kill`](Self::kill) to reap it.
     pub fn fallen(&self) -> Option<&str> {
         let fallen = self.processes.values().find(|(_, process)| process.ended.get().is_some());
         fallen.map(|(_, process)| process.name.as_str())
     }
 
-    /// An agent that runs.
+    /// Returns the running agent with the given name.
     pub fn member(&self, name: &str) -> Option<Member> {
         self.members().into_iter().find(|member| member.name == name)
     }
 
-    /// Where the runs of the children are written.
+    /// Returns the ledger in which the children's runs are recorded.
     pub const fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// Reads all spans that are written up to now.
+    /// Reads all span records written so far into the ledger.
     ///
     /// # Errors
-    /// [`FleetError::Spans`], also of what was read in the background.
+    /// Returns [`FleetError::Spans`], also if an earlier background read failed.
     pub fn read_spans(&self) -> Result<(), FleetError> {
         Ok(self.reader().pass()?)
     }
 
-    /// Spans are read only on demand, or as they come again: that takes a processor from the agents.
+    /// Pauses or resumes background parsing of span files, which competes with the agents for CPU.
     pub fn hold_spans(&self, is_held: bool) {
         self.reader().is_held = is_held;
     }
 
-    /// How many begins and ends of runs the agents have written, read or not.
+    /// Returns how many start and end records the agents have written, including unparsed ones.
     ///
     /// # Errors
-    /// [`FleetError::Spans`].
+    /// Fails if a span file cannot be read.
     pub fn spans_written(&self) -> Result<usize, FleetError> {
         Ok(self.reader().fetch()?)
     }
@@ -317,13 +316,13 @@ impl Drop for Fleet {
     }
 }
 
-/// Reads spans as they are written.
+/// Periodically reads new span records into the ledger.
 async fn read_spans(reader: Arc<Mutex<SpanReader>>) {
-    let mut passes = interval(PASS_EVERY);
+    let mut passes = interval(READ_INTERVAL);
     passes.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         passes.tick().await;
-        // What cannot be read stays so, and the next who asks is told.
+        // The error persists, so the next explicit read reports it.
         if reader.lock().unwrap_or_else(PoisonError::into_inner).follow().is_err() {
             return;
         }
@@ -331,6 +330,6 @@ async fn read_spans(reader: Arc<Mutex<SpanReader>>) {
 }
 
 fn remove(path: &Path) {
-    // It goes with its folder at the latest.
+    // On failure, the file is removed later with the temporary directory.
     drop(std::fs::remove_file(path));
 }

@@ -1,4 +1,4 @@
-//! One agent as a process: started, waited for, killed, reaped.
+//! Spawns, signals and reaps one agent process.
 
 use std::{
     env,
@@ -18,7 +18,7 @@ use tokio::{sync::oneshot, task::spawn_blocking, time::timeout};
 use super::FleetError;
 use crate::clock::monotonic;
 
-/// What an agent is started with.
+/// The parameters for spawning an agent.
 #[derive(Debug)]
 pub(super) struct Launch<'a> {
     pub(super) program: &'a Path,
@@ -29,7 +29,7 @@ pub(super) struct Launch<'a> {
     pub(super) log: PathBuf,
 }
 
-/// An agent that runs. Dropping it kills it.
+/// A running agent process, killed on drop.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) name: String,
@@ -37,17 +37,17 @@ pub(super) struct Process {
     pub(super) spans: PathBuf,
     log: PathBuf,
     child: Option<Child>,
-    /// When it was found to have ended, if it has.
+    /// When the process's exit was detected, if it has exited.
     pub(super) ended: Arc<OnceLock<Duration>>,
 }
 
-/// The end of a process, on the machine's monotonic clock.
+/// The time at which a process was killed, on the machine's monotonic clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Killed {
-    /// Right before the signal. Its runs count as ended then.
+    /// The time just before the signal was sent. The process's runs count as ended at this time.
     pub at: Duration,
-    /// After the signal: from then on none of its threads runs code of its own. On a busy machine
-    /// this is read so late that others have taken over already.
+    /// The time after the signal was sent, when the process no longer executes. Under load, this
+    /// may be sampled after other members have already taken over.
     pub over_at: Duration,
 }
 
@@ -57,13 +57,13 @@ struct Ready {
     http: SocketAddr,
 }
 
-const READY_WITHIN: Duration = Duration::from_secs(30);
-const STOP_WITHIN: Duration = Duration::from_secs(5);
-/// Lines of an agent's log that an error shows.
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of log lines to include in an error.
 const TAIL: usize = 20;
 
 impl Process {
-    /// Starts an agent and waits until it serves.
+    /// Spawns an agent and waits for its ready line.
     pub(super) async fn start(launch: Launch<'_>) -> Result<Self, FleetError> {
         let mut child = spawn(&launch)
             .map_err(|source| FleetError::Spawn { program: launch.program.to_owned(), source })?;
@@ -83,17 +83,17 @@ impl Process {
                 None => None,
             }
         };
-        match timeout(READY_WITHIN, heard).await {
+        match timeout(READY_TIMEOUT, heard).await {
             Ok(Some(http)) => {
                 process.http = http;
                 Ok(process)
             }
-            Ok(None) => Err(process.failure("ended before it was ready")),
+            Ok(None) => Err(process.failure("exited before it was ready")),
             Err(_) => Err(process.failure("was not ready within 30 s")),
         }
     }
 
-    /// The process id.
+    /// Returns the process id.
     pub(super) fn pid(&self) -> u32 {
         self.child.as_ref().map_or(0, Child::id)
     }
@@ -101,7 +101,7 @@ impl Process {
     /// Kills the process as `kill -9` does, and reaps it.
     pub(super) async fn kill(mut self) -> io::Result<Killed> {
         let child = self.child.take();
-        // A thread of its own waits, so that the times are right whatever else there is to do.
+        // Use a separate thread, so that other tasks cannot delay the timestamps.
         let reaped = spawn_blocking(move || {
             let at = monotonic();
             let Some(mut child) = child else { return Ok(Killed { at, over_at: at }) };
@@ -113,7 +113,7 @@ impl Process {
         reaped.await.map_err(io::Error::other)?
     }
 
-    /// Stops the process where it is, or lets it go on.
+    /// Pauses or resumes the process.
     #[cfg(unix)]
     pub(super) fn freeze(&self, is_frozen: bool) -> io::Result<()> {
         use rustix::process::{Pid, Signal, kill_process};
@@ -126,18 +126,18 @@ impl Process {
 
     #[cfg(not(unix))]
     pub(super) fn freeze(&self, _: bool) -> io::Result<()> {
-        Err(io::Error::other("this system has no signal that stops a process"))
+        Err(io::Error::other("pausing a process is not supported on this platform"))
     }
 
-    /// Asks the process to end, and kills it where it does not.
+    /// Requests a graceful shutdown, and kills the process if it does not exit in time.
     pub(super) async fn stop(mut self) {
         let child = self.child.take();
         let stopped = spawn_blocking(move || child.map(end));
-        // Where it cannot be waited for, this program is ending.
+        // This fails only if the runtime is shutting down.
         drop(stopped.await);
     }
 
-    /// What went wrong, with the end of the log.
+    /// Builds an error that includes the last lines of the agent's log.
     pub(super) fn failure(&self, what: &'static str) -> FleetError {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<_> = log.lines().collect();
@@ -153,7 +153,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {
-            // One that is gone already needs neither.
+            // Ignore errors: the process may already have exited.
             drop(child.kill());
             drop(child.wait());
         }
@@ -169,44 +169,44 @@ fn spawn(launch: &Launch<'_>) -> io::Result<Child> {
         .args(["--name", launch.name, "--backend", launch.url])
         .arg("--spans")
         .arg(&launch.spans)
-        // It closes with this program, however that ends.
+        // The pipe closes when this process exits for any reason, which stops the agent.
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(log);
-    // What is set for an agent of this machine is not meant for these.
+    // Do not inherit settings meant for the user's own agent.
     for (variable, _) in env::vars_os() {
         let is_setting = variable.to_str().is_some_and(|name| name.starts_with("POGO_"));
         if is_setting && variable != "POGO_LOG" {
             command.env_remove(variable);
         }
     }
-    // Ctrl-C at the terminal is for this program alone.
+    // Use a new process group, so that Ctrl-C reaches only this process.
     #[cfg(unix)]
     std::os::unix::process::CommandExt::process_group(&mut command, 0);
     command.spawn()
 }
 
-/// Where the agent serves, once it says so; what it says after that is read and dropped. Its output
-/// ends with it.
+/// Returns a receiver for the HTTP address in the agent's ready line. Discards later output and
+/// sets `ended` when stdout closes.
 fn listen(stdout: ChildStdout, ended: Arc<OnceLock<Duration>>) -> oneshot::Receiver<SocketAddr> {
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     thread::spawn(move || {
-        let mut tell = Some(tell);
+        let mut sender = Some(sender);
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
             let ready = serde_json::from_str(&line).ok().filter(|it: &Ready| it.event == "ready");
-            if let Some((ready, tell)) = ready.and_then(|ready| Some((ready, tell.take()?))) {
-                // Whoever waited may have given up.
-                let _ = tell.send(ready.http);
+            if let Some((ready, sender)) = ready.and_then(|ready| Some((ready, sender.take()?))) {
+                // The receiver may have timed out.
+                let _ = sender.send(ready.http);
             }
         }
         ended.get_or_init(monotonic);
     });
-    told
+    receiver
 }
 
 fn end(mut child: Child) {
     drop(child.stdin.take());
-    let deadline = Instant::now() + STOP_WITHIN;
+    let deadline = Instant::now() + STOP_TIMEOUT;
     while Instant::now() < deadline {
         match child.try_wait() {
             Ok(None) => thread::sleep(Duration::from_millis(5)),

@@ -1,8 +1,8 @@
-//! Reads what agents write of the runs of their children, as it grows, into a ledger.
+//! Tails the agents' span files, which record the start and end of each run, into a ledger.
 //!
-//! Each agent appends to a file of its own. A pass reads what is new in all of them and enters only
-//! what happened before the pass began: whatever led to that was written before it, so the ledger
-//! never shows a successor whose predecessor's end stands in a file that the pass had read already.
+//! Each pass reads all files but applies only records older than the start of the pass. Anything
+//! that caused those records was written earlier, so the ledger never shows a successor's start
+//! without its predecessor's end.
 
 use std::{
     fs::File,
@@ -19,45 +19,45 @@ use crate::{
     ledger::{Edge, Entry, Ledger, RunKey},
 };
 
-/// So much later at most is the end of a process seen that nobody here has killed.
-const UNSEEN: Duration = Duration::from_millis(5);
+/// The assumed maximum delay in detecting that a process exited unexpectedly.
+const EXIT_DETECTION_DELAY: Duration = Duration::from_millis(5);
 
-/// Span files that cannot be read.
+/// An error from reading a span file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpansError {
-    /// The system refused it.
-    #[error("cannot read the spans in {path}")]
+    /// The file cannot be read.
+    #[error("cannot read the span file {path}")]
     Read {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system says.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A line is not what agents write.
-    #[error("{path} has a line that is no span: {line:?}")]
+    /// A line is not a valid span record.
+    #[error("{path} contains an invalid span record: {line:?}")]
     Line {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The line.
+        /// The invalid line.
         line: String,
-        /// What is wrong with it.
+        /// The parse error.
         source: serde_json::Error,
     },
 }
 
-/// The span files of all agents that live.
+/// Reads the span files of all live agents.
 #[derive(Debug)]
 pub(super) struct SpanReader {
     ledger: Ledger,
     files: Vec<SpanFile>,
-    /// Read, but too young to be entered.
+    /// Parsed records that are too recent to apply yet.
     held: Vec<Entry>,
-    /// A process is being killed since then: nothing younger is entered until its end is.
+    /// When a kill in progress began. Later records are held back until the exit is recorded.
     dying: Option<Duration>,
-    /// Whether [`follow`](Self::follow) does nothing.
+    /// Whether [`follow`](Self::follow) is paused.
     pub(super) is_held: bool,
-    /// Lines that were fetched.
+    /// Total number of lines read from the files.
     fetched: usize,
 }
 
@@ -67,9 +67,9 @@ struct SpanFile {
     member: Arc<str>,
     path: PathBuf,
     file: File,
-    /// When its process was found to have ended by itself.
+    /// When the process's exit was detected.
     ended: Arc<OnceLock<Duration>>,
-    /// What is fetched and not read; the end of its last line may not be written yet.
+    /// Bytes read but not yet parsed. The last line may be incomplete.
     rest: Vec<u8>,
 }
 
@@ -100,7 +100,7 @@ impl SpanReader {
         }
     }
 
-    /// Reads a file from now on; the agent appends to it.
+    /// Starts tailing an agent's span file.
     pub(super) fn add(
         &mut self,
         process: u64,
@@ -114,7 +114,8 @@ impl SpanReader {
         Ok(())
     }
 
-    /// Enters what is new but for the last moment, in which a process may have ended unseen.
+    /// Applies new records, except those of the last [`EXIT_DETECTION_DELAY`], in which an exit may be
+    /// undetected.
     pub(super) fn follow(&mut self) -> Result<(), SpansError> {
         if self.is_held {
             return Ok(());
@@ -123,13 +124,13 @@ impl SpanReader {
         while self.dying.is_none()
             && let Some((process, found)) = self.files.iter().find_map(is_over)
         {
-            // Others may have taken over before that was seen.
-            self.end_process(process, found.saturating_sub(UNSEEN))?;
+            // Backdate the exit: other members may have taken over before it was detected.
+            self.end_process(process, found.saturating_sub(EXIT_DETECTION_DELAY))?;
         }
-        self.enter_until(monotonic().saturating_sub(UNSEEN))
+        self.enter_until(monotonic().saturating_sub(EXIT_DETECTION_DELAY))
     }
 
-    /// Fetches what is new, which costs far less than to enter it; answers how many lines there were in all.
+    /// Reads new bytes without the cost of parsing them. Returns the total number of lines so far.
     pub(super) fn fetch(&mut self) -> Result<usize, SpansError> {
         for file in &mut self.files {
             self.fetched += file.fetch()?;
@@ -137,7 +138,7 @@ impl SpanReader {
         Ok(self.fetched)
     }
 
-    /// Enters what is new.
+    /// Applies all new records to the ledger.
     pub(super) fn pass(&mut self) -> Result<(), SpansError> {
         self.enter_until(monotonic())
     }
@@ -148,23 +149,23 @@ impl SpanReader {
             file.read(&mut self.held)?;
         }
         let until = self.dying.unwrap_or(began);
-        let ripe: Vec<_> = self.held.extract_if(.., |entry| entry.at <= until).collect();
-        if !ripe.is_empty() {
-            self.ledger.enter(ripe);
+        let ready: Vec<_> = self.held.extract_if(.., |entry| entry.at <= until).collect();
+        if !ready.is_empty() {
+            self.ledger.enter(ready);
         }
         Ok(())
     }
 
-    /// A process is about to be killed: what happens from now on is held back.
+    /// Holds back records from now on, because a process is about to be killed.
     pub(super) fn expect_death(&mut self) {
         self.dying.get_or_insert_with(monotonic);
     }
 
-    /// A process ended at `at`: what it still wrote is entered, and its runs end.
+    /// Applies the remaining records of a process that exited at `at`, and ends its open runs.
     pub(super) fn end_process(&mut self, process: u64, at: Duration) -> Result<(), SpansError> {
         self.fetch()?;
-        let place = self.files.iter().position(|file| file.process == process);
-        if let Some(mut file) = place.map(|place| self.files.swap_remove(place)) {
+        let index = self.files.iter().position(|file| file.process == process);
+        if let Some(mut file) = index.map(|index| self.files.swap_remove(index)) {
             file.read(&mut self.held)?;
         }
         let is_last = |entry: &mut Entry| entry.key.process == process;
@@ -177,7 +178,7 @@ impl SpanReader {
 }
 
 impl SpanFile {
-    /// Answers how many lines have ended since the last time.
+    /// Reads new bytes and returns the number of lines that they complete.
     fn fetch(&mut self) -> Result<usize, SpansError> {
         let read = self.file.read_to_end(&mut self.rest);
         let read = read.map_err(|source| read_error(&self.path, source))?;
@@ -188,7 +189,7 @@ impl SpanFile {
         let Some(end) = self.rest.iter().rposition(|byte| *byte == b'\n') else { return Ok(()) };
         let (whole, rest) = self.rest.split_at(end + 1);
         let lines = whole.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        // On an error nothing is taken, so that whoever asks next gets it too.
+        // Consume nothing on error, so that the next call reports the same error.
         let read: Vec<_> = lines.map(|line| self.entry(line)).collect::<Result<_, _>>()?;
         entries.extend(read);
         self.rest = rest.to_vec();
@@ -281,12 +282,12 @@ mod tests {
     fn what_happens_while_a_process_dies_counts_after_its_end() {
         let ledger = Ledger::default();
         let mut reader = SpanReader::new(ledger.clone());
-        let [mut victim, mut heir] = [1, 2].map(|process| Agent::join(&mut reader, process));
+        let [mut victim, mut successor] = [1, 2].map(|process| Agent::join(&mut reader, process));
         victim.write("begin", monotonic());
         reader.pass().unwrap();
         reader.expect_death();
         let over = monotonic();
-        heir.write("begin", monotonic());
+        successor.write("begin", monotonic());
         reader.pass().unwrap();
         assert_eq!((running(&ledger), ledger.overlaps()), (1, 0), "not known to be dead yet");
         reader.end_process(1, over).unwrap();
@@ -295,20 +296,20 @@ mod tests {
     }
 
     #[test]
-    fn last_words_of_a_dead_process_are_read() {
+    fn final_records_of_a_dead_process_are_read() {
         let ledger = Ledger::default();
         let mut reader = SpanReader::new(ledger.clone());
-        let [mut victim, mut heir] = [1, 2].map(|process| Agent::join(&mut reader, process));
+        let [mut victim, mut successor] = [1, 2].map(|process| Agent::join(&mut reader, process));
         reader.expect_death();
         victim.write("begin", monotonic());
-        heir.write("begin", monotonic());
+        successor.write("begin", monotonic());
         reader.end_process(1, monotonic()).unwrap();
         assert_eq!(ledger.overlaps(), 1, "both ran before the first was gone");
         assert_eq!(ledger.by_member().keys().collect::<Vec<_>>(), ["m2"]);
     }
 
     #[test]
-    fn line_that_is_no_span_is_an_error_that_shows_it() {
+    fn invalid_record_is_quoted_in_the_error() {
         let mut reader = SpanReader::new(Ledger::default());
         let mut agent = Agent::join(&mut reader, 1);
         agent.file.write_all(b"panicked at\n").unwrap();

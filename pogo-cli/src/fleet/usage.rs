@@ -1,21 +1,21 @@
-//! What a process uses, as Linux counts it.
+//! Reads a process's CPU and memory usage from `/proc`.
 
 use std::{fs, io, path::PathBuf, time::Duration};
 
-/// What a process has used.
+/// The resource usage of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// Time on a processor, of all its threads that live.
+    /// CPU time, summed over the live threads.
     pub cpu: Duration,
-    /// Memory that is resident, in bytes.
+    /// Resident memory, in bytes.
     pub resident: u64,
 }
 
 impl Usage {
-    /// Reads it for the process `pid`.
+    /// Reads the usage of the process `pid`.
     ///
     /// # Errors
-    /// What the system says; where there is no `/proc`, that there is none.
+    /// Fails if the process does not exist or `/proc` is unavailable.
     pub fn of(pid: u32) -> io::Result<Self> {
         let process = PathBuf::from(format!("/proc/{pid}"));
         let mut cpu = Duration::ZERO;
@@ -31,7 +31,7 @@ impl Usage {
     }
 }
 
-/// The first of three numbers: nanoseconds on a processor.
+/// Parses the first field of `schedstat`, which is CPU time in nanoseconds.
 fn time_on_cpu(schedstat: &str) -> Option<Duration> {
     schedstat.split_whitespace().next()?.parse().ok().map(Duration::from_nanos)
 }
@@ -43,7 +43,7 @@ fn resident(status: &str) -> Option<u64> {
 }
 
 fn unreadable(file: &str) -> io::Error {
-    io::Error::other(format!("cannot understand /proc/PID/{file}"))
+    io::Error::other(format!("cannot parse /proc/PID/{file}"))
 }
 
 #[cfg(test)]

@@ -1,12 +1,10 @@
-//! Who ran what, and when: written by the children themselves.
+//! Records when and where each child ran, to detect lost and duplicate children.
 //!
-//! A listing says what members know of each other, and is late by nature. To say that a child was
-//! never lost and never ran twice, each run opens a span as it begins and closes it as the last
-//! of it is dropped, all on one monotonic clock. Children of this process write here; those of
-//! other processes write files, which are read into a ledger. Spans are folded as they grow old,
-//! so a demo may run for days.
+//! Cluster listings lag behind reality, so each run records its own start and end (a span) on the
+//! machine's monotonic clock. In-process children write to the ledger directly. Other processes
+//! write span files, which are imported. Old spans are compacted, so a demo can run for days.
 
-mod book;
+mod timeline;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,11 +17,11 @@ use std::{
 
 use tokio::sync::Notify;
 
-use self::book::Book;
-pub use self::book::{Changes, RunKey, Standing, Totals};
+use self::timeline::Timeline;
+pub use self::timeline::{Changes, RunKey, Standing, Totals};
 use crate::clock::monotonic;
 
-/// The spans of all runs; a cheap handle.
+/// The start and end times of all runs. Clones share the same data.
 #[derive(Debug, Clone)]
 pub struct Ledger {
     inner: Arc<Inner>,
@@ -34,10 +32,10 @@ struct Inner {
     origin: Duration,
     next_run: AtomicU64,
     changed: Notify,
-    book: Mutex<Book>,
+    timeline: Mutex<Timeline>,
 }
 
-/// A run under way; it ends when this is dropped.
+/// A guard that records the end of a run when dropped.
 #[derive(Debug)]
 #[must_use = "the run ends when this is dropped"]
 pub struct RunSpan {
@@ -46,32 +44,32 @@ pub struct RunSpan {
     key: RunKey,
 }
 
-/// Something that another process told of one of its runs.
+/// A start or end record imported from another process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The child.
+    /// The child id.
     pub child: String,
-    /// The run.
+    /// The run that the record belongs to.
     pub key: RunKey,
-    /// Where it runs.
+    /// The member that runs the child.
     pub member: Arc<str>,
-    /// What happened.
+    /// Whether the run started or ended.
     pub edge: Edge,
-    /// When, on the machine's monotonic clock.
+    /// The timestamp, on the machine's monotonic clock.
     pub at: Duration,
 }
 
-/// One end of a run.
+/// The start or the end of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Edge {
-    /// It began.
+    /// The run started.
     Begin,
-    /// It ended.
+    /// The run ended.
     End,
 }
 
-/// Of this process, in its own ledger.
-const HERE: u64 = 0;
+/// The process number used for runs in this process.
+const THIS_PROCESS: u64 = 0;
 
 impl Default for Ledger {
     fn default() -> Self {
@@ -79,85 +77,84 @@ impl Default for Ledger {
             origin: monotonic(),
             next_run: AtomicU64::new(0),
             changed: Notify::new(),
-            book: Mutex::default(),
+            timeline: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
     }
 }
 
 impl Ledger {
-    /// Writes down that a run of `child` begins on `member`.
+    /// Records the start of a run of `child` on `member`.
     pub fn begin(&self, child: &str, member: &str) -> RunSpan {
         let run = self.inner.next_run.fetch_add(1, Ordering::Relaxed);
-        let key = RunKey { process: HERE, run };
-        let mut book = self.book();
-        book.begin(child, key, &member.into(), self.now());
-        drop(book);
+        let key = RunKey { process: THIS_PROCESS, run };
+        let mut timeline = self.timeline();
+        timeline.begin(child, key, &member.into(), self.now());
+        drop(timeline);
         self.inner.changed.notify_waiters();
         RunSpan { ledger: self.clone(), child: child.to_owned(), key }
     }
 
     fn end(&self, child: &str, key: RunKey) {
-        // Read before the lock: the run is over now, whoever holds the book.
+        // Read the clock before locking, so that contention does not lengthen the run.
         let at = self.now();
-        self.book().end(child, key, at);
+        self.timeline().end(child, key, at);
         self.inner.changed.notify_waiters();
     }
 
-    /// Writes down what other processes told, in whatever order.
+    /// Imports records from other processes. Runs may arrive in any order.
     pub fn enter(&self, entries: impl IntoIterator<Item = Entry>) {
-        let mut book = self.book();
+        let mut timeline = self.timeline();
         for Entry { child, key, member, edge, at } in entries {
             let at = self.at(at);
             match edge {
-                Edge::Begin => book.begin(&child, key, &member, at),
-                Edge::End => book.end(&child, key, at),
+                Edge::Begin => timeline.begin(&child, key, &member, at),
+                Edge::End => timeline.end(&child, key, at),
             }
         }
-        drop(book);
+        drop(timeline);
         self.inner.changed.notify_waiters();
     }
 
-    /// Writes down that a process was gone at `at` on the machine's monotonic clock, and every run
-    /// with it.
+    /// Ends all runs of a process that exited at `at` on the machine's monotonic clock.
     pub fn end_process(&self, process: u64, at: Duration) {
-        self.book().end_process(process, self.at(at));
+        self.timeline().end_process(process, self.at(at));
         self.inner.changed.notify_waiters();
     }
 
-    /// The time on the ledger's clock.
+    /// Returns the ledger time: the time since the ledger was created.
     pub fn now(&self) -> Duration {
         self.at(monotonic())
     }
 
-    /// The time on the ledger's clock that is `at` on the machine's.
+    /// Converts a reading of the machine's monotonic clock to ledger time.
     pub fn at(&self, at: Duration) -> Duration {
         at.saturating_sub(self.inner.origin)
     }
 
-    /// How often a run began while another run of the same child was under way.
+    /// Counts the runs that started while another run of the same child was active.
     pub fn overlaps(&self) -> u64 {
-        self.book().overlaps()
+        self.timeline().overlaps()
     }
 
-    /// Sums over all runs.
+    /// Returns the number of active runs and the time of the last change.
     pub fn totals(&self) -> Totals {
-        self.book().totals
+        self.timeline().totals
     }
 
-    /// The children that run on each member.
+    /// Returns the running children, grouped by member.
     pub fn by_member(&self) -> BTreeMap<String, BTreeSet<String>> {
-        self.book().by_member()
+        self.timeline().by_member()
     }
 
-    /// How `children` fare now.
+    /// Summarizes the active runs of `children`.
     pub fn standing<'a>(&self, children: impl IntoIterator<Item = &'a String>) -> Standing {
-        self.book().standing(children)
+        self.timeline().standing(children)
     }
 
-    /// What happened to all children since a moment on the ledger's clock.
+    /// Summarizes the runs that started at or after the ledger time `since`.
     pub fn changes_since(&self, since: Duration) -> Changes {
-        self.book().changes_since(since)
+        self.timeline().changes_since(since)
     }
 
     /// Waits until all of `children` run.
@@ -166,7 +163,7 @@ impl Ledger {
     /// Nothing is lost by dropping the future.
     pub async fn all_running(&self, children: &BTreeSet<String>) -> Standing {
         loop {
-            // Made before looking, or a span that opens in between would be missed.
+            // Register for notification before checking, to avoid a lost wakeup.
             let mut changed = std::pin::pin!(self.inner.changed.notified());
             changed.as_mut().enable();
             if self.totals().open >= children.len() {
@@ -179,8 +176,8 @@ impl Ledger {
         }
     }
 
-    fn book(&self) -> MutexGuard<'_, Book> {
-        self.inner.book.lock().unwrap_or_else(PoisonError::into_inner)
+    fn timeline(&self) -> MutexGuard<'_, Timeline> {
+        self.inner.timeline.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

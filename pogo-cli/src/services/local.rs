@@ -1,5 +1,4 @@
-//! Real services on loopback, for a demo with nothing at hand: three that are well, a slow one,
-//! and one that fails for a while every now and then, so that trouble can be seen.
+//! Sample services on loopback for the demo: three healthy, one slow and one flaky.
 
 use std::{
     convert::Infallible,
@@ -19,29 +18,29 @@ use tokio::{
 
 use crate::kinds::service_monitor::{Service, ServiceError, Target};
 
-/// Local services; they end when this is dropped.
+/// Running sample services, which stop when this is dropped.
 #[derive(Debug)]
 pub struct LocalServices {
     services: Vec<Service>,
     servers: JoinSet<()>,
 }
 
-/// How an HTTP server of ours behaves.
+/// The behaviour of a sample HTTP server.
 #[derive(Debug, Clone, Copy)]
-enum Manner {
-    /// Answers at once.
-    Well,
-    /// Answers after a while.
+enum Behaviour {
+    /// Responds immediately.
+    Healthy,
+    /// Responds after a delay.
     Slow(Duration),
-    /// Answers 503 at the end of each period.
-    Flaky { since: Instant, period: Duration, well: Duration },
+    /// Responds with 503 during the last part of each period.
+    Flaky { since: Instant, period: Duration, healthy: Duration },
 }
 
 impl LocalServices {
-    /// Opens the services, to be probed every `interval`.
+    /// Starts the services, configured to be probed every `interval`.
     ///
     /// # Errors
-    /// What the system says where no port can be opened.
+    /// Fails if a loopback port cannot be bound.
     pub async fn open(interval: Duration) -> io::Result<Self> {
         let mut local = Self { services: Vec::new(), servers: JoinSet::new() };
         for name in ["echo-1", "echo-2"] {
@@ -49,25 +48,25 @@ impl LocalServices {
             local.servers.spawn(serve_tcp(listener));
             local.add(name, Target::tcp(&address.to_string()), interval)?;
         }
-        let flaky = Manner::Flaky {
+        let flaky = Behaviour::Flaky {
             since: Instant::now(),
             period: Duration::from_secs(9),
-            well: Duration::from_secs(6),
+            healthy: Duration::from_secs(6),
         };
-        let manners = [
-            ("web", Manner::Well),
-            ("web-slow", Manner::Slow(Duration::from_millis(120))),
+        let behaviours = [
+            ("web", Behaviour::Healthy),
+            ("web-slow", Behaviour::Slow(Duration::from_millis(120))),
             ("web-flaky", flaky),
         ];
-        for (name, manner) in manners {
+        for (name, behaviour) in behaviours {
             let (listener, address) = listen().await?;
-            local.servers.spawn(serve_http(listener, manner));
+            local.servers.spawn(serve_http(listener, behaviour));
             local.add(name, Target::http(&format!("http://{address}/"), None), interval)?;
         }
         Ok(local)
     }
 
-    /// The services, as a monitor is told of them.
+    /// Returns the monitor arguments for each service.
     pub fn services(&self) -> &[Service] {
         &self.services
     }
@@ -91,41 +90,41 @@ async fn listen() -> io::Result<(TcpListener, SocketAddr)> {
     Ok((listener, address))
 }
 
-/// Takes connections, and gives back what is sent over them.
+/// Runs a TCP echo server.
 async fn serve_tcp(listener: TcpListener) {
     let mut open = JoinSet::new();
     loop {
         let stream = next(&listener, &mut open).await;
         open.spawn(async move {
             let (mut from, mut to) = stream.into_split();
-            // A client that goes away is what ends every echo.
+            // Every echo ends with the client disconnecting, so ignore errors.
             drop(tokio::io::copy(&mut from, &mut to).await);
         });
     }
 }
 
-async fn serve_http(listener: TcpListener, manner: Manner) {
+async fn serve_http(listener: TcpListener, behaviour: Behaviour) {
     let mut open = JoinSet::new();
     loop {
         let stream = next(&listener, &mut open).await;
         open.spawn(async move {
-            let answer = service_fn(move |_: Request<_>| answer(manner));
+            let respond = service_fn(move |_: Request<_>| respond(behaviour));
             let server = http1::Builder::new()
                 .timer(TokioTimer::new())
-                .serve_connection(TokioIo::new(stream), answer);
-            // A client that goes away mid-answer is its own affair.
+                .serve_connection(TokioIo::new(stream), respond);
+            // A client that disconnects during a response is not a server error.
             drop(server.await);
         });
     }
 }
 
-/// The next connection; those that have ended are cleared away meanwhile.
+/// Accepts the next connection, and cleans up finished connection tasks while waiting.
 async fn next(listener: &TcpListener, open: &mut JoinSet<()>) -> TcpStream {
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
                 Ok((stream, _)) => return stream,
-                // Out of file handles, most likely: some are freed as connections end.
+                // Most likely out of file descriptors. Wait for other connections to close.
                 Err(_) => sleep(Duration::from_millis(50)).await,
             },
             Some(_) = open.join_next() => {}
@@ -133,21 +132,21 @@ async fn next(listener: &TcpListener, open: &mut JoinSet<()>) -> TcpStream {
     }
 }
 
-async fn answer(manner: Manner) -> Result<Response<Full<Bytes>>, Infallible> {
-    if let Manner::Slow(delay) = manner {
+async fn respond(behaviour: Behaviour) -> Result<Response<Full<Bytes>>, Infallible> {
+    if let Behaviour::Slow(delay) = behaviour {
         sleep(delay).await;
     }
     let mut response = Response::new(Full::new(Bytes::from_static(b"hello from pogo\n")));
-    *response.status_mut() = status(manner, Instant::now());
+    *response.status_mut() = status(behaviour, Instant::now());
     Ok(response)
 }
 
-fn status(manner: Manner, now: Instant) -> StatusCode {
-    match manner {
-        Manner::Well | Manner::Slow(_) => StatusCode::OK,
-        Manner::Flaky { since, period, well } => {
+fn status(behaviour: Behaviour, now: Instant) -> StatusCode {
+    match behaviour {
+        Behaviour::Healthy | Behaviour::Slow(_) => StatusCode::OK,
+        Behaviour::Flaky { since, period, healthy } => {
             let into_period = now.duration_since(since).as_millis() % period.as_millis().max(1);
-            if into_period < well.as_millis() {
+            if into_period < healthy.as_millis() {
                 StatusCode::OK
             } else {
                 StatusCode::SERVICE_UNAVAILABLE
@@ -177,8 +176,11 @@ mod tests {
     #[test]
     fn flaky_service_fails_at_the_end_of_each_period() {
         let since = Instant::now();
-        let flaky =
-            Manner::Flaky { since, period: Duration::from_secs(9), well: Duration::from_secs(6) };
+        let flaky = Behaviour::Flaky {
+            since,
+            period: Duration::from_secs(9),
+            healthy: Duration::from_secs(6),
+        };
         let at = |s| status(flaky, since + Duration::from_secs(s)).as_u16();
         assert_eq!([0, 5, 6, 8, 9, 14, 15].map(at), [200, 200, 503, 503, 200, 200, 503]);
     }

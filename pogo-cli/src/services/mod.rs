@@ -1,7 +1,6 @@
-//! The services that a demo watches: those of a file, or a few that it opens itself.
+//! The services that the demo monitors: read from a TOML file or started locally.
 //!
-//! A file that cannot be used is refused whole, with the place and what to write instead: a
-//! monitor that is silently missing is what nobody notices until it is needed.
+//! Any invalid entry rejects the whole file, because a silently skipped monitor would go unnoticed.
 
 mod local;
 
@@ -19,28 +18,28 @@ use crate::{
     text::{from_toml, limits, name, position, read as read_text},
 };
 
-/// Why a services file cannot be used.
+/// An error from reading a services file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServicesError {
     /// The file cannot be read.
     #[error("{}: {source}", path.display())]
     Unreadable {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The file says something that cannot be used.
+    /// The file's contents are invalid.
     #[error("{}:{line}:{column}: {message}", path.display())]
     Invalid {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The line, from 1.
+        /// The 1-based line number.
         line: usize,
-        /// The column in characters, from 1.
+        /// The 1-based column, in characters.
         column: usize,
-        /// What is wrong, and what to write instead.
+        /// A description of the error and how to fix it.
         message: String,
     },
 }
@@ -52,10 +51,10 @@ struct File {
     service: Vec<Spanned<Settings>>,
 }
 
-/// Reads the services of the file at `path`.
+/// Reads the services from a TOML file.
 ///
 /// # Errors
-/// [`ServicesError`], with the first thing that is wrong.
+/// Returns the first [`ServicesError`] found.
 pub fn read(path: &Path) -> Result<Vec<Service>, ServicesError> {
     let text = read_text(path, limits::SERVICES)
         .map_err(|source| ServicesError::Unreadable { path: path.to_owned(), source })?;
@@ -65,7 +64,7 @@ pub fn read(path: &Path) -> Result<Vec<Service>, ServicesError> {
     })
 }
 
-/// The services of `text`, or what is wrong at which byte.
+/// Parses a services file. An error has a byte offset and a message.
 fn parse(text: &str) -> Result<Vec<Service>, (usize, String)> {
     let file: File = from_toml(text)?;
     if file.service.is_empty() {
@@ -80,13 +79,13 @@ fn parse(text: &str) -> Result<Vec<Service>, (usize, String)> {
         let service =
             Service::try_from(settings.into_inner()).map_err(|error| (start, error.to_string()))?;
         name(service.name()).map_err(|error| (start, error.to_string()))?;
-        // From the one before: a file may have 100,000.
+        // Count lines incrementally, because a file may have 100,000 services.
         line += text.get(counted..start).unwrap_or_default().matches('\n').count();
         counted = start;
         if let Some(first) = first_lines.insert(service.name().to_owned(), line) {
             let name = service.name();
             let message = format!(
-                "the name {name:?} is taken by the service in line {first}: give each its own"
+                "the name {name:?} is taken by the service in line {first}: use a unique name"
             );
             return Err((start, message));
         }
@@ -115,7 +114,7 @@ name = "database"
 tcp = "127.0.0.1:5432"
 "#;
 
-    /// The place and message for a file.
+    /// Returns the line, column and message of the error for an invalid file.
     fn refusal(text: &str) -> (usize, usize, String) {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("services.toml");
@@ -170,7 +169,7 @@ tcp = "127.0.0.1:5432"
     }
 
     #[test]
-    fn bad_duration_is_refused_with_a_good_one() {
+    fn invalid_duration_error_has_an_example() {
         for bad in ["\"5 parsecs\"", "\"fast\"", "5", "\"\"", "\"-1s\""] {
             let text = format!("[[service]]\nname = \"a\"\ntcp = \"a:1\"\ninterval = {bad}\n");
             assert_refused(&text, (4, 12), &["\"500ms\", \"5s\" or \"2m\""]);
@@ -209,7 +208,7 @@ tcp = "127.0.0.1:5432"
     }
 
     #[test]
-    fn name_that_nobody_could_type_is_refused() {
+    fn name_with_invisible_character_is_rejected() {
         let text = "[[service]]\nname = \"a\u{202e}b\"\ntcp = \"a:1\"\n";
         assert_refused(text, (1, 1), &["U+202E"]);
     }
@@ -222,13 +221,13 @@ tcp = "127.0.0.1:5432"
     }
 
     #[test]
-    fn text_that_is_not_toml_is_refused_at_its_place() {
+    fn syntax_error_has_a_position() {
         let (line, _, message) = refusal("[[service]]\nname = web\n");
         assert_eq!(line, 2, "{message}");
     }
 
     #[test]
-    fn value_that_does_not_fit_is_refused_at_its_place() {
+    fn invalid_value_error_has_a_position() {
         let service = |line: &str| format!("[[service]]\nname = \"a\"\n{line}\n");
         assert_refused(&service("tcp = \"a\""), (3, 7), &["write `host:port`"]);
         assert_refused(&service("http = \"a:80\""), (3, 8), &["write `http://host:port/path`"]);

@@ -1,15 +1,14 @@
-//! The URL of a backend, as people type it.
+//! Normalizes user-entered backend URLs.
 
 use pogo::gossip::GossipOnly;
 use pogo_core::runtime::BackendUrl;
 
 use super::option_name;
 
-/// The URL of a backend in one form, for those who read it piece by piece. What is wrong with it the
-/// backend says.
+/// Normalizes the case, quotes and whitespace of a backend URL. The backend validates it later.
 ///
 /// # Errors
-/// Only where the URL has a name with a character that nobody sees, or a port that cannot be.
+/// Fails only if a name contains an invisible character or the port is invalid.
 pub fn backend(text: &str) -> Result<String, String> {
     let url = BackendUrl::plain(text);
     let Some((scheme, tail)) = url.split_once("://") else { return Ok(url.to_owned()) };
@@ -38,7 +37,7 @@ fn parameter(pair: &str) -> Result<String, String> {
     let value = if matches!(parameter, "name" | "cluster") {
         option_name(value).map_err(|error| error.to_string())?
     } else {
-        // The names of files are what they are.
+        // Other values may be file paths, which must not be normalized.
         value.to_owned()
     };
     Ok(format!("{parameter}={value}"))
@@ -49,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backend_has_one_form_for_those_who_read_its_pieces() {
+    fn backend_url_is_normalized() {
         for (text, read) in [
             (
                 " \"Gossip://127.0.0.1:0/?Seeds = a, b & name=' cafe\u{301} '\" ",

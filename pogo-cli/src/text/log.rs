@@ -1,10 +1,10 @@
-//! What is logged, and how it is shown.
+//! Parses log filters and escapes log lines.
 
 use tracing_subscriber::EnvFilter;
 
 use super::{printable, variable};
 
-/// The levels, with other words for them.
+/// The log levels and their aliases.
 const LEVELS: [(&str, &[&str]); 6] = [
     ("off", &["none"]),
     ("error", &["err"]),
@@ -14,8 +14,8 @@ const LEVELS: [(&str, &[&str]); 6] = [
     ("trace", &[]),
 ];
 
-/// Parts of the program that people may still call by their modules, and what their lines stand under.
-const PARTS: [(&str, &str); 5] = [
+/// Maps crate names, which older filters use, to the current log targets.
+const LEGACY_TARGETS: [(&str, &str); 5] = [
     ("pogo_core", "pogo::supervisor"),
     ("pogo_membership_gossip", "pogo::gossip"),
     ("pogo_membership_etcd", "pogo::etcd"),
@@ -23,32 +23,32 @@ const PARTS: [(&str, &str); 5] = [
     ("pogo_membership_redis", "pogo::redis"),
 ];
 
-/// What `POGO_LOG` asks for, else `RUST_LOG`, else `usual`.
+/// Builds the log filter from `POGO_LOG`, `RUST_LOG` or `default`, in that order of precedence.
 ///
 /// # Errors
-/// Why not, where `POGO_LOG` has a word that is no level: it would be taken for a part of the program, and
-/// everything else, warnings too, go unseen. `RUST_LOG` is for many programs, so there nothing is refused.
-pub fn log_filter(usual: &str) -> Result<EnvFilter, String> {
+/// Fails if `POGO_LOG` has an unknown level, which would otherwise be read as a target and hide all
+/// other messages. `RUST_LOG` is never rejected, because other programs share it.
+pub fn log_filter(default: &str) -> Result<EnvFilter, String> {
     match (variable("POGO_LOG"), variable("RUST_LOG")) {
         (Some(wanted), _) => filter(&wanted),
-        (None, Some(wanted)) => Ok(EnvFilter::new(with_parts(wanted))),
-        (None, None) => Ok(EnvFilter::new(usual)),
+        (None, Some(wanted)) => Ok(EnvFilter::new(expand_legacy_targets(wanted))),
+        (None, None) => Ok(EnvFilter::new(default)),
     }
 }
 
 fn filter(wanted: &str) -> Result<EnvFilter, String> {
     let parts = wanted.split(',').map(str::trim).filter(|part| !part.is_empty());
     let parts = parts.map(directive).collect::<Result<Vec<_>, _>>()?;
-    EnvFilter::try_new(with_parts(parts.join(","))).map_err(|error| error.to_string())
+    EnvFilter::try_new(expand_legacy_targets(parts.join(","))).map_err(|error| error.to_string())
 }
 
-/// The same, and of each part that is called by its module what it is called now.
-fn with_parts(wanted: String) -> String {
+/// Appends a directive with the current log target for each directive that uses a crate name.
+fn expand_legacy_targets(wanted: String) -> String {
     let named = |directive: &str| {
         let directive = directive.trim();
         let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
         let module = target.split("::").next()?;
-        let (_, part) = PARTS.iter().find(|(former, _)| *former == module)?;
+        let (_, part) = LEGACY_TARGETS.iter().find(|(former, _)| *former == module)?;
         Some(format!(",{part}={level}"))
     };
     let more: String = wanted.split(',').filter_map(named).collect();
@@ -62,7 +62,7 @@ fn directive(part: &str) -> Result<String, String> {
         same(name) || others.iter().any(same)
     });
     let is_number = level.len() == 1 && level.bytes().all(|byte| byte.is_ascii_digit());
-    // A part of the program by itself, and conditions on spans.
+    // Bare targets and span filters are also valid.
     let is_part = target.is_empty() && (part.starts_with("pogo") || part.contains("::"));
     match named {
         Some((level, _)) if target.is_empty() => Ok((*level).to_owned()),
@@ -71,13 +71,13 @@ fn directive(part: &str) -> Result<String, String> {
         None => {
             let levels = LEVELS.map(|(level, _)| level).join(", ");
             Err(format!(
-                "{level:?} is no level: there are {levels}, also for a part, as in hyper=info"
+                "{level:?} is not a log level: use one of {levels}, or TARGET=LEVEL as in hyper=info"
             ))
         }
     }
 }
 
-/// An event of a log as it may be written: one line, and what others wrote in it as text.
+/// Converts a log event to a single line with control characters escaped.
 pub fn log_line(event: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(event);
     let mut line = printable(text.trim_end_matches('\n')).into_bytes();
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn event_is_one_line_whatever_others_wrote_in_it() {
+    fn log_event_is_escaped_to_one_line() {
         let line = log_line("WARN a\nERROR b\u{9b}2J\n".as_bytes());
         assert_eq!(line, b"WARN a ERROR b\\u{9b}2J\n");
     }

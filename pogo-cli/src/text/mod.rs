@@ -1,9 +1,8 @@
-//! Text as people give it, and text as terminals may show it: what the HTTP interface reads too, and
-//! what only commands and settings have.
+//! Input parsing and output escaping. Re-exports the HTTP API's parsers and adds CLI-only formats.
 
 mod backend;
-mod folder;
 mod log;
+mod spec_dir;
 mod spec_files;
 mod toml;
 
@@ -11,8 +10,8 @@ pub use pogo_http::text::*;
 
 pub use self::{
     backend::backend,
-    folder::{FileFault, read_folder},
     log::{log_filter, log_line},
+    spec_dir::{FileFault, read_folder},
     spec_files::{in_bodies, read_specs},
     toml::{from_toml, position},
 };

@@ -1,4 +1,4 @@
-//! Files with specs of children, and how they are sent.
+//! Reads JSON spec files and splits specs into request batches.
 
 use std::path::Path;
 
@@ -8,25 +8,25 @@ use serde_json::Value;
 
 use super::{BODY_BYTES, BODY_SPECS, advice, limits, read};
 
-/// The specs of a file, `-` for standard input: an array, a single one, or one after the other as in
-/// a file with one a line. Each is checked where it arrives.
+/// Reads a JSON array, a single spec or JSON lines. The path `-` means standard input. The agent
+/// validates the individual specs.
 ///
 /// # Errors
-/// Why the file cannot be used.
+/// Fails if the file is unreadable or has none of these formats.
 pub fn read_specs(path: &Path) -> Result<Vec<Value>, String> {
     let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
     specs_of(&text)
 }
 
 pub(super) fn specs_of(text: &str) -> Result<Vec<Value>, String> {
-    const FORM: &str = "an array of specs, a spec, or one a line";
+    const FORM: &str = "an array of specs, a single spec, or one spec per line";
     let mut specs = Vec::new();
     for value in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
         let value = value.map_err(|error| {
             let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
             let comment = line.trim_start().starts_with(['/', '#']);
             let advice = if comment { "; JSON has no comments" } else { advice(line) };
-            format!("not {FORM} as JSON: {error}{advice}")
+            format!("expected {FORM} as JSON: {error}{advice}")
         })?;
         if let Value::Array(more) = value {
             specs.extend(more);
@@ -34,34 +34,33 @@ pub(super) fn specs_of(text: &str) -> Result<Vec<Value>, String> {
             specs.push(value);
         } else {
             let found: String = value.to_string().chars().take(60).collect();
-            return Err(format!("not {FORM}: it has {found} without an `id`"));
+            return Err(format!("expected {FORM}, but found {found} without an `id`"));
         }
     }
     if specs.is_empty() && text.trim().is_empty() {
-        return Err(format!("it is empty, and not {FORM}"));
+        return Err(format!("the file is empty: expected {FORM}"));
     }
     Ok(specs)
 }
 
-/// Bodies for `POST /v1/children` that together have all `specs`, in their order. What is to be started
-/// `together` has to fit into one.
+/// Splits `specs` into request bodies for `POST /v1/children`, preserving their order.
 ///
 /// # Errors
-/// That it does not, with both numbers.
+/// Fails if `together` is set and the specs do not fit into one request.
 pub fn in_bodies(specs: &[impl Serialize], together: bool) -> Result<Vec<Bytes>, String> {
     in_bodies_of(BODY_BYTES, specs, together)
 }
 
 fn in_bodies_of(
-    most: usize,
+    max_bytes: usize,
     specs: &[impl Serialize],
     together: bool,
 ) -> Result<Vec<Bytes>, String> {
     let (mut bodies, mut body, mut count) = (Vec::new(), vec![b'['], 0);
     for spec in specs {
         let spec = serde_json::to_vec(spec).map_err(|error| error.to_string())?;
-        // One that is too large by itself goes alone, and is refused where it arrives.
-        let is_full = body.len() + spec.len() + 2 > most || count == BODY_SPECS;
+        // An oversized spec is sent alone, and the agent rejects it.
+        let is_full = body.len() + spec.len() + 2 > max_bytes || count == BODY_SPECS;
         if count > 0 && is_full {
             body.push(b']');
             bodies.push(Bytes::from(std::mem::replace(&mut body, vec![b'['])));
@@ -78,8 +77,8 @@ fn in_bodies_of(
     if together && bodies.len() > 1 {
         let bytes: usize = bodies.iter().map(Bytes::len).sum();
         return Err(format!(
-            "the {} specs have {bytes} bytes, and at most {BODY_SPECS} of {most} bytes can be started \
-             together: leave out --all-or-nothing, or divide them",
+            "the {} specs have {bytes} bytes, but one request holds at most {BODY_SPECS} specs \
+             and a total of {max_bytes} bytes: omit --all-or-nothing, or split the file",
             specs.len()
         ));
     }
@@ -103,8 +102,8 @@ mod tests {
             assert_eq!(specs_of(text).unwrap(), two, "{text}");
         }
         assert_eq!(specs_of("[]").unwrap(), Vec::<Value>::new());
-        for (text, said) in [
-            ("", "it is empty"),
+        for (text, expected) in [
+            ("", "the file is empty"),
             ("{}", "array of specs"),
             ("[{},\n]", "trailing comma at line 2"),
             ("// mine\n[]", "JSON has no comments"),
@@ -112,7 +111,7 @@ mod tests {
             ("a,b\n", "array of specs"),
         ] {
             let error = specs_of(text).unwrap_err();
-            assert!(error.contains(said), "{text:?}: {error}");
+            assert!(error.contains(expected), "{text:?}: {error}");
         }
     }
 

@@ -1,13 +1,13 @@
-//! TOML that people write.
+//! Parses TOML, with error positions and hints.
 
 use serde::de::DeserializeOwned;
 
 use super::advice;
 
-/// Reads TOML.
+/// Deserializes a TOML document.
 ///
 /// # Errors
-/// At which byte it cannot be read, and why.
+/// Returns the byte offset and a description of the error.
 pub fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> {
     toml::from_str(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
@@ -16,7 +16,7 @@ pub fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, (usize, String)> 
     })
 }
 
-/// Line and column of the byte at `offset`, both from 1.
+/// Returns the 1-based line and column of the byte at `offset`.
 pub fn position(text: &str, offset: usize) -> (usize, usize) {
     let before = text.get(..offset).unwrap_or(text);
     let line = before.rsplit_once('\n').map_or(before, |(_, line)| line);
@@ -29,13 +29,13 @@ mod tests {
 
     #[test]
     fn copied_text_that_cannot_be_read_says_why() {
-        for (text, said) in [
+        for (text, expected) in [
             ("```toml\n[a]\n```\n", "code fences (```)"),
             ("a = \u{201c}b\u{201d}\n", "straight ones"),
             ("a\u{a0}= 1\n", "retype it"),
         ] {
             let (at, message) = from_toml::<toml::Table>(text).unwrap_err();
-            assert!(at < text.len() && message.contains(said), "{at}: {message}");
+            assert!(at < text.len() && message.contains(expected), "{at}: {message}");
         }
         let plain = from_toml::<toml::Table>("a = b\n").unwrap_err().1;
         assert!(!plain.contains(';'), "{plain}");

@@ -1,4 +1,4 @@
-//! Children as files: `pogo apply`, `children --specs`, and the folder of an agent's settings.
+//! Tests of spec files: `pogo apply`, `pogo children --specs` and an agent's initial children.
 
 use std::{fs, path::Path};
 
@@ -11,7 +11,7 @@ fn write(dir: &Path, name: &str, text: &str) {
 }
 
 #[test]
-fn same_files_twice_change_nothing_and_what_differs_is_done() {
+fn apply_is_idempotent_and_applies_differences() {
     let agent = Agent::alone();
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().to_str().unwrap();
@@ -35,11 +35,11 @@ fn same_files_twice_change_nothing_and_what_differs_is_done() {
     assert!(text.contains("0 created, 1 changed, 2 stopped, 0 unchanged"), "{text}");
     fs::remove_file(dir.path().join("c.yaml")).unwrap();
     let output = agent.command(&["apply", folder, "--prune"]);
-    assert_eq!(output.status.code(), Some(2), "an empty folder stops nobody: {output:?}");
+    assert_eq!(output.status.code(), Some(2), "an empty directory prunes nothing: {output:?}");
 }
 
 #[test]
-fn trial_says_what_would_be_refused() {
+fn dry_run_reports_invalid_specs() {
     let agent = Agent::alone();
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.json");
@@ -55,17 +55,20 @@ fn trial_says_what_would_be_refused() {
 }
 
 #[test]
-fn child_that_is_not_there_keeps_nothing_from_the_others() {
+fn missing_child_does_not_skip_the_other_ids() {
     let agent = Agent::alone();
     for id in ["a", "c"] {
         agent.done(&["start", id, "--kind", "idle"]);
     }
     for command in ["lookup", "restart", "stop"] {
         let output = agent.command(&[command, "a", "b", "c"]);
-        let (said, errors) = (output.stdout, String::from_utf8(output.stderr).unwrap());
-        let said = String::from_utf8(said).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{said}{errors}");
-        assert!(["a ", "c "].iter().all(|id| said.lines().any(|it| it.starts_with(id))), "{said}");
+        let (message, errors) = (output.stdout, String::from_utf8(output.stderr).unwrap());
+        let message = String::from_utf8(message).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{message}{errors}");
+        assert!(
+            ["a ", "c "].iter().all(|id| message.lines().any(|it| it.starts_with(id))),
+            "{message}"
+        );
         assert!(errors.contains("child \"b\" not found"), "{errors}");
     }
 }
@@ -112,9 +115,9 @@ fn agent_begins_with_the_children_of_its_settings() {
         pogo(&["agent", "--backend", "memory://x", "--http", "127.0.0.1:0", "--config", file])
             .output();
     let output = output.unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(2), "{said}");
-    assert!(said.contains("wanted.json") && said.contains("kind"), "{said}");
+    let message = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(2), "{message}");
+    assert!(message.contains("wanted.json") && message.contains("kind"), "{message}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The commands that ask an agent.
+//! Tests of the client commands against a real agent.
 
 use std::fs;
 
@@ -7,13 +7,13 @@ use serde_json::json;
 
 use super::process::{Agent, pogo};
 
-/// Exit code and words of a command that does not.
+/// Runs a command that must fail, and returns its exit code and output.
 fn refused(agent: &Agent, args: &[&str]) -> (i32, String) {
     let output = agent.command(args);
     assert!(!output.status.success(), "{args:?}: {output:?}");
-    let (out, said) = (output.stdout, output.stderr);
-    let said = String::from_utf8([out, said].concat()).unwrap();
-    (output.status.code().unwrap(), said)
+    let (out, message) = (output.stdout, output.stderr);
+    let message = String::from_utf8([out, message].concat()).unwrap();
+    (output.status.code().unwrap(), message)
 }
 
 #[test]
@@ -32,8 +32,8 @@ fn child_is_started_looked_up_and_stopped_by_commands() {
     agent.done(&["replace", "a/1", "--kind", "idle", "--args", "[1]"]);
     agent.done(&["stop", "a/1", "--wait", "20s"]);
     assert_eq!(agent.done_json(&["children"]), json!([]));
-    let (code, said) = refused(&agent, &["lookup", "a/1"]);
-    assert_eq!((code, said.contains("not found")), (1, true), "{said}");
+    let (code, message) = refused(&agent, &["lookup", "a/1"]);
+    assert_eq!((code, message.contains("not found")), (1, true), "{message}");
 }
 
 #[test]
@@ -48,12 +48,15 @@ fn specs_of_a_file_are_started_together() {
     assert_eq!(text.lines().filter(|line| line.contains("running")).count(), 2, "{text}");
 
     fs::write(&path, json!([spec("c"), spec("")]).to_string()).unwrap();
-    let (code, said) = refused(&agent, &["start", "--file", file, "--all-or-nothing"]);
-    assert_eq!(code, 1, "{said}");
-    assert!(said.contains("c was refused") && said.contains("child id is empty"), "{said}");
+    let (code, message) = refused(&agent, &["start", "--file", file, "--all-or-nothing"]);
+    assert_eq!(code, 1, "{message}");
+    assert!(
+        message.contains("c was refused") && message.contains("child id is empty"),
+        "{message}"
+    );
     fs::write(&path, "{}").unwrap();
-    let (code, said) = refused(&agent, &["start", "--file", file]);
-    assert_eq!((code, said.contains("array of specs")), (2, true), "{said}");
+    let (code, message) = refused(&agent, &["start", "--file", file]);
+    assert_eq!((code, message.contains("array of specs")), (2, true), "{message}");
 }
 
 #[test]
@@ -61,23 +64,23 @@ fn refusals_say_what_to_do() {
     let agent = Agent::alone();
     agent.done(&["start", "a", "--kind", "idle"]);
     let again = ["start", "a", "--kind", "idle", "--args", "1"];
-    let (code, said) = refused(&agent, &again);
-    assert_eq!((code, said.contains("another spec")), (1, true), "{said}");
-    let (code, said) = refused(&agent, &["start", "b", "--kind", "idle", "--args", "{"]);
-    assert_eq!((code, said.contains("--args")), (2, true), "{said}");
+    let (code, message) = refused(&agent, &again);
+    assert_eq!((code, message.contains("another spec")), (1, true), "{message}");
+    let (code, message) = refused(&agent, &["start", "b", "--kind", "idle", "--args", "{"]);
+    assert_eq!((code, message.contains("--args")), (2, true), "{message}");
     assert_eq!(refused(&agent, &["start", "b"]).0, 2);
     assert_eq!(refused(&agent, &["stop", ""]).0, 2);
-    let (code, said) = refused(&agent, &["start", "b", "--kind", "new", "--wait", "1ms"]);
-    assert_eq!((code, said.contains("no live member offers kind")), (1, true), "{said}");
-    let (code, said) = refused(&agent, &["cordon", "nobody"]);
-    assert_eq!((code, said.contains("nobody")), (1, true), "{said}");
+    let (code, message) = refused(&agent, &["start", "b", "--kind", "new", "--wait", "1ms"]);
+    assert_eq!((code, message.contains("no live member offers kind")), (1, true), "{message}");
+    let (code, message) = refused(&agent, &["cordon", "nobody"]);
+    assert_eq!((code, message.contains("nobody")), (1, true), "{message}");
 
     let closed = free_address().unwrap().to_string();
-    let (code, said) = refused(&agent, &["members", "--http", &closed]);
+    let (code, message) = refused(&agent, &["members", "--http", &closed]);
     assert_eq!(code, 1);
-    assert!(said.contains(&closed) && said.contains("is it running"), "{said}");
-    let (code, said) = refused(&agent, &["members", "--http", "nowhere"]);
-    assert_eq!((code, said.contains("127.0.0.1:7900")), (2, true), "{said}");
+    assert!(message.contains(&closed) && message.contains("is it running"), "{message}");
+    let (code, message) = refused(&agent, &["members", "--http", "nowhere"]);
+    assert_eq!((code, message.contains("127.0.0.1:7900")), (2, true), "{message}");
 }
 
 #[test]
@@ -101,8 +104,8 @@ fn token_is_sent_and_never_shown() {
     fs::write(&file, "s3cret-token\n").unwrap();
     let file = file.to_str().unwrap();
     let agent = Agent::start(&["--backend", "memory://x", "--http-token-file", file]);
-    let (code, said) = refused(&agent, &["members"]);
-    assert_eq!((code, said.contains("token is needed")), (1, true), "{said}");
+    let (code, message) = refused(&agent, &["members"]);
+    assert_eq!((code, message.contains("token is needed")), (1, true), "{message}");
     agent.done(&["members", "--http-token-file", file]);
     let output = pogo(&["children", "--http", &agent.address])
         .env("POGO_HTTP_TOKEN", "wrong-token")
@@ -113,7 +116,7 @@ fn token_is_sent_and_never_shown() {
 }
 
 #[test]
-fn every_command_explains_itself() {
+fn every_command_has_help() {
     let help = pogo(&["--help"]).output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
     assert!(!help.contains("become-program"), "{help}");

@@ -1,4 +1,4 @@
-//! An agent and a collector of OpenTelemetry.
+//! Tests of exporting metrics to an OpenTelemetry collector.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::process::{Agent, pogo};
 
 #[test]
-fn collector_that_the_environment_names_is_told_all_metrics() {
+fn configured_collector_receives_all_metrics() {
     let collector = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("http://{}", collector.local_addr().unwrap());
     let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--name", "solo"]);
@@ -36,17 +36,17 @@ fn collector_that_the_environment_names_is_told_all_metrics() {
     let mut body = vec![0; length];
     request.read_exact(&mut body).unwrap();
     stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}").unwrap();
-    let told: Value = serde_json::from_slice(&body).unwrap();
-    let of_member = &told["resourceMetrics"][0];
+    let reported: Value = serde_json::from_slice(&body).unwrap();
+    let of_member = &reported["resourceMetrics"][0];
     let attributes = of_member["resource"]["attributes"].to_string();
     assert!(attributes.contains("\"solo\""), "{attributes}");
-    let told = of_member["scopeMetrics"][0]["metrics"].as_array().unwrap();
+    let reported = of_member["scopeMetrics"][0]["metrics"].as_array().unwrap();
     let page = agent.get("/metrics").body;
     let names: Vec<_> =
         page.lines().filter_map(|it| it.strip_prefix("# HELP ")?.split(' ').next()).collect();
     assert!(names.len() > 10, "{page}");
-    // What the interface counts of its own readers is not the member's.
+    // The HTTP API's own lag counter is not exported.
     for name in names.into_iter().filter(|it| *it != "pogo_events_missed_total") {
-        assert!(told.iter().any(|it| it["name"] == name), "{name} is not told");
+        assert!(reported.iter().any(|it| it["name"] == name), "{name} is not reported");
     }
 }

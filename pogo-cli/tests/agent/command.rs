@@ -1,4 +1,4 @@
-//! The kind `command`: processes of programs that the member allows.
+//! Tests of the `command` kind, which runs allow-listed programs.
 
 use std::{fs, path::Path, process::Command};
 
@@ -6,17 +6,17 @@ use serde_json::{Value, json};
 
 use super::process::{Agent, pogo, wait_for};
 
-/// An agent that allows the shell.
+/// Starts an agent that allows `/bin/sh`.
 pub(super) fn agent(dir: &Path) -> Agent {
     Agent::spawn(&mut command(dir))
 }
 
-/// What starts it.
+/// Builds the command for a standalone agent that allows `/bin/sh`.
 pub(super) fn command(dir: &Path) -> Command {
     member(dir, "solo", "memory://x")
 }
 
-/// What starts one of several.
+/// Builds the command for a cluster member that allows `/bin/sh`.
 pub(super) fn member(dir: &Path, name: &str, backend: &str) -> Command {
     let config = dir.join("pogo.toml");
     fs::write(&config, "[command]\nallow = [\"/bin/sh\"]\n").unwrap();
@@ -29,11 +29,11 @@ pub(super) fn shell(script: &str) -> Value {
     json!({"program": "/bin/sh", "args": ["-c", script]})
 }
 
-/// Whether the process whose id is in `file` lives.
+/// Returns whether the process whose id is in `file` is alive.
 pub(super) fn lives(file: &Path) -> Option<bool> {
     let id: u32 = fs::read_to_string(file).ok()?.trim().parse().ok()?;
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
-    // One that nobody has reaped yet is dead as well.
+    // A zombie counts as dead.
     Some(!stat.is_empty() && !stat.contains(") Z "))
 }
 
@@ -47,7 +47,7 @@ fn program_runs_with_its_arguments_and_ends_with_its_child() {
     args["env"] = json!({"OWN": own, "HELPER": helper});
     agent.run_child("p", &json!({"kind": "command", "args": args}));
     for file in [&own, &helper] {
-        wait_for("the process lives", || lives(file).filter(|lives| *lives));
+        wait_for("the process is alive", || lives(file).filter(|lives| *lives));
     }
     assert_eq!(agent.ask("DELETE", "/v1/children/p", None).status, 200);
     for file in [&own, &helper] {
@@ -64,7 +64,7 @@ fn program_that_ignores_sigterm_is_killed_after_its_grace() {
     args["env"] = json!({"OWN": own});
     let grace = json!({"grace": {"secs": 0, "nanos": 200_000_000}});
     agent.run_child("p", &json!({"kind": "command", "args": args, "shutdown": grace}));
-    wait_for("the process lives", || lives(&own).filter(|lives| *lives));
+    wait_for("the process is alive", || lives(&own).filter(|lives| *lives));
     agent.ask("DELETE", "/v1/children/p", None);
     wait_for("the process is gone", || lives(&own).filter(|lives| !*lives));
     wait_for("the child is gone", || (agent.get("/v1/children/p").status == 404).then_some(()));
@@ -79,7 +79,7 @@ fn program_ends_with_an_agent_that_is_killed() {
     let mut args = shell("echo $$ > $OWN; read x < /dev/zero");
     args["env"] = json!({"OWN": own});
     agent.run_child("p", &json!({"kind": "command", "args": args}));
-    wait_for("the process lives", || lives(&own).filter(|lives| *lives));
+    wait_for("the process is alive", || lives(&own).filter(|lives| *lives));
     agent.kill();
     wait_for("the process is gone", || lives(&own).filter(|lives| !*lives));
 }
@@ -97,7 +97,7 @@ fn exit_status_is_the_exit_of_the_child() {
         (agent.get("/v1/children/well").status == 404).then_some(())
     });
     start("ill", "transient", "exit 3");
-    let last = wait_for("a failure is told", || {
+    let last = wait_for("a failure is reported", || {
         let status = agent.get("/v1/children/ill").json()["status"].clone();
         status["last"].as_str().map(str::to_owned)
     });
@@ -125,7 +125,7 @@ fn program_that_the_member_does_not_allow_never_runs() {
     let args = json!({"program": "/usr/bin/touch", "args": [made]});
     let spec = json!({"kind": "command", "args": args});
     assert_eq!(agent.ask("PUT", "/v1/children/p", Some(&spec)).status, 200);
-    wait_for("the refusal is told", || {
+    wait_for("the refusal is reported", || {
         let status = agent.get("/v1/children/p").json()["status"].to_string();
         (status.contains("no-member-allows") && status.contains("/usr/bin/touch")).then_some(())
     });

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::process::{Agent, pogo, wait_for};
 
-/// An agent that joins those that run, or begins a cluster.
+/// Starts an agent with `others` as seeds. With no seeds, it forms a new cluster.
 fn join(name: &str, others: &[&Agent], key: Option<&Path>) -> Agent {
     let mut url = "gossip://127.0.0.1:0?preset=local".to_owned();
     let seeds: Vec<_> = others.iter().map(|agent| agent.gossip_address()).collect();
@@ -44,7 +44,7 @@ fn start(agent: &Agent, count: usize) {
     assert_eq!(agent.ask("POST", "/v1/children", Some(&specs)).status, 200);
 }
 
-/// Waits until `agent` sees `count` children that run on members named here; who runs each.
+/// Waits until `agent` lists `count` children running on the members `on`. Returns their placement.
 fn placed(agent: &Agent, count: usize, on: &[&str]) -> Vec<(String, String)> {
     wait_for(&format!("{count} children run on {on:?}"), || {
         let children = agent.children();
@@ -111,13 +111,13 @@ fn name_of_a_live_member_is_refused() {
     let args = ["agent", "--name", "a", "--http", "127.0.0.1:0", "--backend", &url];
     let output = pogo(&args).output().unwrap();
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.contains("member name \"a\" is already in use"), "{said}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(message.contains("member name \"a\" is already in use"), "{message}");
     assert_eq!(members(&a), ["a"]);
 }
 
 #[test]
-fn key_of_keygen_joins_and_is_kept() {
+fn generated_key_works_and_is_never_overwritten() {
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("pogo.key");
     let keygen = || pogo(&["keygen", "--out", key.to_str().unwrap()]).output().unwrap();
@@ -130,7 +130,7 @@ fn key_of_keygen_joins_and_is_kept() {
     let text = fs::read_to_string(&key).unwrap();
     let again = keygen();
     assert_eq!(again.status.code(), Some(2), "{again:?}");
-    assert!(String::from_utf8_lossy(&again.stderr).contains("exists already"), "{again:?}");
+    assert!(String::from_utf8_lossy(&again.stderr).contains("already exists"), "{again:?}");
     assert_eq!(fs::read_to_string(&key).unwrap(), text);
     let printed = pogo(&["keygen"]).output().unwrap().stdout;
     assert!(printed.len() == text.len() && printed != text.as_bytes(), "each key is new");

@@ -1,4 +1,4 @@
-//! The HTTP interface.
+//! Tests of the agent's HTTP API.
 
 use serde_json::{Value, json};
 
@@ -61,16 +61,16 @@ fn each_spec_of_a_request_gets_its_own_answer() {
     let answer = agent.ask("POST", "/v1/children", Some(&specs));
     assert_eq!(answer.status, 207, "{answer:?}");
     let results = answer.json();
-    let told: Vec<_> = results
+    let reported: Vec<_> = results
         .as_array()
         .unwrap()
         .iter()
         .map(|it| it["code"].as_str().or_else(|| it["result"].as_str()).unwrap())
         .collect();
     let refused = ["duplicate", "bad_spec", "bad_args", "bad_spec", "bad_spec", "bad_spec"];
-    assert_eq!(told[0], "accepted");
-    assert_eq!(told[1..7], refused);
-    assert_eq!(told[7], "accepted");
+    assert_eq!(reported[0], "accepted");
+    assert_eq!(reported[1..7], refused);
+    assert_eq!(reported[7], "accepted");
     assert!(results[5]["error"].as_str().unwrap().contains("colour"), "{results}");
 
     let pending = agent.get("/v1/children/later").json();
@@ -155,7 +155,7 @@ fn oversized_body_is_refused_and_the_agent_lives_on() {
 }
 
 #[test]
-fn pages_of_other_sites_get_nothing_out_of_a_browser() {
+fn foreign_host_and_origin_are_rejected() {
     let agent = Agent::alone();
     let rebound = "GET /v1/members HTTP/1.1\r\nHost: evil.example\r\nConnection: close\r\n\r\n";
     assert_eq!(agent.send(rebound).refusal(), (403, "bad_host".to_owned()));
@@ -169,7 +169,7 @@ fn pages_of_other_sites_get_nothing_out_of_a_browser() {
 }
 
 #[test]
-fn off_loopback_a_token_is_wanted() {
+fn non_loopback_address_requires_a_token() {
     let mut command = pogo(&["agent", "--json", "--http", "0.0.0.0:0"]);
     let command = command.args(["--backend", "memory://x"]).env("POGO_HTTP_TOKEN", "s3cret");
     let mut agent = Agent::spawn(command);

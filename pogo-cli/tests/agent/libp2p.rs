@@ -1,4 +1,4 @@
-//! Agents over libp2p, and the keys that they are known by.
+//! Tests of libp2p agents and their identity keys.
 
 use std::{fs, path::Path};
 
@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::process::{Agent, pogo, wait_for};
 
-/// Makes a member's key, and answers its peer id.
+/// Generates an identity key and returns its peer id.
 fn peer(file: &Path) -> String {
     let file = file.to_str().unwrap();
     assert!(pogo(&["keygen", "--libp2p", "--out", file]).output().unwrap().status.success());
@@ -19,14 +19,14 @@ fn peer(file: &Path) -> String {
     id
 }
 
-/// Where others find an agent: the first address in the URL that it shows.
+/// Returns the first listen address in the agent's backend URL.
 pub(super) fn address(agent: &Agent) -> &str {
     let rest = agent.backend.strip_prefix("libp2p://").unwrap();
     rest.split(['?', ',']).next().unwrap()
 }
 
 #[test]
-fn members_on_a_list_of_peer_ids_form_a_cluster_and_others_hear_why_they_do_not() {
+fn allow_list_admits_listed_peers_and_rejects_others() {
     let folder = tempfile::tempdir().unwrap();
     let file = |name: &str| folder.path().join(name);
     let list = format!("{} a\n{} b\n", peer(&file("a.key")), peer(&file("b.key")));
@@ -53,20 +53,23 @@ fn members_on_a_list_of_peer_ids_form_a_cluster_and_others_hear_why_they_do_not(
     let stranger = url("c", &more);
     let args = ["agent", "--name", "c", "--http", "127.0.0.1:0", "--backend", &stranger];
     let output = pogo(&args).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{message}");
     let id = pogo(&["peer-id", file("c.key").to_str().unwrap()]).output().unwrap().stdout;
     let id = String::from_utf8(id).unwrap();
-    assert!(said.contains(id.trim()) && said.contains("not on its allow-list"), "{said}");
+    assert!(message.contains(id.trim()) && message.contains("not on its allow-list"), "{message}");
 }
 
 #[test]
-fn key_of_a_cluster_is_not_taken_for_that_of_a_member() {
+fn cluster_key_is_rejected_as_an_identity_key() {
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("pogo.key");
     let key = key.to_str().unwrap();
     assert!(pogo(&["keygen", "--out", key]).output().unwrap().status.success());
     let output = pogo(&["peer-id", key]).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && said.contains("a key that a cluster shares"), "{said}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(
+        !output.status.success() && message.contains("a key that a cluster shares"),
+        "{message}"
+    );
 }

@@ -1,4 +1,4 @@
-//! What an agent takes at once, and what that costs it.
+//! Tests of the agent's request, connection and memory limits.
 
 use std::{
     fs,
@@ -32,8 +32,8 @@ impl Measured {
         Self { agent, id, _dir: dir }
     }
 
-    /// The most memory that it ever had, in MiB.
-    fn most_memory(&self) -> u64 {
+    /// Returns the agent's peak resident memory, in MiB.
+    fn peak_memory(&self) -> u64 {
         let status =
             fs::read_to_string(Path::new("/proc").join(self.id.to_string()).join("status"));
         let status = status.unwrap();
@@ -56,7 +56,7 @@ fn post(agent: &Agent, body: &str) -> Answer {
 fn refused_bodies_take_little_more_memory_than_they_have_bytes() {
     let measured = Measured::start();
     let agent = &measured.agent;
-    let before = measured.most_memory();
+    let before = measured.peak_memory();
     let mega = 1024 * 1024;
     let long =
         format!("[{{\"id\": \"a\", \"kind\": \"idle\", \"args\": [0{}]}}]", ",0".repeat(5 * mega));
@@ -69,16 +69,16 @@ fn refused_bodies_take_little_more_memory_than_they_have_bytes() {
     }
     let answer = post(agent, &long);
     assert_eq!((answer.status, &answer.json()[0]["code"]), (400, &json!("bad_spec")));
-    let grown = measured.most_memory() - before;
+    let grown = measured.peak_memory() - before;
     assert!(grown < 40, "bodies of 15 MiB at most took {grown} MiB");
     assert_eq!(agent.children(), []);
 }
 
 #[test]
-fn everybody_is_answered_however_many_connections_are_open() {
+fn idle_connections_do_not_block_requests() {
     let agent = Agent::alone();
     let mut idle = Vec::new();
-    // Where this process may open no more, these are as many as there can be.
+    // Stop early if the test process reaches its open-file limit.
     while idle.len() < 1_500
         && let Ok(connection) = TcpStream::connect(&agent.address)
     {
@@ -90,7 +90,7 @@ fn everybody_is_answered_however_many_connections_are_open() {
 }
 
 #[test]
-fn one_reader_of_events_too_many_is_told_so() {
+fn event_stream_limit_is_enforced() {
     let agent = Agent::alone();
     let request = format!("GET /v1/events HTTP/1.1\r\nHost: {}\r\n\r\n", agent.address);
     let follow = || {
@@ -112,19 +112,19 @@ fn one_reader_of_events_too_many_is_told_so() {
 }
 
 #[test]
-fn each_event_has_its_time_and_a_child_does_not_begin_with_its_end() {
+fn events_have_timestamps_and_no_spurious_removal() {
     let agent = Agent::alone();
     let mut events = agent.open("/v1/events");
     agent.run_child("one", &json!({"kind": "idle", "args": null}));
     let runs = |event: &Value| event["id"] == "one" && event["status"]["state"] == "running";
-    let mut told = Vec::new();
-    while !told.last().is_some_and(runs) {
-        told.push(events.next().unwrap());
+    let mut reported = Vec::new();
+    while !reported.last().is_some_and(runs) {
+        reported.push(events.next().unwrap());
     }
-    for event in &told {
+    for event in &reported {
         let at = event["at"].as_str().unwrap_or_else(|| panic!("{event}"));
         assert!(at.len() == 24 && at.ends_with('Z'), "{event}");
-        assert_ne!(event["event"], "child-gone", "{told:?}");
+        assert_ne!(event["event"], "child-gone", "{reported:?}");
     }
     assert_eq!(agent.ask("DELETE", "/v1/children/one", None).status, 200);
     let end = events.find(|event| event["event"] == "child-gone").unwrap();

@@ -1,4 +1,4 @@
-//! What an agent logs where nothing is set.
+//! Tests of the agent's default logging.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -8,9 +8,9 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::process::{Agent, log_of_itself, pogo, wait_for};
+use super::process::{Agent, log_without_audit, pogo, wait_for};
 
-/// An agent with a file for its log.
+/// Starts an agent that logs to a file.
 fn logged(dir: &Path, name: &str, args: &[&str]) -> (Agent, PathBuf) {
     let log = dir.join(format!("{name}.log"));
     let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--name", name]);
@@ -30,7 +30,7 @@ fn settings(dir: &Path, text: &str) -> String {
 }
 
 #[test]
-fn member_that_fails_and_comes_back_is_told_once_each() {
+fn member_failure_and_rejoin_are_logged_once() {
     let dir = tempfile::tempdir().unwrap();
     let url = "gossip://127.0.0.1:0?preset=local";
     let (a, log) = logged(dir.path(), "a", &["--backend", url]);
@@ -46,7 +46,7 @@ fn member_that_fails_and_comes_back_is_told_once_each() {
     let specs: Value =
         (0..100).map(|n| json!({"id": format!("c/{n}"), "kind": "idle", "args": null})).collect();
     assert_eq!(a.ask("POST", "/v1/children", Some(&specs)).status, 200);
-    assert_eq!(log_of_itself(&log), "", "nothing is told of a calm cluster");
+    assert_eq!(log_without_audit(&log), "", "nothing is logged for a healthy cluster");
 
     b.kill();
     members(1);
@@ -59,15 +59,15 @@ fn member_that_fails_and_comes_back_is_told_once_each() {
     assert!(a.get("/metrics").body.contains("\npogo_members_missing 1\n"));
     let _b = join();
     members(2);
-    wait_for("the return is told", || (lines(&log, "a member is back").len() == 1).then_some(()));
-    let told = log_of_itself(&log);
-    assert_eq!(told.lines().count(), 2, "{told}");
-    assert_eq!(lines(&log, "a member failed member=b").len(), 1, "{told}");
+    wait_for("the return is reported", || (lines(&log, "a member is back").len() == 1).then_some(()));
+    let reported = log_without_audit(&log);
+    assert_eq!(reported.lines().count(), 2, "{reported}");
+    assert_eq!(lines(&log, "a member failed member=b").len(), 1, "{reported}");
     assert_eq!(a.get("/v1/members?gone=true").json().as_array().unwrap().len(), 2);
 }
 
 #[test]
-fn failed_runs_and_a_quarantine_are_told_with_their_reason() {
+fn failed_runs_and_quarantine_are_logged_with_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     let soon = "[restart]\nlongest_delay = \"200ms\"\nquarantine_after = \"1s\"\n";
     let config = settings(dir.path(), &format!("{soon}[command]\nallow = [\"/bin/sh\"]\n"));
@@ -75,7 +75,9 @@ fn failed_runs_and_a_quarantine_are_told_with_their_reason() {
     let args = json!({"program": "/bin/sh", "args": ["-c", "exit 3"]});
     let spec = json!({"kind": "command", "args": args});
     assert_eq!(agent.ask("PUT", "/v1/children/ill", Some(&spec)).status, 200);
-    let last = wait_for("the quarantine is told", || lines(&log, "again and again").pop());
+    let last = wait_for("the quarantine is reported", || {
+        lines(&log, "child quarantined after repeated failures").pop()
+    });
     assert!(last.contains("child=ill") && last.contains("exit status: 3"), "{last}");
     let failures = lines(&log, "a run failed");
     assert!(failures.iter().all(|it| it.contains("child=ill") && it.contains("exit status: 3")));
@@ -95,17 +97,17 @@ fn many_failures_at_once_are_summed_up() {
         let count = |line: &String| line.split_once("children=")?.1.split(' ').next()?.parse().ok();
         lines.iter().map(|line| count(line).unwrap_or(1_usize)).sum()
     };
-    let told = wait_for("all are told of", || {
-        let told = lines(&log, "failed");
-        (all(&told) >= 300).then_some(told)
+    let reported = wait_for("all are reported", || {
+        let reported = lines(&log, "failed");
+        (all(&reported) >= 300).then_some(reported)
     });
-    assert_eq!(all(&told), 300, "{told:?}");
-    assert!(told.len() < 200, "{} lines", told.len());
+    assert_eq!(all(&reported), 300, "{reported:?}");
+    assert!(reported.len() < 200, "{} lines", reported.len());
 }
 
 #[cfg(target_os = "linux")]
 #[test]
-fn log_that_nobody_takes_neither_ends_nor_holds_an_agent() {
+fn broken_stderr_neither_crashes_nor_blocks_the_agent() {
     let full = || Stdio::from(OpenOptions::new().write(true).open("/dev/full").unwrap());
     let closed = || {
         let mut reader = Command::new("true").stdin(Stdio::piped()).spawn().unwrap();
@@ -113,7 +115,7 @@ fn log_that_nobody_takes_neither_ends_nor_holds_an_agent() {
         reader.wait().unwrap();
         Stdio::from(pipe)
     };
-    // A pipe that is open and not read takes 64 KiB.
+    // An open pipe that is never read blocks after 64 KiB.
     let unread = std::io::pipe().unwrap();
     for stderr in [full(), closed(), Stdio::from(unread.1)] {
         let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0"]);

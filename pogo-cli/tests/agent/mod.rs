@@ -1,6 +1,5 @@
-//! `pogo agent` as a process, and the commands that ask it.
+//! End-to-end tests of `pogo agent` and the client commands.
 
-mod answers;
 mod apply;
 mod calls;
 mod client;
@@ -13,7 +12,7 @@ mod gossip;
 mod http;
 #[cfg(feature = "libp2p")]
 mod libp2p;
-mod life;
+mod lifecycle;
 mod limits;
 mod log;
 mod packaging;
@@ -26,6 +25,7 @@ mod settings;
 mod settings_page;
 #[cfg(unix)]
 mod signals;
+mod status;
 #[cfg(all(feature = "tls", target_os = "linux"))]
 mod tls;
 mod values;

@@ -1,4 +1,4 @@
-//! What `packaging/` holds fits the program: settings, alerts, and the dashboard of its metrics.
+//! Checks that the configuration, alerts and Grafana dashboard in `packaging/` match the agent.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +21,7 @@ fn file(name: &str) -> String {
     fs::read_to_string(path).unwrap()
 }
 
-/// What stands in `{a="b",c=~"d|e"}`; no value here has a comma or a quote of its own.
+/// Parses label matchers such as `a="b",c=~"d|e"`. Values must not contain commas or quotes.
 fn labels(text: &str) -> Labels {
     let pairs = text.split(',').filter_map(|pair| pair.split_once('='));
     let pairs = pairs.map(|(name, value)| {
@@ -31,7 +31,7 @@ fn labels(text: &str) -> Labels {
     pairs.collect()
 }
 
-/// The metrics that a text names, each with all labels that stand at it.
+/// Returns each Pogo metric mentioned in `text`, with its labels.
 fn metrics(text: &str) -> Vec<(String, Labels)> {
     let starts = text.match_indices("pogo_").map(|(at, _)| text.split_at(at).1);
     let named = starts.map(|rest| {
@@ -43,13 +43,13 @@ fn metrics(text: &str) -> Vec<(String, Labels)> {
     named.collect()
 }
 
-/// The labels that an expression groups by.
+/// Returns the labels that a query groups by.
 fn groups(expression: &str) -> BTreeSet<&str> {
     let lists = expression.split("by (").skip(1).filter_map(|rest| rest.split_once(')'));
     lists.flat_map(|(list, _)| list.split(',').map(str::trim)).collect()
 }
 
-/// Every text under the key `expr`, however deep.
+/// Recursively collects all strings under the key `expr`.
 fn expressions(value: &Value, found: &mut Vec<String>) {
     match value {
         Value::Array(items) => items.iter().for_each(|item| expressions(item, found)),
@@ -61,13 +61,13 @@ fn expressions(value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// What an agent shows that has something of each kind.
+/// Returns the metrics and labels exported by an agent with all metric sources enabled.
 fn shown() -> BTreeMap<String, Labels> {
     let dir = tempfile::tempdir().unwrap();
     let agent = Agent::spawn(&mut member(dir.path(), "solo", "gossip://127.0.0.1:0"));
     let args = json!({"name": "db", "tcp": agent.address});
     agent.run_child("m", &json!({"kind": "service_monitor", "args": args}));
-    let page = wait_for("its monitor has looked", || {
+    let page = wait_for("its monitor has probed", || {
         Some(agent.get("/metrics").body).filter(|page| page.contains("pogo_service_latency"))
     });
     let mut shown: BTreeMap<String, Labels> = BTreeMap::new();
@@ -83,14 +83,14 @@ fn shown() -> BTreeMap<String, Labels> {
 }
 
 #[test]
-fn alerts_and_dashboard_ask_for_metrics_and_labels_that_are_there() {
+fn alerts_and_dashboard_use_existing_metrics_and_labels() {
     let mut asked = Vec::new();
     expressions(&serde_saphyr::from_str(&file("alerts.yaml")).unwrap(), &mut asked);
     let alerts = asked.len();
     expressions(&serde_json::from_str(&file("grafana.json")).unwrap(), &mut asked);
     assert!(alerts > 5 && asked.len() > alerts + 20, "{asked:?}");
     let shown = shown();
-    // What Prometheus gives to all.
+    // Prometheus adds these labels to every metric.
     let is_given = |label: &str| label == "job" || label == "instance";
     for expression in &asked {
         for (name, labels) in metrics(expression) {
@@ -107,7 +107,7 @@ fn alerts_and_dashboard_ask_for_metrics_and_labels_that_are_there() {
 }
 
 #[test]
-fn settings_are_taken_with_all_that_is_commented_out() {
+fn commented_out_settings_are_valid() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("pogo.toml");
     let is_setting = |line: &str| {
@@ -118,7 +118,7 @@ fn settings_are_taken_with_all_that_is_commented_out() {
         .lines()
         .map(|line| line.strip_prefix("# ").filter(|it| is_setting(it)).unwrap_or(line));
     fs::write(&path, lines.collect::<Vec<_>>().join("\n")).unwrap();
-    // Its addresses may be in use here.
+    // Override the configured addresses, which may be in use on this machine.
     let free = ["--http", "127.0.0.1:0", "--backend", "memory://x"];
     let agent = Agent::spawn(pogo(&["agent", "--json", "--config"]).arg(&path).args(free));
     let me = &agent.get("/v1/members").json()[0];

@@ -1,4 +1,4 @@
-//! Agents as processes, and plain HTTP to them.
+//! Test helpers that spawn agent processes and send raw HTTP requests to them.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -9,10 +9,10 @@ use std::{
 
 use serde_json::Value;
 
-/// What everything here waits for at most.
+/// The timeout for all waits in these tests.
 pub(crate) const WITHIN: Duration = Duration::from_secs(30);
 
-/// `pogo` with `args`, without what the surroundings may set.
+/// Builds a `pogo` command that does not inherit Pogo's environment variables.
 pub(crate) fn pogo(args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_pogo"));
     for variable in ["POGO_NAME", "POGO_BACKEND", "POGO_HTTP", "POGO_HTTP_TOKEN", "POGO_LOG"] {
@@ -22,7 +22,7 @@ pub(crate) fn pogo(args: &[&str]) -> Command {
     command
 }
 
-/// An agent that runs; it is killed when this is dropped.
+/// A running agent process, killed on drop.
 pub(crate) struct Agent {
     process: Child,
     pub(crate) name: String,
@@ -31,17 +31,17 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// Starts an agent and waits until it takes part.
+    /// Starts an agent and waits until it is ready.
     pub(crate) fn start(args: &[&str]) -> Self {
         Self::spawn(pogo(&["agent", "--json", "--http", "127.0.0.1:0"]).args(args))
     }
 
-    /// An agent that is its own cluster.
+    /// Starts a single-member cluster on the in-memory backend.
     pub(crate) fn alone() -> Self {
         Self::start(&["--name", "solo", "--backend", "memory://alone"])
     }
 
-    /// Runs `command`, which is that of an agent.
+    /// Spawns an agent from `command` and waits for its ready line.
     pub(crate) fn spawn(command: &mut Command) -> Self {
         let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
@@ -52,7 +52,7 @@ impl Agent {
         Self { name: text("name"), address: text("http"), backend: text("backend"), process }
     }
 
-    /// Where it listens for other agents.
+    /// Returns the agent's gossip address.
     pub(crate) fn gossip_address(&self) -> &str {
         let rest = self.backend.strip_prefix("gossip://").unwrap();
         rest.split('?').next().unwrap()
@@ -74,7 +74,7 @@ impl Agent {
         drop(self.process.stdin.take());
     }
 
-    /// Waits for its end.
+    /// Waits for the agent to exit.
     pub(crate) fn end(&mut self) -> ExitStatus {
         wait_for("the end of the agent", || self.process.try_wait().unwrap())
     }
@@ -94,7 +94,7 @@ impl Agent {
         self.send(&(head + &body))
     }
 
-    /// Sends `request` as it is.
+    /// Sends a raw HTTP request.
     pub(crate) fn send(&self, request: &str) -> Answer {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(WITHIN)).unwrap();
@@ -106,7 +106,8 @@ impl Agent {
         Answer { status, body: body.to_owned() }
     }
 
-    /// The server-sent events of a path. It waits for the first, so all that is done from then on is told as it happens.
+    /// Subscribes to server-sent events. Waits for the first event, so that no later change is
+    /// missed.
     pub(crate) fn open(&self, path: &str) -> impl Iterator<Item = Value> + use<> {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(WITHIN)).unwrap();
@@ -115,7 +116,7 @@ impl Agent {
         let lines = BufReader::new(stream).lines().map_while(Result::ok);
         let mut last = Instant::now();
         let mut events = lines.filter_map(move |line| {
-            // Signs of life keep a read from ever timing out.
+            // Keep-alive comments reset the read timeout, so check the deadline here.
             assert!(last.elapsed() < 2 * WITHIN, "no event comes");
             let event = serde_json::from_str(line.strip_prefix("data: ")?).ok()?;
             last = Instant::now();
@@ -124,7 +125,7 @@ impl Agent {
         std::iter::once(events.next().unwrap()).chain(events)
     }
 
-    /// Starts a child with the rest of its spec, and waits until it runs.
+    /// Starts a child from a spec without an id, and waits until it is running.
     pub(crate) fn run_child(&self, id: &str, spec: &Value) {
         let path = format!("/v1/children/{id}");
         let answer = self.ask("PUT", &path, Some(spec));
@@ -134,12 +135,12 @@ impl Agent {
         });
     }
 
-    /// The outcome of a command that asks it.
+    /// Runs a client command against this agent.
     pub(crate) fn command(&self, args: &[&str]) -> Output {
         pogo(args).env("POGO_HTTP", &self.address).output().unwrap()
     }
 
-    /// What a command prints that does what it is told.
+    /// Runs a client command that must succeed, and returns its stdout.
     pub(crate) fn done(&self, args: &[&str]) -> String {
         let output = self.command(args);
         assert!(output.status.success(), "{args:?}: {output:?}");
@@ -151,7 +152,7 @@ impl Agent {
         serde_json::from_str(&text).unwrap_or_else(|e| panic!("{e}: {text}"))
     }
 
-    /// Its children as it sees them, by id: member and state.
+    /// Returns the id, member and state of each child that the agent lists.
     pub(crate) fn children(&self) -> Vec<(String, Option<String>, String)> {
         let children = self.get("/v1/children").json();
         let text = |value: &Value| value.as_str().map(str::to_owned);
@@ -170,14 +171,14 @@ impl Drop for Agent {
     }
 }
 
-/// What an agent has logged but for what it was asked, which is told whatever comes of it.
-pub(crate) fn log_of_itself(log: &std::path::Path) -> String {
+/// Returns the agent's log without the HTTP audit lines.
+pub(crate) fn log_without_audit(log: &std::path::Path) -> String {
     let log = std::fs::read_to_string(log).unwrap();
     let lines = log.split_inclusive('\n').filter(|line| !line.contains("change requested"));
     lines.collect()
 }
 
-/// An answer by HTTP.
+/// An HTTP response.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
@@ -189,7 +190,7 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|e| panic!("{e}: {self:?}"))
     }
 
-    /// Status and code of a refusal, which must say in words what is wrong.
+    /// Returns the status and code of an error response, and checks that it has a message.
     pub(crate) fn refusal(&self) -> (u16, String) {
         let body = self.json();
         assert!(!body["error"].as_str().unwrap().is_empty(), "{body}");
@@ -197,14 +198,14 @@ impl Answer {
     }
 }
 
-/// Looks until something is there.
+/// Polls `look` until it returns a value. Panics on timeout.
 pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let since = Instant::now();
     loop {
         if let Some(found) = look() {
             return found;
         }
-        assert!(since.elapsed() < WITHIN, "waited {WITHIN:?} in vain: {what}");
+        assert!(since.elapsed() < WITHIN, "timed out after {WITHIN:?} waiting for: {what}");
         std::thread::yield_now();
     }
 }

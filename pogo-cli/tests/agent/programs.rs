@@ -1,4 +1,4 @@
-//! What programs leave behind: nothing, whoever ends and in whatever order.
+//! Checks that no process outlives its child, whichever process is stopped or killed first.
 
 use std::{
     fs::{self, Permissions},
@@ -14,8 +14,8 @@ use super::{
     process::{Agent, wait_for},
 };
 
-/// Starts others in every way that hides them from whoever started the script.
-const HIDERS: &str = r#"
+/// A script that spawns descendants that detach in different ways.
+const DETACHING_SCRIPT: &str = r#"
 run='echo $$ > "$0.part"; mv "$0.part" "$0"; exec sleep 600'
 sh -c "$run" "$DIR/child" &
 nohup sh -c "$run" "$DIR/nohup" &
@@ -32,7 +32,7 @@ fn args(dir: &Path, script: &str) -> Value {
     args
 }
 
-/// An agent that a script becomes.
+/// Runs a shell script that then `exec`s an agent.
 fn agent_after(script: &str, dir: &Path) -> Agent {
     let agent = command(dir);
     let mut shell = Command::new("sh");
@@ -52,7 +52,7 @@ fn hidden(dir: &Path) -> Vec<PathBuf> {
 
 fn all_live(files: &[PathBuf]) {
     for file in files {
-        wait_for(&format!("{} lives", file.display()), || lives(file).filter(|lives| *lives));
+        wait_for(&format!("{} is alive", file.display()), || lives(file).filter(|lives| *lives));
     }
 }
 
@@ -62,7 +62,7 @@ fn all_are_gone(files: &[PathBuf]) {
     }
 }
 
-/// The parent of a process.
+/// Returns the parent process id.
 fn parent(id: u32) -> u32 {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap();
     stat.rsplit_once(") ").unwrap().1.split(' ').nth(1).unwrap().parse().unwrap()
@@ -77,10 +77,10 @@ fn signal(signal: &str, id: u32) {
 }
 
 #[test]
-fn nothing_that_a_program_began_outlives_an_agent_that_is_killed() {
+fn no_descendant_outlives_a_killed_agent() {
     let dir = tempfile::tempdir().unwrap();
     let mut agent = agent(dir.path());
-    let args = args(dir.path(), &format!("{HIDERS} wait"));
+    let args = args(dir.path(), &format!("{DETACHING_SCRIPT} wait"));
     agent.run_child("p", &json!({"kind": "command", "args": args}));
     all_live(&hidden(dir.path()));
     agent.kill();
@@ -93,8 +93,8 @@ fn program_that_runs_as_another_user_ends_with_an_agent_that_is_killed() {
     let mut agent = agent(dir.path());
     let sleep = dir.path().join("sleep");
     fs::copy("/bin/sleep", &sleep).unwrap();
-    // The system takes the wish to die with its parent from a set-user-ID program. Who is not root can only
-    // make one of their own, which keeps it.
+    // Linux clears the parent-death signal when a set-user-ID program changes the user. Without
+    // root, `chown` fails and the signal stays set.
     drop(chown(&sleep, Some(65534), None));
     fs::set_permissions(&sleep, Permissions::from_mode(0o4755)).unwrap();
     let args = args(dir.path(), "echo $$ > \"$DIR/own\"; exec \"$DIR/sleep\" 600");
@@ -105,10 +105,10 @@ fn program_that_runs_as_another_user_ends_with_an_agent_that_is_killed() {
 }
 
 #[test]
-fn nothing_that_a_program_began_outlives_its_child() {
+fn no_descendant_outlives_a_stopped_child() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
-    let args = args(dir.path(), &format!("{HIDERS} wait"));
+    let args = args(dir.path(), &format!("{DETACHING_SCRIPT} wait"));
     let grace = json!({"grace": {"secs": 1, "nanos": 0}});
     agent.run_child("p", &json!({"kind": "command", "args": args, "shutdown": grace}));
     all_live(&hidden(dir.path()));
@@ -118,12 +118,12 @@ fn nothing_that_a_program_began_outlives_its_child() {
 }
 
 #[test]
-fn what_a_program_left_behind_ends_before_its_run_does() {
+fn descendants_exit_before_the_run_ends() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let ready = "for it in child nohup session daemon deaf; do \
                  until [ -e \"$DIR/$it\" ]; do :; done; done";
-    let args = args(dir.path(), &format!("{HIDERS} {ready}; exit 0"));
+    let args = args(dir.path(), &format!("{DETACHING_SCRIPT} {ready}; exit 0"));
     let spec = json!({"kind": "command", "args": args, "restart": "transient"});
     assert_eq!(agent.ask("PUT", "/v1/children/p", Some(&spec)).status, 200);
     wait_for("the child is gone", || (agent.get("/v1/children/p").status == 404).then_some(()));
@@ -136,7 +136,7 @@ fn what_a_program_left_behind_ends_before_its_run_does() {
 fn whole_program_gets_the_grace_not_its_first_process_alone() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
-    // The first process ends at once; the second, in a session of its own, has work to finish.
+    // The main process exits immediately, while a worker in its own session needs time to finish.
     let script = r#"
         setsid sh -c 'trap "sleep 0.5; echo well > \"$DIR/ended\"; exit" TERM
                       echo $$ > "$DIR/worker"; while :; do sleep 0.1; done' &
@@ -154,10 +154,10 @@ fn whole_program_gets_the_grace_not_its_first_process_alone() {
 }
 
 #[test]
-fn program_whose_keeper_is_killed_ends_as_a_whole_and_runs_again() {
+fn killing_the_shim_restarts_the_whole_program() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
-    let script = format!("DIR=$(mktemp -d \"$DIR/run.XXXXXX\"); {HIDERS} wait");
+    let script = format!("DIR=$(mktemp -d \"$DIR/run.XXXXXX\"); {DETACHING_SCRIPT} wait");
     agent.run_child("p", &json!({"kind": "command", "args": args(dir.path(), &script)}));
     let run = |but: Option<&Path>| {
         wait_for("a run", || {
@@ -174,7 +174,7 @@ fn program_whose_keeper_is_killed_ends_as_a_whole_and_runs_again() {
 }
 
 #[test]
-fn what_a_script_began_before_it_became_the_agent_outlives_a_killed_keeper() {
+fn preexisting_process_survives_a_killed_shim() {
     let dir = tempfile::tempdir().unwrap();
     let (other, own) = (dir.path().join("other"), dir.path().join("own"));
     let script = format!("sleep 600 >/dev/null 2>&1 & echo $! > {}", other.display());
@@ -190,7 +190,7 @@ fn what_a_script_began_before_it_became_the_agent_outlives_a_killed_keeper() {
 }
 
 #[test]
-fn program_begins_when_nothing_is_left_of_its_run_under_a_killed_agent() {
+fn program_waits_for_its_instance_from_a_killed_agent() {
     let dir = tempfile::tempdir().unwrap();
     let own = dir.path().join("own");
     let script = r#"
@@ -201,7 +201,7 @@ fn program_begins_when_nothing_is_left_of_its_run_under_a_killed_agent() {
     first.run_child("p", &spec);
     all_live(std::slice::from_ref(&own));
     let former = id(&own);
-    // As if the machine had no time for it.
+    // Pause the supervising process, as if it were starved of CPU time.
     let keeper = parent(former);
     signal("STOP", keeper);
     first.kill();
@@ -216,7 +216,7 @@ fn program_begins_when_nothing_is_left_of_its_run_under_a_killed_agent() {
 }
 
 #[test]
-fn whoever_kills_agents_or_programs_by_name_leaves_their_keepers() {
+fn shim_name_matches_neither_agent_nor_program() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let args = args(dir.path(), "echo $$ > \"$DIR/own\"; exec sleep 600");
@@ -231,7 +231,7 @@ fn whoever_kills_agents_or_programs_by_name_leaves_their_keepers() {
 }
 
 #[test]
-fn agent_runs_more_programs_than_it_was_given_files_and_they_are_given_as_many() {
+fn open_file_limit_is_raised_for_the_agent_only() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent_after("ulimit -Sn 64", dir.path());
     let script = r#"ulimit -Sn > "$DIR/files"; exec sleep 600"#;
@@ -275,7 +275,8 @@ fn programs_that_are_stopped_with_their_agent_are_not_complete_and_run_elsewhere
             (all.len() == 9 && all.iter().all(runs)).then_some(all)
         })
     };
-    // As a manager of services does it: all processes are told at once, and programs may be the quickest.
+    // A service manager signals all processes at once, so programs may exit before the agent
+    // reacts.
     for (id, member, _) in all_run(&["leaver", "stayer"]) {
         if member.as_deref() == Some("leaver") {
             signal("TERM", self::id(&dir.path().join(id)));

@@ -1,4 +1,4 @@
-//! Programs on a schedule, and what programs write.
+//! Tests of scheduled commands and output capture.
 
 use std::fs;
 
@@ -33,22 +33,22 @@ fn what_a_program_writes_is_read_from_every_member_and_survives_its_end() {
     let script = "echo out; echo err >&2; printf 'a\\033b'; exit 3";
     let spec = json!({"kind": "command", "args": shell(script), "restart": "temporary"});
     assert_eq!(two.ask("PUT", "/v1/children/p", Some(&spec)).status, 200);
-    let said = wait_for("its end is written down", || {
+    let message = wait_for("its end is written down", || {
         let lines = lines(&one, "p");
         lines.iter().any(|(_, text)| text.contains("exit status: 3")).then_some(lines)
     });
     for line in [("stdout", "out"), ("stderr", "err"), ("stdout", "a\u{1b}b")] {
         assert!(
-            said.iter().any(|(stream, text)| (stream.as_str(), text.as_str()) == line),
-            "{said:?}"
+            message.iter().any(|(stream, text)| (stream.as_str(), text.as_str()) == line),
+            "{message:?}"
         );
     }
-    // The other member asks the one that runs it.
+    // The other member proxies the request to the member that runs the child.
     let spec = json!({"kind": "command", "args": shell("echo here; read x < /dev/zero")});
     two.run_child("q", &spec);
     wait_for("both tell it", || {
-        let told = [lines(&one, "q"), lines(&two, "q")];
-        told.iter().all(|it| it.iter().any(|(_, text)| text == "here")).then_some(())
+        let reported = [lines(&one, "q"), lines(&two, "q")];
+        reported.iter().all(|it| it.iter().any(|(_, text)| text == "here")).then_some(())
     });
     let text = two.done(&["logs", "q"]);
     assert!(text.contains("stdout here"), "{text}");
@@ -58,32 +58,32 @@ fn what_a_program_writes_is_read_from_every_member_and_survives_its_end() {
 }
 
 #[test]
-fn program_runs_where_and_as_whom_it_is_told() {
+fn program_uses_the_configured_directory_and_user() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let mut args = shell("pwd; id -u; read x < /dev/zero");
     args["dir"] = json!("/usr");
-    // Who is not root can only be who they are.
+    // Only root can switch to another user.
     let me = std::process::Command::new("id").arg("-u").output().unwrap().stdout;
     let me = String::from_utf8(me).unwrap().trim().to_owned();
     let user = if me == "0" { "65534".to_owned() } else { me };
     args["user"] = json!(user);
     agent.run_child("p", &json!({"kind": "command", "args": args}));
-    wait_for("it says both", || {
+    wait_for("the directory and user are printed", || {
         let lines = lines(&agent, "p");
         ["/usr", &user].iter().all(|it| lines.iter().any(|(_, text)| text == it)).then_some(())
     });
     let mut args = shell("true");
     args["user"] = json!("no-such-user");
     agent.ask("PUT", "/v1/children/q", Some(&json!({"kind": "command", "args": args})));
-    wait_for("the user is missed", || {
+    wait_for("the unknown user is reported", || {
         let child = agent.get("/v1/children/q").json();
         child["status"].to_string().contains("no-such-user").then_some(())
     });
 }
 
 #[test]
-fn program_on_a_schedule_runs_at_each_due_time_and_tells_how_it_went() {
+fn scheduled_program_runs_when_due_and_reports_its_outcome() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let log = dir.path().join("log");
@@ -103,7 +103,7 @@ fn program_on_a_schedule_runs_at_each_due_time_and_tells_how_it_went() {
     assert!(seconds.windows(2).all(|pair| pair[1] == pair[0] + 1), "{dues:?}");
     let child = agent.get("/v1/children/p").json();
     assert_eq!(child["status"]["state"], "running", "a program that fails is due again");
-    let last = wait_for("it tells how it went", || {
+    let last = wait_for("the outcome is published", || {
         let finding = agent.get("/v1/children/p").json()["finding"].clone();
         finding["last"]["outcome"].as_str().map(str::to_owned)
     });
@@ -114,7 +114,7 @@ fn program_on_a_schedule_runs_at_each_due_time_and_tells_how_it_went() {
 }
 
 #[test]
-fn round_that_takes_too_long_is_ended_and_the_next_is_left_out_meanwhile() {
+fn slow_scheduled_run_times_out_and_overlapping_runs_are_skipped() {
     let dir = tempfile::tempdir().unwrap();
     let agent = agent(dir.path());
     let mut args = shell("echo begin; read x < /dev/zero");

@@ -1,4 +1,4 @@
-//! The settings file.
+//! Tests of the agent's configuration file.
 
 use std::{fs, path::PathBuf};
 
@@ -55,12 +55,12 @@ fn file_that_is_too_large_is_refused_before_it_is_read() {
     fs::File::create(&path).unwrap().set_len(100_000_000).unwrap();
     let output = pogo(&["agent", "--config", path.to_str().unwrap()]).output().unwrap();
     assert_eq!(output.status.code(), Some(2), "{output:?}");
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.contains("100000000 bytes, and at most 1048576"), "{said}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(message.contains("100000000 bytes, and at most 1048576"), "{message}");
 }
 
 #[test]
-fn file_that_cannot_be_used_is_refused_at_its_place() {
+fn invalid_file_error_has_a_position() {
     for (text, words) in [
         ("[agent]\nnmae = \"a\"\n", &["pogo.toml:2:1", "`nmae`", "`name`"][..]),
         ("[agnet]\n", &["pogo.toml:1:2", "`agnet`", "`agent`"]),
@@ -78,12 +78,12 @@ fn file_that_cannot_be_used_is_refused_at_its_place() {
         let (_dir, path) = file(text);
         let output = pogo(&["agent", "--config", path.to_str().unwrap()]).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{output:?}");
-        let said = String::from_utf8(output.stderr).unwrap();
+        let message = String::from_utf8(output.stderr).unwrap();
         for word in words {
-            assert!(said.contains(word), "{word:?} in {said:?}");
+            assert!(message.contains(word), "{word:?} in {message:?}");
         }
     }
     let output = pogo(&["agent", "--config", "no/such.toml"]).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.contains("no/such.toml: "), "{said}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(message.contains("no/such.toml: "), "{message}");
 }

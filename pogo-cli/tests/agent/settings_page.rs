@@ -1,5 +1,4 @@
-//! `docs/settings.md` says what is so: its examples are taken as they stand, and its tables name every
-//! key.
+//! Checks that the examples in `docs/settings.md` work and that the page lists every key.
 
 use std::{fs, path::Path};
 
@@ -13,7 +12,7 @@ fn page() -> String {
     fs::read_to_string(path).unwrap()
 }
 
-/// The code blocks of a language, as they stand.
+/// Returns the page's code blocks in the given language.
 fn blocks(language: &str) -> Vec<String> {
     let page = page();
     let parts = page.split("\n```");
@@ -31,11 +30,11 @@ fn written(name: &str, text: &str) -> (tempfile::TempDir, String) {
 
 #[cfg(unix)]
 #[test]
-fn examples_are_taken_by_an_agent() {
+fn agent_accepts_the_documented_examples() {
     let blocks = blocks("toml");
     let [settings] = &blocks[..] else { panic!("{blocks:?}") };
     let (_dir, file) = written("pogo.toml", settings);
-    // Its addresses may be in use here.
+    // Override the configured addresses, which may be in use on this machine.
     let free = ["--http", "127.0.0.1:0", "--backend", "memory://page"];
     let agent = Agent::spawn(pogo(&["agent", "--json", "--config", &file]).args(free));
     assert_eq!(agent.name, "shop-1");
@@ -63,14 +62,14 @@ fn services_are_read_as_the_page_writes_them() {
     assert_eq!(services::read(Path::new(&file)).unwrap().len(), 2);
 }
 
-/// The names between backticks in a refusal that lists what is known.
+/// Extracts the expected field names from an "unknown field" error.
 fn known(refusal: &str) -> Vec<&str> {
     let (_, known) = refusal.split_once("expected").unwrap_or_else(|| panic!("{refusal}"));
     known.split('`').skip(1).step_by(2).collect()
 }
 
 #[test]
-fn every_key_stands_on_the_page() {
+fn every_key_is_documented() {
     let page = page();
     let mut keys: Vec<String> = Vec::new();
     for table in [
@@ -83,8 +82,8 @@ fn every_key_stands_on_the_page() {
         let (_dir, file) = written("pogo.toml", table);
         let output = pogo(&["agent", "--config", &file]).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{output:?}");
-        let said = String::from_utf8(output.stderr).unwrap();
-        keys.extend(known(&said).into_iter().map(str::to_owned));
+        let message = String::from_utf8(output.stderr).unwrap();
+        keys.extend(known(&message).into_iter().map(str::to_owned));
     }
     let (_dir, file) = written("services.toml", "[[service]]\nx = 1");
     let refusal = services::read(Path::new(&file)).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! Signals, at every stage of an agent's life.
+//! Tests of signal handling during startup, operation and shutdown.
 
 use std::{
     fs::{self, OpenOptions},
@@ -10,9 +10,9 @@ use std::{
 
 use serde_json::json;
 
-use super::process::{Agent, log_of_itself, pogo, wait_for};
+use super::process::{Agent, log_without_audit, pogo, wait_for};
 
-/// An agent that begins with the settings at `path`.
+/// Spawns an agent with the given configuration file, without waiting for it.
 fn begin(config: &Path) -> Child {
     let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0"]);
     command.args(["--backend", "memory://x", "--config"]).arg(config);
@@ -61,7 +61,7 @@ fn settings_that_come_through_a_pipe_are_taken_once_written() {
     assert_eq!(agent.name, "piped");
 }
 
-/// An agent with a child that takes its whole grace to stop.
+/// Starts an agent with a child that ignores SIGTERM for its whole grace period.
 fn with_slow_child(dir: &Path, grace: u64) -> Agent {
     let config = dir.join("pogo.toml");
     fs::write(&config, "[command]\nallow = [\"/bin/sh\"]\n").unwrap();
@@ -77,7 +77,7 @@ fn with_slow_child(dir: &Path, grace: u64) -> Agent {
 }
 
 #[test]
-fn signal_that_is_sent_twice_at_once_is_one() {
+fn rapidly_repeated_signals_count_as_one() {
     let dir = tempfile::tempdir().unwrap();
     let mut agent = with_slow_child(dir.path(), 2);
     agent.signal("TERM");
@@ -101,7 +101,7 @@ fn later_signal_ends_an_agent_at_once() {
 }
 
 #[test]
-fn last_member_that_forgets_its_children_says_so() {
+fn last_member_warns_when_specs_are_lost() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let kept = format!("gossip://127.0.0.1:0?preset=local&data={}", data.display());
@@ -114,14 +114,14 @@ fn last_member_that_forgets_its_children_says_so() {
         }
         agent.signal("TERM");
         assert_eq!(agent.end().code(), Some(code), "{url}");
-        let told = log_of_itself(&log);
+        let reported = log_without_audit(&log);
         let expected = usize::from(code != 0);
         assert_eq!(
-            told.lines().filter(|line| line.contains("children=2")).count(),
+            reported.lines().filter(|line| line.contains("children=2")).count(),
             expected,
-            "{told}"
+            "{reported}"
         );
-        assert_eq!(told.lines().count(), expected, "{told}");
+        assert_eq!(reported.lines().count(), expected, "{reported}");
     }
 }
 
@@ -144,7 +144,7 @@ fn sighup_changes_what_can_change_and_names_the_rest() {
         ));
         (answer.status, answer.body)
     };
-    let said = |times: usize, words: &str| {
+    let message = |times: usize, words: &str| {
         wait_for(words, || {
             let text = fs::read_to_string(&log).unwrap();
             (text.matches(words).count() == times).then_some(text)
@@ -155,20 +155,20 @@ fn sighup_changes_what_can_change_and_names_the_rest() {
     fs::write(&token, "new").unwrap();
     fs::write(&config, "[command]\nallow = 7\n").unwrap();
     agent.signal("HUP");
-    let text = said(1, "no setting was changed");
+    let text = message(1, "no setting was changed");
     assert!(text.contains("pogo.toml:2:9"), "{text}");
     assert_eq!(status("GET", "/v1/members", "old", "").0, 200);
 
     fs::write(&config, "[agent]\nweight = 3\n[command]\nallow = [\"/bin/sh\"]\n").unwrap();
     agent.signal("HUP");
-    let text = said(1, "wait for a new start");
+    let text = message(1, "require a restart");
     assert!(text.contains("HTTP token") && text.contains("weight, allowed programs"), "{text}");
     assert_eq!(status("GET", "/v1/members", "old", "").0, 401);
     assert_eq!(status("GET", "/v1/members", "new", "").0, 200);
 }
 
 #[test]
-fn address_in_use_is_told_with_what_to_do() {
+fn bind_errors_include_a_remedy() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let refusal = |address: &str| {

@@ -1,4 +1,4 @@
-//! Agents whose HTTP interface is encrypted.
+//! Tests of the HTTP API over TLS.
 
 use std::{fs, path::Path, process::Output};
 
@@ -8,7 +8,7 @@ use super::{
 };
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
-/// Makes a certificate for `name` that calls itself an authority, as `openssl req -x509` does.
+/// Generates a self-signed CA certificate for `name`, as `openssl req -x509` does.
 fn certificate(folder: &Path, name: &str) -> [String; 2] {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
@@ -23,12 +23,12 @@ fn certificate(folder: &Path, name: &str) -> [String; 2] {
 
 fn ask(url: &str, args: &[&str]) -> (Output, String) {
     let output = pogo(args).args(["--http", url]).output().unwrap();
-    let said = [output.stdout.as_slice(), &output.stderr].concat();
-    (output, String::from_utf8(said).unwrap())
+    let message = [output.stdout.as_slice(), &output.stderr].concat();
+    (output, String::from_utf8(message).unwrap())
 }
 
 #[test]
-fn encrypted_agents_answer_who_has_their_certificate_and_each_other() {
+fn https_works_for_clients_and_between_agents() {
     let dir = tempfile::tempdir().unwrap();
     let [cert, key] = certificate(dir.path(), "127.0.0.1");
     let tls = ["--http-cert", &cert, "--http-key", &key];
@@ -38,9 +38,9 @@ fn encrypted_agents_answer_who_has_their_certificate_and_each_other() {
     let url = format!("https://{}", two.address);
     let args = shell("echo here; read x < /dev/zero").to_string();
     let start = ["start", "p", "--kind", "command", "--args", &args, "--wait", "20s"];
-    let (output, said) = ask(&url, &[&start[..], &["--http-ca", &cert]].concat());
-    assert!(output.status.success(), "{said}");
-    wait_for("the other member tells what it wrote", || {
+    let (output, message) = ask(&url, &[&start[..], &["--http-ca", &cert]].concat());
+    assert!(output.status.success(), "{message}");
+    wait_for("the other member serves the output", || {
         ask(&url, &["logs", "p", "--http-ca", &cert]).1.contains("stdout here").then_some(())
     });
 
@@ -55,8 +55,8 @@ fn encrypted_agents_answer_who_has_their_certificate_and_each_other() {
     ] {
         let ca = ca.map(|file| ["--http-ca", file.as_str()]);
         let args = [&["members"][..], ca.as_ref().map(|it| &it[..]).unwrap_or_default()].concat();
-        let (output, said) = ask(&url, &args);
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.contains(reason), "{reason}: {said}");
+        let (output, message) = ask(&url, &args);
+        assert_eq!(output.status.code(), Some(1), "{message}");
+        assert!(message.contains(reason), "{reason}: {message}");
     }
 }

@@ -1,4 +1,4 @@
-//! Options and variables as people type them, and what is said of those that cannot be.
+//! Tests of parsing options and environment variables, including the error messages.
 
 use std::{
     fs,
@@ -8,16 +8,16 @@ use std::{
 
 use super::process::{Agent, pogo, wait_for};
 
-/// What a command at fault says: it ends at once, and changes nothing.
+/// Runs a command that must fail with a usage error, and returns its stderr.
 fn refusal(command: &mut Command) -> String {
     let output = command.output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(2), "{said}");
-    said
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(2), "{message}");
+    message
 }
 
 #[test]
-fn agent_takes_its_variables_as_composed_files_give_them() {
+fn agent_accepts_quoted_and_blank_variables() {
     let mut command = pogo(&["agent", "--json"]);
     command.env("POGO_HTTP", "\"HTTP://localhost:0/\"").env("POGO_NAME", "' a '");
     command
@@ -37,20 +37,21 @@ fn agent_takes_its_variables_as_composed_files_give_them() {
 }
 
 #[test]
-fn address_that_is_exported_for_commands_keeps_no_agent_from_its_own() {
+fn agent_ignores_a_remote_address_in_pogo_http() {
     let dir = tempfile::tempdir().unwrap();
     let (config, errors) = (dir.path().join("pogo.toml"), dir.path().join("errors"));
     fs::write(&config, "[agent]\nhttp = \"127.0.0.1:0\"\n").unwrap();
     let mut command = pogo(&["agent", "--json", "--backend", "memory://x", "--config"]);
-    // An address that no machine has.
+    // A documentation address (TEST-NET-1), which is never local.
     command.arg(&config).env("POGO_HTTP", "http://192.0.2.1:7900/");
     command.stderr(fs::File::create(&errors).unwrap());
     let agent = Agent::spawn(&mut command);
     assert!(agent.address.starts_with("127.0.0.1:"), "{}", agent.address);
-    // The log is written beside what the agent does.
-    wait_for("it says so", || {
-        let said = fs::read_to_string(&errors).unwrap();
-        (said.contains("POGO_HTTP is 192.0.2.1:7900") && said.contains("127.0.0.1:0")).then_some(())
+    // The log is written asynchronously.
+    wait_for("the warning is logged", || {
+        let message = fs::read_to_string(&errors).unwrap();
+        (message.contains("POGO_HTTP is 192.0.2.1:7900") && message.contains("127.0.0.1:0"))
+            .then_some(())
     });
 }
 
@@ -59,9 +60,12 @@ fn agent_whose_address_is_taken_says_how_to_name_another() {
     let agent = Agent::alone();
     let mut command = pogo(&["agent", "--backend", "memory://x"]);
     let output = command.env("POGO_HTTP", format!("http://{}", agent.address)).output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains(&agent.address) && said.contains("--http names another"), "{said}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(1), "{message}");
+    assert!(
+        message.contains(&agent.address) && message.contains("another address with --http"),
+        "{message}"
+    );
 }
 
 #[test]
@@ -73,9 +77,9 @@ fn help_names_the_variables() {
 }
 
 #[test]
-fn value_that_cannot_be_is_refused_with_its_cause() {
+fn invalid_value_error_names_the_cause() {
     let long = "18446744073709551616s";
-    for (args, said) in [
+    for (args, message) in [
         (&["agent", "--http", "127.0.0.1:99999"][..], &["port 99999", "65535"][..]),
         (
             &["agent", "--http", "127.0.0.1:0", "--backend", "gossip://127.0.0.1:99999"],
@@ -92,16 +96,16 @@ fn value_that_cannot_be_is_refused_with_its_cause() {
         (&["bench", "--scenario", "idle", "--for", long], &["a year"]),
     ] {
         let text = refusal(&mut pogo(args));
-        assert!(said.iter().all(|word| text.contains(word)), "{args:?}: {text}");
+        assert!(message.iter().all(|word| text.contains(word)), "{args:?}: {text}");
     }
-    let said = refusal(pogo(&["agent", "--backend", "memory://x"]).env("POGO_LOG", "verbose"));
-    assert!(said.contains("POGO_LOG: \"verbose\" is no level"), "{said}");
-    let said = refusal(pogo(&["agent", "--backend", "memory://x"]).env("POGO_HTTP", "nowhere"));
-    assert!(said.contains("POGO_HTTP: \"nowhere\" is not a valid address"), "{said}");
+    let message = refusal(pogo(&["agent", "--backend", "memory://x"]).env("POGO_LOG", "verbose"));
+    assert!(message.contains("POGO_LOG: \"verbose\" is not a log level"), "{message}");
+    let message = refusal(pogo(&["agent", "--backend", "memory://x"]).env("POGO_HTTP", "nowhere"));
+    assert!(message.contains("POGO_HTTP: \"nowhere\" is not a valid address"), "{message}");
 }
 
 #[test]
-fn command_with_a_wrong_token_is_told_where_the_right_one_goes() {
+fn wrong_token_error_explains_how_to_set_one() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
     fs::write(&file, "\u{feff}\"s3cret\"\r\n").unwrap();
@@ -115,14 +119,17 @@ fn command_with_a_wrong_token_is_told_where_the_right_one_goes() {
     assert!(ask(" s3cret ").status.success() && ask("Bearer s3cret").status.success());
     for token in ["other", ""] {
         let output = ask(token);
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.contains("POGO_HTTP_TOKEN") && said.contains("--http-token-file"), "{said}");
+        let message = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(1), "{message}");
+        assert!(
+            message.contains("POGO_HTTP_TOKEN") && message.contains("--http-token-file"),
+            "{message}"
+        );
     }
 }
 
 #[test]
-fn what_was_typed_or_named_by_others_cannot_steer_the_terminal() {
+fn errors_escape_terminal_control_characters() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a\u{1b}[2J\u{202e}.toml");
     fs::write(&file, "[agent]\n\"\u{9b}2J\" = 1\n").unwrap();
@@ -134,10 +141,10 @@ fn what_was_typed_or_named_by_others_cannot_steer_the_terminal() {
         &["demo", "--services", file.to_str().unwrap()],
         &["agent", "--http", "\u{9b}2J"],
     ] {
-        let said = refusal(&mut pogo(args));
-        assert!(!said.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{said:?}");
-        // Of the last one clap leaves out what would have steered.
-        assert!(said.contains("2J") || args[0] == "stop", "{said}");
+        let message = refusal(&mut pogo(args));
+        assert!(!message.contains(['\u{1b}', '\u{9b}', '\u{202e}']), "{message:?}");
+        // The error for an invalid child id does not echo the escape sequence.
+        assert!(message.contains("2J") || args[0] == "stop", "{message}");
     }
 }
 
@@ -147,10 +154,10 @@ fn services_may_come_through_a_pipe_up_to_their_limit() {
     demo.stdin(Stdio::piped()).stderr(Stdio::piped()).stdout(Stdio::null());
     let mut demo = demo.spawn().unwrap();
     let mut zeros = std::io::repeat(b'#').take(100_000_000);
-    // It stops reading where the limit is.
+    // The demo stops reading at the size limit.
     drop(std::io::copy(&mut zeros, &mut demo.stdin.take().unwrap()));
     let output = demo.wait_with_output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(2), "{said}");
-    assert!(said.contains("at most 16777216"), "{said}");
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(2), "{message}");
+    assert!(message.contains("at most 16777216"), "{message}");
 }

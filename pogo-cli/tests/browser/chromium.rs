@@ -1,4 +1,4 @@
-//! Chromium without a window, driven by its own protocol over two pipes.
+//! Drives headless Chromium through its debugging protocol over two pipes.
 
 use std::{
     fs::{self, File},
@@ -13,43 +13,43 @@ use tempfile::TempDir;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// One page in a browser of its own, which ends when this is dropped.
+/// A page in its own browser process, which is killed on drop.
 pub(crate) struct Page {
     process: Child,
-    orders: File,
-    answers: BufReader<File>,
+    commands: File,
+    responses: BufReader<File>,
     session: Option<String>,
     last: u64,
-    /// Its profile, and the pipes.
-    _folder: TempDir,
+    /// The temporary directory for the browser profile and the pipes.
+    _dir: TempDir,
 }
 
 impl Page {
     /// Opens `url` in a window of this width.
     pub(crate) fn open(url: &str, width: u32) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let (orders, answers) = (folder.path().join("orders"), folder.path().join("answers"));
-        for pipe in [&orders, &answers] {
+        let dir = tempfile::tempdir().unwrap();
+        let (commands, responses) = (dir.path().join("orders"), dir.path().join("answers"));
+        for pipe in [&commands, &responses] {
             assert!(Command::new("mkfifo").arg(pipe).status().unwrap().success());
         }
-        // Those are the numbers that the browser wants them under.
+        // Chromium expects the pipes on file descriptors 3 and 4.
         let script = r#"exec chromium "$@" 3< "$ORDERS" 4> "$ANSWERS""#;
-        let profile = format!("--user-data-dir={}", folder.path().join("profile").display());
+        let profile = format!("--user-data-dir={}", dir.path().join("profile").display());
         let size = format!("--window-size={width},900");
         let process = Command::new("sh")
             .args(["-c", script, "sh", "--headless=new", "--no-sandbox", "--disable-gpu"])
             .args(["--disable-dev-shm-usage", "--no-first-run", "--disable-background-networking"])
             .args(["--remote-debugging-pipe", &profile, &size])
-            .env("ORDERS", &orders)
-            .env("ANSWERS", &answers)
-            .env("HOME", folder.path())
+            .env("ORDERS", &commands)
+            .env("ANSWERS", &responses)
+            .env("HOME", dir.path())
             .stdin(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        let orders = File::options().write(true).open(orders).unwrap();
-        let answers = BufReader::new(File::open(answers).unwrap());
-        let mut page = Self { process, orders, answers, session: None, last: 0, _folder: folder };
+        let commands = File::options().write(true).open(commands).unwrap();
+        let responses = BufReader::new(File::open(responses).unwrap());
+        let mut page = Self { process, commands, responses, session: None, last: 0, _dir: dir };
         let target = page.call("Target.createTarget", &json!({"url": "about:blank"}));
         let attach = json!({"targetId": target["targetId"], "flatten": true});
         let session = page.call("Target.attachToTarget", &attach)["sessionId"].clone();
@@ -62,18 +62,18 @@ impl Page {
         page
     }
 
-    /// Gives an order, and waits for its answer.
+    /// Sends a protocol command and waits for its result.
     fn call(&mut self, method: &str, params: &Value) -> Value {
         self.last += 1;
-        let mut order = json!({"id": self.last, "method": method, "params": params});
+        let mut command = json!({"id": self.last, "method": method, "params": params});
         if let Some(session) = &self.session {
-            order["sessionId"] = json!(session);
+            command["sessionId"] = json!(session);
         }
-        self.orders.write_all(order.to_string().as_bytes()).unwrap();
-        self.orders.write_all(&[0]).unwrap();
+        self.commands.write_all(command.to_string().as_bytes()).unwrap();
+        self.commands.write_all(&[0]).unwrap();
         loop {
             let mut answer = Vec::new();
-            self.answers.read_until(0, &mut answer).unwrap();
+            self.responses.read_until(0, &mut answer).unwrap();
             assert_eq!(answer.pop(), Some(0), "the browser has ended");
             let answer: Value = serde_json::from_slice(&answer).unwrap();
             if answer["id"] == self.last {
@@ -83,7 +83,7 @@ impl Page {
         }
     }
 
-    /// The value of an expression in the page.
+    /// Evaluates a JavaScript expression in the page.
     pub(crate) fn value(&mut self, expression: &str) -> Value {
         let params = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
         let result = self.call("Runtime.evaluate", &params);
@@ -106,14 +106,14 @@ impl Page {
         }
     }
 
-    /// Clicks on what a selector finds, once it is there.
+    /// Waits until the selected element is enabled, then clicks it.
     pub(crate) fn click(&mut self, selector: &str) {
         let found = format!("document.querySelector({})", json!(selector));
         self.wait(&format!("!!{found} && !{found}.disabled"));
         self.value(&format!("{found}.click()"));
     }
 
-    /// Types into what a selector finds.
+    /// Enters `text` into the selected input.
     pub(crate) fn fill(&mut self, selector: &str, text: &str) {
         let found = format!("document.querySelector({})", json!(selector));
         self.wait(&format!("!!{found}"));
@@ -123,13 +123,13 @@ impl Page {
         ));
     }
 
-    /// Keeps a picture of the page in the folder that `POGO_PICTURES` names, for people who look.
-    pub(crate) fn picture(&mut self, name: &str) {
-        let Some(folder) = std::env::var_os("POGO_PICTURES") else { return };
+    /// Saves a screenshot in the directory `POGO_PICTURES`, if that variable is set.
+    pub(crate) fn screenshot(&mut self, name: &str) {
+        let Some(dir) = std::env::var_os("POGO_PICTURES") else { return };
         let result = self.call("Page.captureScreenshot", &json!({"format": "png"}));
-        // The protocol has pictures in base 64, which the system can read.
+        // Screenshots arrive as Base64. Decode them with the system's `base64` tool.
         let text = result["data"].as_str().unwrap();
-        let file = Path::new(&folder).join(format!("{name}.png"));
+        let file = Path::new(&dir).join(format!("{name}.png"));
         fs::write(file.with_extension("base64"), text).unwrap();
         let decoded = Command::new("base64").arg("-d").arg(file.with_extension("base64")).output();
         fs::write(&file, decoded.unwrap().stdout).unwrap();

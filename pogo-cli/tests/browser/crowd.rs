@@ -1,5 +1,4 @@
-//! A hundred members with 100,000 children: the page and a server that tells it of them, as an agent
-//! would that had so many.
+//! Tests the dashboard against a mock server with 100 members and 100,000 children.
 
 use std::{
     fmt::Write as _,
@@ -18,7 +17,7 @@ use super::chromium::Page;
 const MEMBERS: usize = 100;
 const CHILDREN: usize = 100_000;
 
-/// All as it is, with the children in the order of their ids and in as many messages as agents have them in.
+/// The snapshot, ordered by child id and split into messages as a real agent would split it.
 static ALL: LazyLock<String> = LazyLock::new(|| {
     let member = |number: usize| {
         json!({"id": {"name": format!("m{number}"), "incarnation": 1, "boot": format!("{number:032x}")},
@@ -44,7 +43,7 @@ static ALL: LazyLock<String> = LazyLock::new(|| {
     all
 });
 
-/// One member's children have moved to the others.
+/// Returns an update in which one member's children have moved to the others.
 fn some() -> String {
     let rows: Vec<_> = (0..CHILDREN)
         .step_by(MEMBERS)
@@ -70,7 +69,7 @@ fn serve(mut stream: TcpStream) {
     };
     if path == "/v1/live" {
         stream.write_all((head("text/event-stream") + &*ALL).as_bytes()).unwrap();
-        // The page says when it is to go on: it asks for a path that means nothing else.
+        // Wait until the test requests `/go` from the page.
         GO.wait();
         stream.write_all(format!("data: {}\n\n", some()).as_bytes()).unwrap();
         END.wait();
@@ -87,7 +86,7 @@ fn serve(mut stream: TcpStream) {
         _ => "text/html",
     };
     let text = fs::read(assets.join(name)).unwrap_or_default();
-    // The page may have gone.
+    // The browser may have closed the connection.
     drop(stream.write_all(&[head(kind).as_bytes(), &text].concat()));
 }
 
@@ -105,7 +104,7 @@ fn hundred_thousand_children_are_shown_searched_and_kept_up_to_date() {
     });
     LazyLock::force(&ALL);
     let mut page = Page::open(&format!("http://{address}/"), 1280);
-    // Whoever asked again and again would take the page's time.
+    // Use an observer, because polling would slow down the page being measured.
     let mut marked = |name: &str| {
         page.value(&format!(
             "new Promise(tell => new PerformanceObserver(marks => {{
@@ -123,7 +122,7 @@ fn hundred_thousand_children_are_shown_searched_and_kept_up_to_date() {
     page.fill("[data-test=search]", "");
     page.value("fetch('/go').then(() => true)");
     let update = page.wait("document.documentElement.dataset.updateMs");
-    page.picture("crowd");
+    page.screenshot("crowd");
     println!(
         "100 members, 100,000 children: first content after {first} ms, all after {whole} ms, an update of 1,000 in {update} ms"
     );

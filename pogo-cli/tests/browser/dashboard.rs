@@ -1,4 +1,4 @@
-//! An operator at the dashboard of a real cluster: what is shown is so, and what is clicked is done.
+//! Tests the dashboard's display and actions against a real cluster.
 
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ fn operator_stops_restarts_and_cordons_by_clicks_and_the_cluster_obeys() {
     }
     let mut page = page(&one, 1280);
     page.wait("document.querySelectorAll('[data-id]:not([hidden])').length >= 6");
-    page.picture("overview");
+    page.screenshot("overview");
 
     page.fill("[data-test=search]", "job/3");
     page.wait("document.querySelectorAll('[data-id]:not([hidden])').length === 1");
@@ -53,7 +53,7 @@ fn operator_stops_restarts_and_cordons_by_clicks_and_the_cluster_obeys() {
     let before = starts();
     confirm(&mut page, "[data-action=restart]");
     wait_for("it has run again", || (starts() > before).then_some(()));
-    page.picture("child");
+    page.screenshot("child");
     confirm(&mut page, "[data-action=stop]");
     wait_for("it is gone", || (one.get("/v1/children/job%2F3").status == 404).then_some(()));
 
@@ -82,7 +82,7 @@ fn operator_stops_restarts_and_cordons_by_clicks_and_the_cluster_obeys() {
 }
 
 #[test]
-fn text_of_users_stays_text_in_the_page() {
+fn user_text_is_not_rendered_as_html() {
     let agent = Agent::alone();
     let evil = "<img src=x onerror=document.title='owned'>";
     let spec = json!([{"id": evil, "kind": "idle", "labels": {"a": evil}}]);
@@ -96,12 +96,12 @@ fn text_of_users_stays_text_in_the_page() {
 }
 
 #[test]
-fn page_fits_a_telephone_and_its_parts_have_names() {
+fn page_fits_a_phone_and_controls_have_accessible_names() {
     let agent = Agent::alone();
     agent.run_child("a", &json!({"kind": "idle"}));
     let mut page = page(&agent, 400);
     page.wait("document.querySelectorAll('[data-id]:not([hidden])').length === 1");
-    page.picture("telephone");
+    page.screenshot("telephone");
     let wide =
         page.value("document.documentElement.scrollWidth - document.documentElement.clientWidth");
     assert_eq!(wide, 0, "nothing is cut off at the side");

@@ -1,6 +1,6 @@
-//! The dashboard in a real browser, as its users have it.
+//! Tests of the dashboard in a real browser.
 //!
-//! Apart from the other tests because of what it takes: `scripts/test.sh --help` says what that is.
+//! They are a separate binary because they need Chromium. See `scripts/test.sh --help`.
 #![cfg(unix)]
 
 #[cfg(test)]

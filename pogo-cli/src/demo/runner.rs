@@ -1,7 +1,7 @@
-//! The script of a demo: start, kill, measure, start again, sum up.
+//! Runs the demo: starts the cluster, kills and restarts members, and summarizes the results.
 //!
-//! Every figure comes from the ledger, which the children write themselves; none from polling a
-//! listing.
+//! All measurements come from the start and end times that the children record in the ledger, so
+//! they do not depend on polling.
 
 use std::{collections::BTreeSet, future::pending, time::Duration};
 
@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     DemoError,
-    cast::Cast,
+    cluster::DemoCluster,
     event::{Event, Failover, Fallen, Killed, Millis, Ready, Spread, Summary, Up},
     service_report::ServiceReport,
 };
@@ -22,78 +22,78 @@ use crate::{
     ledger::Ledger,
 };
 
-/// Told by the script, in the order of what happened, with the time on the ledger's clock.
-pub(crate) type Told = (Duration, Event);
+/// A demo event and its time on the ledger's clock.
+pub(crate) type TimedEvent = (Duration, Event);
 
-/// What a script needs to know.
+/// The parameters of a demo.
 #[derive(Debug)]
-pub(crate) struct Script {
+pub(crate) struct Plan {
     pub(crate) backend: String,
     pub(crate) members: Vec<String>,
     pub(crate) services: Vec<Service>,
     pub(crate) children: usize,
-    /// `None` never kills.
+    /// The interval between kills, or `None` to never kill a member.
     pub(crate) kill_every: Option<Duration>,
-    /// `None` lasts until it is stopped.
+    /// The duration of the demo, or `None` to run until interrupted.
     pub(crate) lasts: Option<Duration>,
 }
 
-/// Runs a script.
+/// Drives the demo cluster and emits events.
 #[derive(Debug)]
-pub(crate) struct Director<C> {
-    script: Script,
-    cast: C,
+pub(crate) struct Runner<C> {
+    plan: Plan,
+    cluster: C,
     ledger: Ledger,
-    /// What the monitors found, where they run in this process.
+    /// The monitors' probe results, if they run in this process.
     board: Option<Board>,
     children: BTreeSet<String>,
     failovers: Vec<Failover>,
-    tell: mpsc::UnboundedSender<Told>,
+    emit: mpsc::UnboundedSender<TimedEvent>,
 }
 
-/// What the script does next.
+/// The next step of the demo.
 enum Next {
-    /// Kills a member, or brings back whoever is away.
+    /// Kill a member, or restart the members that are down.
     Act,
-    /// This member ended, and not by the script.
+    /// The named member exited unexpectedly.
     Fallen(String),
     End,
 }
 
-/// How long a killed member stays away, or a third of the time between kills.
-const AWAY: Duration = Duration::from_secs(3);
-/// Between looks for members that ended.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// After this a child that does not run counts as lost.
+/// How long a killed member stays down, capped at a third of the kill interval.
+const DOWNTIME: Duration = Duration::from_secs(3);
+/// Polling interval for detecting members that exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A child that is not running after this timeout counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(30);
 
-impl<C: Cast> Director<C> {
+impl<C: DemoCluster> Runner<C> {
     pub(crate) fn new(
-        script: Script,
-        cast: C,
+        plan: Plan,
+        cluster: C,
         ledger: Ledger,
         board: Option<Board>,
-        tell: mpsc::UnboundedSender<Told>,
+        emit: mpsc::UnboundedSender<TimedEvent>,
     ) -> Self {
         let (children, failovers) = (BTreeSet::new(), Vec::new());
-        Self { script, cast, ledger, board, children, failovers, tell }
+        Self { plan, cluster, ledger, board, children, failovers, emit }
     }
 
-    /// Runs the script until its time is over or `stop` becomes true.
+    /// Runs the demo until its duration has passed or `stop` becomes true.
     pub(crate) async fn run(mut self, mut stop: watch::Receiver<bool>) -> Result<(), DemoError> {
         self.start().await?;
-        let end = self.script.lasts.map(|lasts| Instant::now() + lasts);
-        let mut victims = self.script.members.clone().into_iter().cycle();
-        let every = self.script.kill_every;
-        let away = every.map_or(AWAY, |every| AWAY.min(every / 3));
+        let end = self.plan.lasts.map(|lasts| Instant::now() + lasts);
+        let mut victims = self.plan.members.clone().into_iter().cycle();
+        let every = self.plan.kill_every;
+        let away = every.map_or(DOWNTIME, |every| DOWNTIME.min(every / 3));
         let mut down: Vec<String> = Vec::new();
         let mut rest = every;
         loop {
             match self.next(rest, end, &mut stop).await {
                 Next::End => break,
                 Next::Fallen(member) => {
-                    self.cast.kill(&member).await?;
-                    self.tell(Event::Fallen(Fallen { member: member.clone() }));
+                    self.cluster.kill(&member).await?;
+                    self.emit(Event::Fallen(Fallen { member: member.clone() }));
                     down.push(member);
                 }
                 Next::Act if down.is_empty() => {
@@ -103,52 +103,53 @@ impl<C: Cast> Director<C> {
                 }
                 Next::Act => {
                     for member in std::mem::take(&mut down) {
-                        let after = Millis(self.cast.start(&member).await?);
-                        self.tell_up(&member, after);
+                        let after = Millis(self.cluster.start(&member).await?);
+                        self.emit_up(&member, after);
                     }
                 }
             }
-            // Until a member is back everybody can see what became of its children.
+            // Keep a killed member down for a while, so that the user can see where its children
+            // went.
             let is_whole = down.is_empty();
             rest = if is_whole { every.map(|it| it.saturating_sub(away)) } else { Some(away) };
         }
         let summary = self.summary().await;
-        self.cast.shutdown().await;
-        self.tell(Event::Summary(summary));
+        self.cluster.shutdown().await;
+        self.emit(Event::Summary(summary));
         Ok(())
     }
 
     /// Starts members and children, and waits until all of them run.
     async fn start(&mut self) -> Result<(), DemoError> {
         let begun = self.ledger.now();
-        self.cast.start_all(&self.script.members).await?;
+        self.cluster.start_all(&self.plan.members).await?;
         let after = Millis(self.ledger.now().saturating_sub(begun));
-        for member in &self.script.members {
-            self.tell_up(member, after);
+        for member in &self.plan.members {
+            self.emit_up(member, after);
         }
-        let specs = specs(&self.script.services, self.script.children)?;
+        let specs = specs(&self.plan.services, self.plan.children)?;
         self.children = specs.iter().map(|spec| spec.id.to_string()).collect();
         let begun = self.ledger.now();
-        self.cast.start_children(specs).await?;
+        self.cluster.start_children(specs).await?;
         let all_running = self.ledger.all_running(&self.children);
         let Ok(standing) = timeout(LOST_AFTER, all_running).await else {
             let running = self.ledger.standing(&self.children).running;
             return Err(DemoError::NotRunning { running, children: self.children.len() });
         };
-        // Who is killed last.
-        let seat = self.script.members.last().and_then(|name| self.cast.seat(name));
-        self.tell(Event::Ready(Ready {
-            dashboard: seat.map(|seat| format!("http://{}", seat.http)),
-            backend: self.script.backend.clone(),
-            nodes: self.script.members.len(),
-            services: self.script.services.len(),
+        // Link to the dashboard of the member that will be killed last.
+        let process = self.plan.members.last().and_then(|name| self.cluster.process(name));
+        self.emit(Event::Ready(Ready {
+            dashboard: process.map(|process| format!("http://{}", process.http)),
+            backend: self.plan.backend.clone(),
+            nodes: self.plan.members.len(),
+            services: self.plan.services.len(),
             children: self.children.len(),
             all_running: Millis(standing.last_began_at.saturating_sub(begun)),
         }));
         Ok(())
     }
 
-    /// Waits until it is time for the next act, or something comes before that.
+    /// Waits for the next scheduled step, an unexpected exit or the end of the demo.
     async fn next(
         &self,
         rest: Option<Duration>,
@@ -157,10 +158,10 @@ impl<C: Cast> Director<C> {
     ) -> Next {
         let fallen = async {
             loop {
-                if let Some(member) = self.cast.fallen() {
+                if let Some(member) = self.cluster.fallen() {
                     return member;
                 }
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -172,13 +173,13 @@ impl<C: Cast> Director<C> {
         }
     }
 
-    /// Kills a member, and measures what follows.
+    /// Kills a member and measures the failover.
     async fn fail_over(&mut self, victim: &str) -> Result<(), DemoError> {
         let ledger = self.ledger.clone();
         let overlaps = ledger.overlaps();
         let children = ledger.by_member().remove(victim).unwrap_or_default();
-        let killed_at = self.cast.kill(victim).await?;
-        self.tell_at(
+        let killed_at = self.cluster.kill(victim).await?;
+        self.emit_at(
             killed_at,
             Event::Killed(Killed { member: victim.to_owned(), children: children.len() }),
         );
@@ -195,24 +196,24 @@ impl<C: Cast> Director<C> {
             duplicates: ledger.overlaps() - overlaps,
         };
         self.failovers.push(failover.clone());
-        self.tell(Event::Failover(failover));
+        self.emit(Event::Failover(failover));
         Ok(())
     }
 
-    /// How it went, once what is under way has settled.
+    /// Waits for moves in progress, then summarizes the demo.
     async fn summary(&self) -> Summary {
         let ledger = &self.ledger;
         let elapsed = Millis(ledger.now());
-        // A child on its way from one member to another is not lost; one that never arrives is.
+        // A moving child counts as lost only if it does not start before the timeout.
         drop(timeout(LOST_AFTER, ledger.all_running(&self.children)).await);
         let running = ledger.standing(&self.children).running;
         let times: Vec<_> = self.failovers.iter().filter_map(|f| f.all_running).collect();
         let spread = Spread::of(&times);
         let services =
-            self.board.as_ref().map(|board| ServiceReport::all(&self.script.services, board));
+            self.board.as_ref().map(|board| ServiceReport::all(&self.plan.services, board));
         Summary {
             elapsed,
-            nodes: self.script.members.len(),
+            nodes: self.plan.members.len(),
             children: self.children.len(),
             running,
             lost: self.children.len() - running,
@@ -226,22 +227,22 @@ impl<C: Cast> Director<C> {
         }
     }
 
-    fn tell_up(&self, member: &str, after: Millis) {
-        let seat = self.cast.seat(member);
-        self.tell(Event::Up(Up { member: member.to_owned(), after, seat }));
+    fn emit_up(&self, member: &str, after: Millis) {
+        let process = self.cluster.process(member);
+        self.emit(Event::Up(Up { member: member.to_owned(), after, process }));
     }
 
-    fn tell(&self, event: Event) {
-        self.tell_at(self.ledger.now(), event);
+    fn emit(&self, event: Event) {
+        self.emit_at(self.ledger.now(), event);
     }
 
-    fn tell_at(&self, at: Duration, event: Event) {
-        // Whoever listened has gone only where the demo was interrupted.
-        drop(self.tell.send((at, event)));
+    fn emit_at(&self, at: Duration, event: Event) {
+        // The receiver is dropped only if the demo was interrupted.
+        drop(self.emit.send((at, event)));
     }
 }
 
-/// The monitors: `children` of them, spread over the services in turn.
+/// Builds `children` monitor specs, assigned to the services round-robin.
 fn specs(services: &[Service], children: usize) -> Result<Vec<ChildSpec>, DemoError> {
     let monitors = services.iter().cycle().zip(0..children);
     monitors
@@ -255,7 +256,7 @@ fn specs(services: &[Service], children: usize) -> Result<Vec<ChildSpec>, DemoEr
         .collect()
 }
 
-/// What `future` gives, or nothing ever.
+/// Awaits `future`, or waits forever if it is `None`.
 async fn maybe(future: Option<impl Future<Output = ()>>) {
     match future {
         Some(future) => future.await,

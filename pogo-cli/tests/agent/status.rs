@@ -1,5 +1,4 @@
-//! What commands tell of children: whether a job has done its work, what a monitor has found, with
-//! what a child was started, and who fell out.
+//! Tests of the status that commands report: job results, monitor status, specs and failed members.
 
 use std::{
     fs,
@@ -14,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::process::{Agent, pogo, wait_for};
 
-/// An agent over gossip that allows the shell.
+/// Starts a gossip agent that allows `/bin/sh`.
 fn member(dir: &Path, name: &str, seed: Option<&Agent>) -> Agent {
     let config = dir.join("pogo.toml");
     fs::write(&config, "[command]\nallow = [\"/bin/sh\"]\n").unwrap();
@@ -28,7 +27,7 @@ fn shell(script: &str) -> String {
 }
 
 #[test]
-fn job_that_is_done_before_anybody_looks_is_a_success_and_a_failed_one_is_not() {
+fn start_wait_reports_the_outcome_of_short_jobs() {
     let dir = tempfile::tempdir().unwrap();
     let agent = member(dir.path(), "a", None);
     for restart in ["transient", "temporary"] {
@@ -42,12 +41,12 @@ fn job_that_is_done_before_anybody_looks_is_a_success_and_a_failed_one_is_not() 
     }
     let job = ["start", "bad", "--kind", "command", "--restart", "temporary"];
     let rest = ["--args", &shell("exit 3"), "--wait", "20s", "--json"];
-    wait_for("the failure is told, with its reason", || {
+    wait_for("the failure is reported, with its reason", || {
         let output = agent.command(&[&job[..], &rest].concat());
-        // Whoever looked in time saw it run.
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success() || said.contains("exit status: 3"), "{said}");
-        said.contains("exit status: 3").then_some(())
+        // The command succeeds if it happens to poll while the job is still running.
+        let message = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() || message.contains("exit status: 3"), "{message}");
+        message.contains("exit status: 3").then_some(())
     });
 }
 
@@ -68,7 +67,7 @@ fn stop_waits_for_the_end_of_the_run_through_any_member() {
         a.done(&["start", &id, "--kind", "command", "--args", &shell(&script), "--wait", "20s"]);
         let host = a.done_json(&["lookup", &id])["member"].clone();
         let other = if host == "a" { &b } else { &a };
-        wait_for("the script heeds signals", || fs::remove_file(&begun).ok());
+        wait_for("the script handles signals", || fs::remove_file(&begun).ok());
         other.done(&["stop", &id, "--wait", "20s"]);
         assert!(end.exists(), "{id} on {host} still ran");
         fs::remove_file(&end).unwrap();
@@ -76,7 +75,7 @@ fn stop_waits_for_the_end_of_the_run_through_any_member() {
 }
 
 #[test]
-fn what_a_monitor_finds_is_told_by_every_member() {
+fn monitor_status_is_visible_on_every_member() {
     let dir = tempfile::tempdir().unwrap();
     let a = member(dir.path(), "a", None);
     let b = member(dir.path(), "b", Some(&a));
@@ -125,7 +124,7 @@ fn specs_are_read_back_and_replace_changes_only_what_is_named() {
     expected["labels"]["tier"] = "1".into();
     assert_eq!(agent.done_json(&["lookup", "x", "--spec"]), expected);
 
-    // What is shown can be started again.
+    // The exported specs can be started again.
     let specs = agent.done(&["children", "--specs"]);
     let file = dir.path().join("specs.json");
     fs::write(&file, &specs).unwrap();
@@ -136,7 +135,7 @@ fn specs_are_read_back_and_replace_changes_only_what_is_named() {
 }
 
 #[test]
-fn start_waits_for_an_agent_that_begins() {
+fn start_waits_for_a_starting_agent() {
     let free = free_address().unwrap().to_string();
     let start = ["start", "x", "--kind", "idle", "--wait", "20s", "--http", &free];
     let started = pogo(&start).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -149,7 +148,7 @@ fn start_waits_for_an_agent_that_begins() {
 }
 
 #[test]
-fn reader_that_has_seen_enough_ends_a_list_quietly() {
+fn broken_pipe_ends_a_listing_without_error() {
     let agent = Agent::alone();
     let spec = |n| json!({"id": format!("child/{n}"), "kind": "idle", "args": null});
     let specs: Value = (0..3_000).map(spec).collect();
@@ -159,9 +158,9 @@ fn reader_that_has_seen_enough_ends_a_list_quietly() {
     let mut line = String::new();
     BufReader::with_capacity(16, list.stdout.take().unwrap()).read_line(&mut line).unwrap();
     assert!(line.starts_with("ID"));
-    let mut said = String::new();
-    list.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(list.wait().unwrap().success() && said.is_empty(), "{said}");
+    let mut message = String::new();
+    list.stderr.take().unwrap().read_to_string(&mut message).unwrap();
+    assert!(list.wait().unwrap().success() && message.is_empty(), "{message}");
 }
 
 #[test]

@@ -1,62 +1,62 @@
-//! An agent from its start to its end.
+//! The agent's lifecycle: becoming ready, draining and shutting down.
 
 use std::time::Duration;
 
 use pogo::{DrainOutcome, Drained, Event, EventItem, MemberStatus, MemberView, Supervisor};
 use pogo_core::runtime::Sieve;
 
-use super::calls::Calls;
+use super::shutdown::ShutdownSignal;
 
-/// How it ended.
+/// How the agent shut down.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum End {
     /// The member drained and left.
     Drained {
-        /// What became of its children.
+        /// The result of the drain.
         children: Drained,
-        /// How many children nobody knows of any more: it was the last of a cluster that keeps nothing.
+        /// Number of child specs lost because this was the last member of a non-persistent cluster.
         forgotten: usize,
     },
     /// The member stopped without a drain.
     Stopped,
-    /// Somebody asked twice.
+    /// A second signal forced an immediate exit.
     Cut,
 }
 
-/// What may end an agent, and how it then goes.
+/// Waits for a shutdown trigger and then drains the member.
 #[derive(Debug)]
-pub(super) struct Life {
+pub(super) struct Lifecycle {
     supervisor: Supervisor,
-    calls: Calls,
+    shutdown: ShutdownSignal,
     drain: Duration,
-    /// Whether what was asked of the cluster is gone with its last member.
-    forgets: bool,
+    /// Whether the cluster's specs are lost when its last member leaves.
+    is_volatile: bool,
 }
 
-impl Life {
+impl Lifecycle {
     pub(super) const fn new(
         supervisor: Supervisor,
-        calls: Calls,
+        shutdown: ShutdownSignal,
         drain: Duration,
-        forgets: bool,
+        is_volatile: bool,
     ) -> Self {
-        Self { supervisor, calls, drain, forgets }
+        Self { supervisor, shutdown, drain, is_volatile }
     }
 
-    /// Waits until the member takes part, or for an earlier end.
+    /// Waits until the member is ready. Returns `Some` if it shuts down first.
     pub(super) async fn until_ready(&self) -> Option<End> {
         let ready = tokio::select! {
             ready = self.supervisor.ready() => ready,
-            () = self.calls.first() => return Some(self.leave().await),
+            () = self.shutdown.first() => return Some(self.leave().await),
         };
         ready.is_err().then_some(End::Stopped)
     }
 
-    /// Waits for the end.
+    /// Waits for a signal or a drain request, then leaves the cluster.
     pub(super) async fn until_end(&self) -> End {
         tokio::select! {
-            () = self.calls.first() => self.leave().await,
-            // Whoever ordered the drain is told what becomes of the children.
+            () = self.shutdown.first() => self.leave().await,
+            // The drain response already tells the operator what happened to the children.
             () = drain_begins(&self.supervisor) => match self.leave().await {
                 End::Drained { children, .. } => End::Drained { children, forgotten: 0 },
                 end @ (End::Stopped | End::Cut) => end,
@@ -64,11 +64,11 @@ impl Life {
         }
     }
 
-    /// Drains, or waits for the end of a drain that goes on already; a second call cuts it.
+    /// Drains the member, or waits for a drain in progress. A second signal interrupts the wait.
     async fn leave(&self) -> End {
         tokio::select! {
             end = self.drain() => end,
-            () = self.calls.second() => End::Cut,
+            () = self.shutdown.second() => End::Cut,
         }
     }
 
@@ -76,7 +76,7 @@ impl Life {
         let supervisor = &self.supervisor;
         let members = supervisor.members().await.unwrap_or_default();
         let stays = |member: &MemberView| !member.is_me && member.status != MemberStatus::Draining;
-        let forgotten = if self.forgets && !members.iter().any(stays) {
+        let forgotten = if self.is_volatile && !members.iter().any(stays) {
             supervisor.count_children().await.unwrap_or_default()
         } else {
             0
@@ -84,7 +84,7 @@ impl Life {
         let me = members.into_iter().find(|member| member.is_me);
         let drained = match me {
             Some(me) => supervisor.drain(&me.id.name, self.drain).await.ok(),
-            // Evicted just now: there is nobody to take the children from this member.
+            // The member was just evicted, so it cannot hand over its children.
             None => None,
         };
         supervisor.shutdown().await;
@@ -99,7 +99,7 @@ fn drains(member: &MemberView) -> bool {
     member.is_me && member.status == MemberStatus::Draining
 }
 
-/// Passes the event that tells of this member's drain.
+/// An event filter that passes only the start of this member's drain.
 #[derive(Debug)]
 struct Drain;
 
@@ -109,7 +109,7 @@ impl Sieve for Drain {
     }
 }
 
-/// Resolves when this member drains by an operator's order, or has stopped.
+/// Waits until this member starts draining or its supervisor stops.
 async fn drain_begins(supervisor: &Supervisor) {
     let mut events = supervisor.events().through(Drain);
     while let Some(item) = events.next().await {

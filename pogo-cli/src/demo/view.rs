@@ -1,7 +1,7 @@
-//! The live table: members, services, and what happened last, on one screen.
+//! Lays out the demo's live table of members, services and recent events.
 //!
-//! It folds the demo's events and lays out lines; drawing them is another's. What does not fit is
-//! cut from the bottom, where the oldest news are.
+//! The `screen` module draws the lines. If the terminal is too short, the oldest events are
+//! omitted.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -9,30 +9,30 @@ use std::{
 };
 
 use super::{
-    event::{Event, Millis, Seat, Spread},
-    line::{Line, Tone},
+    event::{Event, Millis, ProcessInfo, Spread},
     service_report::ServiceReport,
+    styled_line::{Line, Style},
 };
 
-/// What the table shows besides what is read anew for each frame.
+/// The display state accumulated from demo events.
 #[derive(Debug)]
-pub(crate) struct Picture {
+pub(crate) struct View {
     title: String,
     members: BTreeMap<String, State>,
-    seats: BTreeMap<String, Seat>,
-    news: VecDeque<(Duration, Tone, String)>,
+    processes: BTreeMap<String, ProcessInfo>,
+    recent: VecDeque<(Duration, Style, String)>,
     failovers: Vec<Millis>,
     kills: usize,
 }
 
-/// What is read anew for each frame.
+/// The values sampled for each redraw.
 #[derive(Debug)]
 pub(crate) struct Frame {
     pub(crate) at: Duration,
     pub(crate) children: usize,
     pub(crate) by_member: BTreeMap<String, BTreeSet<String>>,
     pub(crate) duplicates: u64,
-    /// Where the monitors run in this process.
+    /// The probe results, if the monitors run in this process.
     pub(crate) services: Option<Vec<ServiceReport>>,
 }
 
@@ -43,56 +43,60 @@ enum State {
     Killed,
 }
 
-const NEWS: usize = 50;
+const MAX_RECENT: usize = 50;
 const BAR: usize = 24;
 
-impl Picture {
-    /// The table of a demo that has not begun.
+impl View {
+    /// Creates a view in which all members are starting.
     pub(crate) fn new(title: String, members: impl IntoIterator<Item = String>) -> Self {
         Self {
             title,
             members: members.into_iter().map(|name| (name, State::Starting)).collect(),
-            seats: BTreeMap::new(),
-            news: VecDeque::new(),
+            processes: BTreeMap::new(),
+            recent: VecDeque::new(),
             failovers: Vec::new(),
             kills: 0,
         }
     }
 
-    /// Takes note of what happened at `at`.
+    /// Applies an event that occurred at time `at`.
     pub(crate) fn observe(&mut self, at: Duration, event: &Event) {
-        let tone = match event {
+        let style = match event {
             Event::Ready(_) => {
                 self.members.values_mut().for_each(|state| *state = State::Up);
-                Tone::Good
+                Style::Good
             }
             Event::Killed(killed) => {
                 self.kills += 1;
                 self.members.insert(killed.member.clone(), State::Killed);
-                self.seats.remove(&killed.member);
-                Tone::Warning
+                self.processes.remove(&killed.member);
+                Style::Warning
             }
             Event::Failover(failover) => {
                 self.failovers.extend(failover.all_running);
-                if failover.lost == 0 && failover.duplicates == 0 { Tone::Good } else { Tone::Bad }
+                if failover.lost == 0 && failover.duplicates == 0 {
+                    Style::Good
+                } else {
+                    Style::Bad
+                }
             }
             Event::Fallen(fallen) => {
                 self.members.insert(fallen.member.clone(), State::Killed);
-                self.seats.remove(&fallen.member);
-                Tone::Warning
+                self.processes.remove(&fallen.member);
+                Style::Warning
             }
             Event::Up(up) => {
                 self.members.insert(up.member.clone(), State::Up);
-                self.seats.extend(up.seat.map(|seat| (up.member.clone(), seat)));
-                Tone::Plain
+                self.processes.extend(up.process.map(|process| (up.member.clone(), process)));
+                Style::Plain
             }
             Event::Summary(_) => return,
         };
-        self.news.push_front((at, tone, event.to_string()));
-        self.news.truncate(NEWS);
+        self.recent.push_front((at, style, event.to_string()));
+        self.recent.truncate(MAX_RECENT);
     }
 
-    /// The lines of the table, as many as fit `height`.
+    /// Returns at most `height` lines of the table.
     pub(crate) fn lines(&self, frame: &Frame, height: usize) -> Vec<Line> {
         let mut lines = vec![self.head(frame), Line::default()];
         lines.extend(self.member_lines(frame));
@@ -101,10 +105,10 @@ impl Picture {
             lines.extend(service_lines(services));
             lines.push(Line::default());
         }
-        lines.push(self.promise(frame));
+        lines.push(self.summary_line(frame));
         lines.push(Line::default());
-        lines.extend(self.news.iter().map(|(at, tone, text)| {
-            Line::default().with(Tone::Dim, format!(" {}  ", clock(*at))).with(*tone, text)
+        lines.extend(self.recent.iter().map(|(at, style, text)| {
+            Line::default().with(Style::Dim, format!(" {}  ", clock(*at))).with(*style, text)
         }));
         lines.truncate(height);
         lines
@@ -112,53 +116,53 @@ impl Picture {
 
     fn head(&self, frame: &Frame) -> Line {
         Line::default()
-            .with(Tone::Strong, format!(" pogo demo  {}", clock(frame.at)))
-            .with(Tone::Plain, format!("   {}", self.title))
-            .with(Tone::Dim, "   Ctrl-C ends it")
+            .with(Style::Strong, format!(" pogo demo  {}", clock(frame.at)))
+            .with(Style::Plain, format!("   {}", self.title))
+            .with(Style::Dim, "   Ctrl-C to quit")
     }
 
     fn member_lines(&self, frame: &Frame) -> Vec<Line> {
-        let seats = if self.seats.is_empty() { ["", ""] } else { ["PROCESS", "HTTP"] };
-        let [process, http] = seats;
+        let processes = if self.processes.is_empty() { ["", ""] } else { ["PROCESS", "HTTP"] };
+        let [process, http] = processes;
         let head = format!(
             " {:<12} {:<12} {:>8}  {:BAR$}  {process:>8}  {http}",
             "MEMBER", "STATE", "CHILDREN", ""
         );
-        let mut lines = vec![Line::default().with(Tone::Dim, head.trim_end())];
+        let mut lines = vec![Line::default().with(Style::Dim, head.trim_end())];
         for (name, state) in &self.members {
             let children = frame.by_member.get(name).map_or(0, BTreeSet::len);
-            let (tone, word) = match state {
-                State::Starting => (Tone::Warning, "starting"),
-                State::Up => (Tone::Good, "up"),
-                State::Killed => (Tone::Bad, "killed"),
+            let (style, word) = match state {
+                State::Starting => (Style::Warning, "starting"),
+                State::Up => (Style::Good, "up"),
+                State::Killed => (Style::Bad, "killed"),
             };
             let bar = format!("{:<BAR$}", bar(children, frame.children));
             let mut line = Line::default()
-                .with(Tone::Strong, format!(" {name:<12} "))
-                .with(tone, format!("{word:<12} "))
-                .with(Tone::Plain, format!("{children:>8}  "))
-                .with(tone, bar);
-            if let Some(Seat { pid, http }) = self.seats.get(name) {
-                line = line.with(Tone::Dim, format!("  {pid:>8}  http://{http}"));
+                .with(Style::Strong, format!(" {name:<12} "))
+                .with(style, format!("{word:<12} "))
+                .with(Style::Plain, format!("{children:>8}  "))
+                .with(style, bar);
+            if let Some(ProcessInfo { pid, http }) = self.processes.get(name) {
+                line = line.with(Style::Dim, format!("  {pid:>8}  http://{http}"));
             }
             lines.push(line);
         }
         lines
     }
 
-    fn promise(&self, frame: &Frame) -> Line {
+    fn summary_line(&self, frame: &Frame) -> Line {
         let running: BTreeSet<&String> = frame.by_member.values().flatten().collect();
         let running = running.len();
-        let tone = if running == frame.children { Tone::Good } else { Tone::Warning };
-        let twice = if frame.duplicates == 0 { Tone::Good } else { Tone::Bad };
+        let style = if running == frame.children { Style::Good } else { Style::Warning };
+        let twice = if frame.duplicates == 0 { Style::Good } else { Style::Bad };
         let mut line = Line::default()
-            .with(tone, format!(" {running} of {} running", frame.children))
-            .with(Tone::Plain, " · ")
+            .with(style, format!(" {running} of {} running", frame.children))
+            .with(Style::Plain, " · ")
             .with(twice, format!("{} ran twice", frame.duplicates))
-            .with(Tone::Plain, format!(" · {} killed", self.kills));
+            .with(Style::Plain, format!(" · {} killed", self.kills));
         if let Some(Spread { median, longest }) = Spread::of(&self.failovers) {
             line = line
-                .with(Tone::Plain, format!(" · failover {median} (median), {longest} (longest)"));
+                .with(Style::Plain, format!(" · failover {median} (median), {longest} (longest)"));
         }
         line
     }
@@ -166,15 +170,15 @@ impl Picture {
 
 fn service_lines(services: &[ServiceReport]) -> Vec<Line> {
     let mut lines = vec![Line::default().with(
-        Tone::Dim,
+        Style::Dim,
         format!(
             " {:<12} {:<28} {:>8} {:>6} {:>10} {:>8}  {}",
-            "SERVICE", "TARGET", "MONITORS", "OK", "LATENCY", "IN A ROW", "LAST"
+            "SERVICE", "TARGET", "MONITORS", "OK", "LATENCY", "FAILURES", "LAST RESULT"
         ),
     )];
     for service in services {
-        let tone = if service.trouble.is_some() { Tone::Bad } else { Tone::Good };
-        let well = if service.ok == service.monitors { Tone::Good } else { Tone::Bad };
+        let style = if service.trouble.is_some() { Style::Bad } else { Style::Good };
+        let well = if service.ok == service.monitors { Style::Good } else { Style::Bad };
         let latency = service.last_latency.map_or_else(String::new, |latency| latency.to_string());
         let row = match service.consecutive_failures {
             0 => String::new(),
@@ -182,19 +186,19 @@ fn service_lines(services: &[ServiceReport]) -> Vec<Line> {
         };
         lines.push(
             Line::default()
-                .with(Tone::Strong, format!(" {:<12} ", cut(&service.name, 12)))
-                .with(Tone::Dim, format!("{:<28} ", cut(&service.target, 28)))
-                .with(Tone::Plain, format!("{:>8} ", service.monitors))
+                .with(Style::Strong, format!(" {:<12} ", cut(&service.name, 12)))
+                .with(Style::Dim, format!("{:<28} ", cut(&service.target, 28)))
+                .with(Style::Plain, format!("{:>8} ", service.monitors))
                 .with(well, format!("{:>6} ", service.ok))
-                .with(Tone::Plain, format!("{latency:>10} "))
-                .with(Tone::Bad, format!("{row:>8}  "))
-                .with(tone, service.last()),
+                .with(Style::Plain, format!("{latency:>10} "))
+                .with(Style::Bad, format!("{row:>8}  "))
+                .with(style, service.last()),
         );
     }
     lines
 }
 
-/// `text` in at most `width` characters, with a mark where something is missing.
+/// Truncates `text` to `width` characters, ending with an ellipsis if it was too long.
 fn cut(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
@@ -206,7 +210,7 @@ fn bar(part: usize, whole: usize) -> String {
     "█".repeat((part * BAR).div_ceil(whole.max(1)).min(BAR))
 }
 
-/// Minutes and seconds.
+/// Formats a duration as `MM:SS`.
 pub(crate) fn clock(at: Duration) -> String {
     let seconds = at.as_secs();
     format!("{:02}:{:02}", seconds / 60, seconds % 60)
@@ -232,8 +236,8 @@ mod tests {
         }
     }
 
-    fn text(picture: &Picture, frame: &Frame, height: usize) -> Vec<String> {
-        picture.lines(frame, height).iter().map(|line| line.render(200, false)).collect()
+    fn text(view: &View, frame: &Frame, height: usize) -> Vec<String> {
+        view.lines(frame, height).iter().map(|line| line.render(200, false)).collect()
     }
 
     fn failover(ms: u64) -> Event {
@@ -251,16 +255,16 @@ mod tests {
     #[test]
     fn table_follows_a_member_through_crash_and_return() {
         let members = ["pogo-1", "pogo-2"].map(str::to_owned);
-        let mut picture = Picture::new("memory://demo".to_owned(), members);
+        let mut view = View::new("memory://demo".to_owned(), members);
         let frame = frame(&[("pogo-1", 2), ("pogo-2", 4)]);
-        let state = |picture: &Picture| {
-            let lines = text(picture, &frame, 50);
+        let state = |view: &View| {
+            let lines = text(view, &frame, 50);
             let line = lines.iter().find(|line| line.starts_with(" pogo-1")).unwrap().clone();
             line.split_whitespace().map(str::to_owned).collect::<Vec<_>>()
         };
-        assert_eq!(state(&picture), ["pogo-1", "starting", "2", "████████"]);
+        assert_eq!(state(&view), ["pogo-1", "starting", "2", "████████"]);
         let at = Duration::from_secs(1);
-        picture.observe(
+        view.observe(
             at,
             &Event::Ready(Ready {
                 dashboard: None,
@@ -271,24 +275,24 @@ mod tests {
                 all_running: Millis::default(),
             }),
         );
-        assert_eq!(state(&picture)[1], "up");
-        picture.observe(at, &Event::Killed(Killed { member: "pogo-1".to_owned(), children: 2 }));
-        assert_eq!(state(&picture)[1], "killed");
-        picture.observe(at, &failover(3));
-        assert_eq!(state(&picture)[1], "killed");
-        picture.observe(
+        assert_eq!(state(&view)[1], "up");
+        view.observe(at, &Event::Killed(Killed { member: "pogo-1".to_owned(), children: 2 }));
+        assert_eq!(state(&view)[1], "killed");
+        view.observe(at, &failover(3));
+        assert_eq!(state(&view)[1], "killed");
+        view.observe(
             at,
             &Event::Up(Up {
                 member: "pogo-1".to_owned(),
                 after: Millis::default(),
-                seat: Some(Seat { pid: 4711, http: ([127, 0, 0, 1], 7900).into() }),
+                process: Some(ProcessInfo { pid: 4711, http: ([127, 0, 0, 1], 7900).into() }),
             }),
         );
         assert_eq!(
-            state(&picture),
+            state(&view),
             ["pogo-1", "up", "2", "████████", "4711", "http://127.0.0.1:7900"]
         );
-        let all = text(&picture, &frame, 50).join("\n");
+        let all = text(&view, &frame, 50).join("\n");
         assert!(
             all.contains("01:23") && all.contains("6 of 6 running") && all.contains("1 killed"),
             "{all}"
@@ -297,13 +301,13 @@ mod tests {
     }
 
     #[test]
-    fn oldest_news_go_first_where_the_screen_is_low() {
-        let mut picture = Picture::new(String::new(), ["pogo-1".to_owned()]);
+    fn oldest_events_are_omitted_on_a_short_screen() {
+        let mut view = View::new(String::new(), ["pogo-1".to_owned()]);
         for at in 1..=60 {
-            picture.observe(Duration::from_secs(at), &failover(at));
+            view.observe(Duration::from_secs(at), &failover(at));
         }
         let frame = frame(&[("pogo-1", 1)]);
-        let lines = text(&picture, &frame, 12);
+        let lines = text(&view, &frame, 12);
         assert_eq!(lines.len(), 12);
         assert!(lines.iter().any(|line| line.contains("running again in 60 ms")), "{lines:?}");
         assert!(!lines.iter().any(|line| line.contains("running again in 1 ms")), "{lines:?}");

@@ -1,7 +1,7 @@
-//! The arithmetic of runs: who ran when, and what follows from that.
+//! Computes gaps and overlaps from the start and end times of runs.
 //!
-//! Runs may be written down in any order, for what different processes tell arrives late and
-//! mixed; only the times in them count.
+//! Records from different processes arrive late and interleaved, so results depend only on
+//! timestamps and not on arrival order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,28 +9,28 @@ use std::{
     time::Duration,
 };
 
-/// Names a run: which process, and which run of a child there.
+/// Identifies one run of a child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RunKey {
-    /// A number per process start.
+    /// A number that is unique to each process start.
     pub process: u64,
-    /// A number that the process gives to no other run of the same child.
+    /// A number that is unique among the child's runs in that process.
     pub run: u64,
 }
 
-/// All runs, folded as they grow old.
+/// The runs of all children. Old runs are compacted into counters.
 #[derive(Debug, Default)]
-pub(super) struct Book {
-    children: BTreeMap<String, Track>,
-    /// Overlaps among the runs that were folded away.
-    folded: u64,
+pub(super) struct Timeline {
+    children: BTreeMap<String, ChildRuns>,
+    /// Number of overlaps among the compacted runs.
+    compacted_overlaps: u64,
     pub(super) totals: Totals,
 }
 
-/// What is known without a look at each child, which would take the processor from what is measured.
+/// Running totals, maintained incrementally so that reading them does not disturb a benchmark.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// Runs that are under way.
+    /// Number of active runs.
     pub open: usize,
     /// When a run last began or ended.
     pub changed_at: Duration,
@@ -46,12 +46,12 @@ impl Totals {
     }
 }
 
-/// The runs of one child, by when they began.
+/// The runs of one child, ordered by start time.
 #[derive(Debug, Default)]
-struct Track {
+struct ChildRuns {
     runs: Vec<Run>,
-    /// The latest end among the runs that were folded away.
-    folded_until: Option<Duration>,
+    /// The latest end time among the compacted runs.
+    compacted_until: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -62,20 +62,20 @@ struct Run {
     ended_at: Option<Duration>,
 }
 
-/// How some children fared, at one moment.
+/// A summary of the active runs of a set of children.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// How many of them run.
+    /// Number of children that are running.
     pub running: usize,
-    /// When the first of those that run began.
+    /// The earliest start time among the running children.
     pub first_began_at: Duration,
-    /// When the last of those that run began.
+    /// The latest start time among the running children.
     pub last_began_at: Duration,
-    /// The longest time that one of those that run was away before.
+    /// The longest downtime before the current run of any child.
     pub longest_gap: Duration,
 }
 
-/// What happened to all children since some moment.
+/// A summary of the runs that started since a given time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Changes {
     /// The children that began a run.
@@ -84,25 +84,26 @@ pub struct Changes {
     pub first_began_at: Duration,
     /// When the last run began.
     pub last_began_at: Duration,
-    /// The longest time that one of these children did not run before it ran again.
+    /// The longest downtime before any of these runs.
     pub longest_gap: Duration,
 }
 
-/// More runs of a child than this are folded, once they are old.
-const KEPT: usize = 4;
-/// What is told later than this after it happened comes too late to be counted.
-const OLD: Duration = Duration::from_secs(30);
+/// Number of most recent runs per child that are never compacted.
+const MIN_RUNS_KEPT: usize = 4;
+/// The age at which a finished run may be compacted. Records delayed by more than this may be
+/// miscounted.
+const COMPACT_AFTER: Duration = Duration::from_secs(30);
 
-impl Book {
+impl Timeline {
     pub(super) fn begin(&mut self, child: &str, key: RunKey, member: &Arc<str>, at: Duration) {
         if !self.children.contains_key(child) {
-            self.children.insert(child.to_owned(), Track::default());
+            self.children.insert(child.to_owned(), ChildRuns::default());
         }
         let Some(track) = self.children.get_mut(child) else { return };
         let run = Run { key, member: Arc::clone(member), began_at: at, ended_at: None };
-        let place = track.runs.partition_point(|other| other.began_at <= at);
-        track.runs.insert(place, run);
-        self.folded += track.fold(at);
+        let index = track.runs.partition_point(|other| other.began_at <= at);
+        track.runs.insert(index, run);
+        self.compacted_overlaps += track.compact(at);
         self.totals.open += 1;
         self.totals.changed_at = self.totals.changed_at.max(at);
     }
@@ -114,18 +115,18 @@ impl Book {
         }
     }
 
-    /// Ends every run of a process that is no more.
+    /// Ends all runs of a process that has exited.
     pub(super) fn end_process(&mut self, process: u64, at: Duration) {
         let runs = self.children.values_mut().flat_map(|track| &mut track.runs);
         for run in runs.filter(|run| run.key.process == process) {
-            // A run that began as the process ended cannot have ended before.
+            // Clamp the time, so that a run never ends before it starts.
             let at = at.max(run.began_at);
             self.totals.end(run, at);
         }
     }
 
     pub(super) fn overlaps(&self) -> u64 {
-        self.folded + self.children.values().map(Track::overlaps).sum::<u64>()
+        self.compacted_overlaps + self.children.values().map(ChildRuns::overlaps).sum::<u64>()
     }
 
     pub(super) fn by_member(&self) -> BTreeMap<String, BTreeSet<String>> {
@@ -168,14 +169,14 @@ impl Book {
     }
 }
 
-impl Track {
+impl ChildRuns {
     fn open(&self) -> impl Iterator<Item = &Run> {
         self.runs.iter().filter(|run| run.ended_at.is_none())
     }
 
-    /// Runs that began while an earlier one was under way.
+    /// Counts the runs that started while an earlier run was still active.
     fn overlaps(&self) -> u64 {
-        let mut until = self.folded_until.unwrap_or_default();
+        let mut until = self.compacted_until.unwrap_or_default();
         let mut overlaps = 0;
         for run in &self.runs {
             overlaps += u64::from(run.began_at < until);
@@ -184,27 +185,27 @@ impl Track {
         overlaps
     }
 
-    /// How long nothing ran before `at`; no time where nothing had run at all.
+    /// Returns the downtime just before `at`, or zero if there was no earlier run.
     fn gap_before(&self, at: Duration) -> Duration {
         let earlier = self.runs.iter().filter(|run| run.began_at < at);
         let ends = earlier.map(|run| run.ended_at.unwrap_or(Duration::MAX));
-        let last = ends.chain(self.folded_until).max();
+        let last = ends.chain(self.compacted_until).max();
         last.map_or(Duration::ZERO, |last| at.saturating_sub(last))
     }
 
-    /// Forgets what is old, and returns the overlaps in it.
-    fn fold(&mut self, now: Duration) -> u64 {
+    /// Removes old runs and returns the number of overlaps among them.
+    fn compact(&mut self, now: Duration) -> u64 {
         let mut overlaps = 0;
-        while self.runs.len() > KEPT {
+        while self.runs.len() > MIN_RUNS_KEPT {
             let Some(Run { began_at, ended_at: Some(ended_at), .. }) = self.runs.first() else {
                 break;
             };
-            if *ended_at + OLD > now {
+            if *ended_at + COMPACT_AFTER > now {
                 break;
             }
-            let until = self.folded_until.unwrap_or_default();
+            let until = self.compacted_until.unwrap_or_default();
             overlaps += u64::from(*began_at < until);
-            self.folded_until = Some(until.max(*ended_at));
+            self.compacted_until = Some(until.max(*ended_at));
             self.runs.remove(0);
         }
         overlaps
@@ -219,17 +220,17 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// (process, run, began, ended), in the order in which they are told.
-    fn book(runs: &[(u64, u64, u64, Option<u64>)]) -> Book {
-        let mut book = Book::default();
+    /// Records `(process, run, start, end)` tuples in the given order.
+    fn timeline(runs: &[(u64, u64, u64, Option<u64>)]) -> Timeline {
+        let mut timeline = Timeline::default();
         for (process, run, began, ended) in runs {
             let key = RunKey { process: *process, run: *run };
-            book.begin("a", key, &format!("m{process}").into(), ms(*began));
+            timeline.begin("a", key, &format!("m{process}").into(), ms(*began));
             if let Some(ended) = ended {
-                book.end("a", key, ms(*ended));
+                timeline.end("a", key, ms(*ended));
             }
         }
-        book
+        timeline
     }
 
     fn ids() -> BTreeSet<String> {
@@ -237,70 +238,70 @@ mod tests {
     }
 
     #[test]
-    fn order_of_telling_does_not_matter() {
-        let told = [(1, 1, 100, Some(200)), (2, 1, 205, Some(300)), (1, 2, 290, None)];
-        let mut backwards = told;
+    fn arrival_order_does_not_matter() {
+        let records = [(1, 1, 100, Some(200)), (2, 1, 205, Some(300)), (1, 2, 290, None)];
+        let mut backwards = records;
         backwards.reverse();
-        for runs in [told, backwards] {
-            let book = book(&runs);
-            assert_eq!(book.overlaps(), 1, "290 lies before 300, 205 after 200: {book:?}");
-            let standing = book.standing(&ids());
+        for runs in [records, backwards] {
+            let timeline = timeline(&runs);
+            assert_eq!(timeline.overlaps(), 1, "290 lies before 300, 205 after 200: {timeline:?}");
+            let standing = timeline.standing(&ids());
             assert_eq!((standing.running, standing.last_began_at), (1, ms(290)));
             assert_eq!(standing.longest_gap, ms(0));
-            assert_eq!(book.changes_since(ms(150)).longest_gap, ms(5));
+            assert_eq!(timeline.changes_since(ms(150)).longest_gap, ms(5));
         }
     }
 
     #[test]
     fn killed_run_ends_with_its_process() {
-        let mut book = book(&[(1, 1, 100, None), (2, 1, 250, None)]);
-        assert_eq!(book.overlaps(), 1, "nobody has said yet that process 1 is dead");
-        book.end_process(1, ms(240));
-        assert_eq!(book.overlaps(), 0);
-        let standing = book.standing(&ids());
+        let mut timeline = timeline(&[(1, 1, 100, None), (2, 1, 250, None)]);
+        assert_eq!(timeline.overlaps(), 1, "the exit of process 1 is not recorded yet");
+        timeline.end_process(1, ms(240));
+        assert_eq!(timeline.overlaps(), 0);
+        let standing = timeline.standing(&ids());
         assert_eq!((standing.running, standing.longest_gap), (1, ms(10)));
-        assert_eq!(book.by_member(), BTreeMap::from([("m2".to_owned(), ids())]));
+        assert_eq!(timeline.by_member(), BTreeMap::from([("m2".to_owned(), ids())]));
     }
 
     #[test]
     fn successor_that_began_before_its_predecessor_was_over_is_a_duplicate() {
-        let mut book = book(&[(1, 1, 100, None), (2, 1, 230, None)]);
-        book.end_process(1, ms(240));
-        assert_eq!(book.overlaps(), 1);
+        let mut timeline = timeline(&[(1, 1, 100, None), (2, 1, 230, None)]);
+        timeline.end_process(1, ms(240));
+        assert_eq!(timeline.overlaps(), 1);
     }
 
     #[test]
     fn restarted_process_is_another_one() {
-        let mut book = book(&[(1, 1, 100, None)]);
-        book.end_process(1, ms(200));
-        book.begin("a", RunKey { process: 2, run: 1 }, &"m1".into(), ms(300));
-        book.end("a", RunKey { process: 1, run: 1 }, ms(350));
-        let standing = book.standing(&ids());
+        let mut timeline = timeline(&[(1, 1, 100, None)]);
+        timeline.end_process(1, ms(200));
+        timeline.begin("a", RunKey { process: 2, run: 1 }, &"m1".into(), ms(300));
+        timeline.end("a", RunKey { process: 1, run: 1 }, ms(350));
+        let standing = timeline.standing(&ids());
         assert_eq!((standing.running, standing.longest_gap), (1, ms(100)));
-        assert_eq!(book.overlaps(), 0);
+        assert_eq!(timeline.overlaps(), 0);
     }
 
     #[test]
     fn changes_name_only_children_that_began_since() {
-        let mut book = book(&[(1, 1, 100, Some(500)), (3, 1, 520, None)]);
-        book.begin("b", RunKey { process: 1, run: 1 }, &"m1".into(), ms(100));
-        let changes = book.changes_since(ms(400));
+        let mut timeline = timeline(&[(1, 1, 100, Some(500)), (3, 1, 520, None)]);
+        timeline.begin("b", RunKey { process: 1, run: 1 }, &"m1".into(), ms(100));
+        let changes = timeline.changes_since(ms(400));
         assert_eq!(changes.began, ids());
         assert_eq!((changes.last_began_at, changes.longest_gap), (ms(520), ms(20)));
-        assert_eq!(book.changes_since(ms(600)), Changes::default());
+        assert_eq!(timeline.changes_since(ms(600)), Changes::default());
     }
 
     #[test]
-    fn old_runs_are_folded_and_stay_counted() {
-        let mut book = Book::default();
+    fn compaction_preserves_the_overlap_count() {
+        let mut timeline = Timeline::default();
         for run in 0..100_u64 {
             let key = RunKey { process: 1, run };
-            // Each begins 1 s before the former ends.
-            book.begin("a", key, &"m".into(), ms(run * 10_000));
-            book.end("a", key, ms(run * 10_000 + 11_000));
+            // Each run starts 1 s before the previous one ends.
+            timeline.begin("a", key, &"m".into(), ms(run * 10_000));
+            timeline.end("a", key, ms(run * 10_000 + 11_000));
         }
-        assert_eq!(book.overlaps(), 99);
-        assert!(book.children["a"].runs.len() <= KEPT + 2, "{book:?}");
-        assert_eq!(book.standing(&ids()).running, 0);
+        assert_eq!(timeline.overlaps(), 99);
+        assert!(timeline.children["a"].runs.len() <= MIN_RUNS_KEPT + 2, "{timeline:?}");
+        assert_eq!(timeline.standing(&ids()).running, 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Children as files: JSON, YAML or TOML, one or more in each, alone or in a folder.
+//! Reads child specs from JSON, YAML or TOML files and from directories of such files.
 
 use std::{
     collections::BTreeMap,
@@ -11,14 +11,14 @@ use serde_json::Value;
 
 use super::{from_toml, limits, position, read, spec, spec_files::specs_of};
 
-/// What is wrong with a file, and with which.
+/// The path of an invalid file and the error message.
 pub type FileFault = (PathBuf, String);
 
-/// The children of a file, or of all files in a folder and below it that end in `json`, `yaml`, `yml`
-/// or `toml`; `-` is standard input.
+/// Reads specs from a file, or recursively from all JSON, YAML and TOML files in a directory. The
+/// path `-` means standard input.
 ///
 /// # Errors
-/// The file that cannot be used, and why; also where two have the same child.
+/// Fails if a file is unreadable or invalid, or if a child id appears twice.
 pub fn read_folder(path: &Path) -> Result<Vec<ChildSpec>, FileFault> {
     let mut files = Vec::new();
     find(path, &mut files).map_err(|error| (path.to_owned(), error.to_string()))?;
@@ -30,7 +30,11 @@ pub fn read_folder(path: &Path) -> Result<Vec<ChildSpec>, FileFault> {
             let spec =
                 spec(value).map_err(|reason| (file.clone(), format!("child {id}: {reason}")))?;
             if let Some(other) = found.insert(spec.id.clone(), file.clone()) {
-                let reason = format!("{} is in {} as well", spec.id, other.display());
+                let reason = format!(
+                    "duplicate child id {}: it is defined in {} as well",
+                    spec.id,
+                    other.display()
+                );
                 return Err((file, reason));
             }
             specs.push(spec);
@@ -48,7 +52,7 @@ fn find(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
     entries.sort();
     for entry in entries {
-        // Editors and version control keep their own beside what people write.
+        // Skip hidden files, such as those of editors and version control.
         let is_hidden = entry.file_name().is_some_and(|it| it.to_string_lossy().starts_with('.'));
         if !is_hidden && (entry.is_dir() || form(&entry).is_some()) {
             find(&entry, files)?;
@@ -58,39 +62,39 @@ fn find(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum Format {
     Json,
     Yaml,
     Toml,
 }
 
-fn form(path: &Path) -> Option<Form> {
+fn form(path: &Path) -> Option<Format> {
     match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
-        "json" | "jsonl" | "ndjson" => Some(Form::Json),
-        "yaml" | "yml" => Some(Form::Yaml),
-        "toml" => Some(Form::Toml),
+        "json" | "jsonl" | "ndjson" => Some(Format::Json),
+        "yaml" | "yml" => Some(Format::Yaml),
+        "toml" => Some(Format::Toml),
         _ => None,
     }
 }
 
-/// What a text is that no name tells of.
-fn guess(text: &str) -> Form {
+/// Guesses the format from the contents, for input without a known file extension.
+fn guess(text: &str) -> Format {
     let text = text.trim_start();
     let is_table = |line: &str| line.starts_with("[[") && line.ends_with("]]");
     if text.lines().any(|line| is_table(line.trim())) {
-        Form::Toml
+        Format::Toml
     } else if text.starts_with(['[', '{']) {
-        Form::Json
+        Format::Json
     } else {
-        Form::Yaml
+        Format::Yaml
     }
 }
 
 fn read_file(path: &Path) -> Result<Vec<Value>, String> {
     let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
     match form(path).unwrap_or_else(|| guess(&text)) {
-        Form::Json => specs_of(&text),
-        Form::Yaml => {
+        Format::Json => specs_of(&text),
+        Format::Yaml => {
             let mut options = serde_saphyr::Options::default();
             options.budget = None;
             options.with_snippet = false;
@@ -98,7 +102,7 @@ fn read_file(path: &Path) -> Result<Vec<Value>, String> {
                 .map_err(|error| error.to_string())?;
             children(documents)
         }
-        Form::Toml => {
+        Format::Toml => {
             let table: Value = from_toml(&text).map_err(|(at, reason)| {
                 let (line, column) = position(&text, at);
                 format!("{line}:{column}: {reason}")
@@ -108,12 +112,12 @@ fn read_file(path: &Path) -> Result<Vec<Value>, String> {
     }
 }
 
-/// Under which name a file lists its children, if it does.
+/// Returns the key under which a document lists its specs: `child` or `children`.
 fn named(fields: &serde_json::Map<String, Value>) -> Option<&'static str> {
     ["child", "children"].into_iter().find(|name| fields.contains_key(*name))
 }
 
-/// The specs in what a file says: lists, single ones, and those under `child` or `children`.
+/// Flattens documents into specs. Each is a spec, a list, or a table with `child` or `children`.
 fn children(values: Vec<Value>) -> Result<Vec<Value>, String> {
     let mut specs = Vec::new();
     for value in values {
@@ -124,14 +128,16 @@ fn children(values: Vec<Value>) -> Result<Vec<Value>, String> {
                 let listed = named(&fields).and_then(|it| fields.remove(it)).unwrap_or_default();
                 if let Some(other) = fields.keys().next() {
                     return Err(format!(
-                        "`{other}` stands beside `child`, where only children may"
+                        "unexpected key `{other}`: `child` or `children` must be the only top-level key"
                     ));
                 }
                 specs.extend(children(vec![listed])?);
             }
             Value::Object(fields) => specs.push(Value::Object(fields)),
             other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => {
-                return Err(format!("{other} is no child: one has an `id` and a `kind`"));
+                return Err(format!(
+                    "{other} is not a child spec: expected `id` and `kind` fields"
+                ));
             }
         }
     }
@@ -157,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn children_are_read_in_every_form_from_a_folder_and_below() {
+    fn all_formats_are_read_recursively() {
         let dir = written(&[
             (
                 "a.toml",
@@ -175,8 +181,8 @@ mod tests {
     }
 
     #[test]
-    fn file_that_cannot_be_used_is_named_with_the_place() {
-        for (name, text, said) in [
+    fn error_names_the_file_and_position() {
+        for (name, text, expected) in [
             ("a.toml", "[[child]]\nid = \"a\"\nkind = b\n", "3:"),
             ("a.yaml", "id: a\n", "kind"),
             ("a.yaml", "- id: a\n  kind: idle\n - x", "line"),
@@ -185,12 +191,12 @@ mod tests {
                 r#"[{"id": "a", "kind": "idle", "arg": 1}]"#,
                 "child \"a\": unknown field `arg`",
             ),
-            ("a.toml", "x = 1\n[[child]]\nid = \"a\"\nkind = \"idle\"\n", "`x` stands beside"),
-            ("a.yaml", "hello", "no child"),
+            ("a.toml", "x = 1\n[[child]]\nid = \"a\"\nkind = \"idle\"\n", "unexpected key `x`"),
+            ("a.yaml", "hello", "not a child spec"),
         ] {
             let dir = written(&[(name, text)]);
             let (file, reason) = read_folder(dir.path()).unwrap_err();
-            assert!(file.ends_with(name) && reason.contains(said), "{text}: {reason}");
+            assert!(file.ends_with(name) && reason.contains(expected), "{text}: {reason}");
         }
         let spec = r#"{"id": "a", "kind": "idle"}"#;
         let dir = written(&[("a.json", spec), ("b.json", spec)]);
@@ -200,11 +206,11 @@ mod tests {
     }
 
     #[test]
-    fn form_of_standard_input_shows_by_itself() {
+    fn format_is_guessed_from_contents() {
         for (text, form) in [
-            ("[[child]]\nid = 1", Form::Toml),
-            ("[{\"id\": \"a\"}]", Form::Json),
-            ("id: a", Form::Yaml),
+            ("[[child]]\nid = 1", Format::Toml),
+            ("[{\"id\": \"a\"}]", Format::Json),
+            ("id: a", Format::Yaml),
         ] {
             assert_eq!(guess(text), form, "{text}");
         }

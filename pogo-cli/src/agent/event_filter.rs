@@ -1,4 +1,4 @@
-//! Which events the chronicle is woken for: none of a child that starts and runs as it should.
+//! Filters events for the event logger, so that healthy children do not wake it.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,13 @@ use pogo::{ChildId, ChildInfo, Event, MemberName, Status};
 use pogo_core::runtime::{Sieve, Snapshot};
 
 #[derive(Debug, Default)]
-pub(super) struct Troubles {
-    /// Children that were quarantined on the member that still has them: all news of these passes.
+pub(super) struct EventFilter {
+    /// Children quarantined on their current member. All of their events pass the filter.
     quarantined: BTreeMap<ChildId, Option<MemberName>>,
 }
 
-impl Troubles {
-    /// Takes a child as it is now; whether that is of interest.
+impl EventFilter {
+    /// Records a child's new state and returns whether the logger needs the event.
     fn take(&mut self, child: &ChildInfo) -> bool {
         if let Status::Quarantined { .. } = child.status {
             self.quarantined.insert(child.id.clone(), child.member.clone());
@@ -27,7 +27,7 @@ impl Troubles {
     }
 }
 
-impl Sieve for Troubles {
+impl Sieve for EventFilter {
     fn begin(&mut self, snapshot: &Snapshot) {
         self.quarantined.clear();
         for child in &snapshot.children {
@@ -64,18 +64,18 @@ mod tests {
     }
 
     #[test]
-    fn calm_news_of_a_child_passes_only_from_its_quarantine_until_it_has_moved_or_is_gone() {
+    fn routine_events_pass_only_for_quarantined_children() {
         let id = ChildId::new("a").unwrap();
-        let calm = [
+        let routine = [
             Event::RunStarted { id: id.clone(), run: RunId::new(1), attempt: 1 },
             child("m", "running"),
         ];
-        let mut sieve = Troubles::default();
+        let mut sieve = EventFilter::default();
         for end in [child("n", "starting"), Event::ChildGone { id }] {
             assert!(sieve.passes(&child("m", "backoff")));
-            assert!(!calm.iter().any(|it| sieve.passes(it)));
+            assert!(!routine.iter().any(|it| sieve.passes(it)));
             assert!(sieve.passes(&child("m", "quarantined")));
-            assert!(calm.iter().all(|it| sieve.passes(it)));
+            assert!(routine.iter().all(|it| sieve.passes(it)));
             assert_eq!([sieve.passes(&end), sieve.passes(&end)], [true, false]);
         }
     }

@@ -1,6 +1,6 @@
-//! Who calls for the end of an agent: a signal, or whoever started it by going away.
+//! Shutdown requests: SIGTERM, Ctrl-C, or the parent process closing stdin.
 //!
-//! They are heard at every stage of its life, by a task that does nothing else.
+//! A dedicated task listens for them, so they work during startup and draining too.
 
 use std::{
     io, thread,
@@ -11,51 +11,52 @@ use tokio::sync::{oneshot, watch};
 
 use crate::interrupts::Interrupts;
 
-/// Service managers and shells send one signal twice: to the process, and to its group.
-const SAME: Duration = Duration::from_secs(1);
+/// Signals within this window count as one. Service managers and shells often signal both the
+/// process and its group.
+const DEBOUNCE: Duration = Duration::from_secs(1);
 
-/// The calls so far; a cheap handle.
+/// A cloneable handle for awaiting shutdown requests.
 #[derive(Debug, Clone)]
-pub(super) struct Calls {
-    /// One that follows the first within [`SAME`] is the same one.
-    heard: watch::Receiver<u8>,
+pub(super) struct ShutdownSignal {
+    /// The number of requests so far, ignoring repeats within [`DEBOUNCE`] of the first.
+    received: watch::Receiver<u8>,
 }
 
-impl Calls {
-    /// Begins to listen.
+impl ShutdownSignal {
+    /// Starts listening for shutdown requests.
     pub(super) fn listen(until_stdin_closes: bool) -> io::Result<Self> {
         let mut interrupts = Interrupts::listen()?;
-        let (count, heard) = watch::channel(0);
+        let (count, received) = watch::channel(0);
         tokio::spawn(async move {
             let mut stdin = until_stdin_closes.then(stdin_closes);
             next(&mut interrupts, &mut stdin).await;
             count.send_replace(1);
             let first = Instant::now();
-            while first.elapsed() < SAME {
+            while first.elapsed() < DEBOUNCE {
                 next(&mut interrupts, &mut stdin).await;
             }
             count.send_replace(2);
         });
-        Ok(Self { heard })
+        Ok(Self { received })
     }
 
-    /// Resolves once somebody has called.
+    /// Waits for the first request, which asks for a graceful shutdown.
     pub(super) async fn first(&self) {
         self.reach(1).await;
     }
 
-    /// Resolves once somebody has called again.
+    /// Waits for the second request, which forces an immediate exit.
     pub(super) async fn second(&self) {
         self.reach(2).await;
     }
 
     async fn reach(&self, count: u8) {
-        // Only the end of the runtime ends the task before both are heard.
-        drop(self.heard.clone().wait_for(|heard| *heard >= count).await);
+        // The sender is dropped early only if the runtime shuts down.
+        drop(self.received.clone().wait_for(|received| *received >= count).await);
     }
 }
 
-/// Resolves at the next call.
+/// Waits for the next signal, or for stdin to close.
 async fn next(interrupts: &mut Interrupts, stdin: &mut Option<oneshot::Receiver<()>>) {
     let Some(closes) = stdin else { return interrupts.next().await };
     tokio::select! {
@@ -64,11 +65,12 @@ async fn next(interrupts: &mut Interrupts, stdin: &mut Option<oneshot::Receiver<
     }
 }
 
-/// A thread of its own reads, for nothing can end a read that waits.
+/// Returns a receiver that completes when stdin closes. Uses a dedicated thread, because a blocking
+/// read cannot be cancelled.
 fn stdin_closes() -> oneshot::Receiver<()> {
     let (open, closed) = oneshot::channel::<()>();
     thread::spawn(move || {
-        // However it ends, there is nobody left; and that is told as this is dropped.
+        // Treat a read error like EOF. Dropping the sender wakes the receiver.
         drop(io::copy(&mut io::stdin(), &mut io::sink()));
         drop(open);
     });

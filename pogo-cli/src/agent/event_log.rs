@@ -1,6 +1,6 @@
-//! What the log tells of the cluster: members that fail and come back, runs that fail, children that
-//! are quarantined. One line is one fact; many of a sort at once are summed up. A calm cluster says
-//! nothing.
+//! Logs member failures and rejoins, failed runs and quarantined children.
+//!
+//! Bursts of similar messages are summarized. A healthy cluster logs nothing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,36 +14,36 @@ use pogo::{
 };
 use tokio::time::{Instant, sleep_until};
 
-use super::{log::TARGET, troubles::Troubles};
+use super::{event_filter::EventFilter, log::TARGET};
 
-/// Facts of one sort that are told one by one within [`SPELL`].
-const EACH: usize = 10;
-/// How long further facts of a sort are counted before their sum is told.
-const SPELL: Duration = Duration::from_secs(1);
-/// Members that failed and may come back; with names that are made up most never do.
-const LOST: usize = 1000;
-/// A quarantined child that runs for so long has recovered.
+/// Maximum number of similar messages logged individually per [`WINDOW`].
+const BURST: usize = 10;
+/// The rate-limit window. Suppressed messages are summarized when it ends.
+const WINDOW: Duration = Duration::from_secs(1);
+/// Maximum number of failed members to remember. Members with generated names rarely rejoin.
+const MAX_LOST: usize = 1000;
+/// A quarantined child counts as recovered after running for this long.
 const RECOVERED: Duration = Duration::from_secs(60);
-/// Characters of a reason that are told.
-const REASON: usize = 500;
+/// Maximum length of a logged failure reason, in characters.
+const MAX_REASON_CHARS: usize = 500;
 
-/// Tells the log what happens, until the supervisor has stopped.
+/// Logs notable events until the supervisor stops.
 pub(super) async fn follow(events: Events) {
-    let mut events = events.through(Troubles::default());
-    let mut chronicle = Chronicle::default();
+    let mut events = events.through(EventFilter::default());
+    let mut logger = EventLogger::default();
     loop {
-        let due = chronicle.failures.due().into_iter().chain(chronicle.quarantines.due()).min();
+        let due = logger.failures.due().into_iter().chain(logger.quarantines.due()).min();
         let item = tokio::select! {
             item = events.next() => item,
             () = until(due) => {
-                chronicle.sum_up(false);
+                logger.flush(false);
                 continue;
             }
         };
         let Some(item) = item else { break };
-        chronicle.note(&item);
+        logger.note(&item);
     }
-    chronicle.sum_up(true);
+    logger.flush(true);
 }
 
 async fn until(due: Option<Instant>) {
@@ -54,56 +54,58 @@ async fn until(due: Option<Instant>) {
 }
 
 #[derive(Debug)]
-struct Chronicle {
+struct EventLogger {
     me: Option<MemberName>,
-    /// The others that are here.
-    here: BTreeSet<MemberName>,
-    /// Those that failed and are not back.
+    /// The other live members.
+    live: BTreeSet<MemberName>,
+    /// Members that failed and have not rejoined.
     lost: BTreeSet<MemberName>,
-    /// Runs that were told to stop, and whether a restart is why.
+    /// Runs that were asked to stop. The value is `true` if the stop is for a restart.
     stopping: BTreeMap<RunId, bool>,
-    /// A child whose run was restarted just now: it may have been too slow to become ready.
+    /// The child that was just stopped for a restart. If it enters backoff next, it was too slow to
+    /// become ready, which is logged as a failure.
     restarted: Option<ChildId>,
-    /// Children of this member, with the begin of their run.
+    /// Local quarantined children, with the start time of their latest run.
     quarantined: BTreeMap<ChildId, Option<Instant>>,
-    failures: Flood,
-    quarantines: Flood,
+    failures: RateLimitedLog,
+    quarantines: RateLimitedLog,
 }
 
-impl Default for Chronicle {
+impl Default for EventLogger {
     fn default() -> Self {
         Self {
             me: None,
-            here: BTreeSet::new(),
+            live: BTreeSet::new(),
             lost: BTreeSet::new(),
             stopping: BTreeMap::new(),
             restarted: None,
             quarantined: BTreeMap::new(),
-            failures: Flood::new("a run failed", "more runs failed"),
-            quarantines: Flood::new(
-                "a child fails again and again: it is tried slowly from now on",
-                "more children fail again and again: they are tried slowly from now on",
+            failures: RateLimitedLog::new("a run failed", "more runs failed"),
+            quarantines: RateLimitedLog::new(
+                "child quarantined after repeated failures; it will be retried less often",
+                "more children quarantined after repeated failures; they will be retried less often",
             ),
         }
     }
 }
 
-impl Chronicle {
+impl EventLogger {
     fn note(&mut self, item: &EventItem) {
         if let EventItem::Event(event) = item {
             self.on_event(event);
         } else if let EventItem::Snapshot(snapshot) = item {
             let names = snapshot.members.iter().map(|member| &member.id.name);
             let names: BTreeSet<_> = names.collect();
-            let missed = self.here.iter().filter(|name| !names.contains(name));
+            let missed = self.live.iter().filter(|name| !names.contains(name));
             for name in missed.cloned().collect::<Vec<_>>() {
-                self.on_member_gone(&name, "it is gone");
+                self.on_member_gone(&name, "no longer in the member list");
             }
             snapshot.members.iter().for_each(|member| self.on_member(member));
-            // Of no others would the sieve pass the end.
+            // After a snapshot, the filter reports removals only for children that are still
+            // quarantined, so other entries would leak.
             self.quarantined.retain(|id, _| {
-                let place = snapshot.children.binary_search_by(|child| child.id.cmp(id));
-                let child = place.ok().and_then(|place| snapshot.children.get(place));
+                let index = snapshot.children.binary_search_by(|child| child.id.cmp(id));
+                let child = index.ok().and_then(|index| snapshot.children.get(index));
                 child.is_some_and(|child| matches!(child.status, Status::Quarantined { .. }))
             });
             snapshot.children.iter().for_each(|child| self.on_child(child));
@@ -114,12 +116,12 @@ impl Chronicle {
         if let Event::Member(member) = event {
             self.on_member(member);
         } else if let Event::MemberGone { member, reason } = event {
-            self.here.remove(&member.name);
+            self.live.remove(&member.name);
             if *reason == DownReason::Replaced {
                 let member = &member.name;
-                tracing::warn!(target: TARGET, %member, "a member was started anew after a failure");
+                tracing::warn!(target: TARGET, %member, "a member restarted after a failure");
             } else if *reason != DownReason::Left {
-                self.on_member_gone(&member.name, "it is dead or out of reach");
+                self.on_member_gone(&member.name, "crashed or unreachable");
             }
         } else if let Event::Child(child) = event {
             self.on_child(child);
@@ -142,15 +144,15 @@ impl Chronicle {
             self.me = Some(name.clone());
             return;
         }
-        self.here.insert(name.clone());
+        self.live.insert(name.clone());
         if member.status == MemberStatus::Active && self.lost.remove(name) {
             tracing::info!(target: TARGET, member = %name, "a member is back");
         }
     }
 
     fn on_member_gone(&mut self, name: &MemberName, reason: &str) {
-        self.here.remove(name);
-        if self.lost.len() >= LOST {
+        self.live.remove(name);
+        if self.lost.len() >= MAX_LOST {
             self.lost.pop_first();
         }
         if self.lost.insert(name.clone()) {
@@ -165,12 +167,12 @@ impl Chronicle {
             self.quarantined.remove(id);
         }
         self.restarted = (asked == Some(true)).then(|| id.clone());
-        // One that was told to stop is aborted when its time is over.
-        let is_well =
+        // An abort at the end of the grace period is not a failure.
+        let is_ok =
             *reason == ExitReason::Normal || (*reason == ExitReason::Aborted && asked.is_some());
-        if !is_well {
+        if !is_ok {
             self.restarted = None;
-            self.failures.tell(id, &reason.to_string());
+            self.failures.log(id, &reason.to_string());
         }
     }
 
@@ -185,63 +187,63 @@ impl Chronicle {
         };
         if self.restarted.as_ref() == Some(id) {
             self.restarted = None;
-            self.failures.tell(id, last);
+            self.failures.log(id, last);
         }
         let is_quarantined = matches!(child.status, Status::Quarantined { .. });
         if is_quarantined && !self.quarantined.contains_key(id) {
             self.quarantined.insert(id.clone(), None);
-            self.quarantines.tell(id, last);
+            self.quarantines.log(id, last);
         }
     }
 
-    fn sum_up(&mut self, at_once: bool) {
-        for flood in [&mut self.failures, &mut self.quarantines] {
-            if at_once || flood.due().is_some_and(|due| due <= Instant::now()) {
-                flood.sum_up();
+    fn flush(&mut self, force: bool) {
+        for log in [&mut self.failures, &mut self.quarantines] {
+            if force || log.due().is_some_and(|due| due <= Instant::now()) {
+                log.flush();
             }
         }
     }
 }
 
-/// Facts of one sort: the first ones by themselves, the rest of a spell in one line.
+/// A rate-limited warning. It logs the first occurrences in each window and summarizes the rest.
 #[derive(Debug)]
-struct Flood {
+struct RateLimitedLog {
     one: &'static str,
     more: &'static str,
     began: Option<Instant>,
-    told: usize,
-    untold: usize,
+    logged: usize,
+    suppressed: usize,
     last: String,
 }
 
-impl Flood {
+impl RateLimitedLog {
     const fn new(one: &'static str, more: &'static str) -> Self {
-        Self { one, more, began: None, told: 0, untold: 0, last: String::new() }
+        Self { one, more, began: None, logged: 0, suppressed: 0, last: String::new() }
     }
 
-    fn tell(&mut self, child: &ChildId, reason: &str) {
-        if self.began.is_none_or(|began| began.elapsed() >= SPELL) {
-            self.sum_up();
+    fn log(&mut self, child: &ChildId, reason: &str) {
+        if self.began.is_none_or(|began| began.elapsed() >= WINDOW) {
+            self.flush();
             self.began = Some(Instant::now());
         }
-        let reason: String = reason.chars().take(REASON).collect();
-        if self.told < EACH {
-            self.told += 1;
+        let reason: String = reason.chars().take(MAX_REASON_CHARS).collect();
+        if self.logged < BURST {
+            self.logged += 1;
             tracing::warn!(target: TARGET, %child, reason, "{}", self.one);
         } else {
-            self.untold += 1;
+            self.suppressed += 1;
             self.last = reason;
         }
     }
 
-    /// When the rest is to be told, where there is one.
+    /// Returns when the summary is due, if any messages were suppressed.
     fn due(&self) -> Option<Instant> {
-        self.began.filter(|_| self.untold > 0).map(|began| began + SPELL)
+        self.began.filter(|_| self.suppressed > 0).map(|began| began + WINDOW)
     }
 
-    fn sum_up(&mut self) {
-        if self.untold > 0 {
-            tracing::warn!(target: TARGET, children = self.untold, reason = self.last, "{}", self.more);
+    fn flush(&mut self) {
+        if self.suppressed > 0 {
+            tracing::warn!(target: TARGET, children = self.suppressed, reason = self.last, "{}", self.more);
         }
         *self = Self::new(self.one, self.more);
     }

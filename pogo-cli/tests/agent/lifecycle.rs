@@ -1,12 +1,12 @@
-//! From the start of an agent to its end, and the runs in between.
+//! Tests of agent startup, shutdown and run recording.
 
 use std::{fs, net::TcpListener, process::Stdio};
 
 use serde_json::{Value, json};
 
-use super::process::{Agent, log_of_itself, pogo};
+use super::process::{Agent, log_without_audit, pogo};
 
-/// What an agent that does not start says, with its exit code.
+/// Runs an agent that must fail to start, and returns its exit code and stderr.
 fn refusal(args: &[&str]) -> (i32, String) {
     let output =
         pogo(&["agent"]).env("POGO_BACKEND", "memory://refused").args(args).output().unwrap();
@@ -15,7 +15,7 @@ fn refusal(args: &[&str]) -> (i32, String) {
 }
 
 #[test]
-fn sigterm_and_sigint_drain_and_end_well() {
+fn sigterm_and_sigint_drain_and_exit_cleanly() {
     for signal in ["TERM", "INT"] {
         let dir = tempfile::tempdir().unwrap();
         let spans = dir.path().join("spans");
@@ -74,7 +74,7 @@ fn agent_that_cannot_serve_says_why_and_what_to_do() {
 }
 
 #[test]
-fn agent_ends_well_with_whoever_started_it() {
+fn agent_exits_cleanly_when_stdin_closes() {
     let mut command = pogo(&["agent", "--json", "--until-stdin-closes", "--http", "127.0.0.1:0"]);
     command.args(["--backend", "memory://x"]).stdin(Stdio::piped());
     let mut agent = Agent::spawn(&mut command);
@@ -96,7 +96,7 @@ fn operator_drains_an_agent_by_its_own_interface() {
 }
 
 #[test]
-fn nothing_is_logged_in_a_calm_cluster() {
+fn healthy_cluster_logs_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
     let mut command = pogo(&["agent", "--json", "--http", "127.0.0.1:0"]);
@@ -105,5 +105,5 @@ fn nothing_is_logged_in_a_calm_cluster() {
     agent.run_child("one", &json!({"kind": "idle", "args": null}));
     agent.signal("TERM");
     assert!(agent.end().success());
-    assert_eq!(log_of_itself(&log), "");
+    assert_eq!(log_without_audit(&log), "");
 }

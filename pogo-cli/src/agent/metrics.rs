@@ -1,4 +1,4 @@
-//! Metrics of what an agent has beside its member: monitors, schedules, and what goes over its network.
+//! Agent metrics beyond the supervisor's own: service monitors, schedules and network traffic.
 
 use std::{
     fmt::Write as _,
@@ -12,26 +12,26 @@ use crate::kinds::{
     service_monitor::{Board, write_metrics},
 };
 
-/// What there is to show; a cheap handle.
+/// The sources of the agent's extra metrics. Clones share the same state.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Shown {
+pub(super) struct AgentMetrics {
     pub(super) board: Board,
     punctuality: Option<Punctuality>,
     supervisor: Arc<OnceLock<Supervisor>>,
 }
 
-impl Shown {
+impl AgentMetrics {
     pub(super) fn new(programs: Option<&Command>) -> Self {
         Self { punctuality: programs.map(Command::punctuality), ..Self::default() }
     }
 
-    /// The member has started.
+    /// Attaches the supervisor once it has started.
     pub(super) fn open(&self, supervisor: Supervisor) {
-        // An agent has one in its life.
+        // An agent only ever has one supervisor.
         drop(self.supervisor.set(supervisor));
     }
 
-    pub(super) fn to_figures(&self) -> Figures {
+    pub(super) fn to_callback(&self) -> Figures {
         let shown = self.clone();
         Arc::new(move || {
             let shown = shown.clone();
@@ -42,7 +42,7 @@ impl Shown {
     pub(super) async fn write(&self) -> String {
         let mut page = pogo::traffic_text();
         if let Some(supervisor) = self.supervisor.get() {
-            // Of a member that has stopped nothing runs any more.
+            // A stopped supervisor has no local children.
             let local = supervisor.which_children(Listing::Local).await.unwrap_or_default();
             write_metrics(&mut page, &self.board, &local);
         }
@@ -54,13 +54,13 @@ impl Shown {
 }
 
 fn write_schedules(page: &mut String, tally: &Tally) {
-    let (name, help) = ("pogo_schedule_runs_total", "Programs on schedules that were due here.");
-    // Writing to a text does not fail, here and below.
+    let (name, help) = ("pogo_schedule_runs_total", "Scheduled runs on this member, by outcome.");
+    // Writing to a `String` cannot fail.
     let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} counter");
     for (outcome, count) in [("ok", tally.ok), ("failed", tally.failed), ("skipped", tally.skipped)]
     {
         let _ = writeln!(page, "{name}{{outcome=\"{outcome}\"}} {count}");
     }
-    let help = "How long after their due time programs began.";
+    let help = "Delay between the scheduled and actual start of a run.";
     let _ = tally.delays.write(page, "pogo_schedule_delay_seconds", help);
 }
