@@ -43,6 +43,7 @@ export class Members {
     item.state.className = `tag ${state ? "warn" : "ok"}`;
     item.asked.hidden = !member.is_me;
     setText(item.load_, number(load));
+    setText(item.unit, load === 1 ? " child" : " children");
     item.bar.style.width = `${(load / most) * 100}%`;
     const about = [`version ${member.version}`, `weight ${member.weight}`, labels(member.labels)].filter(Boolean).join(" · ");
     setText(item.about, about);
@@ -56,7 +57,7 @@ export class Members {
   }
 
   item(name) {
-    const item = { state: make("span"), asked: make("span", "tag", "this agent"), load_: make("b"), bar: make("span"), about: make("p", "about") };
+    const item = { state: make("span"), asked: make("span", "tag", "this agent"), load_: make("b"), unit: make("span"), bar: make("span"), about: make("p", "about") };
     item.asked.title = "This member serves the dashboard";
     const button = (action, text) => {
       const element = make("button", "", text);
@@ -72,7 +73,7 @@ export class Members {
     bar.ariaHidden = "true";
     item.element = make(
       "li", "member",
-      make("div", "line", make("strong", "name", name), item.state, item.asked, make("span", "load", item.load_, " children")),
+      make("div", "line", make("strong", "name", name), item.state, item.asked, make("span", "load", item.load_, item.unit)),
       bar,
       make("div", "line", item.about, item.acts),
     );
