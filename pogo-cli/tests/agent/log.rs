@@ -59,7 +59,9 @@ fn member_failure_and_rejoin_are_logged_once() {
     assert!(a.get("/metrics").body.contains("\npogo_members_missing 1\n"));
     let _b = join();
     members(2);
-    wait_for("the return is reported", || (lines(&log, "a member is back").len() == 1).then_some(()));
+    wait_for("the return is reported", || {
+        (lines(&log, "a member is back").len() == 1).then_some(())
+    });
     let reported = log_without_audit(&log);
     assert_eq!(reported.lines().count(), 2, "{reported}");
     assert_eq!(lines(&log, "a member failed member=b").len(), 1, "{reported}");
