@@ -294,7 +294,11 @@ impl Picture {
             }
             Fact::Twin { .. } | Fact::DataLost { .. } => self.disturbed = now,
             Fact::Delayed(delay) => {
-                self.next_delay = (*delay < self.delay).then_some((now + self.delay * 2, *delay));
+                // Messages in flight keep the delay that applied when they were sent. Further
+                // changes must not extend the time for which an earlier, longer delay counts.
+                let (until, current) = self.next_delay.unwrap_or((now, self.delay));
+                let until = until.max(now + current * 2);
+                self.next_delay = (*delay < self.delay).then_some((until, *delay));
                 self.delay = self.delay.max(*delay);
                 self.disturbed = now;
             }

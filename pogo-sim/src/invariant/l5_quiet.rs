@@ -176,6 +176,19 @@ mod tests {
     }
 
     #[test]
+    fn long_delay_expires_although_shorter_ones_follow() {
+        let mut world = quiet(ChildPlan::default());
+        for (second, delay) in [(1, 50), (2, 1), (90, 2), (95, 0)] {
+            world.at(second);
+            world.see(&Fact::Delayed(Duration::from_secs(delay))).unwrap();
+        }
+        world.at(101);
+        assert!(world.rests().is_err());
+        world.at(102);
+        world.rests().unwrap();
+    }
+
+    #[test]
     fn failing_child_may_go_on_failing() {
         let then = Then::Fails(Duration::from_millis(1));
         let mut world = quiet(ChildPlan { then, ..ChildPlan::default() });

@@ -55,6 +55,8 @@ impl World {
             self.run_until(self.now + LOOK);
             self.boot_enough(false);
             let deadline = began.max(self.last_strike) + self.options.settle;
+            // L5 accepts no steady state while delayed messages may still be in flight.
+            let deadline = self.picture.next_delay.map_or(deadline, |(at, _)| deadline.max(at));
             let judged = self.judge_rest();
             match judged {
                 Ok(()) if self.now >= self.rests_from => return true,

@@ -1351,3 +1351,9 @@ fn end_of_a_temporary_child_is_no_part_of_its_start() {
 fn time_to_settle_runs_out_by_the_clock_of_the_starter() {
     holds("store-views-settle-by-a-fast-clock.plan");
 }
+
+/// The cluster had converged, but the simulator still waited for delayed messages (L5).
+#[test]
+fn shorter_delays_do_not_extend_the_wait_for_a_long_one() {
+    holds("store-delay-shrinks-in-steps.plan");
+}
