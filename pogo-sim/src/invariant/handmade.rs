@@ -1,6 +1,9 @@
 //! Worlds made by hand, fact by fact, for the tests of laws.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use pogo_core::{
     id::{BootId, ChildId, FencingToken, Incarnation, MemberName, RequestId, RunId},
@@ -11,7 +14,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
     fact::{Fact, Started},
     oracle::{Oracle, Outcome},
@@ -26,6 +29,11 @@ pub(super) fn name(host: &str) -> MemberName {
 
 pub(super) fn boot(host: &str) -> BootId {
     BootId::from_random(host.bytes().fold(0, |all, byte| all << 8 | u128::from(byte)))
+}
+
+/// Returns knowledge bounds, given in seconds.
+pub(super) fn knowledge(exchange: u64, detection: u64) -> Knowledge {
+    Knowledge::new(Duration::from_secs(exchange), Duration::from_secs(detection))
 }
 
 pub(super) fn child() -> ChildId {
@@ -120,7 +128,7 @@ impl<L: Law> World<L> {
             token: None,
             record: Some((stamp(5), true)),
             owned: true,
-            decided: std::time::Duration::ZERO,
+            decided: Duration::ZERO,
         }
     }
 

@@ -21,7 +21,10 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{
+    Law, Violation,
+    knowledge::{Knowledge, all_reachable},
+};
 use crate::{
     fact::Fact,
     picture::{Instance, Picture},
@@ -32,7 +35,9 @@ const WAY: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(super) struct DuplicatesEnd {
-    bound: Duration,
+    knowledge: Knowledge,
+    /// Time to stop a duplicate once it is detected, not counting its grace period.
+    reaction: Duration,
     /// Over slower ways than this members that have lost each other do not meet again.
     too_slow: Duration,
     /// When each duplicate must have ended.
@@ -46,11 +51,8 @@ pub(super) struct DuplicatesEnd {
     /// When instances of each child ended that had been ready, by their processes.
     were_ready: BTreeMap<ChildId, BTreeMap<BootId, Timestamp>>,
     /// When one of them last ended that nobody had told to.
-    failed: BTreeMap<ChildId, Timestamp>,
-    /// The last division: since when, and until when if it has ended.
-    division: Option<(Timestamp, Option<Timestamp>)>,
-    /// How slow the feed is, or was until lately, and when it last was.
-    slowest: (Duration, Timestamp),
+    failed: BTreeMap<ChildId, (BootId, Timestamp)>,
+
     /// Who was refused since it last joined.
     refused: BTreeSet<MemberName>,
 }
@@ -65,10 +67,10 @@ enum Stale {
 }
 
 impl DuplicatesEnd {
-    /// Duplicates end within `bound` and their own shutdown.
-    pub(super) fn new(bound: Duration) -> Self {
+    pub(super) fn new(knowledge: Knowledge, reaction: Duration) -> Self {
         Self {
-            bound,
+            knowledge,
+            reaction,
             too_slow: Duration::MAX,
             due: BTreeMap::new(),
             stale: Stale::Nobodys,
@@ -77,8 +79,7 @@ impl DuplicatesEnd {
             left: Timestamp::ZERO,
             were_ready: BTreeMap::new(),
             failed: BTreeMap::new(),
-            division: None,
-            slowest: (Duration::ZERO, Timestamp::ZERO),
+
             refused: BTreeSet::new(),
         }
     }
@@ -88,45 +89,19 @@ impl DuplicatesEnd {
         Self { too_slow, ..self }
     }
 
-    fn note_division(&mut self, now: Timestamp, picture: &Picture) {
-        // Who stands still is as good as cut off.
-        self.division = match (self.division, picture.divided || picture.has_stalled()) {
-            (None, false) => None,
-            (None, true) => Some((now, None)),
-            // Words may be under way for so long after the end of one.
-            (Some((_, Some(until))), true) if until + self.bound < now => Some((now, None)),
-            (Some((since, _)), true) => Some((since, None)),
-            (Some((since, until)), false) => Some((since, until.or(Some(now)))),
-        };
-    }
-
-    /// What a slow feed held back comes when it is fast again.
-    fn note_delay(&mut self, now: Timestamp, picture: &Picture) {
-        let (slowest, at) = self.slowest;
-        if picture.delay >= slowest || at + self.bound < now {
-            self.slowest = (picture.delay, now);
-        }
-    }
-
-    /// Whether the feed was so slow that what was said at a moment may only now be heard.
-    fn was_slow(&self, at: Timestamp, now: Timestamp) -> bool {
-        let (slowest, _) = self.slowest;
-        slowest > WAY && now <= at + slowest * 4 + self.bound
-    }
-
-    /// Whether a division holds back what was said at a moment, or did until lately.
-    fn was_held_back(&self, at: Timestamp, now: Timestamp) -> bool {
-        self.division.is_some_and(|(since, until)| {
-            since <= at + self.bound && now <= until.unwrap_or(now) + self.bound
-        })
-    }
-
-    /// Whether the report of an instance that ran and has ended may only now be heard.
-    fn heard_late(&self, now: Timestamp, child: &ChildId, but: [BootId; 2]) -> bool {
+    /// Returns whether either member of `pair` may still see a third instance that has already ended.
+    fn heard_late(
+        &self,
+        now: Timestamp,
+        child: &ChildId,
+        pair: [BootId; 2],
+        picture: &Picture,
+    ) -> bool {
         let ended = self.were_ready.get(child).into_iter().flatten();
-        let elsewhere = ended.filter(|(boot, _)| !but.contains(boot)).map(|(_, at)| at);
-        let mut thirds = elsewhere.chain(self.failed.get(child));
-        thirds.any(|at| self.was_held_back(*at, now) || self.was_slow(*at, now))
+        let elsewhere =
+            ended.filter(|(boot, _)| !pair.contains(boot)).map(|(boot, at)| (*boot, *at));
+        let mut ends = elsewhere.chain(self.failed.get(child).copied());
+        ends.any(|end| pair.iter().any(|it| !self.knowledge.must_know(*it, end, now, picture)))
     }
 
     fn note_end(&mut self, now: Timestamp, child: &ChildId, one: &Instance) {
@@ -138,7 +113,7 @@ impl DuplicatesEnd {
     fn deadline(&self, instances: &[Instance], picture: &Picture) -> Option<Timestamp> {
         // What blocks its thread was told to end, and nothing but its process can end it.
         let blocked = instances.iter().filter(|one| one.is_blocked()).count();
-        let is_apart = picture.divided || picture.has_stalled() || picture.delay > self.too_slow;
+        let is_apart = !all_reachable(picture) || picture.delay > self.too_slow;
         if is_apart || instances.len() - blocked < 2 {
             return None;
         }
@@ -149,7 +124,7 @@ impl DuplicatesEnd {
         let grace = instances.iter().map(|instance| instance.plan.grace).max()?;
         let from = picture.disturbed.max(first_ready).max(youngest);
         // Members that meet over ways that have become slow ask and answer on them a few times.
-        Some(from + self.bound + picture.delay * 4 + grace)
+        Some(self.knowledge.detected_by(from, picture) + self.reaction + grace)
     }
 
     /// An instance gives way only to one that has been ready, and that does not give way to it.
@@ -163,13 +138,11 @@ impl DuplicatesEnd {
         let others = || picture.of(child).iter().filter(|one| one.boot != boot);
         let was_ready = |one: &Instance| one.ready.is_some();
         let before = self.yielded.insert(child.clone(), (boot, now));
-        // Who stands still, or did, reads late what it reads.
-        let late = picture.has_stalled() || now <= picture.disturbed + self.bound;
-        let is_heard = |at: Timestamp| {
-            late || now <= at + picture.delay * 4 + self.bound || self.was_held_back(at, now)
+        let may_seem_alive = |(by, ended): (&BootId, &Timestamp)| {
+            let retracted = self.knowledge.detected_by(*ended, picture);
+            !self.knowledge.must_know(boot, (*by, retracted), now, picture)
         };
-        let had_one =
-            self.were_ready.get(child).is_some_and(|all| all.values().any(|at| is_heard(*at)));
+        let had_one = self.were_ready.get(child).is_some_and(|all| all.iter().any(may_seem_alive));
         if !others().any(was_ready) && !had_one {
             return self.broken(Some(child), format_args!("it gave way to none that runs"));
         }
@@ -181,7 +154,7 @@ impl DuplicatesEnd {
                 if other != boot
                     && recent(at)
                     && !ended
-                    && !self.heard_late(now, child, [boot, other])
+                    && !self.heard_late(now, child, [boot, other], picture)
                     && !others().any(Instance::is_running) =>
             {
                 self.broken(Some(child), format_args!("two instances gave way to each other"))
@@ -227,8 +200,7 @@ impl Law for DuplicatesEnd {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        self.note_division(now, picture);
-        self.note_delay(now, picture);
+        self.knowledge.record(now, fact, picture);
         match fact {
             Fact::Refused { host, .. } => drop(self.refused.insert(host.clone())),
             Fact::Joined { host } => drop(self.refused.remove(host)),
@@ -252,7 +224,7 @@ impl Law for DuplicatesEnd {
                         self.ended.insert(child.clone(), now);
                     }
                     if told.is_running() {
-                        self.failed.insert(child.clone(), now);
+                        self.failed.insert(child.clone(), (told.boot, now));
                     }
                     self.note_end(now, child, told);
                 }
@@ -300,7 +272,7 @@ mod tests {
 
     #[test]
     fn instance_that_gives_way_to_none_that_runs_breaks_it() {
-        let mut world = World::of(DuplicatesEnd::new(Duration::from_secs(5)), &["a", "b"]);
+        let mut world = World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
         world.at(10);
         world.starts("a", 1).unwrap();
         world.readies("a", 1).unwrap();
@@ -313,7 +285,8 @@ mod tests {
 
     #[test]
     fn two_beside_a_stuck_one_must_become_one_once_either_runs() {
-        let mut world = World::of(DuplicatesEnd::new(Duration::from_secs(5)), &["a", "b", "c"]);
+        let mut world =
+            World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b", "c"]);
         for host in ["a", "b", "c"] {
             world.starts(host, 1).unwrap();
         }
@@ -327,7 +300,7 @@ mod tests {
 
     #[test]
     fn member_that_is_refused_its_name_gives_way_to_nobody_in_particular() {
-        let mut world = World::of(DuplicatesEnd::new(Duration::from_secs(5)), &["a", "b"]);
+        let mut world = World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
         world.at(10);
         world.starts("a", 1).unwrap();
         world.readies("a", 1).unwrap();
@@ -346,7 +319,7 @@ mod tests {
     /// clusters, seed 242), and the report of one that moves was still under way (1442).
     #[test]
     fn one_that_has_ended_is_heard_of_late() {
-        let law = DuplicatesEnd::new(Duration::from_secs(5));
+        let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
         let mut world = World::of(law, &["a", "b", "c"]);
         for host in ["a", "b"] {
             world.starts(host, 1).unwrap();
@@ -363,7 +336,7 @@ mod tests {
     #[test]
     fn one_that_has_ended_in_a_division_is_heard_of_after_it() {
         for is_divided in [true, false] {
-            let law = DuplicatesEnd::new(Duration::from_secs(5));
+            let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c"]);
             let runs = |world: &mut World<DuplicatesEnd>, host| {
                 world.starts(host, 1).unwrap();
@@ -389,7 +362,7 @@ mod tests {
     #[test]
     fn one_that_has_ended_is_heard_of_when_the_feed_is_fast_again() {
         for (second, is_late) in [(30, true), (90, false)] {
-            let law = DuplicatesEnd::new(Duration::from_secs(5));
+            let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c"]);
             for host in ["a", "c"] {
                 world.starts(host, 1).unwrap();
@@ -410,7 +383,8 @@ mod tests {
     #[test]
     fn one_that_failed_during_a_division_is_heard_of_as_that_ends() {
         for (second, is_late) in [(10, true), (30, false)] {
-            let mut world = World::of(DuplicatesEnd::new(Duration::from_secs(5)), &["a", "b"]);
+            let mut world =
+                World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
             world.see(&Fact::Cut(vec![[name("b")].into()])).unwrap();
             for host in ["a", "b"] {
                 world.starts(host, 1).unwrap();
@@ -431,7 +405,7 @@ mod tests {
 
     #[test]
     fn duplicate_that_outlives_the_bound_breaks_it() {
-        let law = DuplicatesEnd::new(Duration::from_secs(5));
+        let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
         let mut world = World::of(law, &["a", "b"]);
         world.see(&Fact::Cut(Vec::new())).unwrap();
         world.starts("a", 1).unwrap();
@@ -453,7 +427,7 @@ mod tests {
 
     #[test]
     fn duplicate_that_blocks_its_thread_is_not_waited_for() {
-        let mut world = World::of(DuplicatesEnd::new(Duration::from_secs(5)), &["a", "b"]);
+        let mut world = World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
         for host in ["a", "b"] {
             world.starts(host, 1).unwrap();
             world.readies(host, 1).unwrap();

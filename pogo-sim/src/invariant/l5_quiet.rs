@@ -11,7 +11,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Law, Violation, knowledge::Knowledge};
 use crate::{fact::Fact, oracle::Oracle, picture::Picture, rest::Rest};
 
 /// Effects of a node at rest in a second, and of each child it knows over all the time of rest:
@@ -23,7 +23,7 @@ const ONCE: u64 = 32;
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
     spread: Duration,
-    alarm: Duration,
+    knowledge: Knowledge,
     /// When somebody last asked for something, or was answered, or a fault ended.
     stirred: Timestamp,
     /// When the network began to lose nothing.
@@ -37,10 +37,9 @@ pub(super) struct Quiet {
 }
 
 impl Quiet {
-    /// What was asked of one member is known to all after `spread`, before which nothing is at rest;
-    /// what went wrong is known to all after `alarm`, and until then a view may still change.
-    pub(super) fn new(spread: Duration, alarm: Duration) -> Self {
-        Self { spread, alarm, ..Self::default() }
+    /// Creates the invariant. An accepted change reaches all members within `spread`.
+    pub(super) fn new(spread: Duration, knowledge: Knowledge) -> Self {
+        Self { spread, knowledge, ..Self::default() }
     }
 
     fn count(
@@ -85,7 +84,7 @@ impl Law for Quiet {
         }
         // A quorum rests on answers of a whole window: those that a fault has taken are missed after its end.
         if matches!(fact, Fact::StopAsked { reason: "ownership lost", .. })
-            && now <= picture.disturbed.max(self.healed) + self.alarm
+            && !self.knowledge.is_detected(picture.disturbed.max(self.healed), now, picture)
         {
             self.since = None;
         }
@@ -101,7 +100,7 @@ impl Law for Quiet {
         }
         match fact {
             Fact::Handled { host, outputs, .. } => self.count(now, host, *outputs),
-            Fact::Views { host, .. } if now > self.stirred + self.alarm => {
+            Fact::Views { host, .. } if self.knowledge.is_detected(self.stirred, now, picture) => {
                 self.broken(None, format_args!("the view of {host} changed at rest"))
             }
             Fact::Started(_) | Fact::StopAsked { .. } | Fact::Exited { .. } => match fact.child() {
@@ -142,8 +141,7 @@ mod tests {
     use crate::plan::{ChildPlan, Then};
 
     fn quiet(plan: ChildPlan) -> World<Quiet> {
-        let mut world =
-            World::of(Quiet::new(Duration::from_secs(1), Duration::from_secs(5)), &["a"]);
+        let mut world = World::of(Quiet::new(Duration::from_secs(1), knowledge(0, 5)), &["a"]);
         world.accepts(Some(plan), stamp(5));
         world.starts("a", 1).unwrap();
         world.readies("a", 1).unwrap();
@@ -167,8 +165,7 @@ mod tests {
 
     #[test]
     fn nothing_is_at_rest_while_a_change_is_on_its_way() {
-        let mut world =
-            World::of(Quiet::new(Duration::from_secs(1), Duration::from_secs(5)), &["a"]);
+        let mut world = World::of(Quiet::new(Duration::from_secs(1), knowledge(0, 5)), &["a"]);
         world.asks(None).unwrap();
         assert!(world.rests().is_err());
         world.at(2);

@@ -6,6 +6,7 @@
 //! a division ends or the cluster is at rest.
 
 mod b0_backend_contract;
+mod knowledge;
 mod l1_desired_is_running;
 mod l2_duplicates_end;
 mod l3_agreement;
@@ -43,6 +44,7 @@ use std::{fmt, fmt::Debug, time::Duration};
 
 use pogo_core::{id::ChildId, time::Timestamp};
 
+use self::knowledge::Knowledge;
 pub use self::{
     l8_events::Observer,
     s19_purity::{PURITY, TraceHash, same_run},
@@ -157,10 +159,14 @@ impl Laws {
     pub fn new(options: &Options) -> Self {
         let slack = options.slack();
         let alarm = options.noticed_within() + options.failover_delay + slack;
+        let knowledge = Knowledge::new(slack, alarm);
+        let with_retries = knowledge.allowing(Duration::from_secs(2));
         let timely = options.request_timeout + slack + Duration::from_secs(1);
         let start = options.start_timeout;
-        let overlap =
-            s07_overlap::Overlap::new(options.view_settle, alarm, start_in_flight(options));
+        let overlap = s07_overlap::Overlap::new(
+            options.view_settle,
+            knowledge.allowing(start_delay(options)),
+        );
         // Over a store a start may be under way that was decided before the others went; over gossip
         // nobody's stay is ended like that.
         let comes_back = match options.backend {
@@ -175,13 +181,13 @@ impl Laws {
             Box::new(s02_fencing::Fencing::new(KILL)),
             Box::new(s03_self_fence::SelfFence::new(options.lease_ttl)),
             Box::new(s04_no_lost_change::NoLostChange),
-            Box::new(s05_no_resurrection::NoResurrection::new(alarm)),
+            Box::new(s05_no_resurrection::NoResurrection::new(knowledge.clone())),
             Box::new(s06_no_phantom::NoPhantom::default()),
             Box::new(overlap.asking_within(options.longest_way())),
             Box::new(
                 s08_bounded_movement::BoundedMovement::new(
-                    slack + Duration::from_secs(2),
-                    options.noticed_within() * 2,
+                    with_retries.clone(),
+                    options.noticed_within(),
                     options.restarts().quarantine_retry,
                 )
                 .releasing_for(options.handover_timeout),
@@ -189,32 +195,33 @@ impl Laws {
             Box::new(s09_restart_intensity::RestartIntensity::new(
                 options.restarts(),
                 start + slack,
+                knowledge.clone(),
             )),
             Box::new(s10_bounded_work::BoundedWork::new(options.sync_interval, options.detection)),
             Box::new(s11_monotone::Monotone::default()),
             Box::new(s15_quorum::Quorum::new(options.noticed_within(), slack)),
             Box::new(s14_drain::Drain::new(options.handover_timeout, slack)),
-            Box::new(s16_handover::HandedOver::new(alarm, slack).settling_in(options.view_settle)),
+            Box::new(
+                s16_handover::HandedOver::new(knowledge.clone()).settling_in(options.view_settle),
+            ),
             Box::new(s21_mass_loss::MassLoss::new(comes_back, slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
-            Box::new(s18_no_harm::NoHarm::new(
-                start,
-                slack + Duration::from_secs(2),
-                alarm,
-                options.noticed_within(),
-            )),
+            Box::new(s18_no_harm::NoHarm::new(start, with_retries, options.noticed_within())),
             Box::new(l6_answers::Answers::new(timely)),
             Box::new(l7_service::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),
-            Box::new(duplicates_end(options, alarm)),
+            Box::new(duplicates_end(options, knowledge.clone())),
             Box::new(l3_agreement::Agreement),
             Box::new(l4_data_loss::DataLoss::default()),
             Box::new(l8_events::Events),
-            Box::new(l5_quiet::Quiet::new(options.spread() + Duration::from_millis(250), alarm)),
+            Box::new(l5_quiet::Quiet::new(
+                options.spread() + Duration::from_millis(250),
+                knowledge.clone(),
+            )),
         ];
         // After a division what the other side wrote may stand above it, and over gossip nobody is told.
         if options.backend != BackendKind::Gossip {
-            laws.push(Box::new(s20_absorbed::Absorbed::new(alarm)));
+            laws.push(Box::new(s20_absorbed::Absorbed::new(knowledge)));
         }
         Self::of(laws)
     }
@@ -275,21 +282,20 @@ impl Laws {
     }
 }
 
-/// How long a start that was decided may take to begin.
-fn start_in_flight(options: &Options) -> Duration {
-    let slack = options.slack();
+/// Returns how much longer than a normal exchange a start may take once it is decided.
+fn start_delay(options: &Options) -> Duration {
     // Over gossip a start may wait for state from peers that do not answer, until they are held
     // to be dead; what they run is not heard of any sooner (random clusters, seeds 770, 1138).
     match options.backend {
-        BackendKind::Gossip => slack + options.detection,
+        BackendKind::Gossip => options.detection,
         // A publish whose answer is lost is repeated, and its start waits for that (seed 1728).
-        BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => slack + REPEATED,
-        BackendKind::Hub | BackendKind::Store => slack.max(HANDLED),
+        BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => REPEATED,
+        BackendKind::Hub | BackendKind::Store => HANDLED,
     }
 }
 
-fn duplicates_end(options: &Options, alarm: Duration) -> l2_duplicates_end::DuplicatesEnd {
-    let law = l2_duplicates_end::DuplicatesEnd::new(alarm + Duration::from_secs(1));
+fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end::DuplicatesEnd {
+    let law = l2_duplicates_end::DuplicatesEnd::new(knowledge, Duration::from_secs(1));
     match options.backend {
         BackendKind::Gossip => law.apart_from(options.feed_delay(options.noticed_within() / 20)),
         BackendKind::Hub | BackendKind::Store => law,

@@ -2,7 +2,7 @@
 //! is older than one it has acted on, none starts a temporary child that was started, and at rest a
 //! terminated child is gone.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use pogo_core::{
     id::{BootId, ChildId},
@@ -11,7 +11,10 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{
+    Law, Violation,
+    knowledge::{AckedWrite, Knowledge},
+};
 use crate::{
     fact::{Fact, Started},
     oracle::Expected,
@@ -19,28 +22,17 @@ use crate::{
     rest::Rest,
 };
 
-#[derive(Debug)]
-struct OneStart {
-    by: BootId,
-    at: Timestamp,
-    /// Whom its starter held to be dead as they stood still or were slow, and so did not wait for to have the mark.
-    unseen: Vec<BootId>,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct NoResurrection {
     acted_on: BTreeMap<(BootId, ChildId), Stamp>,
-    known_after: Duration,
+    knowledge: Knowledge,
     /// The one start of each write of a temporary child.
-    spent: BTreeMap<(ChildId, Version), OneStart>,
-    /// When members last began or ended being apart.
-    apart: Timestamp,
+    spent: BTreeMap<(ChildId, Version), AckedWrite>,
 }
 
 impl NoResurrection {
-    /// What one side of a division did is known to all `known_after` its end.
-    pub(super) fn new(known_after: Duration) -> Self {
-        Self { known_after, ..Self::default() }
+    pub(super) fn new(knowledge: Knowledge) -> Self {
+        Self { knowledge, ..Self::default() }
     }
 
     /// A temporary child runs once, whatever becomes of its member (R5); two sides of a division may
@@ -53,19 +45,9 @@ impl NoResurrection {
         picture: &Picture,
     ) -> Result<(), Violation> {
         let key = (started.child.clone(), version);
-        let sees = |boot| picture.hosts.get(&started.host).is_some_and(|it| it.sees_member(boot));
-        let stalled = picture.hosts.values().filter(|it| it.paused.is_some() || !it.slow.is_zero());
-        let unseen = stalled.map(|it| it.boot).filter(|boot| !sees(*boot)).collect();
-        let start = OneStart { by: started.boot, at: now, unseen };
-        let Some(OneStart { by: boot, at, unseen }) = self.spent.insert(key, start) else {
-            return Ok(());
-        };
-        let was_divided = unseen.contains(&started.boot)
-            || picture.divided
-            || at <= self.apart + self.known_after;
-        if boot != started.boot && was_divided {
-            return Ok(());
-        }
+        let earlier = self.spent.insert(key, AckedWrite::new(started.boot, now, picture));
+        let known = earlier.filter(|it| self.knowledge.must_have(started.boot, it, picture));
+        let Some(AckedWrite { by: boot, at, .. }) = known else { return Ok(()) };
         let host = &started.host;
         let what = format_args!("{host} starts it again, {boot:?} did at {at:?}");
         self.broken(Some(&started.child), what)
@@ -78,10 +60,7 @@ impl Law for NoResurrection {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        // A backend that loses data may lose the mark, with nobody left to put it back.
-        if fact.is_about_links() || matches!(fact, Fact::Disturbed(_)) {
-            self.apart = now;
-        }
+        self.knowledge.record(now, fact, picture);
         let Fact::Started(started) = fact else { return Ok(()) };
         let child = Some(&started.child);
         let host = &started.host;
@@ -147,7 +126,7 @@ mod tests {
 
     #[test]
     fn temporary_child_that_starts_twice_breaks_it() {
-        let mut world = World::of(NoResurrection::new(Duration::from_secs(5)), &["a", "b"]);
+        let mut world = World::of(NoResurrection::new(knowledge(0, 5)), &["a", "b"]);
         world.at(10);
         world.see(&temporary("a")).unwrap();
         assert!(world.see(&temporary("b")).is_err());
@@ -174,7 +153,7 @@ mod tests {
     #[test]
     fn member_that_stood_still_may_start_it_again_only_if_it_was_held_to_be_dead() {
         for is_held_dead in [true, false] {
-            let mut world = World::of(NoResurrection::new(Duration::from_secs(5)), &["a", "b"]);
+            let mut world = World::of(NoResurrection::new(knowledge(0, 5)), &["a", "b"]);
             world.at(10);
             world.see(&Fact::Paused { host: name("b") }).unwrap();
             if is_held_dead {

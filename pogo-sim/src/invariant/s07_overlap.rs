@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{id::BootId, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
     fact::{Fact, Started},
     picture::{Instance, Picture},
@@ -29,8 +29,7 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Overlap {
     view_settle: Duration,
-    calm_after: Duration,
-    in_flight: Duration,
+    knowledge: Knowledge,
     /// How long a request takes to the backend at most.
     way: Duration,
     /// Who was evicted, and when it first had an answer to a join after that.
@@ -38,10 +37,9 @@ pub(super) struct Overlap {
 }
 
 impl Overlap {
-    /// Views settle within `view_settle`; what went wrong is known to all after `calm_after`; a
-    /// start that was decided may take `in_flight` to begin.
-    pub(super) fn new(view_settle: Duration, calm_after: Duration, in_flight: Duration) -> Self {
-        Self { view_settle, calm_after, in_flight, way: Duration::ZERO, evicted: BTreeMap::new() }
+    /// Creates the invariant for members that wait at most `view_settle` for their views to agree.
+    pub(super) fn new(view_settle: Duration, knowledge: Knowledge) -> Self {
+        Self { view_settle, knowledge, way: Duration::ZERO, evicted: BTreeMap::new() }
     }
 
     /// The same where a request may take so long to the backend.
@@ -69,12 +67,10 @@ impl Overlap {
         // agree for any time at all settle before anybody can have heard of them.
         let slow = picture.delay * 3 >= self.view_settle;
         let late = newer.starts_late_by(now);
-        let on_its_way = self.in_flight + picture.delay * 2 + late;
-        let known_after = self.calm_after + picture.delay * 4;
-        let trouble = picture.divided
-            || picture.has_stalled()
+        let on_its_way = self.knowledge.delivery(started.boot, now, picture);
+        let is_recovering = !self.knowledge.is_detected(picture.disturbed, now, picture);
+        let trouble = !self.knowledge.is_stable_since(now, picture)
             || slow
-            || now <= picture.disturbed + known_after
             || self.evicted.get(&other.boot).is_some_and(|until| now <= *until + on_its_way);
 
         let in_view = older.view.get(&started.boot).copied().unwrap_or_default();
@@ -89,7 +85,7 @@ impl Overlap {
         // what is known to run its own version, or a newer one (R8).
         let decided = now.earlier_by(started.decided);
         let is_unheard =
-            |at: Timestamp| picture.divided || now <= at.max(picture.disturbed) + on_its_way;
+            |at| !self.knowledge.must_know(started.boot, (other.boot, at), now, picture);
         let goes_on = other.ready.is_none_or(is_unheard)
             || other.stamp < started.record.map(|(stamp, _)| stamp);
         let is_held_up = goes_on
@@ -98,15 +94,13 @@ impl Overlap {
         let just_due = (slow || !late.is_zero() || picture.divided) && now <= due + on_its_way;
         let apart = !newer.view.keys().eq(older.view.keys());
         // The other began before it knew of the starter, who was cut off then and only now catches up.
-        let catches_up = (newer.gained..=in_view).contains(&other.held)
-            && now <= picture.disturbed + known_after;
+        let catches_up = (newer.gained..=in_view).contains(&other.held) && is_recovering;
         // The starter's clock measured that, and clocks differ a little.
         let drift = self.view_settle / 50;
         let ran_out = now + drift >= due && (apart || just_due || catches_up);
         // It may begin what it had prepared, whoever owns that by now: on the other side of a division the
         // owner has, perhaps, and nobody can have heard of it (R23).
-        let is_divided = picture.divided || now <= picture.disturbed + on_its_way.max(known_after);
-        let keeps = is_divided
+        let keeps = !self.knowledge.is_connected_since(now, picture)
             && [&started.host, &other.host].iter().any(|it| picture.cordoned.contains_key(*it));
         // What either of them published was still on its way when the time had run out.
         let is_outrun = self.way + picture.delay * 3 >= self.view_settle
@@ -116,7 +110,7 @@ impl Overlap {
             && other.stopping != Some("moving");
         // Later the starter would have heard of it, or noticed the division.
         let is_handed_on = is_unheard(other.since)
-            && now <= other.since + known_after
+            && !self.knowledge.is_detected(other.since, now, picture)
             && is_passed_on_beside(now, started, other, picture, on_its_way);
         let is_apart = keeps
             || is_handed_on
@@ -149,6 +143,7 @@ impl Law for Overlap {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        self.knowledge.record(now, fact, picture);
         let boot = || picture.hosts.get(fact.host()?).map(|host| host.boot);
         if matches!(fact, Fact::Evicted { .. }) {
             self.evicted.extend(boot().map(|boot| (boot, Timestamp::MAX)));
@@ -179,7 +174,7 @@ mod tests {
     use super::{super::handmade::*, *};
 
     fn world() -> World<Overlap> {
-        let law = Overlap::new(Duration::from_secs(1), Duration::from_secs(10), Duration::ZERO);
+        let law = Overlap::new(Duration::from_secs(1), knowledge(0, 10));
         World::of(law, &["a", "b", "c"])
     }
 
@@ -256,10 +251,9 @@ mod tests {
     /// The taker's time for views to settle was none at all (random clusters, seed 1441).
     #[test]
     fn views_that_need_not_settle_explain_it_while_a_member_is_new() {
-        let in_flight = Duration::from_secs(2);
         for (settle, is_legal) in [(0, true), (1, false)] {
             let settle = Duration::from_secs(settle);
-            let law = Overlap::new(settle, Duration::from_secs(10), in_flight);
+            let law = Overlap::new(settle, knowledge(2, 10));
             let mut world = World::of(law, &["a", "b"]);
             world.starts("a", 1).unwrap();
             world.at(30);
@@ -283,7 +277,7 @@ mod tests {
     fn slow_member_starts_later_by_what_it_is_late() {
         let by = Duration::from_secs(1);
         for (second, is_legal) in [(33, true), (34, false)] {
-            let law = Overlap::new(Duration::ZERO, Duration::from_secs(10), Duration::ZERO);
+            let law = Overlap::new(Duration::ZERO, knowledge(0, 10));
             let mut world = World::of(law, &["a", "b"]);
             world.see(&Fact::Slowed { host: name("b"), by }).unwrap();
             world.at(30);
@@ -299,7 +293,7 @@ mod tests {
     #[test]
     fn slow_member_starts_what_one_that_was_uncordoned_has_started() {
         for (uncordoned, is_legal) in [("a", true), ("c", false)] {
-            let law = Overlap::new(Duration::ZERO, Duration::from_secs(10), Duration::ZERO);
+            let law = Overlap::new(Duration::ZERO, knowledge(0, 10));
             let mut world = World::of(law, &["a", "b", "c"]);
             let by = Duration::from_secs(1);
             world.see(&Fact::Slowed { host: name("b"), by }).unwrap();
@@ -371,7 +365,7 @@ mod tests {
     fn way_that_outlasts_the_settling_explains_it_once_that_has_run_out() {
         let second = Duration::from_secs(1);
         for (way, at, holds) in [(3, 33, true), (3, 31, false), (3, 40, false), (1, 33, false)] {
-            let law = Overlap::new(second * 2, second * 10, second * 3).asking_within(second * way);
+            let law = Overlap::new(second * 2, knowledge(3, 10)).asking_within(second * way);
             let mut world = World::of(law, &["a"]);
             world.at(30);
             world.boots("b");

@@ -12,7 +12,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
     fact::{Fact, Started},
     picture::{Host, Instance, Picture},
@@ -20,28 +20,27 @@ use crate::{
 
 #[derive(Debug)]
 pub(super) struct BoundedMovement {
-    in_flight: Duration,
-    unanswered: Duration,
+    knowledge: Knowledge,
+    window: Duration,
     quarantine: Duration,
     release: Duration,
 }
 
 impl BoundedMovement {
-    /// A start that was decided may take `in_flight` to begin, and where others may not answer up to
-    /// `unanswered` more: it waits for them to have its report (R11). One that killed its members is
-    /// not tried for `quarantine`.
-    pub(super) fn new(in_flight: Duration, unanswered: Duration, quarantine: Duration) -> Self {
-        Self { in_flight, unanswered, quarantine, release: Duration::ZERO }
+    /// Creates the invariant. A start waits until peers have its report, which takes up to two
+    /// detection windows if they do not respond (R11). A quarantine lasts for `quarantine`.
+    pub(super) fn new(knowledge: Knowledge, window: Duration, quarantine: Duration) -> Self {
+        Self { knowledge, window, quarantine, release: Duration::ZERO }
     }
 
     /// The same where a release stands for so long unless its author sees it taken up.
-    pub(super) const fn releasing_for(self, release: Duration) -> Self {
+    pub(super) fn releasing_for(self, release: Duration) -> Self {
         Self { release, ..self }
     }
 
     /// A cordon, the view that has it, the want and the stop each take their way through a feed.
     fn in_flight(&self, picture: &Picture) -> Duration {
-        self.in_flight + picture.delay * 4
+        self.knowledge.round_trips(2, picture)
     }
 
     /// Whether the starter's view was the same for so long that it cannot have been the owner when
@@ -56,8 +55,8 @@ impl BoundedMovement {
         let Some(host) = picture.hosts.get(&started.host) else { return true };
         let mut in_flight = self.in_flight(picture);
         let last_gain = host.view.values().max().copied().unwrap_or_default();
-        if picture.divided || picture.has_stalled() || now <= picture.disturbed + self.unanswered {
-            in_flight += self.unanswered;
+        if !self.knowledge.is_stable_since(now.earlier_by(self.window), picture) {
+            in_flight += self.window * 2;
         }
         // Whoever took it up in quarantine keeps it while cordoned, and tries it when that is over
         // (R11, R23; random clusters, seed 1002582).
@@ -68,7 +67,9 @@ impl BoundedMovement {
         }
         // What was released to it waits for an earlier release, whose author has missed that it was taken up (R7).
         let stopped = picture.last.get(&started.child).and_then(|last| last.told);
-        if stopped.is_some_and(|at| at <= picture.disturbed + self.unanswered) {
+        if stopped.is_some_and(|at| {
+            !self.knowledge.is_detected(picture.disturbed + self.window, at, picture)
+        }) {
             in_flight += self.release;
         }
         // One that was stuck goes to whom it was stopped for where all were cordoned meanwhile (R23).
@@ -144,7 +145,7 @@ mod tests {
 
     fn law() -> BoundedMovement {
         let second = Duration::from_secs(1);
-        BoundedMovement::new(second * 5, second * 10, second * 120)
+        BoundedMovement::new(knowledge(5, 5), second * 5, second * 120)
     }
 
     fn world() -> World<BoundedMovement> {

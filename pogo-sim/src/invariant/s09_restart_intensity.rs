@@ -19,7 +19,10 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{
+    Law, Violation,
+    knowledge::{Knowledge, all_reachable},
+};
 use crate::{
     fact::{Fact, Started},
     picture::{Instance, Picture},
@@ -58,6 +61,7 @@ impl Chain {
 pub(super) struct RestartIntensity {
     policy: RestartPolicy,
     start_within: Duration,
+    knowledge: Knowledge,
     chains: BTreeMap<(BootId, ChildId), Chain>,
     /// Starts that must be ready, or told to stop, by then.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
@@ -74,11 +78,11 @@ struct Quarantine {
 
 impl RestartIntensity {
     /// Children of this policy that are ready or told to stop `start_within` their start.
-    pub(super) fn new(policy: RestartPolicy, start_within: Duration) -> Self {
+    pub(super) fn new(policy: RestartPolicy, start_within: Duration, knowledge: Knowledge) -> Self {
         // Clocks that count durations differ a little.
         let start_within = start_within.mul_f64(1.01);
         let (chains, due, quarantined) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { policy, start_within, chains, due, quarantined }
+        Self { policy, start_within, knowledge, chains, due, quarantined }
     }
 
     fn on_start(
@@ -157,8 +161,7 @@ impl RestartIntensity {
             .hosts
             .get(&started.host)
             .is_some_and(|it| !it.sees.is_empty() && !it.sees_member(before.boot));
-        let is_troubled = picture.disturbed > Timestamp::ZERO
-            && before.since <= picture.disturbed + self.start_within;
+        let is_troubled = !self.knowledge.is_connected_since(before.since, picture);
         // Nor has one heard of it that came after its holder had left, unless a third took it up in between.
         let came_later = !stays
             && picture
@@ -273,8 +276,9 @@ impl Law for RestartIntensity {
                 }
                 // While its member leaves a failure counts for nothing (R4), and the other side of a division
                 // has not heard of it.
-                let is_apart = picture.divided || picture.has_stalled();
-                if is_apart || picture.hosts.get(host).is_some_and(|host| host.leaving) {
+                if !all_reachable(picture)
+                    || picture.hosts.get(host).is_some_and(|host| host.leaving)
+                {
                     self.quarantined.remove(child);
                 }
             }
@@ -323,7 +327,10 @@ mod tests {
     }
 
     fn of(policy: RestartPolicy) -> World<RestartIntensity> {
-        World::of(RestartIntensity::new(policy, Duration::from_secs(5)), &["a", "b"])
+        World::of(
+            RestartIntensity::new(policy, Duration::from_secs(5), knowledge(0, 5)),
+            &["a", "b"],
+        )
     }
 
     /// Fails and is started again after so many seconds.

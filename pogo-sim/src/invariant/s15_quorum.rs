@@ -19,7 +19,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{Law, Violation, knowledge::sees};
 use crate::{
     fact::{Fact, Started},
     picture::{Instance, Picture},
@@ -74,8 +74,8 @@ impl Quorum {
         now: Timestamp,
         picture: &Picture,
     ) -> bool {
-        let sees = |host, boot| picture.hosts.get(host).is_some_and(|it| it.sees_member(boot));
-        let are_apart = !sees(&started.host, one.boot) || !sees(&one.host, started.boot);
+        let are_apart =
+            !sees(started.boot, one.boot, picture) || !sees(one.boot, started.boot, picture);
         picture.hosts.iter().any(|(name, host)| {
             (are_apart || *name == started.host || *name == one.host)
                 && host.jumped.is_some_and(|at| now <= at + self.lingers(one))

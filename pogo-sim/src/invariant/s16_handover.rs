@@ -23,14 +23,14 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{
+    Law, Violation,
+    knowledge::{Knowledge, PROBE_TIMEOUT, is_falsely_suspected, lag},
+};
 use crate::{
     fact::{Fact, Started},
-    picture::{Host, Instance, Picture},
+    picture::{Instance, Picture},
 };
-
-/// Over slower ways than this the answer to a probe comes too late.
-const PROBE: Duration = Duration::from_millis(200);
 
 /// A state that was handed over.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ struct State {
     /// When that instance had begun.
     began: Timestamp,
     /// An instance that was given it became ready then.
-    used: Option<Timestamp>,
+    used: Option<(BootId, Timestamp)>,
     /// Its loss was told, or its child was being terminated.
     is_lost: bool,
 }
@@ -76,17 +76,14 @@ impl Lineage {
 
 #[derive(Debug)]
 pub(super) struct HandedOver {
-    known_after: Duration,
-    in_flight: Duration,
+    knowledge: Knowledge,
     view_settle: Duration,
     lineages: BTreeMap<ChildId, Lineage>,
 }
 
 impl HandedOver {
-    /// What went wrong bears on states for `known_after`; who restarts a child knows a state `in_flight`
-    /// after it was handed over.
-    pub(super) fn new(known_after: Duration, in_flight: Duration) -> Self {
-        Self { known_after, in_flight, view_settle: Duration::MAX, lineages: BTreeMap::new() }
+    pub(super) fn new(knowledge: Knowledge) -> Self {
+        Self { knowledge, view_settle: Duration::MAX, lineages: BTreeMap::new() }
     }
 
     /// The same where views have no longer than this to settle.
@@ -104,18 +101,20 @@ impl HandedOver {
         let host = &started.host;
         let lineage = self.lineages.entry(started.child.clone()).or_default();
         let owed = lineage.owed.take();
-        let is_race = is_race(now, started, picture, self.in_flight, self.view_settle);
-        let is_calm = |since: Timestamp| {
-            !is_race && !picture.divided && picture.disturbed + self.known_after < since
-        };
+        let is_race = is_race(now, started, picture, &self.knowledge, self.view_settle);
+        let is_calm = |since| !is_race && self.knowledge.is_connected_since(since, picture);
+        let decided = now.earlier_by(started.decided);
+        let is_suspected = |boot| is_falsely_suspected(started.boot, boot, decided, picture);
         let is_restart = picture.is_restart(&started.child, started.boot);
         let is_second = !picture.of(&started.child).is_empty();
-        let late = picture.hosts.get(host).map_or(Duration::ZERO, |host| host.starts_late_by(now));
+        let late = lag(started.boot, now, picture);
         let may_be_under_way = is_restart || is_second || !late.is_zero();
-        let is_known = |at: Timestamp| !may_be_under_way || at + self.in_flight + late < now;
+        let is_known = |by, at| {
+            !may_be_under_way || self.knowledge.must_know(started.boot, (by, at), now, picture)
+        };
         let Some(number) = started.inherited else {
-            return match owed.filter(|(_, at, by)| *by == started.boot || is_known(*at)) {
-                Some((owed, at, by)) if is_calm(at) && !is_held_dead(now, started, picture, by) => {
+            return match owed.filter(|(_, at, by)| is_known(*by, *at)) {
+                Some((owed, at, by)) if is_calm(at) && !is_suspected(by) => {
                     self.broken(child, format_args!("{host} starts it without state {owed}"))
                 }
                 _ => Ok(()),
@@ -124,32 +123,32 @@ impl HandedOver {
         let Some(at) = lineage.states.iter().position(|state| state.number == number) else {
             return self.broken(child, format_args!("{host} invents its state {number}"));
         };
-        let is_of_a_second = |state: &State| {
-            is_restart && state.by != started.boot && now.earlier_by(started.decided) < state.began
-        };
+        let is_of_a_second =
+            |state: &State| is_restart && state.by != started.boot && decided < state.began;
         let mut later = lineage.states.iter().filter(|state| state.number > number);
         let newer = later.rfind(|state| !state.is_lost && !is_of_a_second(state));
         let newer = newer.map(|state| (state.number, state.at, state.by));
         let used = lineage.states.get(at).and_then(|state| state.used);
         lineage.given.push((Instance::new(now, started), number));
-        let newer = newer.filter(|(_, at, by)| {
-            is_calm(*at) && is_known(*at) && !is_held_dead(now, started, picture, *by)
-        });
+        let newer =
+            newer.filter(|(_, at, by)| is_calm(*at) && is_known(*by, *at) && !is_suspected(*by));
         if let Some((newer, ..)) = newer {
             return self
                 .broken(child, format_args!("{host} is given state {number}, {newer} is newer"));
         }
         let mut others = picture.of(&started.child).iter();
-        let was_cut_short = picture.delay > PROBE
+        let was_cut_short = picture.delay > PROBE_TIMEOUT
             && picture.last.get(&started.child).is_some_and(|last| {
-                last.ready == used && last.stopping == Some("supervisor stopped")
+                last.ready == used.map(|(_, at)| at) && last.stopping == Some("supervisor stopped")
             });
         // That a state is used is its user's word. That may not be heard here, as its member is held to be dead; or
         // the member has ended before its far peers had it, and told the loss.
-        let is_unheard = others.any(|one| is_held_dead(now, started, picture, one.boot))
+        let is_unheard = others.any(|one| is_suspected(one.boot))
             || (was_cut_short && lineage.states.get(at).is_some_and(|state| state.is_lost));
         match used.filter(|_| !is_unheard) {
-            Some(used) if is_calm(used) && ((!is_second && late.is_zero()) || is_known(used)) => {
+            Some((by, used))
+                if is_calm(used) && ((!is_second && late.is_zero()) || is_known(by, used)) =>
+            {
                 self.broken(
                     child,
                     format_args!("{host} is given state {number}, which was used at {used:?}"),
@@ -165,7 +164,14 @@ impl HandedOver {
         (lineage.owed, lineage.terminated) = (None, Some(now));
     }
 
-    fn on_end(&mut self, now: Timestamp, child: &ChildId, ended: &Instance, state: Option<u64>) {
+    fn on_end(
+        &mut self,
+        now: Timestamp,
+        child: &ChildId,
+        ended: &Instance,
+        state: Option<u64>,
+        picture: &Picture,
+    ) {
         let lineage = self.lineages.entry(child.clone()).or_default();
         lineage.given.retain(|(one, _)| one.boot != ended.boot || one.run != ended.run);
         lineage.owed = None;
@@ -176,7 +182,8 @@ impl HandedOver {
         let Some(number) = state.filter(|_| !kept_back) else { return };
         let (by, began) = (ended.boot, ended.since);
         // Who ends it may know that it is terminated, and write nothing; or not yet.
-        let is_lost = lineage.terminated.is_some_and(|at| now <= at + self.known_after);
+        let is_lost =
+            lineage.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
         lineage.states.push(State { number, at: now, by, began, used: None, is_lost });
         // A temporary child ends with its member (R5); what is started under its id then is another one.
         let outlives = ended.plan.restart != Restart::Temporary;
@@ -195,11 +202,11 @@ fn is_race(
     now: Timestamp,
     started: &Started,
     picture: &Picture,
-    in_flight: Duration,
+    knowledge: &Knowledge,
     view_settle: Duration,
 ) -> bool {
     let is_recent =
-        |at: Timestamp| at > Timestamp::ZERO && now <= at + in_flight + picture.delay * 2;
+        |at: Timestamp| at > Timestamp::ZERO && now <= at + knowledge.round_trips(1, picture);
     let Some(last) = picture.last.get(&started.child) else { return false };
     let gained = picture.hosts.get(&started.host).map(|host| host.gained);
     let cordons = [&started.host, &last.host].map(|host| picture.cordoned.get(host).copied());
@@ -209,31 +216,19 @@ fn is_race(
         && cordons.chain([gained]).flatten().any(is_recent)
 }
 
-/// Whether a starter does not see a process that runs on, too slow or far to be seen, or did not as it decided.
-/// (Nor does it see one that has left in order and has not ended yet; of those that are not slow that is no excuse.)
-fn is_held_dead(now: Timestamp, started: &Started, picture: &Picture, boot: BootId) -> bool {
-    let is_back = |host: &Host| host.gained >= now.earlier_by(started.decided);
-    let is_far = |host: &Host| picture.delay > PROBE && !host.leaving;
-    let runs_slowly = |host: &Host| host.boot == boot && (!host.slow.is_zero() || is_far(host));
-    picture.hosts.values().any(runs_slowly)
-        && picture
-            .hosts
-            .get(&started.host)
-            .is_some_and(|host| !host.sees.contains_key(&boot) || is_back(host))
-}
-
 impl Law for HandedOver {
     fn name(&self) -> &'static str {
         "S16 handover"
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        self.knowledge.record(now, fact, picture);
         match fact {
             Fact::Started(started) => return self.on_start(now, started, picture),
             Fact::Exited { host, child, run, exported, .. } => {
                 let mut all = picture.of(child).iter();
                 if let Some(ended) = all.find(|one| one.host == *host && one.run == *run) {
-                    self.on_end(now, child, ended, *exported);
+                    self.on_end(now, child, ended, *exported, picture);
                 }
             }
             Fact::Ready { host, child, run } => {
@@ -248,7 +243,7 @@ impl Law for HandedOver {
                 let number = given.map(|(_, number)| *number);
                 let mut states = lineage.states.iter_mut();
                 if let Some(state) = states.find(|state| Some(state.number) == number) {
-                    state.used = Some(now);
+                    state.used = given.map(|(one, _)| (one.boot, now));
                 }
             }
             Fact::HandoverLost { host, child } => {
@@ -273,8 +268,7 @@ mod tests {
     use super::{super::handmade::*, *};
 
     fn world() -> World<HandedOver> {
-        let mut world =
-            World::of(HandedOver::new(Duration::from_secs(5), Duration::from_secs(1)), &["a", "b"]);
+        let mut world = World::of(HandedOver::new(knowledge(1, 5)), &["a", "b"]);
         world.at(10);
         world.starts("a", 1).unwrap();
         world
@@ -388,7 +382,7 @@ mod tests {
     #[test]
     fn of_states_that_are_handed_over_at_once_each_newer_one_needs_its_loss_told() {
         for (tellers, holds) in [(["b", "c"], true), (["c", "c"], false)] {
-            let law = HandedOver::new(Duration::from_secs(5), Duration::from_secs(1));
+            let law = HandedOver::new(knowledge(1, 5));
             let mut world = World::of(law, &["a", "b", "c", "d"]);
             world.at(10);
             for host in ["a", "b", "c"] {
@@ -508,7 +502,7 @@ mod tests {
     #[test]
     fn state_of_a_temporary_child_is_owed_only_to_its_replacement() {
         for (reason, holds) in [("supervisor stopped", true), ("replaced", false)] {
-            let law = HandedOver::new(Duration::from_secs(5), Duration::from_secs(1));
+            let law = HandedOver::new(knowledge(1, 5));
             let mut world = World::of(law, &["a", "b"]);
             world.at(10);
             let mut started = World::<HandedOver>::start_of("a", 1);

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{id::ChildId, time::Timestamp};
 
-use super::{Law, Violation};
+use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
     fact::Fact,
     picture::{Instance, Picture},
@@ -24,8 +24,7 @@ struct Asked {
 #[derive(Debug)]
 pub(super) struct NoHarm {
     start_timeout: Duration,
-    in_flight: Duration,
-    known_after: Duration,
+    knowledge: Knowledge,
     window: Duration,
     asked: BTreeMap<ChildId, Asked>,
     /// When any member's view, or its stay, last changed.
@@ -35,18 +34,11 @@ pub(super) struct NoHarm {
 }
 
 impl NoHarm {
-    /// A step takes up to `in_flight`; what went wrong is known to all after `known_after`; an answer
-    /// counts for `window`.
-    pub(super) fn new(
-        start_timeout: Duration,
-        in_flight: Duration,
-        known_after: Duration,
-        window: Duration,
-    ) -> Self {
+    /// Creates the invariant. A lease renewal or probe response is valid for `window`.
+    pub(super) fn new(start_timeout: Duration, knowledge: Knowledge, window: Duration) -> Self {
         Self {
             start_timeout,
-            in_flight,
-            known_after,
+            knowledge,
             window,
             asked: BTreeMap::new(),
             shifted: Timestamp::ZERO,
@@ -67,14 +59,13 @@ impl NoHarm {
         let is_open = picture.open.values().flatten().any(|(other, _)| other == child)
             && asked.is_some_and(|it| one.held <= it.last);
         let asked_since = is_open
-            || asked.is_some_and(|it| one.since <= it.last + self.in_flight + picture.delay * 4);
-        let trouble = picture.divided
-            || picture.has_stalled()
-            || one.since <= picture.disturbed + self.known_after
-            || now <= picture.disturbed + self.known_after;
+            || asked
+                .is_some_and(|it| one.since <= it.last + self.knowledge.round_trips(2, picture));
+        let trouble = !self.knowledge.is_stable_since(one.since, picture);
         let cordoned = picture.cordoned.values().max().copied().unwrap_or_default();
         // A move may have to wait for others that go on (R7), and a restart in place is no new stay.
-        let shifted = one.held <= self.shifted.max(cordoned) + self.in_flight;
+        let shifted =
+            one.held <= self.shifted.max(cordoned) + self.knowledge.round_trips(1, picture);
         let leaving = picture.hosts.get(&one.host).is_some_and(|host| host.leaving);
         match reason {
             "terminated" => asked.is_some_and(|it| it.may_end),
@@ -151,7 +142,7 @@ mod tests {
     fn world() -> World<NoHarm> {
         let second = Duration::from_secs(1);
         let mut world =
-            World::of(NoHarm::new(second * 5, second, second * 5, second * 5), &["a", "b"]);
+            World::of(NoHarm::new(second * 5, knowledge(1, 5), second * 5), &["a", "b"]);
         world.at(8);
         world.asks(Some(ChildPlan::default())).unwrap();
         world.at(10);

@@ -4,17 +4,17 @@
 //! Nothing is promised where anything goes wrong meanwhile, where a client changes the child, or where
 //! the other one stops before it can have heard. Of three, it is not seen which one it gave way to.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::collections::{BTreeMap, VecDeque};
 
 use pogo_core::{
     id::{ChildId, MemberName, RunId},
     time::Timestamp,
 };
 
-use super::{Law, Violation};
+use super::{
+    Law, Violation,
+    knowledge::{Knowledge, all_reachable},
+};
 use crate::{
     fact::Fact,
     picture::{Instance, Picture},
@@ -29,7 +29,7 @@ struct Owed {
 
 #[derive(Debug)]
 pub(super) struct Absorbed {
-    within: Duration,
+    knowledge: Knowledge,
     owed: BTreeMap<ChildId, Owed>,
     /// When each state must have been taken over, the next one first.
     due: VecDeque<(Timestamp, ChildId, u64)>,
@@ -40,10 +40,9 @@ pub(super) struct Absorbed {
 }
 
 impl Absorbed {
-    /// A state is taken over `within` the end of its instance, and as much later as news takes.
-    pub(super) fn new(within: Duration) -> Self {
+    pub(super) fn new(knowledge: Knowledge) -> Self {
         Self {
-            within,
+            knowledge,
             owed: BTreeMap::new(),
             due: VecDeque::new(),
             asked: BTreeMap::new(),
@@ -67,16 +66,16 @@ impl Absorbed {
             Some("moving") => ended.plan.start_first,
             _ => false,
         };
-        let was_asked = self.asked.get(child).is_some_and(|at| now <= *at + self.within);
-        let is_noticed = self.lost.is_none_or(|at| at + self.within + picture.delay < now);
-        let is_calm = is_noticed && !picture.divided && !picture.has_stalled();
+        let is_detected = |at| self.knowledge.is_detected(at, now, picture);
+        let was_asked = self.asked.get(child).is_some_and(|at| !is_detected(*at));
+        let is_calm = self.lost.is_none_or(is_detected) && all_reachable(picture);
         let is_owed = gives_way && is_calm && !was_asked;
         let Some(state) = state.filter(|_| is_owed) else { return };
         let mut others = picture.of(child).iter().filter(|one| one.boot != ended.boot);
-        let third = picture.last.get(child).filter(|last| {
-            last.boot != ended.boot
-                && last.told.is_some_and(|at| now <= at + self.within + picture.delay)
-        });
+        let third = picture
+            .last
+            .get(child)
+            .filter(|last| last.boot != ended.boot && last.told.is_some_and(|at| !is_detected(at)));
         if let (Some(heir), None) = (others.next(), others.next())
             && heir.is_running()
             && third.is_none_or(|third| third.boot == heir.boot)
@@ -84,7 +83,7 @@ impl Absorbed {
             let to = (heir.host.clone(), heir.run);
             self.owed.insert(child.clone(), Owed { state, to });
             // It may go by way of a third one that has given way meanwhile.
-            let until = now + self.within + picture.delay * 2;
+            let until = self.knowledge.detected_by(now, picture);
             let at = self.due.partition_point(|(due, ..)| *due <= until);
             self.due.insert(at, (until, child.clone(), state));
         }
@@ -150,7 +149,7 @@ mod tests {
 
     /// Two run it, and the first gives way with a state.
     fn gave_way() -> World<Absorbed> {
-        let mut world = World::of(Absorbed::new(Duration::from_secs(5)), &["a", "b"]);
+        let mut world = World::of(Absorbed::new(knowledge(0, 5)), &["a", "b"]);
         for host in ["a", "b"] {
             world.starts(host, 1).unwrap();
             world.readies(host, 1).unwrap();
