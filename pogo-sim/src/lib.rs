@@ -16,6 +16,7 @@ pub mod fact;
 pub mod invariant;
 #[cfg(feature = "kit")]
 pub mod kit;
+pub mod observation;
 pub mod oracle;
 pub mod picture;
 pub mod plan;

@@ -3,7 +3,10 @@
 //! A change without an answer may or may not have happened. Changes that overlap in time, or that
 //! two sides of a division were asked for, may end in either order (laws S4, S5).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use pogo_core::{
     id::{BootId, ChildId},
@@ -17,6 +20,8 @@ use crate::plan::ChildPlan;
 #[derive(Debug, Clone, Default)]
 pub struct Oracle {
     changes: BTreeMap<ChildId, Vec<Change>>,
+    /// The replaces and restarts among the changes. They must not create a child.
+    updates: BTreeSet<(ChildId, ChangeIndex)>,
     divisions: Vec<(Timestamp, Timestamp)>,
     losses: Vec<Timestamp>,
     spread: Duration,
@@ -129,6 +134,11 @@ impl Oracle {
         })
     }
 
+    /// Marks a change as a replace or restart, which loses against a concurrent stop.
+    pub(crate) fn mark_update(&mut self, child: &ChildId, index: ChangeIndex) {
+        self.updates.insert((child.clone(), index));
+    }
+
     /// Notes the answer to a change.
     pub fn answered(&mut self, child: &ChildId, index: ChangeIndex, outcome: Outcome) {
         if let Some(change) = self.changes.get_mut(child).and_then(|all| all.get_mut(index)) {
@@ -218,6 +228,20 @@ impl Oracle {
     /// What must hold of a child once the cluster is at rest.
     pub fn expected(&self, child: &ChildId) -> Expected {
         let changes = self.changes(child);
+        // Only starts and stops decide whether a child exists, whatever updates race with them.
+        if changes.iter().any(|it| it.wanted.is_none()) {
+            let indexed = changes.iter().enumerate();
+            let decisive = indexed.filter(|(at, _)| !self.updates.contains(&(child.clone(), *at)));
+            let decisive: Vec<Change> = decisive.map(|(_, change)| change.clone()).collect();
+            if let expected @ (Expected::Absent | Expected::Open) = self.result_of(&decisive) {
+                return expected;
+            }
+        }
+        self.result_of(changes)
+    }
+
+    /// Returns the result of `changes` if the last writer wins.
+    fn result_of(&self, changes: &[Change]) -> Expected {
         let is_last = |(at, change): &(usize, &Change)| {
             change.outcome != Outcome::Refused && !self.is_followed(changes, *at, change)
         };
@@ -384,6 +408,19 @@ mod tests {
         oracle.cut(at(12));
         change(&mut oracle, A, None, 13, 14);
         assert_eq!(oracle.expected(&child()), Expected::Absent);
+    }
+
+    #[test]
+    fn stop_wins_against_a_concurrent_update_but_not_against_a_start() {
+        let (mut oracle, plan) = (Oracle::default(), ChildPlan::default());
+        change(&mut oracle, A, Some(plan), 1, 2);
+        change(&mut oracle, A, None, 3, 5);
+        change(&mut oracle, B, Some(plan), 4, 6);
+        assert_eq!(oracle.expected(&child()), Expected::Open);
+        oracle.mark_update(&child(), 2);
+        assert_eq!(oracle.expected(&child()), Expected::Absent);
+        change(&mut oracle, B, Some(plan), 7, 8);
+        assert_eq!(oracle.expected(&child()), Expected::Present(plan));
     }
 
     #[test]

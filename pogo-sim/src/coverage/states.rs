@@ -10,7 +10,11 @@ use pogo_core::{
 
 use super::watch::{Seen, Taken};
 use crate::{
-    fact::Fact, picture::Instance, plan::Mode, scenario::cluster::ordinary::ORDINARY_FAULTS,
+    fact::Fact,
+    observation::{Observation, Route},
+    picture::{Instance, Picture},
+    plan::Mode,
+    scenario::cluster::ordinary::ORDINARY_FAULTS,
 };
 
 /// A member that lives was suspected, and said so.
@@ -44,6 +48,8 @@ pub(super) enum By {
     Input(ByInput),
     /// By what a node asks for or tells.
     Output(ByOutput),
+    /// From a checkpoint, call or request outcome.
+    Observation(ByObservation),
     /// By what the backend shows at the end of a run.
     Backend,
     /// It cannot be reached yet.
@@ -52,6 +58,7 @@ pub(super) enum By {
 
 pub(super) type ByFact = fn(&Seen<'_>) -> bool;
 pub(super) type ByInput = fn(&Taken<'_>) -> bool;
+pub(super) type ByObservation = fn(&Observation, &Picture) -> bool;
 pub(super) type ByOutput = fn(&Output) -> bool;
 
 const fn state(name: &'static str, by: By) -> State {
@@ -101,7 +108,14 @@ pub(super) const STATES: &[State] = &[
     state("drain in a division", By::Fact(drain_divided)),
     state("planned join in a calm cluster", By::Fact(calm_join)),
     state("view changed while a child starts or stops", By::Fact(view_changed_midway)),
-    state("client's answer unknown", By::Fact(answer_unknown)),
+    state("client's answer unknown", By::Observation(|it, _| *it == Observation::OutcomeUnknown)),
+    state("request not applied", By::Observation(|it, _| *it == Observation::NotApplied)),
+    state("replace or restart during a stop", By::Observation(update_during_stop)),
+    state("grace period shortened during a partition", By::Fact(grace_shortened)),
+    state("checkpoint inherited by another member", By::Fact(checkpoint_inherited)),
+    state("checkpoint after a successor has started", By::Observation(stale_checkpoint)),
+    state("call waits for a moving child", By::Observation(call_waits)),
+    state("call delivered after a move", By::Observation(call_follows)),
     state("handover lost", By::Fact(handover_lost)),
     strict("self-fence fired", By::Fact(self_fence)),
     strict("token rejected by the resource", By::Fact(token_rejected)),
@@ -242,10 +256,46 @@ fn view_changed_midway(seen: &Seen<'_>) -> bool {
     here.any(|one| !one.is_running())
 }
 
-fn answer_unknown(seen: &Seen<'_>) -> bool {
-    // A start is told with its error's text, all others with its name.
-    let says_so = |what: &str| what.contains("outcome unknown") || what.contains("Unknown {");
-    matches!(seen.fact, Fact::Replied { what, .. } if says_so(what))
+fn update_during_stop(observation: &Observation, picture: &Picture) -> bool {
+    let Observation::UpdateRequested(child) = observation else { return false };
+    picture.open.values().flatten().any(|(id, wanted)| id == child && wanted.is_none())
+}
+
+/// Detects a request that shortens the grace period of a quorum instance across a partition.
+fn grace_shortened(seen: &Seen<'_>) -> bool {
+    let Fact::Asked { host, changes, .. } = seen.fact else { return false };
+    changes.iter().any(|(child, wanted)| {
+        seen.picture.of(child).iter().any(|one| {
+            matches!(one.exclusivity, Exclusivity::Quorum { .. })
+                && wanted.is_some_and(|plan| plan.grace < one.plan.grace)
+                && seen.memory.side(host) != seen.memory.side(&one.host)
+        })
+    })
+}
+
+fn checkpoint_inherited(seen: &Seen<'_>) -> bool {
+    let Fact::Started(started) = seen.fact else { return false };
+    let writer = started.inherited.and_then(|state| seen.memory.checkpoints.get(&state));
+    writer.is_some_and(|boot| *boot != started.boot)
+}
+
+fn stale_checkpoint(observation: &Observation, picture: &Picture) -> bool {
+    let Observation::CheckpointRequested(checkpoint) = observation else { return false };
+    picture.of(&checkpoint.child).last().is_some_and(|newest| newest.boot != checkpoint.boot)
+}
+
+fn call_waits(observation: &Observation, picture: &Picture) -> bool {
+    let Observation::CallRouted { child, route: Route::Retry, .. } = observation else {
+        return false;
+    };
+    picture.of(child).iter().any(|one| one.stopping == Some("moving"))
+}
+
+fn call_follows(observation: &Observation, picture: &Picture) -> bool {
+    let Observation::CallRouted { child, route: Route::Delivered, .. } = observation else {
+        return false;
+    };
+    picture.last.get(child).is_some_and(|last| last.stopping == Some("moving"))
 }
 
 fn handover_lost(seen: &Seen<'_>) -> bool {

@@ -10,9 +10,9 @@ use pogo_core::{
 
 use super::{
     Coverage, cells,
-    states::{By, ByFact, ByInput, ByOutput, STATES},
+    states::{By, ByFact, ByInput, ByObservation, ByOutput, STATES},
 };
-use crate::{fact::Fact, picture::Picture};
+use crate::{fact::Fact, observation::Observation, picture::Picture};
 
 /// Watches a run.
 #[derive(Debug)]
@@ -23,6 +23,7 @@ pub(crate) struct Watch {
     by_fact: Vec<(&'static str, ByFact)>,
     by_input: Vec<(&'static str, ByInput)>,
     by_output: Vec<(&'static str, ByOutput)>,
+    by_observation: Vec<(&'static str, ByObservation)>,
 }
 
 /// What was, as far as a state asks for it.
@@ -44,6 +45,8 @@ pub(super) struct Memory {
     pub(super) claims: BTreeMap<(MemberName, RequestId), Vec<ChildId>>,
     /// The same for claims that they gave back.
     pub(super) releases: BTreeSet<(MemberName, RequestId)>,
+    /// The process that wrote each checkpoint, by state number.
+    pub(super) checkpoints: BTreeMap<u64, BootId>,
 }
 
 /// A fact, and what was known before it.
@@ -71,12 +74,14 @@ impl Watch {
             by_fact: Vec::new(),
             by_input: Vec::new(),
             by_output: Vec::new(),
+            by_observation: Vec::new(),
         };
         for state in STATES {
             match state.by {
                 By::Fact(is_reached) => watch.by_fact.push((state.name, is_reached)),
                 By::Input(is_reached) => watch.by_input.push((state.name, is_reached)),
                 By::Output(is_reached) => watch.by_output.push((state.name, is_reached)),
+                By::Observation(is_reached) => watch.by_observation.push((state.name, is_reached)),
                 By::Backend | By::Waits(_) => {}
             }
         }
@@ -96,6 +101,15 @@ impl Watch {
         let seen = Seen { now, fact, picture, memory };
         coverage.reach_first(by_fact, |is_reached| is_reached(&seen));
         memory.remember(fact);
+    }
+
+    /// Records a checkpoint, call or request outcome.
+    pub(crate) fn observe(&mut self, observation: &Observation, picture: &Picture) {
+        self.coverage
+            .reach_first(&mut self.by_observation, |is_reached| is_reached(observation, picture));
+        if let Observation::CheckpointRequested(checkpoint) = observation {
+            self.memory.checkpoints.insert(checkpoint.state, checkpoint.boot);
+        }
     }
 
     /// Whether this input can show anything; most cannot.

@@ -17,6 +17,7 @@ use pogo_core::{
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
     fact::{Fact, Started},
+    observation::Observation,
     oracle::{Oracle, Outcome},
     picture::Picture,
     plan::ChildPlan,
@@ -87,6 +88,10 @@ impl<L: Law> World<L> {
         self.law.on_fact(self.now, fact, &self.picture)?;
         self.picture.apply(self.now, fact);
         Ok(())
+    }
+
+    pub(super) fn observe(&mut self, observation: &Observation) -> Result<(), Violation> {
+        self.law.on_observation(self.now, observation, &self.picture)
     }
 
     pub(super) fn boots(&mut self, host: &str) {

@@ -36,6 +36,8 @@ mod s18_no_harm;
 mod s19_purity;
 mod s20_absorbed;
 mod s21_mass_loss;
+mod s22_checkpoints;
+mod s23_call_routing;
 
 #[cfg(test)]
 mod handmade;
@@ -51,6 +53,7 @@ pub use self::{
 };
 use crate::{
     fact::Fact,
+    observation::Observation,
     oracle::Oracle,
     picture::Picture,
     plan::{BackendKind, Options},
@@ -100,6 +103,19 @@ pub trait Law: Debug {
         &mut self,
         _now: Timestamp,
         _fact: &Fact,
+        _picture: &Picture,
+    ) -> Result<(), Violation> {
+        Ok(())
+    }
+
+    /// Checks a checkpoint, call or request outcome.
+    ///
+    /// # Errors
+    /// Returns the violation, if there is one.
+    fn on_observation(
+        &mut self,
+        _now: Timestamp,
+        _observation: &Observation,
         _picture: &Picture,
     ) -> Result<(), Violation> {
         Ok(())
@@ -163,16 +179,7 @@ impl Laws {
         let with_retries = knowledge.allowing(Duration::from_secs(2));
         let timely = options.request_timeout + slack + Duration::from_secs(1);
         let start = options.start_timeout;
-        let overlap = s07_overlap::Overlap::new(
-            options.view_settle,
-            knowledge.allowing(start_delay(options)),
-        );
-        // Over a store a start may be under way that was decided before the others went; over gossip
-        // nobody's stay is ended like that.
-        let comes_back = match options.backend {
-            BackendKind::Hub => options.detection,
-            BackendKind::Gossip | BackendKind::Store => Duration::ZERO,
-        };
+
         let mut laws: Vec<Box<dyn Law>> = vec![
             Box::new(b0_backend_contract::BackendContract),
             Box::new(s12_local_consistency::LocalConsistency),
@@ -183,15 +190,8 @@ impl Laws {
             Box::new(s04_no_lost_change::NoLostChange),
             Box::new(s05_no_resurrection::NoResurrection::new(knowledge.clone())),
             Box::new(s06_no_phantom::NoPhantom::default()),
-            Box::new(overlap.asking_within(options.longest_way())),
-            Box::new(
-                s08_bounded_movement::BoundedMovement::new(
-                    with_retries.clone(),
-                    options.noticed_within(),
-                    options.restarts().quarantine_retry,
-                )
-                .releasing_for(options.handover_timeout),
-            ),
+            Box::new(overlap(options, &knowledge)),
+            Box::new(bounded_movement(options, with_retries.clone())),
             Box::new(s09_restart_intensity::RestartIntensity::new(
                 options.restarts(),
                 start + slack,
@@ -204,9 +204,11 @@ impl Laws {
             Box::new(
                 s16_handover::HandedOver::new(knowledge.clone()).settling_in(options.view_settle),
             ),
-            Box::new(s21_mass_loss::MassLoss::new(comes_back, slack)),
+            Box::new(s21_mass_loss::MassLoss::new(mass_loss_window(options), slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
             Box::new(s18_no_harm::NoHarm::new(start, with_retries, options.noticed_within())),
+            Box::new(s22_checkpoints::Checkpoints::new(knowledge.clone(), options.backend)),
+            Box::new(s23_call_routing::CallRouting::new(knowledge.clone())),
             Box::new(l6_answers::Answers::new(timely)),
             Box::new(l7_service::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),
@@ -250,6 +252,16 @@ impl Laws {
         }
         self.idle_until = if is_input { now + TICK } else { now };
         self.all.iter_mut().try_for_each(|law| law.on_fact(now, fact, picture))
+    }
+
+    /// Checks an observation against every invariant and returns the first violation.
+    pub(crate) fn on_observation(
+        &mut self,
+        now: Timestamp,
+        observation: &Observation,
+        picture: &Picture,
+    ) -> Result<(), Violation> {
+        self.all.iter_mut().try_for_each(|law| law.on_observation(now, observation, picture))
     }
 
     /// Judges the whole picture.
@@ -299,5 +311,29 @@ fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end:
     match options.backend {
         BackendKind::Gossip => law.apart_from(options.feed_delay(options.noticed_within() / 20)),
         BackendKind::Hub | BackendKind::Store => law,
+    }
+}
+
+fn overlap(options: &Options, knowledge: &Knowledge) -> s07_overlap::Overlap {
+    s07_overlap::Overlap::new(options.view_settle, knowledge.allowing(start_delay(options)))
+        .asking_within(options.longest_way())
+}
+
+fn bounded_movement(
+    options: &Options,
+    knowledge: Knowledge,
+) -> s08_bounded_movement::BoundedMovement {
+    let quarantine = options.restarts().quarantine_retry;
+    s08_bounded_movement::BoundedMovement::new(knowledge, options.noticed_within(), quarantine)
+        .releasing_for(options.handover_timeout)
+}
+
+/// Returns how long S21 forbids takeovers after a mass eviction.
+const fn mass_loss_window(options: &Options) -> Duration {
+    match options.backend {
+        BackendKind::Hub => options.detection,
+        // On a store, a start decided before the eviction may still be in flight. Gossip never
+        // evicts all members at once.
+        BackendKind::Gossip | BackendKind::Store => Duration::ZERO,
     }
 }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use pogo_core::{id::ChildId, time::Timestamp};
+use pogo_core::{
+    id::{BootId, ChildId},
+    time::Timestamp,
+};
 
 use super::{Law, Violation};
 use crate::{fact::Fact, oracle::Outcome, picture::Picture, plan::ChildPlan, rest::Rest};
@@ -10,6 +13,8 @@ use crate::{fact::Fact, oracle::Outcome, picture::Picture, plan::ChildPlan, rest
 #[derive(Debug, Default)]
 pub(super) struct NoPhantom {
     asked: BTreeMap<ChildId, Vec<ChildPlan>>,
+    /// Every spec that was started, with the process that wrote its record.
+    started: BTreeMap<ChildId, Vec<(BootId, ChildPlan)>>,
 }
 
 impl NoPhantom {
@@ -42,6 +47,9 @@ impl Law for NoPhantom {
                 if !started.exact {
                     return self.broken(child, format_args!("its spec was changed on the way"));
                 }
+                let specs = self.started.entry(started.child.clone()).or_default();
+                let spec = started.record.map(|(stamp, _)| (stamp.version.author, started.plan));
+                specs.extend(spec.filter(|it| !specs.contains(it)));
                 let asked = self.asked.get(&started.child);
                 if !asked.is_some_and(|plans| plans.contains(&started.plan)) {
                     let host = &started.host;
@@ -54,15 +62,18 @@ impl Law for NoPhantom {
     }
 
     fn at_rest(&mut self, _now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
-        for (child, instances) in &rest.picture.instances {
+        for (child, specs) in &self.started {
             let changes = rest.oracle.changes(child);
-            let is_phantom = |plan: ChildPlan| {
-                let mut open = changes.iter().filter(|it| it.outcome != Outcome::Refused);
-                !open.any(|change| change.wanted == Some(plan))
-            };
-            if let Some(one) = instances.iter().find(|one| is_phantom(one.plan)) {
-                let host = &one.host;
-                return self.broken(Some(child), format_args!("{host} runs what was refused"));
+            let applied = || changes.iter().filter(|it| it.outcome != Outcome::Refused);
+            for (author, plan) in specs {
+                // Checked separately, because a restart rewrites a spec that another member accepted.
+                let is_requested = applied().any(|it| it.wanted == Some(*plan));
+                if !is_requested || !applied().any(|it| it.boot == *author) {
+                    let what = format_args!(
+                        "spec `{plan}` ran, but {author:?} reported it as not applied"
+                    );
+                    return self.broken(Some(child), what);
+                }
             }
         }
         Ok(())
@@ -102,5 +113,7 @@ mod tests {
         world.rests().unwrap();
         world.oracle.answered(&child(), change, Outcome::Refused);
         assert!(world.rests().is_err());
+        world.exits("a", 1).unwrap();
+        assert!(world.rests().is_err(), "it must not run even briefly");
     }
 }

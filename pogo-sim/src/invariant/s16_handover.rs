@@ -29,6 +29,7 @@ use super::{
 };
 use crate::{
     fact::{Fact, Started},
+    observation::Observation,
     picture::{Instance, Picture},
 };
 
@@ -57,6 +58,8 @@ struct Lineage {
     terminated: Option<Timestamp>,
     /// Who was given which.
     given: Vec<(Instance, u64)>,
+    /// Whether the child calls `keep`. Its state then stays available after use.
+    has_checkpoints: bool,
 }
 
 impl Lineage {
@@ -145,7 +148,7 @@ impl HandedOver {
         // the member has ended before its far peers had it, and told the loss.
         let is_unheard = others.any(|one| is_suspected(one.boot))
             || (was_cut_short && lineage.states.get(at).is_some_and(|state| state.is_lost));
-        match used.filter(|_| !is_unheard) {
+        match used.filter(|_| !is_unheard && !lineage.has_checkpoints) {
             Some((by, used))
                 if is_calm(used) && ((!is_second && late.is_zero()) || is_known(by, used)) =>
             {
@@ -219,6 +222,29 @@ fn is_race(
 impl Law for HandedOver {
     fn name(&self) -> &'static str {
         "S16 handover"
+    }
+
+    fn on_observation(
+        &mut self,
+        now: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        if let Observation::CheckpointRequested(it) = observation {
+            let lineage = self.lineages.entry(it.child.clone()).or_default();
+            lineage.has_checkpoints = true;
+            // A start may inherit the checkpoint. S22 decides when it must.
+            let (number, by) = (it.state, it.boot);
+            lineage.states.push(State {
+                number,
+                at: now,
+                by,
+                began: now,
+                used: None,
+                is_lost: true,
+            });
+        }
+        Ok(())
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {

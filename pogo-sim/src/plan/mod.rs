@@ -166,12 +166,14 @@ set min-members=3
 31 refuse m0>m1
 32 refuse m0,m2>m1 streams
 33 forget m0>m1,m2
+34 update m1 a start=20ms stop=5ms grace=1ms
+35 checkpoint a 500ms
 ";
 
     #[test]
     fn plan_survives_its_text() {
         let plan: Plan = TEXT.parse().unwrap();
-        assert_eq!(plan.ops.len(), 30);
+        assert_eq!(plan.ops.len(), 32);
         assert_eq!(plan.options.latency, Duration::from_millis(3));
         let again: Plan = plan.to_string().parse().unwrap();
         assert_eq!(again, plan);

@@ -58,6 +58,22 @@ pub enum Op {
         /// How it behaves from now on.
         plan: ChildPlan,
     },
+    /// Replaces the spec of an existing child, as `replace_child` does. Never creates the child.
+    Update {
+        /// The member that receives the request.
+        via: MemberName,
+        /// The child to replace.
+        child: ChildId,
+        /// The child's new behaviour.
+        plan: ChildPlan,
+    },
+    /// Makes every instance of a child call `keep` periodically, until the plan ends.
+    Checkpoint {
+        /// The child that writes checkpoints.
+        child: ChildId,
+        /// The mean time between two checkpoints.
+        every: Duration,
+    },
     /// A child is terminated.
     Terminate {
         /// Through which member.
@@ -195,6 +211,8 @@ impl fmt::Display for Op {
                 write!(f, "start {via} {} {plan}", join(children))
             }
             Self::Replace { via, child, plan } => write!(f, "replace {via} {child} {plan}"),
+            Self::Update { via, child, plan } => write!(f, "update {via} {child} {plan}"),
+            Self::Checkpoint { child, every } => write!(f, "checkpoint {child} {}", millis(*every)),
             Self::Terminate { via, child } => write!(f, "terminate {via} {child}"),
             Self::Restart { via, child } => write!(f, "restart {via} {child}"),
             Self::Cordon { via, member } => write!(f, "cordon {via} {member}"),
@@ -242,6 +260,8 @@ impl FromStr for Op {
             "replace" => {
                 Self::Replace { via: words.id()?, child: words.id()?, plan: words.plan()? }
             }
+            "update" => Self::Update { via: words.id()?, child: words.id()?, plan: words.plan()? },
+            "checkpoint" => Self::Checkpoint { child: words.id()?, every: words.millis()? },
             "terminate" => Self::Terminate { via: words.id()?, child: words.id()? },
             "restart" => Self::Restart { via: words.id()?, child: words.id()? },
             "cordon" => Self::Cordon { via: words.id()?, member: words.id()? },

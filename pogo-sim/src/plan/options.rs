@@ -98,6 +98,10 @@ options! {
     handover_timeout: Duration = Duration::from_secs(10), "handover-timeout";
     /// How long a client's request is tried.
     request_timeout: Duration = Duration::from_secs(5), "request-timeout";
+    /// Whether clients retry a request that was not applied. A retry hides a wrong "not applied".
+    retry_unapplied: bool = true, "retry-unapplied";
+    /// Planned stops per 1,000 during which a random member calls the child.
+    calls: u32 = 0, "calls";
     /// Time between a node's slow full passes.
     sync_interval: Duration = Duration::from_secs(5), "sync-interval";
     /// Moves towards one member at once (R7).

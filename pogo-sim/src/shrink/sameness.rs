@@ -49,7 +49,11 @@ impl Subject {
             .iter()
             .filter_map(|(_, op)| match op {
                 Op::Start { children, plan, .. } if children.contains(child) => Some(plan),
-                Op::Replace { child: other, plan, .. } if other == child => Some(plan),
+                Op::Replace { child: other, plan, .. } | Op::Update { child: other, plan, .. }
+                    if other == child =>
+                {
+                    Some(plan)
+                }
                 _ => None,
             })
             .collect();

@@ -43,6 +43,8 @@ pub(super) enum Happening {
     Child(Process, ChildId, RunId, ChildStep),
     /// A write arrives, with its token.
     Write(ChildId, FencingToken),
+    /// A process tries to call a child, and waits this long before its next attempt.
+    Call(Process, ChildId, Duration),
     /// A client asks, or asks again.
     Ask(MemberName, Ask),
     /// A client's request reaches a member.
@@ -79,6 +81,7 @@ impl Happening {
             | Self::HubTimeout
             | Self::Noticed
             | Self::Write(..)
+            | Self::Call(..)
             | Self::Apply(..)
             | Self::Ask(..)
             | Self::TwinJoins(_)
@@ -106,6 +109,8 @@ pub(super) enum ChildStep {
     Aborted,
     /// It writes to what it guards.
     Writes,
+    /// The instance calls `keep`.
+    Checkpoints,
     /// It was aborted and has not ended.
     Stuck,
 }

@@ -92,6 +92,7 @@ impl World {
         if self.stop_real(host, run, reason, shutdown) {
             return;
         }
+        self.call_during_stop(&child, reason);
         let Some((process, up)) = self.process_mut(host) else { return };
         let Some(found) = up.runs.get_mut(&(child.clone(), run)) else { return };
         found.stopping = true;
@@ -183,7 +184,9 @@ impl World {
             | ChildStep::Fails
             | ChildStep::Panics
             | ChildStep::Writes
+            | ChildStep::Checkpoints
                 if is_blocked => {}
+            ChildStep::Checkpoints => self.checkpoint(process, child, run),
             ChildStep::Writes => self.write(process, child, run),
             ChildStep::Ready => self.child_ready(process, child, run, plan),
             ChildStep::Ends => self.child_ends(process, child, run, ExitReason::Normal, None),

@@ -11,6 +11,7 @@ use pogo_core::{
 use super::{World, agenda::Happening};
 use crate::{
     fact::Fact,
+    observation::Observation,
     oracle::{ChangeIndex, Outcome},
     plan::{ChildPlan, KIND},
 };
@@ -167,6 +168,10 @@ impl World {
             let heard = self.heard_by(host, child);
             let change = self.oracle.asked(now, child, boot, wanted);
             self.oracle.heard(child, change, heard);
+            if matches!(ask.want, Want::Restart(_) | Want::Start { mode: StartMode::Replace, .. }) {
+                self.oracle.mark_update(child, change);
+                self.observe(&Observation::UpdateRequested(child.clone()));
+            }
             changes.push((child.clone(), change));
         }
         self.see(Fact::Asked { host: host.clone(), request: id, what, changes: told });
@@ -256,9 +261,10 @@ impl World {
             self.clients.refusal = refused.map(ToString::to_string);
         }
         let verdicts = self.verdicts(host, reply, &call.changes);
+        let retries = self.options.retry_unapplied || self.is_healing;
         let mut open = Vec::new();
         for ((child, change), verdict) in call.changes.into_iter().zip(&verdicts) {
-            if *verdict != Verdict::Refused
+            if !matches!(verdict, Verdict::Refused | Verdict::NotApplied)
                 && matches!(call.ask.want, Want::Restart(_))
                 && let Some(plan) = self.plan_at(host, &child)
             {
@@ -275,10 +281,19 @@ impl World {
                 }
                 Verdict::Refused => self.oracle.answered(&child, change, Outcome::Refused),
                 Verdict::Unknown => self.oracle.answered(&child, change, Outcome::Unknown),
-                Verdict::Open => open.push(child),
+                Verdict::NotApplied => {
+                    self.observe(&Observation::NotApplied);
+                    self.oracle.answered(&child, change, Outcome::Refused);
+                    open.extend(retries.then_some(child));
+                }
+                Verdict::Open => {
+                    self.observe(&Observation::OutcomeUnknown);
+                    open.push(child);
+                }
             }
         }
-        if verdicts.contains(&Verdict::Open) {
+        if verdicts.contains(&Verdict::Open) || (retries && verdicts.contains(&Verdict::NotApplied))
+        {
             let want = call.ask.want.only(open);
             self.ask_later(call.host, Ask { want, tries: call.ask.tries });
         }
@@ -290,6 +305,8 @@ impl World {
 enum Verdict {
     Accepted,
     Refused,
+    /// The change was not applied and never will be, but a retry may succeed.
+    NotApplied,
     /// It may or may not have been done, and nobody asks again.
     Unknown,
     /// It may or may not have been done, or may be done if asked again.
@@ -317,9 +334,8 @@ fn verdicts(reply: &Reply, changes: usize) -> Vec<Verdict> {
 
 fn refusal(error: &RequestError) -> Verdict {
     match error {
-        RequestError::Unavailable { .. }
-        | RequestError::Unknown { .. }
-        | RequestError::Stopping => Verdict::Open,
+        RequestError::Unavailable { .. } | RequestError::Stopping => Verdict::NotApplied,
+        RequestError::Unknown { .. } => Verdict::Open,
         _ => Verdict::Refused,
     }
 }

@@ -254,7 +254,9 @@ impl World {
                 self.stop_child(name, child, run, &reason, shutdown);
             }
             Output::Absorb { child, run, state } => self.absorb(name, child, run, state),
-            Output::Kept { run, number, refusal, .. } => self.kept(name, run, number, refusal),
+            Output::Kept { child, run, number, refusal } => {
+                self.kept(name, child, run, number, refusal)
+            }
             Output::Reply(id, reply) => self.replied(name, id, &reply),
             Output::Event(event) => self.told(name, event),
             Output::Stopped => self.stopped(name),

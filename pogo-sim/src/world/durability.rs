@@ -14,6 +14,7 @@ use pogo_core::{
 use super::World;
 use crate::{
     fact::Fact,
+    observation::Observation,
     oracle::{Change, Heard, Outcome},
     picture::Host,
     plan::BackendKind,
@@ -142,6 +143,7 @@ impl World {
             !self.picture.hosts.values().any(|host| host.joined && host.paused.is_none());
         if self.options.backend == BackendKind::Gossip && nobody_is_left {
             self.see(Fact::Disturbed("the last member has ended"));
+            self.observe(&Observation::WritesLost);
         }
         let mut lost = Vec::new();
         for child in self.oracle.children() {

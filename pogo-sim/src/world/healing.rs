@@ -105,7 +105,9 @@ impl World {
 /// How many members have to run for every child to be allowed to (R12, R17).
 pub(super) fn needed(plan: &Plan) -> usize {
     let plans = plan.ops.iter().filter_map(|(_, op)| match op {
-        Op::Start { plan, .. } | Op::Replace { plan, .. } => plan.exclusivity,
+        Op::Start { plan, .. } | Op::Replace { plan, .. } | Op::Update { plan, .. } => {
+            plan.exclusivity
+        }
         _ => None,
     });
     let sizes = plans.chain([plan.options.mode]).map(|exclusivity| match exclusivity {

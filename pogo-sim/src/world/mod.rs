@@ -6,6 +6,8 @@
 
 mod agenda;
 mod backend;
+mod calls;
+mod checkpoints;
 mod children;
 mod clients;
 mod driver;
@@ -50,6 +52,7 @@ use crate::{
     draw::Draws,
     fact::Fact,
     invariant::{Laws, TraceHash, Violation},
+    observation::Observation,
     oracle::Oracle,
     picture::Picture,
     plan::{ChildPlan, Options, Plan},
@@ -269,6 +272,7 @@ impl World {
                 self.child_step(&process, &child, run, step);
             }
             Happening::Write(child, token) => self.see(Fact::Wrote { child, token }),
+            Happening::Call(process, child, backoff) => self.route_call(process, child, backoff),
             Happening::Ask(via, ask) => self.ask_again(via, ask),
             Happening::Request(process, id, request) => {
                 self.handle(&process.host, "client", Input::Client(id, request));
@@ -304,6 +308,14 @@ impl World {
         }
         if let Err(violation) = judged.and(whole) {
             self.violation = Some((self.now, violation));
+        }
+    }
+
+    /// Passes an observation to the invariants and to coverage.
+    fn observe(&mut self, observation: &Observation) {
+        self.watch.observe(observation, &self.picture);
+        if let Err(violation) = self.laws.on_observation(self.now, observation, &self.picture) {
+            self.violation.get_or_insert((self.now, violation));
         }
     }
 

@@ -82,6 +82,13 @@ impl World {
                 let (children, mode) = (vec![child], StartMode::StartOrReplace);
                 self.want(via, Want::Start { children, plan, mode });
             }
+            Op::Update { via, child, plan } => {
+                self.want(
+                    via,
+                    Want::Start { children: vec![child], plan, mode: StartMode::Replace },
+                );
+            }
+            Op::Checkpoint { child, every } => self.checkpoint_all(child, every),
             Op::Terminate { via, child } => self.want(via, Want::Terminate(child)),
             Op::Restart { via, child } => self.want(via, Want::Restart(child)),
             Op::Cordon { via, member } => self.want(via, Want::Cordon(member)),

@@ -84,18 +84,6 @@ impl World {
         self.see(Fact::Absorbed { host: host.clone(), child, run, state });
     }
 
-    pub(super) fn kept(
-        &mut self,
-        host: &MemberName,
-        run: RunId,
-        number: u64,
-        refusal: Option<String>,
-    ) {
-        if let Some(real) = self.real(host) {
-            real.kept(run, number, refusal);
-        }
-    }
-
     fn real(&mut self, host: &MemberName) -> Option<&mut Box<dyn Executor>> {
         self.up(host)?.real.as_mut()
     }

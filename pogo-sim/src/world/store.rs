@@ -10,6 +10,7 @@ use super::World;
 use crate::{
     fact::Fact,
     invariant::Violation,
+    observation::Observation,
     plan::{BackendKind, StoreOp},
     store::StoreModel,
 };
@@ -44,6 +45,7 @@ impl World {
 
     fn on_store_loss(&mut self) {
         self.has_lost_data = true;
+        self.observe(&Observation::WritesLost);
         self.oracle.lost_data(self.now);
         self.lose_changes();
     }

@@ -7,6 +7,7 @@
 mod faults;
 mod options;
 pub(crate) mod ordinary;
+mod races;
 mod store;
 mod work;
 
@@ -66,6 +67,7 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
     if ordinary::ORDINARY_FAULTS {
         cluster.meet_ordinary_hosts(from);
     }
+    cluster.add_races(from);
     let mut plan = cluster.script.plan;
     store::spare_claims(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);
@@ -208,6 +210,8 @@ mod tests {
             " replace ",
             " terminate ",
             " restart ",
+            " update ",
+            " checkpoint ",
             "stop=block",
             "state=huge",
             "=panic",

@@ -34,6 +34,8 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         max_moves: count(pick("moves", &[1, 4, 256])),
         failover_delay: millis("failover", &[0, 0, 0, 3_000]),
         patience: millis("patience", &[0, 60_000]),
+        retry_unapplied: draws.chance("cluster option", "retry", 0, 500),
+        calls: small("calls", &[0, 300]),
         ..Options::default()
     };
     if shape.backend == BackendKind::Gossip {

@@ -50,7 +50,7 @@ pub(super) fn spare_claims(plan: &mut Plan) {
     let is_weak = plan.options.strength == Strength::BestEffort;
     let rests_on_claims = plan.options.mode == Exclusivity::Strict
         || plan.ops.iter().any(|(_, op)| match op {
-            Op::Start { plan, .. } | Op::Replace { plan, .. } => {
+            Op::Start { plan, .. } | Op::Replace { plan, .. } | Op::Update { plan, .. } => {
                 plan.exclusivity == Some(Exclusivity::Strict)
             }
             _ => false,

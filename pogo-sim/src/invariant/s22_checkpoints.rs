@@ -1,0 +1,330 @@
+//! S22: acknowledged state never goes backwards (R9).
+//!
+//! * A new instance inherits nothing older than an acknowledged checkpoint.
+//! * An instance of a strict or quorum child cannot overwrite its successor's checkpoint.
+//!
+//! Two instances of an available child may run at once. Their states are unordered until one of
+//! them is superseded. Checkpoints are deleted with the child, and lost if the backend loses data.
+
+use std::collections::BTreeMap;
+
+use pogo_core::{
+    id::{BootId, ChildId, MemberName, RunId},
+    spec::Exclusivity,
+    time::Timestamp,
+};
+
+use super::{
+    Law, Violation,
+    knowledge::{AckedWrite, Knowledge},
+};
+use crate::{
+    fact::{Fact, Started},
+    observation::{Checkpoint, Observation},
+    picture::Picture,
+    plan::BackendKind,
+};
+
+/// An instance, and the states that it wrote.
+#[derive(Debug)]
+struct Writer {
+    host: MemberName,
+    boot: BootId,
+    run: RunId,
+    is_exclusive: bool,
+    /// When its member decided to run the child.
+    decided: Timestamp,
+    started: Timestamp,
+    ended: Option<Timestamp>,
+    is_superseded: bool,
+    /// When each state was written, by number.
+    states: BTreeMap<u64, Timestamp>,
+    acked: Vec<(u64, AckedWrite)>,
+}
+
+impl Writer {
+    /// Returns whether all states of this instance are older than those of `other`.
+    fn precedes(&self, other: &Self) -> bool {
+        let is_replaced = self.is_exclusive
+            || self.is_superseded
+            || self.ended.is_some_and(|at| at <= other.started);
+        self.started < other.started && is_replaced && !other.is_superseded
+    }
+}
+
+/// The instances of one child, oldest first.
+#[derive(Debug, Default)]
+struct History {
+    writers: Vec<Writer>,
+    /// The stop requests: the process that received each, and when it was sent or answered.
+    stops: Vec<(BootId, Timestamp)>,
+    /// Whether the child may complete, which deletes its state at an unknown time.
+    may_complete: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Checkpoints {
+    knowledge: Knowledge,
+    backend: BackendKind,
+    histories: BTreeMap<ChildId, History>,
+}
+
+impl Checkpoints {
+    pub(super) const fn new(knowledge: Knowledge, backend: BackendKind) -> Self {
+        Self { knowledge, backend, histories: BTreeMap::new() }
+    }
+
+    /// Returns whether `reader` must find `write` if it looks `at` that time.
+    fn is_visible(
+        &self,
+        reader: BootId,
+        write: &AckedWrite,
+        at: Timestamp,
+        picture: &Picture,
+    ) -> bool {
+        let is_replicated = || {
+            self.knowledge.has_spread(write, at, picture)
+                && self.knowledge.must_know(reader, (write.by, write.at), at, picture)
+        };
+        // A store has one copy, which a partition can make unavailable but not stale.
+        write.at < at
+            && (self.backend == BackendKind::Store
+                || self.knowledge.must_have(reader, write, picture)
+                || is_replicated())
+    }
+
+    fn check_start(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        picture: &Picture,
+    ) -> Result<(), Violation> {
+        let Some(history) = self.histories.get(&started.child) else { return Ok(()) };
+        let Started { host, boot, inherited, .. } = started;
+        let source = inherited
+            .and_then(|state| history.writers.iter().find(|it| it.states.contains_key(&state)));
+        let decided = now.earlier_by(started.decided);
+        for writer in history.writers.iter().rev() {
+            let is_newer = |state: u64| {
+                source.is_none_or(|source| {
+                    source.precedes(writer)
+                        || ((source.boot, source.run) == (writer.boot, writer.run)
+                            && *inherited < Some(state))
+                })
+            };
+            // A member reads the state when it decides to run the child, not on each restart.
+            let read = if writer.boot == *boot { now } else { decided };
+            let mut newer = writer.acked.iter().rev().filter(|(state, _)| is_newer(*state));
+            if let Some((state, write)) =
+                newer.find(|(_, it)| self.is_visible(*boot, it, read, picture))
+            {
+                let (by, at) = (&writer.host, write.at);
+                let what = format_args!(
+                    "{host} inherited state {inherited:?}, but {by} checkpointed {state} at {at:?}"
+                );
+                return self.broken(Some(&started.child), what);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_ack(&self, checkpoint: &Checkpoint, picture: &Picture) -> Result<(), Violation> {
+        let Checkpoint { child, boot, state, .. } = checkpoint;
+        let writers = || self.histories.get(child).into_iter().flat_map(|it| &it.writers);
+        let found = writers().find_map(|it| Some((it, *it.states.get(state)?)));
+        let Some((writer, requested)) = found.filter(|(it, _)| it.is_exclusive) else {
+            return Ok(());
+        };
+        for successor in writers().filter(|it| writer.precedes(it)) {
+            if successor.acked.iter().any(|(_, it)| self.is_visible(*boot, it, requested, picture))
+            {
+                let (old, new) = (&writer.host, &successor.host);
+                let what = format_args!("{old} overwrote the checkpoint of its successor on {new}");
+                return self.broken(Some(child), what);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records an acknowledgement, unless a stop or completion may still delete the checkpoint.
+    fn record_ack(&mut self, now: Timestamp, checkpoint: &Checkpoint, picture: &Picture) {
+        let Checkpoint { child, boot, run, state } = checkpoint;
+        let Some(history) = self.histories.get_mut(child) else { return };
+        let Some(writer) =
+            history.writers.iter_mut().rfind(|it| (it.boot, it.run) == (*boot, *run))
+        else {
+            return;
+        };
+        let is_over = |&(by, at): &(BootId, Timestamp)| {
+            let applied = self.knowledge.detected_by(at, picture);
+            applied < writer.decided
+                && picture.hosts.values().all(|it| {
+                    self.knowledge.must_know(it.boot, (by, applied), writer.decided, picture)
+                })
+        };
+        if !history.may_complete && history.stops.iter().all(is_over) {
+            writer.acked.push((*state, AckedWrite::new(*boot, now, picture)));
+        }
+    }
+
+    fn record_requests(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) {
+        let Some(host) = fact.host().and_then(|it| picture.hosts.get(it)) else { return };
+        for (child, wanted) in picture.changes_by(fact) {
+            let history = self.histories.entry(child.clone()).or_default();
+            match wanted {
+                None => history.stops.push((host.boot, now)),
+                Some(plan) if plan.may_complete() => history.may_complete = true,
+                Some(_) => continue,
+            }
+            history.writers.iter_mut().for_each(|it| it.acked.clear());
+        }
+    }
+
+    fn writer(&mut self, child: &ChildId, is_it: impl Fn(&Writer) -> bool) -> Option<&mut Writer> {
+        self.histories.get_mut(child)?.writers.iter_mut().rfind(|it| is_it(it))
+    }
+
+    fn writers(&mut self) -> impl Iterator<Item = &mut Writer> {
+        self.histories.values_mut().flat_map(|it| &mut it.writers)
+    }
+}
+
+impl Law for Checkpoints {
+    fn name(&self) -> &'static str {
+        "S22 checkpoints"
+    }
+
+    fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
+        self.knowledge.record(now, fact, picture);
+        match fact {
+            Fact::Started(started) => {
+                self.check_start(now, started, picture)?;
+                self.histories.entry(started.child.clone()).or_default().writers.push(Writer {
+                    host: started.host.clone(),
+                    boot: started.boot,
+                    run: started.run,
+                    is_exclusive: started.exclusivity != Exclusivity::Available,
+                    decided: now.earlier_by(started.decided),
+                    started: now,
+                    ended: None,
+                    is_superseded: false,
+                    states: BTreeMap::new(),
+                    acked: Vec::new(),
+                });
+            }
+            Fact::StopAsked { host, child, run, reason: "superseded" } => {
+                if let Some(writer) = self.writer(child, |it| it.host == *host && it.run == *run) {
+                    writer.is_superseded = true;
+                }
+            }
+            Fact::Exited { host, child, run, exported, .. } => {
+                if let Some(writer) = self.writer(child, |it| it.host == *host && it.run == *run) {
+                    writer.ended = Some(now);
+                    writer.states.extend(exported.map(|state| (state, now)));
+                }
+            }
+            Fact::Crashed { host, .. } | Fact::Stopped { host } => {
+                for writer in self.writers().filter(|it| it.host == *host) {
+                    writer.ended.get_or_insert(now);
+                }
+            }
+            Fact::Asked { .. } | Fact::Replied { .. } => self.record_requests(now, fact, picture),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_observation(
+        &mut self,
+        now: Timestamp,
+        observation: &Observation,
+        picture: &Picture,
+    ) -> Result<(), Violation> {
+        match observation {
+            Observation::CheckpointRequested(Checkpoint { child, boot, run, state }) => {
+                if let Some(writer) = self.writer(child, |it| it.boot == *boot && it.run == *run) {
+                    writer.states.insert(*state, now);
+                }
+            }
+            Observation::CheckpointAcked(checkpoint) => {
+                self.check_ack(checkpoint, picture)?;
+                self.record_ack(now, checkpoint, picture);
+            }
+            Observation::WritesLost => self.writers().for_each(|it| it.acked.clear()),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::handmade::*, *};
+
+    fn start(
+        world: &mut World<Checkpoints>,
+        host: &str,
+        inherited: Option<u64>,
+    ) -> Result<(), Violation> {
+        world.now = world.now + std::time::Duration::from_secs(10);
+        let exclusivity = Exclusivity::Strict;
+        world.see(&Fact::Started(Started {
+            inherited,
+            exclusivity,
+            ..World::<Checkpoints>::start_of(host, 1)
+        }))
+    }
+
+    fn keep(world: &mut World<Checkpoints>, host: &str, state: u64) -> Result<(), Violation> {
+        world.now = world.now + std::time::Duration::from_secs(1);
+        let checkpoint = Checkpoint { child: child(), boot: boot(host), run: RunId::new(1), state };
+        world.observe(&Observation::CheckpointRequested(checkpoint.clone()))?;
+        world.observe(&Observation::CheckpointAcked(checkpoint))
+    }
+
+    /// Returns a cluster in which `a` has written the checkpoints 1 and 2.
+    fn world(backend: BackendKind) -> World<Checkpoints> {
+        let mut world = World::of(Checkpoints::new(knowledge(1, 5), backend), &["a", "b", "c"]);
+        start(&mut world, "a", None).unwrap();
+        keep(&mut world, "a", 1).unwrap();
+        keep(&mut world, "a", 2).unwrap();
+        world
+    }
+
+    #[test]
+    fn successor_must_inherit_the_last_checkpoint_after_a_crash() {
+        let mut world = world(BackendKind::Gossip);
+        world.crashes("a");
+        assert!(start(&mut world, "b", None).is_err());
+        assert!(start(&mut world, "b", Some(1)).is_err());
+        start(&mut world, "b", Some(2)).unwrap();
+    }
+
+    #[test]
+    fn replaced_instance_must_not_overwrite_its_successor() {
+        let mut world = world(BackendKind::Store);
+        start(&mut world, "b", Some(2)).unwrap();
+        keep(&mut world, "b", 3).unwrap();
+        assert!(keep(&mut world, "a", 4).is_err());
+        assert!(start(&mut world, "c", Some(4)).is_err());
+        start(&mut world, "c", Some(3)).unwrap();
+    }
+
+    #[test]
+    fn partition_hides_a_checkpoint_on_gossip_but_not_on_a_store() {
+        for (backend, is_hidden) in [(BackendKind::Gossip, true), (BackendKind::Store, false)] {
+            let mut world = world(backend);
+            world.see(&Fact::Cut(Vec::new())).unwrap();
+            keep(&mut world, "a", 3).unwrap();
+            world.crashes("a");
+            assert_eq!(start(&mut world, "b", Some(2)).is_ok(), is_hidden);
+        }
+    }
+
+    #[test]
+    fn stop_deletes_checkpoints() {
+        let mut world = world(BackendKind::Store);
+        world.asks(None).unwrap();
+        start(&mut world, "b", None).unwrap();
+    }
+}

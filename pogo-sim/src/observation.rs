@@ -1,0 +1,59 @@
+//! Checkpoints, calls and request outcomes, as seen by invariants and coverage.
+//!
+//! Unlike a [`Fact`](crate::fact::Fact), an observation does not change the simulator's model of
+//! the cluster and is not stored in the trace.
+
+use pogo_core::id::{BootId, ChildId, RunId};
+
+/// An event in the simulated application.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Observation {
+    /// An instance called `keep`.
+    CheckpointRequested(Checkpoint),
+    /// `keep` succeeded.
+    CheckpointAcked(Checkpoint),
+    /// The backend may have lost acknowledged writes, for example in a store failover.
+    WritesLost,
+    /// A member looked up a child in order to call it.
+    CallRouted {
+        /// The calling process.
+        caller: BootId,
+        /// The called child.
+        child: ChildId,
+        /// The result of the lookup.
+        route: Route,
+    },
+    /// A client requested a replace or restart, which must not create the child.
+    UpdateRequested(ChildId),
+    /// A request failed with an error that means "not applied".
+    NotApplied,
+    /// A request failed with an error that means "outcome unknown".
+    OutcomeUnknown,
+}
+
+/// State that an instance passed to `keep`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Checkpoint {
+    /// The child that the state belongs to.
+    pub child: ChildId,
+    /// The process that runs the instance.
+    pub boot: BootId,
+    /// The run id of the instance.
+    pub run: RunId,
+    /// The state's number. Checkpoints and handed-over states share one increasing sequence.
+    pub state: u64,
+}
+
+/// The result of routing a call by the caller's list of children.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Route {
+    /// The call reached a running instance.
+    Delivered,
+    /// The child is listed but no running instance was reached, so the caller retries.
+    Retry,
+    /// The child is not listed.
+    NotFound,
+}

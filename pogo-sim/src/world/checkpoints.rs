@@ -1,0 +1,74 @@
+//! Periodic checkpoints (`keep`) of simulated children.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use pogo_core::{
+    id::{ChildId, MemberName, RunId},
+    node::Input,
+};
+
+use super::{
+    World,
+    agenda::{ChildStep, Happening, Process},
+};
+use crate::{
+    observation::{Checkpoint, Observation},
+    plan::Op,
+};
+
+/// Shortest time between two checkpoints, so that a mean of zero cannot stop virtual time.
+const MIN_INTERVAL: Duration = Duration::from_millis(10);
+
+impl World {
+    /// Makes each ready instance of `child` write a checkpoint, and schedules the next round.
+    pub(super) fn checkpoint_all(&mut self, child: ChildId, every: Duration) {
+        if self.is_healing {
+            return;
+        }
+        let ready = self.picture.of(&child).iter().filter(|it| it.ready.is_some());
+        let runs: Vec<_> =
+            ready.filter_map(|it| Some((self.process(&it.host)?.0, it.run))).collect();
+        for (process, run) in runs {
+            self.give(Happening::Child(process, child.clone(), run, ChildStep::Checkpoints));
+        }
+        let after =
+            self.draws.exponential("checkpoint", child.as_str(), self.now.as_nanos(), every);
+        let next = Happening::Op(Op::Checkpoint { child, every });
+        self.agenda.add(self.now + after.max(MIN_INTERVAL), next);
+    }
+
+    /// Calls `keep` for one instance. Real children write their own checkpoints.
+    pub(super) fn checkpoint(&mut self, process: &Process, child: &ChildId, run: RunId) {
+        let Some(up) = self.current(process).filter(|up| up.real.is_none()) else { return };
+        let boot = up.boot;
+        self.exported += 1;
+        let number = self.exported;
+        let checkpoint = Checkpoint { child: child.clone(), boot, run, state: number };
+        self.observe(&Observation::CheckpointRequested(checkpoint));
+        let state = Bytes::copy_from_slice(&number.to_le_bytes());
+        self.handle(
+            &process.host,
+            "keeps",
+            Input::ChildKeeps { child: child.clone(), run, number, state },
+        );
+    }
+
+    /// Passes the result of `keep` to the instance, if it still runs.
+    pub(super) fn kept(
+        &mut self,
+        host: &MemberName,
+        child: ChildId,
+        run: RunId,
+        number: u64,
+        refusal: Option<String>,
+    ) {
+        let Some(up) = self.up(host) else { return };
+        if let Some(real) = &mut up.real {
+            real.kept(run, number, refusal);
+        } else if refusal.is_none() && up.runs.contains_key(&(child.clone(), run)) {
+            let checkpoint = Checkpoint { child, boot: up.boot, run, state: number };
+            self.observe(&Observation::CheckpointAcked(checkpoint));
+        }
+    }
+}
