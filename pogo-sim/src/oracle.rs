@@ -1,7 +1,9 @@
-//! What clients were promised: each change as (asked, answered, how), and what must hold at the end.
+//! Records client requests and their outcomes, and derives the state in which each child must end.
 //!
-//! A change without an answer may or may not have happened. Changes that overlap in time, or that
-//! two sides of a division were asked for, may end in either order (laws S4, S5).
+//! A change without a response may or may not have been applied. A change that was reported as not
+//! applied must have no effect. Changes that overlap in time, or happen on different sides of a
+//! partition, may apply in either order. The exception is a stop, which wins against a concurrent
+//! replace or restart. The invariants S4, S5 and S6 check the result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,90 +18,90 @@ use pogo_core::{
 
 use crate::plan::ChildPlan;
 
-/// All changes that clients asked for.
+/// The history of all changes that clients requested.
 #[derive(Debug, Clone, Default)]
 pub struct Oracle {
     changes: BTreeMap<ChildId, Vec<Change>>,
     /// The replaces and restarts among the changes. They must not create a child.
     updates: BTreeSet<(ChildId, ChangeIndex)>,
-    divisions: Vec<(Timestamp, Timestamp)>,
+    partitions: Vec<(Timestamp, Timestamp)>,
     losses: Vec<Timestamp>,
     spread: Duration,
     lag: Duration,
     horizon: Duration,
 }
 
-/// One change of one child that a client asked for.
+/// One requested change of one child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The process that was asked.
+    /// The process that received the request.
     pub boot: BootId,
-    /// The child as wanted; `None` terminates it.
+    /// The requested behaviour, or `None` to stop the child.
     pub wanted: Option<ChildPlan>,
-    /// When it was asked for.
+    /// When the request was sent.
     pub asked: Timestamp,
-    /// What the member that was asked could know of the child then.
+    /// What the receiving member could know about the child at that time.
     pub heard: Heard,
-    /// What became of it.
+    /// The outcome of the request.
     pub outcome: Outcome,
 }
 
-/// What a member could know of a child when it was asked for a change.
+/// What a member could know about a child when it received a request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Heard {
-    /// Whatever there was.
+    /// The member could know every earlier change.
     #[default]
     All,
-    /// No more than this record, and whether it is live: a newer one was only where the member could
-    /// not have heard of it, on another island.
+    /// The member could know at most this record, given as its stamp and whether it is live. Newer
+    /// records existed only on unreachable members.
     UpTo(Option<(Stamp, bool)>),
 }
 
-/// What became of a change.
+/// The outcome of a requested change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// No answer yet, or one that leaves it open.
+    /// There is no response yet, or the response does not say whether the change was applied.
     Unknown,
-    /// It was refused and nothing was changed.
+    /// The change was not applied.
     Refused,
-    /// It was accepted.
+    /// The change was accepted.
     Accepted {
-        /// When.
+        /// The time of the response.
         at: Timestamp,
-        /// The child's record at the answering member.
+        /// The stamp of the child's record on the responding member.
         stamp: Option<Stamp>,
     },
 }
 
-/// What must hold of a child once the cluster is at rest.
+/// The state that a child must have once the cluster has converged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expected {
-    /// It is present with this spec.
+    /// The child exists with this spec.
     Present(ChildPlan),
-    /// It is not present.
+    /// The child does not exist.
     Absent,
-    /// Either may hold.
+    /// More than one result is valid.
     Open,
 }
 
-/// Where a change stands in the oracle.
+/// The position of a change in its child's history.
 pub type ChangeIndex = usize;
 
 impl Oracle {
-    /// An oracle of a cluster in which members that reach each other know of an accepted change
-    /// after `spread`, and in which an unanswered change takes effect within `horizon` or never.
+    /// Creates an oracle. An accepted change reaches all connected members within `spread`. A
+    /// change without a response takes effect within `horizon` or never.
     pub fn new(spread: Duration, horizon: Duration) -> Self {
         Self { spread, horizon, ..Self::default() }
     }
 
-    /// The same where the next member asked may not know of an accepted change for so long, and
-    /// then gives its own one a place before that (R2, R3).
+    /// Sets how long an accepted change may be unknown to other members. A change requested within
+    /// that time may be ordered before it.
     #[must_use]
     pub fn lagging(self, lag: Duration) -> Self {
         Self { lag, ..self }
     }
 
-    /// Notes that a client asks for a change.
+    /// Records a request and returns its index.
     pub fn asked(
         &mut self,
         now: Timestamp,
@@ -118,15 +120,15 @@ impl Oracle {
         changes.len() - 1
     }
 
-    /// Notes what the member that is asked for a change can know of the child.
+    /// Records what the member that received a request could know about the child.
     pub fn heard(&mut self, child: &ChildId, index: ChangeIndex, heard: Heard) {
         if let Some(change) = self.changes.get_mut(child).and_then(|all| all.get_mut(index)) {
             change.heard = heard;
         }
     }
 
-    /// Whether the member that was asked for a change may truly say that there is no such child, as
-    /// only those know of one of whom it could not have heard.
+    /// Returns whether "not found" is a valid response, because only unreachable members knew the
+    /// child.
     pub fn may_not_know(&self, child: &ChildId, index: ChangeIndex) -> bool {
         self.changes(child).get(index).is_some_and(|change| match change.heard {
             Heard::All | Heard::UpTo(Some((_, true))) => false,
@@ -139,79 +141,77 @@ impl Oracle {
         self.updates.insert((child.clone(), index));
     }
 
-    /// Notes the answer to a change.
+    /// Records the outcome of a request.
     pub fn answered(&mut self, child: &ChildId, index: ChangeIndex, outcome: Outcome) {
         if let Some(change) = self.changes.get_mut(child).and_then(|all| all.get_mut(index)) {
             change.outcome = outcome;
         }
     }
 
-    /// Notes that the cluster is divided from now on. A division into other sides goes on where
-    /// members had no time in between to tell each other what they knew.
+    /// Records the start of a partition. It continues the previous partition if members had no time
+    /// to synchronize in between.
     pub fn cut(&mut self, now: Timestamp) {
-        match self.divisions.last_mut() {
+        match self.partitions.last_mut() {
             Some((_, end)) if *end == Timestamp::MAX || *end + self.spread >= now => {
                 *end = Timestamp::MAX;
             }
-            _ => self.divisions.push((now, Timestamp::MAX)),
+            _ => self.partitions.push((now, Timestamp::MAX)),
         }
     }
 
-    /// Notes that the division, if there is one, has ended.
+    /// Records the end of the current partition, if there is one.
     pub fn healed(&mut self, now: Timestamp) {
-        if let Some((_, end)) = self.divisions.last_mut() {
+        if let Some((_, end)) = self.partitions.last_mut() {
             *end = (*end).min(now);
         }
     }
 
-    /// Notes that the backend has lost data. What a member puts back of it (R15) and what was written
-    /// meanwhile without knowing of it are ordered as any two records (R2).
+    /// Records that the backend lost data. Restored records and new writes are then ordered by
+    /// their stamps, not by real time.
     pub fn lost_data(&mut self, now: Timestamp) {
         self.losses.push(now);
     }
 
-    /// Whether there is a division that has not ended.
+    /// Returns whether the cluster is partitioned.
     pub fn is_divided(&self) -> bool {
-        self.divisions.last().is_some_and(|(_, end)| *end == Timestamp::MAX)
+        self.partitions.last().is_some_and(|(_, end)| *end == Timestamp::MAX)
     }
 
-    /// Whether the last division has ended, at or after `since`.
+    /// Returns whether the last partition ended at or after `since`.
     pub(crate) fn has_healed_since(&self, since: Timestamp) -> bool {
-        self.divisions.last().is_some_and(|(_, end)| (since..Timestamp::MAX).contains(end))
+        self.partitions.last().is_some_and(|(_, end)| (since..Timestamp::MAX).contains(end))
     }
 
-    /// The spec that a restart of the child would write anew, as far as clients know: the last one
-    /// that was asked for and not refused.
+    /// Returns the spec that a restart is expected to write: the latest one that was not rejected.
     pub fn restarted(&self, child: &ChildId) -> Option<ChildPlan> {
         let changes = self.changes(child).iter().rev();
         changes.filter(|change| change.outcome != Outcome::Refused).find_map(|change| change.wanted)
     }
 
-    /// Notes what a restart has written, or may have: the spec that its member knew, which may be
-    /// another than the last one that clients asked for.
+    /// Records the spec that a restart actually used. Its member may not have known the latest one.
     pub fn rewrote(&mut self, child: &ChildId, index: ChangeIndex, plan: ChildPlan) {
         if let Some(change) = self.changes.get_mut(child).and_then(|all| all.get_mut(index)) {
             change.wanted = Some(plan);
         }
     }
 
-    /// The children that were ever asked for.
+    /// Returns every child that a request has named.
     pub fn children(&self) -> impl Iterator<Item = &ChildId> {
         self.changes.keys()
     }
 
-    /// How many children that is.
+    /// Returns the number of children that requests have named.
     pub fn size(&self) -> u64 {
         u64::try_from(self.changes.len()).unwrap_or(u64::MAX)
     }
 
-    /// The changes of a child in the order in which they were asked for.
+    /// Returns the changes of a child in request order.
     pub fn changes(&self, child: &ChildId) -> &[Change] {
         self.changes.get(child).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether a terminate may truly have found nothing, though the child was started before: that
-    /// start may have come through only later, or the child may have completed.
+    /// Returns whether a stop may get "not found" despite an earlier start. The start may have been
+    /// applied later, or the child may have completed.
     pub fn is_overtaken(&self, child: &ChildId, index: ChangeIndex) -> bool {
         let changes = self.changes(child);
         let Some(change) = changes.get(index) else { return false };
@@ -225,7 +225,7 @@ impl Oracle {
         })
     }
 
-    /// What must hold of a child once the cluster is at rest.
+    /// Returns the state that a child must have once the cluster has converged.
     pub fn expected(&self, child: &ChildId) -> Expected {
         let changes = self.changes(child);
         // Only starts and stops decide whether a child exists, whatever updates race with them.
@@ -261,7 +261,7 @@ impl Oracle {
         }
     }
 
-    /// Whether an accepted change certainly comes after this one, which stands at `at`.
+    /// Returns whether an accepted change certainly comes after `change`, whose index is `at`.
     fn is_followed(&self, changes: &[Change], at: usize, change: &Change) -> bool {
         let later = changes
             .iter()
@@ -278,15 +278,15 @@ impl Oracle {
         })
     }
 
-    /// Whether a change that never had its answer was still under way when `later` was asked for, and that
-    /// asked for what an earlier one did: it may have found that present, and written nothing.
+    /// Returns whether an unanswered `change` may take effect after `later`. That can happen if
+    /// `later` repeated an earlier request and therefore wrote nothing.
     fn may_come_after(&self, change: &Change, later: &Change, earlier: &[Change]) -> bool {
         change.outcome == Outcome::Unknown
             && later.asked <= change.asked + self.horizon
             && earlier.iter().any(|it| it.wanted == later.wanted)
     }
 
-    /// Whether `later`, asked of another member, knew of `change`.
+    /// Returns whether `later`, which went to another member, must be ordered after `change`.
     fn follows(&self, later: &Change, change: &Change) -> bool {
         let at = match change.outcome {
             Outcome::Accepted { at, .. } => at,
@@ -294,7 +294,7 @@ impl Oracle {
             Outcome::Unknown => change.asked + self.horizon,
         };
         let hidden = self
-            .divisions
+            .partitions
             .iter()
             .any(|(cut, heal)| *cut <= at + self.spread && *heal + self.spread >= later.asked);
         at + self.lag < later.asked
@@ -303,9 +303,8 @@ impl Oracle {
             && !self.was_lost_to(later, change)
     }
 
-    /// Whether the backend had lost `change` when `later` was written below it, or it was back by the
-    /// time of the answer, at whatever stage: clocks that differ then order the two. Where a change without an
-    /// answer stands nobody can say.
+    /// Returns whether data loss may have hidden `change` from `later`, so that skewed clocks order
+    /// the two. An unanswered change has an unknown stamp, which may be the higher one.
     fn was_lost_to(&self, later: &Change, change: &Change) -> bool {
         let Outcome::Accepted { at, stamp: below } = later.outcome else { return false };
         let is_above = match change.outcome {
@@ -319,8 +318,8 @@ impl Oracle {
     }
 }
 
-/// Whether the member that was asked for `later` could not have heard of `change`: clocks that differ
-/// then order the two (R2). Where a change without an answer stands nobody can say.
+/// Returns whether the member that received `later` could not know of `change`, so that skewed
+/// clocks order the two.
 fn was_out_of_reach(later: &Change, change: &Change) -> bool {
     let Heard::UpTo(newest) = later.heard else { return false };
     match change.outcome {
@@ -395,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn sides_that_change_without_a_whole_moment_are_in_no_order() {
+    fn back_to_back_partitions_leave_changes_unordered() {
         let mut oracle = Oracle::new(Duration::from_secs(1), Duration::ZERO);
         oracle.cut(at(1));
         change(&mut oracle, A, Some(ChildPlan::default()), 2, 3);
@@ -467,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn change_on_an_island_is_in_no_order_with_what_it_could_not_hear_of() {
+    fn change_on_an_isolated_member_is_unordered() {
         let mut oracle = Oracle::default();
         let answer = |at, stamp| Outcome::Accepted { at, stamp: Some(stamp) };
         let ended = oracle.asked(at(1), &child(), A, None);
@@ -485,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn sides_of_a_division_are_in_no_order() {
+    fn sides_of_a_partition_are_in_no_order() {
         let mut oracle = Oracle::default();
         change(&mut oracle, A, Some(ChildPlan::default()), 1, 2);
         oracle.cut(at(3));

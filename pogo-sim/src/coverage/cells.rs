@@ -1,12 +1,12 @@
-//! The matrix of phases and inputs: in which phase a node had a child when it took an input about
-//! that child.
+//! The coverage matrix: counts each kind of node input by the status that its child had at the
+//! time.
 
 use pogo_core::{
     id::ChildId,
     node::{ExitReason, Input, Inspect, Request},
 };
 
-/// What a node may say of a child.
+/// The statuses in which a node can list a child.
 pub(super) const PHASES: &[&str] = &[
     ABSENT,
     "pending",
@@ -22,7 +22,7 @@ pub(super) const PHASES: &[&str] = &[
 
 const ABSENT: &str = "absent";
 
-/// The inputs that are about one child.
+/// The kinds of input that concern a single child.
 pub(super) const INPUTS: &[&str] = &[
     "start",
     "terminate",
@@ -36,7 +36,7 @@ pub(super) const INPUTS: &[&str] = &[
     "is stuck",
 ];
 
-/// The cells that an input falls into: one for each child that it is about.
+/// Returns one (status, input) cell for each child that `input` concerns.
 pub(super) fn of_input(inspect: Inspect<'_>, input: &Input) -> Vec<(&'static str, &'static str)> {
     let cell = |child: &ChildId, input| (phase(inspect, child), input);
     match input {

@@ -1,8 +1,8 @@
-//! Which states runs have reached: laws that hold where nothing happens say little.
+//! Counts the interesting states that simulation runs reach.
 //!
-//! A state is recognised from facts and from what nodes take and ask for; there is no test code in
-//! the core. Counts are summed over a batch. A batch that is large enough to reach them all and
-//! does not reach one has lost something, be it in the plans or in the product.
+//! An invariant proves little if no run exercises it. States are detected from facts and from node
+//! inputs and outputs, so the core needs no test hooks. If a large batch misses a state, either the
+//! plan generator or the product has regressed.
 
 mod cells;
 mod states;
@@ -17,25 +17,25 @@ pub(crate) use self::{
 };
 use crate::plan::{BackendKind, Mode};
 
-/// So many seeds reach every state.
+/// The number of seeds that is expected to reach every state.
 pub const ENOUGH: u64 = 2_000;
 
-/// Columns of the matrix are this wide.
+/// The width of a matrix column, in characters.
 const COLUMN: usize = 12;
 
-/// What runs have reached.
+/// The coverage counts of one run or of a batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Coverage {
-    /// How many runs reached each state, by its name.
+    /// The number of runs that reached each state, by state name.
     reached: BTreeMap<&'static str, u64>,
-    /// How often a node in which a child was in this phase took this kind of input about it.
+    /// The number of inputs, by child status and kind of input.
     cells: BTreeMap<(&'static str, &'static str), u64>,
-    /// How many runs there were, by mode and by what their members shared.
+    /// The number of runs, by mode and backend.
     runs: BTreeMap<(Mode, String), u64>,
 }
 
 impl Coverage {
-    /// Adds what other runs have reached.
+    /// Adds the counts of `other` to these counts.
     pub fn add(&mut self, other: &Self) {
         for (name, runs) in &other.reached {
             *self.reached.entry(name).or_default() += runs;
@@ -48,7 +48,8 @@ impl Coverage {
         }
     }
 
-    /// Each state with the number of runs that reached it, or with what it waits for.
+    /// Returns each state with the number of runs that reached it. If the simulator cannot reach a
+    /// state yet, the error names the missing feature.
     pub fn states(&self) -> impl Iterator<Item = (&'static str, Result<u64, &'static str>)> {
         STATES.iter().map(|state| match state.by {
             By::Waits(what) => (state.name, Err(what)),
@@ -56,10 +57,10 @@ impl Coverage {
         })
     }
 
-    /// The states that should have been reached by now and were not.
+    /// Returns the states that the batch should have reached but did not.
     ///
-    /// None before there are [`ENOUGH`] runs. A state that only one mode or backend can show counts
-    /// where that one ran.
+    /// The list is empty until there are [`ENOUGH`] runs. A state that needs a particular mode or
+    /// backend is required only if the batch included it.
     pub fn missing(&self) -> Vec<&'static str> {
         if self.runs.values().sum::<u64>() < ENOUGH {
             return Vec::new();
@@ -77,12 +78,12 @@ impl Coverage {
         missing.filter(is_due).map(|state| state.name).collect()
     }
 
-    /// How many cells of the matrix were reached.
+    /// Returns the number of (child status, input) combinations that occurred.
     pub fn cells(&self) -> usize {
         self.cells.len()
     }
 
-    /// Counts a run.
+    /// Counts one run with this mode and backend.
     pub(crate) fn count_run(&mut self, mode: Mode, backend: BackendKind) {
         *self.runs.entry((mode, backend.to_string())).or_default() += 1;
     }
@@ -91,7 +92,7 @@ impl Coverage {
         self.reached.insert(name, 1);
     }
 
-    /// Takes out of `open` what is reached now.
+    /// Marks the matching states as reached and removes them from `open`.
     fn reach_first<F>(
         &mut self,
         open: &mut Vec<(&'static str, F)>,
@@ -107,7 +108,7 @@ impl Coverage {
     }
 }
 
-/// The states, one a line, then the matrix.
+/// Prints one line per state, followed by the matrix of statuses and inputs.
 impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:>8}  state", "seeds")?;
@@ -117,7 +118,7 @@ impl fmt::Display for Coverage {
                 Err(what) => writeln!(f, "{:>8}  {name} (waits for {what})", "-")?,
             }
         }
-        writeln!(f, "\ninputs about a child, by the phase in which the node had it")?;
+        writeln!(f, "\nnode inputs, by the status of the child at the time")?;
         write!(f, "{:<16}", "")?;
         for phase in cells::PHASES {
             write!(f, "{phase:>COLUMN$}")?;

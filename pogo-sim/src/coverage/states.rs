@@ -1,4 +1,4 @@
-//! The states that plans are to reach, and how each is recognised.
+//! The states that random plans must reach, and a detector for each.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use pogo_core::{
     spec::Exclusivity,
 };
 
-use super::watch::{Seen, Taken};
+use super::watch::{FactContext, InputContext};
 use crate::{
     fact::Fact,
     observation::{Observation, Route},
@@ -17,47 +17,47 @@ use crate::{
     scenario::cluster::ordinary::ORDINARY_FAULTS,
 };
 
-/// A member that lives was suspected, and said so.
+/// A live member was suspected of having failed and refuted the suspicion.
 pub(crate) const REFUTED: &str = "false suspicion refuted";
-/// A store held a lease for less than a tenth of its time when the renewal came.
+/// A renewal reached the store with less than a tenth of the lease time left.
 pub(crate) const RENEWED_LATE: &str = "lease renewed in the last tenth";
-/// A server that was replaced as the leader acknowledged a renewal, which was not confirmed.
-pub(crate) const UNCONFIRMED: &str = "renewal acknowledged without power";
-/// A store that took no writes renewed a lease over a new connection.
+/// A deposed store leader acknowledged a lease renewal, and the confirming read failed.
+pub(crate) const UNCONFIRMED: &str = "renewal acknowledged by a deposed leader";
+/// A full store, which rejects writes, renewed a lease over a new connection.
 pub(crate) const KEPT_IN_FULL: &str = "session kept over a new connection to a full store";
 
-/// Nothing has gone wrong for so long: the cluster is calm.
-const CALM: Duration = Duration::from_secs(6);
+/// The time without faults after which the cluster counts as being in steady state.
+const STEADY_AFTER: Duration = Duration::from_secs(6);
 
-/// A state.
+/// One row of the coverage report.
 pub(super) struct State {
     pub(super) name: &'static str,
     pub(super) by: By,
-    /// The one mode that can show it, where it is one.
+    /// The only mode that can reach this state, or `None` if all can.
     pub(super) mode: Option<Mode>,
-    /// The one backend that can show it, where it is one.
+    /// The only backend that can reach this state, or `None` if all can.
     pub(super) backend: Option<&'static str>,
 }
 
-/// How a state is recognised.
+/// How a coverage state is detected.
 #[derive(Clone, Copy)]
 pub(super) enum By {
-    /// By a fact, and the picture before it.
+    /// From a fact and the cluster state just before it.
     Fact(ByFact),
-    /// By what a node is given.
+    /// From an input to a node.
     Input(ByInput),
-    /// By what a node asks for or tells.
+    /// From an output of a node.
     Output(ByOutput),
     /// From a checkpoint, call or request outcome.
     Observation(ByObservation),
-    /// By what the backend shows at the end of a run.
+    /// From flags that the backend reports at the end of a run.
     Backend,
-    /// It cannot be reached yet.
+    /// The simulator cannot reach the state until it has the named feature.
     Waits(&'static str),
 }
 
-pub(super) type ByFact = fn(&Seen<'_>) -> bool;
-pub(super) type ByInput = fn(&Taken<'_>) -> bool;
+pub(super) type ByFact = fn(&FactContext<'_>) -> bool;
+pub(super) type ByInput = fn(&InputContext<'_>) -> bool;
 pub(super) type ByObservation = fn(&Observation, &Picture) -> bool;
 pub(super) type ByOutput = fn(&Output) -> bool;
 
@@ -65,34 +65,34 @@ const fn state(name: &'static str, by: By) -> State {
     State { name, by, mode: None, backend: None }
 }
 
-/// A state that only strict children get into.
+/// Declares a state that only strict children reach.
 const fn strict(name: &'static str, by: By) -> State {
     State { mode: Some(Mode::Strict), ..state(name, by) }
 }
 
-/// A state that only a store shows.
+/// Declares a state that only the store backend reaches.
 const fn store(name: &'static str, by: By) -> State {
     State { backend: Some("store"), ..state(name, by) }
 }
 
-/// A state that waits for something else to be built; it is switched on there.
+/// Declares a state that is unreachable until the simulator has the feature `what`.
 const fn waits(name: &'static str, what: &'static str) -> State {
     state(name, By::Waits(what))
 }
 
-/// A state that only faults between ordinary hosts lead to: it counts once random clusters have those.
+/// Declares a gossip state that needs firewall, clock or host-replacement faults.
 const fn ordinary(name: &'static str, by: ByFact) -> State {
     if ORDINARY_FAULTS {
         State { backend: Some("gossip"), ..state(name, By::Fact(by)) }
     } else {
-        waits(name, "a backend that bears it")
+        waits(name, "backend support for this fault")
     }
 }
 
 pub(super) const STATES: &[State] = &[
     State { backend: Some("gossip"), ..state(REFUTED, By::Backend) },
     state("two owners at once", By::Fact(two_owners)),
-    state("both sides of a division start the same child", By::Fact(started_on_both_sides)),
+    state("both sides of a partition start the same child", By::Fact(started_on_both_sides)),
     state("stop overtaken by a new start", By::Fact(stop_overtaken)),
     strict("claim denied while its holder lives", By::Input(claim_denied)),
     strict("claim granted after the owner changed", By::Input(claim_too_late)),
@@ -105,10 +105,10 @@ pub(super) const STATES: &[State] = &[
     state("restart before detection", By::Fact(restart_before_detection)),
     state("same name twice", By::Fact(same_name_twice)),
     state("drain interrupted by a crash", By::Fact(drain_crashed)),
-    state("drain in a division", By::Fact(drain_divided)),
-    state("planned join in a calm cluster", By::Fact(calm_join)),
+    state("drain during a partition", By::Fact(drain_partitioned)),
+    state("planned join in steady state", By::Fact(steady_state_join)),
     state("view changed while a child starts or stops", By::Fact(view_changed_midway)),
-    state("client's answer unknown", By::Observation(|it, _| *it == Observation::OutcomeUnknown)),
+    state("request outcome unknown", By::Observation(|it, _| *it == Observation::OutcomeUnknown)),
     state("request not applied", By::Observation(|it, _| *it == Observation::NotApplied)),
     state("replace or restart during a stop", By::Observation(update_during_stop)),
     state("grace period shortened during a partition", By::Fact(grace_shortened)),
@@ -126,43 +126,43 @@ pub(super) const STATES: &[State] = &[
     store(UNCONFIRMED, By::Backend),
     store(KEPT_IN_FULL, By::Backend),
     state("moves held back", By::Input(moves_held_back)),
-    ordinary("dial refused though its peer lives", refused_alive),
-    ordinary("stream that carries nothing", half_open),
+    ordinary("connection to a live peer refused", refused_alive),
+    ordinary("half-open connection", half_open),
     ordinary("clocks set together", stepped_together),
-    ordinary("member back to find its name taken", name_taken_over),
-    waits("tombstone collected while a member was away", "plans of days (R19)"),
-    waits("queue full", "links with a bound in bytes"),
+    ordinary("rejoining member finds its name taken", name_taken_over),
+    waits("tombstone collected while a member was away", "plans that last for days"),
+    waits("queue full", "connections with a byte limit"),
     waits(
-        "loss found in a store restored above",
-        "stores that nobody reaches for the time of a lease",
+        "data loss detected after a restore with a raised revision",
+        "a store that stays closed for one lease time",
     ),
 ];
 
-fn two_owners(seen: &Seen<'_>) -> bool {
+fn two_owners(seen: &FactContext<'_>) -> bool {
     let Fact::Started(started) = seen.fact else { return false };
     let others = seen.picture.of(&started.child).iter();
     let mut others = others.filter(|one| one.boot != started.boot);
     started.owned
-        && others.any(|one| seen.memory.owned.contains(&(started.child.clone(), one.boot)))
+        && others.any(|one| seen.history.owned.contains(&(started.child.clone(), one.boot)))
 }
 
-fn started_on_both_sides(seen: &Seen<'_>) -> bool {
+fn started_on_both_sides(seen: &FactContext<'_>) -> bool {
     let Fact::Started(started) = seen.fact else { return false };
-    let side = seen.memory.side(&started.host);
+    let side = seen.history.side(&started.host);
     seen.picture.divided
         && seen
-            .memory
+            .history
             .started_on
             .get(&started.child)
             .is_some_and(|on| on.iter().any(|it| *it != side))
 }
 
-fn stop_overtaken(seen: &Seen<'_>) -> bool {
+fn stop_overtaken(seen: &FactContext<'_>) -> bool {
     let Fact::Started(started) = seen.fact else { return false };
     seen.picture.of(&started.child).iter().any(|one| one.stopping.is_some())
 }
 
-fn claim_denied(taken: &Taken<'_>) -> bool {
+fn claim_denied(taken: &InputContext<'_>) -> bool {
     let Input::Answer(_, Answer::Acquired(outcomes)) = taken.input else { return false };
     outcomes.iter().any(|outcome| match outcome {
         ClaimOutcome::HeldBy { owner, .. } => {
@@ -172,9 +172,9 @@ fn claim_denied(taken: &Taken<'_>) -> bool {
     })
 }
 
-fn claim_too_late(taken: &Taken<'_>) -> bool {
+fn claim_too_late(taken: &InputContext<'_>) -> bool {
     let Input::Answer(id, Answer::Acquired(outcomes)) = taken.input else { return false };
-    let children = taken.memory.claimed(taken.host, *id);
+    let children = taken.history.claimed(taken.host, *id);
     let me = taken.inspect.me().map(|me| me.boot);
     children.iter().zip(outcomes).any(|(child, outcome)| {
         matches!(outcome, ClaimOutcome::Held { .. })
@@ -182,11 +182,11 @@ fn claim_too_late(taken: &Taken<'_>) -> bool {
     })
 }
 
-fn release_lost(taken: &Taken<'_>) -> bool {
+fn release_lost(taken: &InputContext<'_>) -> bool {
     let Input::Answer(id, Answer::Failed(MembershipError::Ambiguous { .. })) = taken.input else {
         return false;
     };
-    taken.memory.releases.contains(&(taken.host.clone(), *id))
+    taken.history.releases.contains(&(taken.host.clone(), *id))
 }
 
 fn quarantined(output: &Output) -> bool {
@@ -208,29 +208,29 @@ fn handover_completed(output: &Output) -> bool {
     matches!(output, Output::StartChild(start) if start.inherited.is_some())
 }
 
-/// A member reads a snapshot though it has read one before.
-fn resync(seen: &Seen<'_>) -> bool {
+/// Detects that a member reads another snapshot after its first one.
+fn resync(seen: &FactContext<'_>) -> bool {
     let Fact::SnapshotBegan { host } = seen.fact else { return false };
     seen.picture.hosts.get(host).is_some_and(|host| host.synced)
 }
 
-/// A name is back while somebody still holds its former process to take part.
-fn restart_before_detection(seen: &Seen<'_>) -> bool {
+/// Detects a member restarting while a peer still considers its previous process alive.
+fn restart_before_detection(seen: &FactContext<'_>) -> bool {
     let Fact::Booted { host, .. } = seen.fact else { return false };
-    let Some(former) = seen.memory.boots.get(host) else { return false };
+    let Some(former) = seen.history.boots.get(host) else { return false };
     seen.picture.hosts.values().any(|other| other.sees_member(*former))
 }
 
-fn same_name_twice(seen: &Seen<'_>) -> bool {
+fn same_name_twice(seen: &FactContext<'_>) -> bool {
     matches!(seen.fact, Fact::Refused { why, .. } if why.contains("is already in use: set another `name`"))
 }
 
-fn drain_crashed(seen: &Seen<'_>) -> bool {
+fn drain_crashed(seen: &FactContext<'_>) -> bool {
     let Fact::Crashed { host, .. } = seen.fact else { return false };
     seen.picture.hosts.get(host).is_some_and(|host| host.leaving)
 }
 
-fn drain_divided(seen: &Seen<'_>) -> bool {
+fn drain_partitioned(seen: &FactContext<'_>) -> bool {
     match seen.fact {
         Fact::Leaving { .. } => seen.picture.divided,
         Fact::Cut(_) => seen.picture.hosts.values().any(|host| host.leaving),
@@ -238,19 +238,19 @@ fn drain_divided(seen: &Seen<'_>) -> bool {
     }
 }
 
-/// A newcomer has read its first snapshot of a cluster that runs children, and nothing is wrong.
-fn calm_join(seen: &Seen<'_>) -> bool {
+/// Detects a new member joining a fault-free cluster that already runs children.
+fn steady_state_join(seen: &FactContext<'_>) -> bool {
     let Fact::Synced { host } = seen.fact else { return false };
     let picture = seen.picture;
     let is_new = picture.hosts.get(host).is_some_and(|host| !host.synced);
     is_new
         && !picture.divided
         && picture.instances.len() > 1
-        && picture.disturbed + CALM < seen.now
+        && picture.disturbed + STEADY_AFTER < seen.now
         && picture.instances.values().flatten().all(Instance::is_running)
 }
 
-fn view_changed_midway(seen: &Seen<'_>) -> bool {
+fn view_changed_midway(seen: &FactContext<'_>) -> bool {
     let Fact::Views { host, .. } = seen.fact else { return false };
     let mut here = seen.picture.instances.values().flatten().filter(|one| one.host == *host);
     here.any(|one| !one.is_running())
@@ -262,20 +262,20 @@ fn update_during_stop(observation: &Observation, picture: &Picture) -> bool {
 }
 
 /// Detects a request that shortens the grace period of a quorum instance across a partition.
-fn grace_shortened(seen: &Seen<'_>) -> bool {
+fn grace_shortened(seen: &FactContext<'_>) -> bool {
     let Fact::Asked { host, changes, .. } = seen.fact else { return false };
     changes.iter().any(|(child, wanted)| {
         seen.picture.of(child).iter().any(|one| {
             matches!(one.exclusivity, Exclusivity::Quorum { .. })
                 && wanted.is_some_and(|plan| plan.grace < one.plan.grace)
-                && seen.memory.side(host) != seen.memory.side(&one.host)
+                && seen.history.side(host) != seen.history.side(&one.host)
         })
     })
 }
 
-fn checkpoint_inherited(seen: &Seen<'_>) -> bool {
+fn checkpoint_inherited(seen: &FactContext<'_>) -> bool {
     let Fact::Started(started) = seen.fact else { return false };
-    let writer = started.inherited.and_then(|state| seen.memory.checkpoints.get(&state));
+    let writer = started.inherited.and_then(|state| seen.history.checkpoints.get(&state));
     writer.is_some_and(|boot| *boot != started.boot)
 }
 
@@ -298,35 +298,35 @@ fn call_follows(observation: &Observation, picture: &Picture) -> bool {
     picture.last.get(child).is_some_and(|last| last.stopping == Some("moving"))
 }
 
-fn handover_lost(seen: &Seen<'_>) -> bool {
+fn handover_lost(seen: &FactContext<'_>) -> bool {
     matches!(seen.fact, Fact::HandoverLost { .. })
 }
 
-fn refused_alive(seen: &Seen<'_>) -> bool {
+fn refused_alive(seen: &FactContext<'_>) -> bool {
     let Fact::Unlinked { from, to, how } = seen.fact else { return false };
     let is_there = |name| seen.picture.hosts.get(name).is_some_and(|host| host.joined);
     how.contains("refused") && from.iter().any(is_there) && to.iter().any(is_there)
 }
 
-fn half_open(seen: &Seen<'_>) -> bool {
+fn half_open(seen: &FactContext<'_>) -> bool {
     let Fact::Forgotten { from, to, .. } = seen.fact else { return false };
     let is_there = |name| seen.picture.hosts.get(name).is_some_and(|host| host.joined);
     from.iter().any(is_there) && to.iter().any(is_there)
 }
 
-fn stepped_together(seen: &Seen<'_>) -> bool {
+fn stepped_together(seen: &FactContext<'_>) -> bool {
     let Fact::Stepped { hosts, .. } = seen.fact else { return false };
     hosts.iter().filter(|host| seen.picture.hosts.contains_key(*host)).count() > 1
 }
 
-/// A member that has children is refused its name as it joins again.
-fn name_taken_over(seen: &Seen<'_>) -> bool {
+/// Detects that a member with running children rejoins and finds its name taken.
+fn name_taken_over(seen: &FactContext<'_>) -> bool {
     let Fact::Refused { host, .. } = seen.fact else { return false };
     same_name_twice(seen) && seen.picture.instances.values().flatten().any(|one| one.host == *host)
 }
 
-/// An instance is stopped for what it rests on is gone.
-fn ends_for_lack(seen: &Seen<'_>, is_it: impl Fn(Exclusivity) -> bool) -> bool {
+/// Returns whether an instance of a matching mode is stopped because its lease or quorum is lost.
+fn lost_ownership(seen: &FactContext<'_>, is_it: impl Fn(Exclusivity) -> bool) -> bool {
     let Fact::StopAsked { host, child, run, reason: "ownership lost" } = seen.fact else {
         return false;
     };
@@ -334,9 +334,9 @@ fn ends_for_lack(seen: &Seen<'_>, is_it: impl Fn(Exclusivity) -> bool) -> bool {
     instances.any(|one| one.host == *host && one.run == *run && is_it(one.exclusivity))
 }
 
-/// A strict instance is stopped while its member's session still stands, by its own deadline.
-fn self_fence(seen: &Seen<'_>) -> bool {
-    ends_for_lack(seen, |exclusivity| exclusivity == Exclusivity::Strict)
+/// Detects a strict instance stopping at its lease deadline while its session is still open.
+fn self_fence(seen: &FactContext<'_>) -> bool {
+    lost_ownership(seen, |exclusivity| exclusivity == Exclusivity::Strict)
         && seen
             .fact
             .host()
@@ -344,26 +344,26 @@ fn self_fence(seen: &Seen<'_>) -> bool {
             .is_some_and(|it| it.joined)
 }
 
-fn minority_stopped(seen: &Seen<'_>) -> bool {
-    ends_for_lack(seen, |exclusivity| matches!(exclusivity, Exclusivity::Quorum { .. }))
+fn minority_stopped(seen: &FactContext<'_>) -> bool {
+    lost_ownership(seen, |exclusivity| matches!(exclusivity, Exclusivity::Quorum { .. }))
 }
 
-fn token_rejected(seen: &Seen<'_>) -> bool {
+fn token_rejected(seen: &FactContext<'_>) -> bool {
     let Fact::Wrote { child, token } = seen.fact else { return false };
-    seen.memory.tokens.get(child).is_some_and(|highest| token < highest)
+    seen.history.tokens.get(child).is_some_and(|highest| token < highest)
 }
 
-/// The feed of a session that stands begins anew.
-fn watch_gap(seen: &Seen<'_>) -> bool {
+/// Detects a new snapshot within an existing session, which follows a gap in the event stream.
+fn watch_gap(seen: &FactContext<'_>) -> bool {
     let Fact::SnapshotBegan { host } = seen.fact else { return false };
     seen.picture.hosts.get(host).is_some_and(|it| it.synced && it.joined)
-        && !seen.memory.joined.contains(host)
+        && !seen.history.joined.contains(host)
 }
 
-fn data_lost(seen: &Seen<'_>) -> bool {
+fn data_lost(seen: &FactContext<'_>) -> bool {
     matches!(seen.fact, Fact::DataLost { .. })
 }
 
-fn moves_held_back(taken: &Taken<'_>) -> bool {
+fn moves_held_back(taken: &InputContext<'_>) -> bool {
     taken.inspect.moves_held_back() > 0
 }

@@ -20,7 +20,7 @@ fn state_that_is_never_reached_fails_a_large_batch_and_is_named() {
 }
 
 #[test]
-fn state_of_one_backend_or_mode_counts_where_that_one_ran() {
+fn state_of_one_backend_or_mode_counts_if_that_one_ran() {
     let mut coverage = batch(ENOUGH);
     assert!(!coverage.missing().contains(&REFUTED));
     assert!(!coverage.missing().contains(&"release lost"));
@@ -31,7 +31,7 @@ fn state_of_one_backend_or_mode_counts_where_that_one_ran() {
 }
 
 #[test]
-fn state_that_waits_is_never_missing_and_says_what_for() {
+fn unreachable_state_names_the_missing_feature() {
     let coverage = batch(ENOUGH);
     let waiting: Vec<_> = coverage.states().filter(|(_, runs)| runs.is_err()).collect();
     assert!(!waiting.is_empty());
@@ -68,8 +68,8 @@ const THREE: &str =
 #[test]
 fn calm_plan_reaches_a_planned_join_and_nothing_that_goes_wrong() {
     let coverage = coverage_of(&format!("{THREE}\n20000 boot m3\n"));
-    assert!(has(&coverage, "planned join in a calm cluster"));
-    for name in ["two owners at once", "same name twice", "drain in a division"] {
+    assert!(has(&coverage, "planned join in steady state"));
+    for name in ["two owners at once", "same name twice", "drain during a partition"] {
         assert!(!has(&coverage, name), "{name}");
     }
     assert!(coverage.cells[&("absent", "start")] >= 8, "{coverage}");
@@ -77,13 +77,13 @@ fn calm_plan_reaches_a_planned_join_and_nothing_that_goes_wrong() {
 }
 
 #[test]
-fn division_gives_a_child_two_owners_on_both_sides() {
+fn partition_gives_a_child_two_owners_on_both_sides() {
     let asked = "40000 start m0 d0\n40000 start m1 d0";
     let coverage =
         coverage_of(&format!("{THREE}\n15000 evict m2\n20000 cut m0|m1,m2\n{asked}\n50000 heal\n"));
     for name in [
         "two owners at once",
-        "both sides of a division start the same child",
+        "both sides of a partition start the same child",
         "instance superseded",
         "resync of a returning member",
     ] {
@@ -113,7 +113,8 @@ fn loss_of_a_store_and_late_renewals_are_seen() {
     for name in ["backend lost data", RENEWED_LATE] {
         assert!(!has(&calm, name), "{name}");
     }
-    // It renews each 750 ms from when it goes on, and stands still 500 ms after such a renewal.
+    // The member renews every 750 ms after it resumes. The second pause begins 500 ms after a
+    // renewal.
     let late = coverage_of(&format!("{text}\n20000 pause m1 2300ms\n30300 pause m1 2300ms\n"));
     assert!(has(&late, RENEWED_LATE), "{late}");
 }

@@ -1,4 +1,4 @@
-//! What a run is watched by, and what has to be remembered of it to recognise a state.
+//! Collects coverage during a run, and keeps the history that the state detectors need.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,62 +14,62 @@ use super::{
 };
 use crate::{fact::Fact, observation::Observation, picture::Picture};
 
-/// Watches a run.
+/// Collects the coverage of one run.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    memory: Memory,
+    history: History,
     coverage: Coverage,
-    /// The states that this run has not reached yet, by how they are recognised.
+    /// The detectors of the states that this run has not reached yet.
     by_fact: Vec<(&'static str, ByFact)>,
     by_input: Vec<(&'static str, ByInput)>,
     by_output: Vec<(&'static str, ByOutput)>,
     by_observation: Vec<(&'static str, ByObservation)>,
 }
 
-/// What was, as far as a state asks for it.
+/// The history of the run that the state detectors need.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
-    /// The last process start of each name.
+pub(super) struct History {
+    /// The latest boot id of each member name.
     pub(super) boots: BTreeMap<MemberName, BootId>,
-    /// The groups of the division, while there is one.
+    /// The sides of the current partition; empty if there is none.
     pub(super) sides: Vec<BTreeSet<MemberName>>,
-    /// On which sides of it each child was started.
+    /// The sides of the current partition on which each child was started.
     pub(super) started_on: BTreeMap<ChildId, BTreeSet<usize>>,
-    /// Where each instance was its owner's when it began.
+    /// The instances whose member considered itself the owner when it started them.
     pub(super) owned: BTreeSet<(ChildId, BootId)>,
-    /// The highest token with which each child has written to what it guards.
+    /// The highest fencing token with which each child has written to its protected resource.
     pub(super) tokens: BTreeMap<ChildId, FencingToken>,
-    /// The members whose session has begun and whose first snapshot has not.
+    /// The members that have joined but have not begun to read their first snapshot.
     pub(super) joined: BTreeSet<MemberName>,
-    /// The claims that members asked for and have no answer to.
+    /// The pending requests to acquire claims, with the children that they name.
     pub(super) claims: BTreeMap<(MemberName, RequestId), Vec<ChildId>>,
-    /// The same for claims that they gave back.
+    /// The pending requests to release claims.
     pub(super) releases: BTreeSet<(MemberName, RequestId)>,
     /// The process that wrote each checkpoint, by state number.
     pub(super) checkpoints: BTreeMap<u64, BootId>,
 }
 
-/// A fact, and what was known before it.
-pub(super) struct Seen<'a> {
+/// A fact, with the cluster state and history just before it.
+pub(super) struct FactContext<'a> {
     pub(super) now: Timestamp,
     pub(super) fact: &'a Fact,
     pub(super) picture: &'a Picture,
-    pub(super) memory: &'a Memory,
+    pub(super) history: &'a History,
 }
 
-/// An input, and the node and what was known before it.
-pub(super) struct Taken<'a> {
+/// A node input, with the node, cluster state and history just before it.
+pub(super) struct InputContext<'a> {
     pub(super) host: &'a MemberName,
     pub(super) input: &'a Input,
     pub(super) inspect: Inspect<'a>,
     pub(super) picture: &'a Picture,
-    pub(super) memory: &'a Memory,
+    pub(super) history: &'a History,
 }
 
 impl Watch {
     pub(crate) fn new() -> Self {
         let mut watch = Self {
-            memory: Memory::default(),
+            history: History::default(),
             coverage: Coverage::default(),
             by_fact: Vec::new(),
             by_input: Vec::new(),
@@ -92,15 +92,15 @@ impl Watch {
         self.coverage
     }
 
-    /// Takes a fact in; `picture` is the cluster just before it.
+    /// Records a fact. `picture` is the cluster state just before it.
     pub(crate) fn see(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) {
         if matches!(fact, Fact::Handled { .. }) {
             return;
         }
-        let Self { memory, coverage, by_fact, .. } = self;
-        let seen = Seen { now, fact, picture, memory };
+        let Self { history, coverage, by_fact, .. } = self;
+        let seen = FactContext { now, fact, picture, history };
         coverage.reach_first(by_fact, |is_reached| is_reached(&seen));
-        memory.remember(fact);
+        history.remember(fact);
     }
 
     /// Records a checkpoint, call or request outcome.
@@ -108,16 +108,16 @@ impl Watch {
         self.coverage
             .reach_first(&mut self.by_observation, |is_reached| is_reached(observation, picture));
         if let Observation::CheckpointRequested(checkpoint) = observation {
-            self.memory.checkpoints.insert(checkpoint.state, checkpoint.boot);
+            self.history.checkpoints.insert(checkpoint.state, checkpoint.boot);
         }
     }
 
-    /// Whether this input can show anything; most cannot.
+    /// Returns whether this input matters for coverage. The most frequent inputs do not.
     pub(crate) const fn heeds(input: &Input) -> bool {
         !matches!(input, Input::Timeout | Input::Membership(_))
     }
 
-    /// Takes in what a node is about to be given.
+    /// Records an input before the node handles it.
     pub(crate) fn take(
         &mut self,
         host: &MemberName,
@@ -125,49 +125,50 @@ impl Watch {
         inspect: Inspect<'_>,
         picture: &Picture,
     ) {
-        let Self { memory, coverage, by_input, .. } = self;
+        let Self { history, coverage, by_input, .. } = self;
         for cell in cells::of_input(inspect, input) {
             *coverage.cells.entry(cell).or_default() += 1;
         }
-        let taken = Taken { host, input, inspect, picture, memory };
+        let taken = InputContext { host, input, inspect, picture, history };
         coverage.reach_first(by_input, |is_reached| is_reached(&taken));
         if let Input::Answer(id, _) = input {
             let request = (host.clone(), *id);
-            memory.claims.remove(&request);
-            memory.releases.remove(&request);
+            history.claims.remove(&request);
+            history.releases.remove(&request);
         }
     }
 
-    /// Takes in what a node asks for.
+    /// Records an output of a node.
     pub(crate) fn give(&mut self, host: &MemberName, output: &Output) {
         self.coverage.reach_first(&mut self.by_output, |is_reached| is_reached(output));
         match output {
             Output::Membership(id, MembershipRequest::Release(_)) => {
-                self.memory.releases.insert((host.clone(), *id));
+                self.history.releases.insert((host.clone(), *id));
             }
             Output::Membership(id, MembershipRequest::Acquire(keys)) => {
-                // A claim's key is the child's id.
+                // The key of a claim is the child id.
                 let children = keys.iter().filter_map(|key| ChildId::new(key.as_str()).ok());
-                self.memory.claims.insert((host.clone(), *id), children.collect());
+                self.history.claims.insert((host.clone(), *id), children.collect());
             }
             _ => {}
         }
     }
 
-    /// Takes in a state that the backend tells of.
+    /// Marks a state as reached because the backend reported it.
     pub(crate) fn reach(&mut self, state: &'static str) {
         self.coverage.reach(state);
     }
 }
 
-impl Memory {
-    /// On which side of the division a member is; those that are in no group are on one of their own.
+impl History {
+    /// Returns the index of a member's side of the partition. Unlisted members share one extra
+    /// side.
     pub(super) fn side(&self, member: &MemberName) -> usize {
         let side = self.sides.iter().position(|side| side.contains(member));
         side.unwrap_or(self.sides.len())
     }
 
-    /// The children whose claims a member asked for in a request.
+    /// Returns the children named in a member's pending claim request.
     pub(super) fn claimed(&self, host: &MemberName, id: RequestId) -> &[ChildId] {
         self.claims.get(&(host.clone(), id)).map_or(&[], Vec::as_slice)
     }

@@ -1,5 +1,5 @@
-//! B0: the backend keeps the contract that every other law builds on; its model, or the real
-//! engine, says where it does not.
+//! B0: the backend honours its contract, on which all other invariants depend. The simulated
+//! backend reports its own violations.
 
 use pogo_core::time::Timestamp;
 
@@ -24,10 +24,10 @@ impl Law for BackendContract {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     #[test]
-    fn backend_that_breaks_its_word_breaks_it() {
+    fn backend_that_breaks_its_contract_is_a_violation() {
         let mut world = World::of(BackendContract, &["a"]);
         world.starts("a", 1).unwrap();
         let what = "two answers to one request".to_owned();

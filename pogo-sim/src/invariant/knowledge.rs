@@ -194,7 +194,7 @@ fn host(boot: BootId, picture: &Picture) -> Option<&Host> {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::{Law, Violation, handmade::*},
+        super::{Law, Violation, fixture::*},
         *,
     };
 

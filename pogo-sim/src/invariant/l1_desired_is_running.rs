@@ -1,10 +1,11 @@
-//! L1: at rest what is desired runs: each present child once, ready, on its owner, and every
-//! member lists exactly that.
+//! L1: in steady state, each desired child has one ready instance on its owner, and every member
+//! lists it there.
 //!
-//! A child that fails by its own doing is only held to at most one instance; a temporary one is
-//! not moved and may run on any member; a cordoned member keeps what it has, and where all are
-//! cordoned nobody starts anything. So it is with a quorum child where there are fewer members than
-//! its quorum needs.
+//! The exceptions are:
+//! * A child that fails by design only needs to have at most one instance.
+//! * A temporary child never moves, so it may run on any member.
+//! * A cordoned member keeps its children. If all members are cordoned, no child starts.
+//! * A quorum child does not run if the cluster is smaller than its quorum.
 
 use pogo_core::{id::ChildId, node::Status, spec::Restart, time::Timestamp};
 
@@ -18,26 +19,28 @@ use crate::{
 pub(super) struct DesiredIsRunning;
 
 impl DesiredIsRunning {
-    fn judge(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
+    fn check(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
         let instances = rest.picture.of(child);
         if instances.len() > 1 {
             return self.broken(Some(child), format_args!("{} instances", instances.len()));
         }
         match (rest.is_present(child), instances.first()) {
-            (None, _) => self.broken(Some(child), format_args!("some hold it to be present")),
+            (None, _) => self
+                .broken(Some(child), format_args!("members disagree on whether the child exists")),
             (Some(_), _) if !rest.is_healthy(child) => Ok(()),
-            (Some(true), None) => self.judge_missing(child, rest),
+            (Some(true), None) => self.check_missing(child, rest),
             (Some(false), Some(instance)) => {
-                self.broken(Some(child), format_args!("{} runs it, unwanted", instance.host))
+                self.broken(Some(child), format_args!("{} runs a removed child", instance.host))
             }
-            (Some(false), None) => self.judge_unlisted(child, rest),
-            (Some(true), Some(instance)) => self.judge_running(child, instance, rest),
+            (Some(false), None) => self.check_unlisted(child, rest),
+            (Some(true), Some(instance)) => self.check_running(child, instance, rest),
         }
     }
 
-    /// Nobody runs it, which is right where nobody may; else says where it should be and what is said of it.
-    fn judge_missing(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
-        // A cordoned member begins what is handed over to it, and tries again what has failed there (R23).
+    /// Checks a desired child that has no instance. That is valid only if no member may run it.
+    fn check_missing(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
+        // A cordoned member still starts a child that was handed to it, and retries a failed one
+        // (R23).
         let mut listed = rest.nodes.values().filter_map(|node| node.children.get(child));
         let is_under_way = |status: &Status| {
             !matches!(status, Status::Pending { .. } | Status::Quarantined { .. })
@@ -49,33 +52,37 @@ impl DesiredIsRunning {
             return Ok(());
         }
         if rest.is_spent(child) {
-            return self.judge_unlisted(child, rest);
+            return self.check_unlisted(child, rest);
         }
         let said = rest.nodes.iter().map(|(host, node)| {
             let owner = node.known.get(child).and_then(|known| known.owner.as_ref());
             let status = node.children.get(child).map(|listed| &listed.status);
-            format!("{host} says owner {owner:?}, {status:?}")
+            format!("{host} reports owner {owner:?}, {status:?}")
         });
         let said: Vec<String> = said.collect();
-        self.broken(Some(child), format_args!("nobody runs it: {}", said.join("; ")))
+        self.broken(Some(child), format_args!("the child is not running: {}", said.join("; ")))
     }
 
-    fn judge_unlisted(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
+    fn check_unlisted(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
         match rest.nodes.iter().find(|(_, node)| node.children.contains_key(child)) {
-            Some((host, _)) => self.broken(Some(child), format_args!("{host} lists it, unwanted")),
+            Some((host, _)) => {
+                self.broken(Some(child), format_args!("{host} lists a removed child"))
+            }
             None => Ok(()),
         }
     }
 
-    fn judge_running(
+    fn check_running(
         &self,
         child: &ChildId,
         instance: &Instance,
         rest: &Rest<'_>,
     ) -> Result<(), Violation> {
         if !instance.is_running() {
-            return self
-                .broken(Some(child), format_args!("on {} it starts or stops", instance.host));
+            return self.broken(
+                Some(child),
+                format_args!("the instance on {} is still starting or stopping", instance.host),
+            );
         }
         for (host, node) in &rest.nodes {
             let owner = node.known.get(child).and_then(|known| known.owner.as_ref());
@@ -83,15 +90,18 @@ impl DesiredIsRunning {
             if !placed && instance.plan.restart != Restart::Temporary {
                 return self.broken(
                     Some(child),
-                    format_args!("{} runs it, its owner by {host} is {owner:?}", instance.host),
+                    format_args!(
+                        "{} runs the child, but {host} computes the owner {owner:?}",
+                        instance.host
+                    ),
                 );
             }
-            self.judge_listing(child, instance, host.as_str(), node)?;
+            self.check_listing(child, instance, host.as_str(), node)?;
         }
         Ok(())
     }
 
-    fn judge_listing(
+    fn check_listing(
         &self,
         child: &ChildId,
         instance: &Instance,
@@ -107,7 +117,7 @@ impl DesiredIsRunning {
             }
             listed => self.broken(
                 Some(child),
-                format_args!("{} runs it, {host} lists {listed:?}", instance.host),
+                format_args!("{} runs the child, but {host} lists {listed:?}", instance.host),
             ),
         }
     }
@@ -122,10 +132,10 @@ impl Law for DesiredIsRunning {
         if rest.nodes.is_empty() {
             return Ok(());
         }
-        rest.oracle.children().try_for_each(|child| self.judge(child, rest))?;
+        rest.oracle.children().try_for_each(|child| self.check(child, rest))?;
         for child in rest.picture.instances.keys() {
             if rest.oracle.changes(child).is_empty() {
-                return self.broken(Some(child), format_args!("nobody asked for it"));
+                return self.broken(Some(child), format_args!("no client requested this child"));
             }
         }
         Ok(())
@@ -140,7 +150,7 @@ mod tests {
         record::{Stage, Stamp},
     };
 
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
     use crate::{
         fact::Fact,
         plan::{ChildPlan, Then},
@@ -154,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_nobody_runs_breaks_it() {
+    fn child_that_nobody_runs_is_a_violation() {
         let mut world = world();
         assert!(world.rests().is_err());
         world.starts("a", 1).unwrap();
@@ -166,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_need_run_it_where_all_are_cordoned() {
+    fn nobody_need_run_it_if_all_are_cordoned() {
         let mut world = world();
         for node in world.nodes.values_mut() {
             node.known.get_mut(&child()).unwrap().owner = None;
@@ -188,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn quorum_child_need_not_run_where_there_are_too_few_members() {
+    fn quorum_child_need_not_run_if_there_are_too_few_members() {
         let mut world = world();
         for (size, is_short) in [(2, false), (3, true)] {
             let size = std::num::NonZeroU32::new(size).unwrap();
@@ -212,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn child_away_from_its_owner_or_listed_wrongly_breaks_it() {
+    fn child_away_from_its_owner_or_listed_wrongly_is_a_violation() {
         let mut world = world();
         world.starts("b", 1).unwrap();
         world.readies("b", 1).unwrap();
@@ -226,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn unwanted_instance_or_listing_breaks_it() {
+    fn unwanted_instance_or_listing_is_a_violation() {
         let mut world = world();
         world.all_know(Some((stamp(6), false)), "a");
         assert!(world.rests().is_err(), "it is still listed");
@@ -272,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_nobody_asked_for_breaks_it() {
+    fn child_that_nobody_asked_for_is_a_violation() {
         let mut world = World::of(DesiredIsRunning, &["a"]);
         world.starts("a", 1).unwrap();
         assert!(world.rests().is_err());

@@ -1,15 +1,14 @@
-//! L2: duplicates made while the cluster was divided are gone within R8's bound: detection, one
-//! second, and the child's own shutdown, counted from the end of the division, or from when one of
-//! them first runs, whichever is later. One of them stays: none gives way but to one that has been
-//! ready, and no two to each other.
+//! L2: duplicate instances from a partition stop in time, and one instance survives (R8).
 //!
-//! Who gives way goes by a report, and that of an instance which has ended meanwhile may still be
-//! heard: as long as it takes to notice an end, and for longer while a division or a slow feed holds
-//! it back. Both of two may give way to such a third one, which may have failed where one of them runs
-//! now; R6 then starts the child again as after any end (R8 b).
+//! The deadline is the detection time, plus one second, plus the child's grace period. It counts
+//! from the end of the partition or from when the first instance is ready, whichever is later. An
+//! instance yields only to one that has been ready, and two instances never yield to each other.
 //!
-//! A member that is refused its name as it joins again gives way to whoever has that, and not to
-//! another instance: what it ran is placed anew, and may run nowhere for a moment (R13).
+//! Members decide by reports, which may describe an instance that has already ended. Two instances
+//! may both yield to such a third one. The owner then starts the child again (R6).
+//!
+//! A member that rejoins and finds its name taken stops all its children, even if they run nowhere
+//! else yet (R13).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,38 +29,38 @@ use crate::{
     picture::{Instance, Picture},
 };
 
-/// How long a report is on its way, beside what the feed takes.
-const WAY: Duration = Duration::from_millis(200);
+/// The time for a report to reach the backend, in addition to the event delay.
+const REPORT_LATENCY: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(super) struct DuplicatesEnd {
     knowledge: Knowledge,
     /// Time to stop a duplicate once it is detected, not counting its grace period.
     reaction: Duration,
-    /// Over slower ways than this members that have lost each other do not meet again.
+    /// Above this delay, connection attempts time out and separated members cannot reconnect.
     too_slow: Duration,
-    /// When each duplicate must have ended.
+    /// The deadline by which each duplicated child must have a single instance.
     due: BTreeMap<ChildId, Timestamp>,
     stale: Stale,
-    /// When an instance of each child last gave way to another, and whose.
+    /// The process and time at which an instance of each child was last superseded.
     yielded: BTreeMap<ChildId, (BootId, Timestamp)>,
-    /// When an instance of each child last ended otherwise, or any member.
+    /// When an instance of each child last ended for a reason other than being superseded.
     ended: BTreeMap<ChildId, Timestamp>,
     left: Timestamp,
-    /// When instances of each child ended that had been ready, by their processes.
+    /// When the last ready instance of each child ended on each process.
     were_ready: BTreeMap<ChildId, BTreeMap<BootId, Timestamp>>,
-    /// When one of them last ended that nobody had told to.
+    /// The process and time at which a ready instance of each child last exited by itself.
     failed: BTreeMap<ChildId, (BootId, Timestamp)>,
 
-    /// Who was refused since it last joined.
+    /// The members whose latest attempt to join was rejected.
     refused: BTreeSet<MemberName>,
 }
 
-/// Whose deadlines the last fact may have moved; they are looked at with the next one, when the
-/// picture has it.
+/// The deadlines that the last fact may have changed. They are recomputed at the next fact, when
+/// the cluster state includes the change.
 #[derive(Debug)]
 enum Stale {
-    Nobodys,
+    None,
     Of(ChildId),
     All,
 }
@@ -73,7 +72,7 @@ impl DuplicatesEnd {
             reaction,
             too_slow: Duration::MAX,
             due: BTreeMap::new(),
-            stale: Stale::Nobodys,
+            stale: Stale::None,
             yielded: BTreeMap::new(),
             ended: BTreeMap::new(),
             left: Timestamp::ZERO,
@@ -84,13 +83,13 @@ impl DuplicatesEnd {
         }
     }
 
-    /// The same where a dial is given up before it is answered over ways that are `too_slow`.
-    pub(super) fn apart_from(self, too_slow: Duration) -> Self {
+    /// Treats a network delay above `too_slow` as a partition.
+    pub(super) fn partitioned_above(self, too_slow: Duration) -> Self {
         Self { too_slow, ..self }
     }
 
     /// Returns whether either member of `pair` may still see a third instance that has already ended.
-    fn heard_late(
+    fn may_see_ended_instance(
         &self,
         now: Timestamp,
         child: &ChildId,
@@ -111,24 +110,24 @@ impl DuplicatesEnd {
     }
 
     fn deadline(&self, instances: &[Instance], picture: &Picture) -> Option<Timestamp> {
-        // What blocks its thread was told to end, and nothing but its process can end it.
+        // An instance that blocks its thread cannot be stopped, so it does not count.
         let blocked = instances.iter().filter(|one| one.is_blocked()).count();
         let is_apart = !all_reachable(picture) || picture.delay > self.too_slow;
         if is_apart || instances.len() - blocked < 2 {
             return None;
         }
-        // Nobody gives way to such a one (R8).
+        // No instance yields to a blocked one (R8).
         let free = instances.iter().filter(|one| !one.is_blocked());
         let first_ready = free.filter_map(|instance| instance.ready).min()?;
         let youngest = instances.iter().map(|instance| instance.since).max()?;
         let grace = instances.iter().map(|instance| instance.plan.grace).max()?;
         let from = picture.disturbed.max(first_ready).max(youngest);
-        // Members that meet over ways that have become slow ask and answer on them a few times.
+        // Reconnecting takes several round trips, which the detection bound includes.
         Some(self.knowledge.detected_by(from, picture) + self.reaction + grace)
     }
 
-    /// An instance gives way only to one that has been ready, and that does not give way to it.
-    fn judge_yield(
+    /// Checks that a superseded instance yields to one that has been ready and does not also yield.
+    fn check_yield(
         &mut self,
         now: Timestamp,
         child: &ChildId,
@@ -144,9 +143,12 @@ impl DuplicatesEnd {
         };
         let had_one = self.were_ready.get(child).is_some_and(|all| all.iter().any(may_seem_alive));
         if !others().any(was_ready) && !had_one {
-            return self.broken(Some(child), format_args!("it gave way to none that runs"));
+            return self.broken(
+                Some(child),
+                format_args!("an instance was superseded, but no other was ready"),
+            );
         }
-        let way = picture.delay * 4 + WAY;
+        let way = picture.delay * 4 + REPORT_LATENCY;
         let recent = |at: Timestamp| now <= at + way;
         let ended = self.ended.get(child).is_some_and(|at| recent(*at)) || recent(self.left);
         match before {
@@ -154,10 +156,10 @@ impl DuplicatesEnd {
                 if other != boot
                     && recent(at)
                     && !ended
-                    && !self.heard_late(now, child, [boot, other], picture)
+                    && !self.may_see_ended_instance(now, child, [boot, other], picture)
                     && !others().any(Instance::is_running) =>
             {
-                self.broken(Some(child), format_args!("two instances gave way to each other"))
+                self.broken(Some(child), format_args!("two instances superseded each other"))
             }
             _ => Ok(()),
         }
@@ -179,14 +181,17 @@ impl DuplicatesEnd {
             .collect();
     }
 
-    fn judge(&self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
+    fn check(&self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
         match self.due.iter().find(|(_, end)| **end < now) {
             Some((child, end)) => {
                 let hosts: Vec<_> =
                     picture.of(child).iter().map(|instance| instance.host.as_str()).collect();
                 self.broken(
                     Some(child),
-                    format_args!("{} had to be one since {end:?}", hosts.join(" and ")),
+                    format_args!(
+                        "duplicates on {} outlived their deadline of {end:?}",
+                        hosts.join(" and ")
+                    ),
                 )
             }
             None => Ok(()),
@@ -208,7 +213,7 @@ impl Law for DuplicatesEnd {
                 if !self.refused.contains(host) =>
             {
                 let boot = picture.hosts.get(host).map(|host| host.boot);
-                self.judge_yield(now, child, boot.unwrap_or(BootId::from_random(0)), picture)?;
+                self.check_yield(now, child, boot.unwrap_or(BootId::from_random(0)), picture)?;
             }
             Fact::StopAsked { host, child, .. } => {
                 self.ended.insert(child.clone(), now);
@@ -239,23 +244,23 @@ impl Law for DuplicatesEnd {
             }
             _ => {}
         }
-        match std::mem::replace(&mut self.stale, Stale::Nobodys) {
-            Stale::Nobodys => {}
+        match std::mem::replace(&mut self.stale, Stale::None) {
+            Stale::None => {}
             Stale::Of(child) => self.look_at(&child, picture),
             Stale::All => self.look_at_all(picture),
         }
         self.stale = match fact.child() {
             Some(child) => Stale::Of(child.clone()),
             None if fact.is_trouble() => Stale::All,
-            None => Stale::Nobodys,
+            None => Stale::None,
         };
-        self.judge(now, picture)
+        self.check(now, picture)
     }
 
     fn on_picture(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
-        self.stale = Stale::Nobodys;
+        self.stale = Stale::None;
         self.look_at_all(picture);
-        self.judge(now, picture)
+        self.check(now, picture)
     }
 }
 
@@ -263,28 +268,28 @@ impl Law for DuplicatesEnd {
 mod tests {
     use pogo_core::id::RunId;
 
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
-    fn gives_way(world: &mut World<DuplicatesEnd>, host: &str) -> Result<(), Violation> {
+    fn yields(world: &mut World<DuplicatesEnd>, host: &str) -> Result<(), Violation> {
         let (host, child, run) = (name(host), child(), RunId::new(1));
         world.see(&Fact::StopAsked { host, child, run, reason: "superseded" })
     }
 
     #[test]
-    fn instance_that_gives_way_to_none_that_runs_breaks_it() {
+    fn instance_that_yields_to_none_that_runs_is_a_violation() {
         let mut world = World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
         world.at(10);
         world.starts("a", 1).unwrap();
         world.readies("a", 1).unwrap();
         world.starts("b", 1).unwrap();
-        assert!(gives_way(&mut world, "a").is_err(), "the other only starts");
+        assert!(yields(&mut world, "a").is_err(), "the other only starts");
         world.readies("b", 1).unwrap();
-        gives_way(&mut world, "a").unwrap();
-        assert!(gives_way(&mut world, "b").is_err(), "both give way");
+        yields(&mut world, "a").unwrap();
+        assert!(yields(&mut world, "b").is_err(), "both give way");
     }
 
     #[test]
-    fn two_beside_a_stuck_one_must_become_one_once_either_runs() {
+    fn stuck_instance_does_not_exempt_two_other_duplicates() {
         let mut world =
             World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b", "c"]);
         for host in ["a", "b", "c"] {
@@ -299,13 +304,13 @@ mod tests {
     }
 
     #[test]
-    fn member_that_is_refused_its_name_gives_way_to_nobody_in_particular() {
+    fn member_that_is_refused_its_name_yields_to_nobody_in_particular() {
         let mut world = World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
         world.at(10);
         world.starts("a", 1).unwrap();
         world.readies("a", 1).unwrap();
         world.see(&Fact::Refused { host: name("a"), why: String::new() }).unwrap();
-        gives_way(&mut world, "a").unwrap();
+        yields(&mut world, "a").unwrap();
         world.exits("a", 1).unwrap();
         world.see(&Fact::Joined { host: name("a") }).unwrap();
         world.starts("a", 2).unwrap();
@@ -315,10 +320,9 @@ mod tests {
         assert!(world.see(&again).is_err());
     }
 
-    /// What a member said before it ended came out of a division that healed (simulation, random
-    /// clusters, seed 242), and the report of one that moves was still under way (1442).
+    /// The report of a stopped instance may still be in flight.
     #[test]
-    fn one_that_has_ended_is_heard_of_late() {
+    fn instance_that_has_ended_is_still_reported_late() {
         let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
         let mut world = World::of(law, &["a", "b", "c"]);
         for host in ["a", "b"] {
@@ -328,13 +332,13 @@ mod tests {
         world.readies("c", 1).unwrap();
         world.stops("c", 1).unwrap();
         world.exits("c", 1).unwrap();
-        gives_way(&mut world, "a").unwrap();
+        yields(&mut world, "a").unwrap();
         world.at(10);
-        assert!(gives_way(&mut world, "b").is_err(), "all know that it has ended");
+        assert!(yields(&mut world, "b").is_err(), "all know that it has ended");
     }
 
     #[test]
-    fn one_that_has_ended_in_a_division_is_heard_of_after_it() {
+    fn instance_that_has_ended_in_a_partition_is_still_reported_after_it() {
         for is_divided in [true, false] {
             let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c"]);
@@ -352,15 +356,14 @@ mod tests {
             runs(&mut world, "a");
             runs(&mut world, "b");
             world.see(&Fact::Healed).unwrap();
-            gives_way(&mut world, "a").unwrap();
-            assert_eq!(gives_way(&mut world, "b").is_ok(), is_divided);
+            yields(&mut world, "a").unwrap();
+            assert_eq!(yields(&mut world, "b").is_ok(), is_divided);
         }
     }
 
-    /// Two gave way to a third one, of whose death a slow feed told them late (random clusters on a store,
-    /// seed 3861).
+    /// Two instances yield to a third one, because a slow event stream delays the news of its exit.
     #[test]
-    fn one_that_has_ended_is_heard_of_when_the_feed_is_fast_again() {
+    fn instance_that_has_ended_is_still_reported_when_the_feed_is_fast_again() {
         for (second, is_late) in [(30, true), (90, false)] {
             let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c"]);
@@ -374,14 +377,14 @@ mod tests {
             world.see(&Fact::Delayed(Duration::ZERO)).unwrap();
             world.starts("b", 1).unwrap();
             world.readies("b", 1).unwrap();
-            gives_way(&mut world, "a").unwrap();
+            yields(&mut world, "a").unwrap();
             world.exits("a", 1).unwrap();
-            assert_eq!(gives_way(&mut world, "b").is_ok(), is_late);
+            assert_eq!(yields(&mut world, "b").is_ok(), is_late);
         }
     }
 
     #[test]
-    fn one_that_failed_during_a_division_is_heard_of_as_that_ends() {
+    fn instance_that_failed_during_a_partition_is_still_reported_as_that_ends() {
         for (second, is_late) in [(10, true), (30, false)] {
             let mut world =
                 World::of(DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO), &["a", "b"]);
@@ -398,13 +401,13 @@ mod tests {
             world.starts("b", 1).unwrap();
             world.readies("b", 1).unwrap();
             world.at(second + 1);
-            gives_way(&mut world, "a").unwrap();
-            assert_eq!(gives_way(&mut world, "b").is_ok(), is_late);
+            yields(&mut world, "a").unwrap();
+            assert_eq!(yields(&mut world, "b").is_ok(), is_late);
         }
     }
 
     #[test]
-    fn duplicate_that_outlives_the_bound_breaks_it() {
+    fn duplicate_that_outlives_the_bound_is_a_violation() {
         let law = DuplicatesEnd::new(knowledge(0, 5), Duration::ZERO);
         let mut world = World::of(law, &["a", "b"]);
         world.see(&Fact::Cut(Vec::new())).unwrap();

@@ -1,5 +1,5 @@
-//! L3: at rest members agree: on who takes part, on the specs, on every owner; and no child that can
-//! be expected to run is between two states.
+//! L3: in steady state, all members agree on membership, specs and owners, and no healthy child is
+//! starting or stopping.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +33,10 @@ impl Law for Agreement {
             Some((child, all)) => {
                 let hosts: Vec<&str> = all.iter().map(|one| one.host.as_str()).collect();
                 let hosts = hosts.join(" and ");
-                self.broken(Some(child), format_args!("on {hosts} it does not come to rest"))
+                self.broken(
+                    Some(child),
+                    format_args!("the child is still starting or stopping on {hosts}"),
+                )
             }
             None => Ok(()),
         }
@@ -45,13 +48,16 @@ impl Law for Agreement {
         for (host, node) in &rest.nodes {
             if node.members != live {
                 let seen = &node.members;
-                return self.broken(None, format_args!("{host} lists {seen:?}, live are {live:?}"));
+                return self.broken(
+                    None,
+                    format_args!("{host} lists {seen:?}, but the live members are {live:?}"),
+                );
             }
             if node.view != example.view {
                 return self.broken(None, format_args!("views of {host} and {first} differ"));
             }
             if node.cordoned != example.cordoned {
-                return self.broken(None, format_args!("cordons by {host} and {first} differ"));
+                return self.broken(None, format_args!("{host} and {first} disagree on cordons"));
             }
             if node.specs != example.specs {
                 return self.broken(None, format_args!("specs of {host} and {first} differ"));
@@ -60,7 +66,7 @@ impl Law for Agreement {
                 if example.known.get(child) != Some(known) {
                     return self.broken(
                         Some(child),
-                        format_args!("{host} and {first} differ in its record or owner"),
+                        format_args!("{host} and {first} disagree on the child's record or owner"),
                     );
                 }
             }
@@ -71,7 +77,7 @@ impl Law for Agreement {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
     use crate::rest::NodeView;
 
     fn broken_by(change: impl FnOnce(&mut NodeView)) -> bool {
@@ -83,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn each_difference_breaks_it() {
+    fn each_difference_is_a_violation() {
         assert!(broken_by(|node| node.members.clear()));
         assert!(broken_by(|node| node.view = 7));
         assert!(broken_by(|node| node.specs = 7));
@@ -95,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_starts_or_stops_breaks_it() {
+    fn child_that_starts_or_stops_is_a_violation() {
         let mut world = World::of(Agreement, &["a"]);
         world.starts("a", 1).unwrap();
         assert!(world.rests().is_err());
@@ -107,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn dead_member_that_all_still_list_breaks_it() {
+    fn dead_member_that_all_still_list_is_a_violation() {
         let mut world = World::of(Agreement, &["a", "b"]);
         world.all_know(None, "a");
         world.crashes("b");

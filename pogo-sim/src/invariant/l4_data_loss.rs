@@ -1,6 +1,6 @@
-//! L4: where the backend lost its data, the specs that a live member holds come back: that member
-//! writes them back (R15), unless it ends before. One that never comes back to the backend, as it may
-//! be outside of the core for ever, writes nothing back.
+//! L4: after the backend loses data, members write back the specs that they hold (R15).
+//!
+//! Nothing is required of a member that exits first or never reconnects.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::{fact::Fact, picture::Picture, rest::Rest};
 
 #[derive(Debug, Default)]
 pub(super) struct DataLoss {
-    /// What each process held when the backend lost it.
+    /// The records that each process held when the backend lost data.
     held: BTreeMap<(ChildId, BootId), Stamp>,
 }
 
@@ -56,7 +56,9 @@ impl Law for DataLoss {
                 if record.map(|(known, _)| known) < Some(*stamp) {
                     return self.broken(
                         Some(child),
-                        format_args!("{host} knows {record:?}, {holder:?} had {stamp:?}"),
+                        format_args!(
+                            "{host} has {record:?}, but {holder:?} should have restored {stamp:?}"
+                        ),
                     );
                 }
             }
@@ -67,7 +69,7 @@ impl Law for DataLoss {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn lost() -> World<DataLoss> {
         let mut world = World::of(DataLoss::default(), &["a", "b"]);
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_that_a_live_member_held_and_nobody_knows_breaks_it() {
+    fn spec_that_a_live_member_held_and_nobody_knows_is_a_violation() {
         let mut world = lost();
         world.all_know(Some((stamp(5), true)), "a");
         world.rests().unwrap();

@@ -1,5 +1,5 @@
-//! L5: a cluster at rest stays as it is: no view changes, no child that can be expected to run
-//! begins, stops or ends, and nobody says more than what each child may still have to say once.
+//! L5: a converged cluster stays in steady state. No view changes, no healthy child starts or
+//! stops, and nodes produce only a bounded number of outputs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,8 +14,8 @@ use pogo_core::{
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{fact::Fact, oracle::Oracle, picture::Picture, rest::Rest};
 
-/// Effects of a node at rest in a second, and of each child it knows over all the time of rest:
-/// that it is well again, or that its completion need not be told any more.
+/// A node's output budget in steady state: per second, per child, and a fixed amount. A child may
+/// still clear its failure count or retract its completion report.
 const EACH_SECOND: u64 = 2;
 const EACH_CHILD: u64 = 8;
 const ONCE: u64 = 32;
@@ -24,13 +24,13 @@ const ONCE: u64 = 32;
 pub(super) struct Quiet {
     spread: Duration,
     knowledge: Knowledge,
-    /// When somebody last asked for something, or was answered, or a fault ended.
-    stirred: Timestamp,
-    /// When the network began to lose nothing.
+    /// The time of the latest request, response, join or fault.
+    last_activity: Timestamp,
+    /// When the network stopped losing packets.
     healed: Timestamp,
-    /// The children that can be expected to run, when the cluster came to rest.
+    /// The children that were expected to keep running when the cluster converged.
     healthy: BTreeSet<ChildId>,
-    /// Whether every child is one of them.
+    /// Whether every child is in `healthy`.
     all_healthy: bool,
     since: Option<Timestamp>,
     effects: BTreeMap<MemberName, u64>,
@@ -57,7 +57,8 @@ impl Quiet {
         let children = self.healthy.len() as u64;
         let effects = *effects;
         if effects > ONCE + EACH_SECOND * seconds + EACH_CHILD * children {
-            return self.broken(None, format_args!("{host} had {effects} effects at rest"));
+            return self
+                .broken(None, format_args!("{host} produced {effects} outputs in steady state"));
         }
         Ok(())
     }
@@ -76,13 +77,14 @@ impl Law for Quiet {
         if matches!(fact, Fact::Asked { .. } | Fact::Replied { .. } | Fact::Joined { .. })
             || fact.is_trouble()
         {
-            self.stirred = now;
+            self.last_activity = now;
         }
-        // A child that kills its member is tried again from time to time (R11).
+        // A child that crashes its member is retried after each quarantine (R11).
         if matches!(fact, Fact::Crashed { .. }) {
             self.since = None;
         }
-        // A quorum rests on answers of a whole window: those that a fault has taken are missed after its end.
+        // A quorum depends on a whole window of probe responses, so it can be lost just after a
+        // fault ends.
         if matches!(fact, Fact::StopAsked { reason: "ownership lost", .. })
             && !self.knowledge.is_detected(picture.disturbed.max(self.healed), now, picture)
         {
@@ -100,13 +102,16 @@ impl Law for Quiet {
         }
         match fact {
             Fact::Handled { host, outputs, .. } => self.count(now, host, *outputs),
-            Fact::Views { host, .. } if self.knowledge.is_detected(self.stirred, now, picture) => {
-                self.broken(None, format_args!("the view of {host} changed at rest"))
+            Fact::Views { host, .. }
+                if self.knowledge.is_detected(self.last_activity, now, picture) =>
+            {
+                self.broken(None, format_args!("the view of {host} changed in steady state"))
             }
             Fact::Started(_) | Fact::StopAsked { .. } | Fact::Exited { .. } => match fact.child() {
-                Some(child) if self.healthy.contains(child) => {
-                    self.broken(Some(child), format_args!("it did not stay as it was"))
-                }
+                Some(child) if self.healthy.contains(child) => self.broken(
+                    Some(child),
+                    format_args!("a healthy child started or stopped in steady state"),
+                ),
                 _ => Ok(()),
             },
             _ => Ok(()),
@@ -114,13 +119,16 @@ impl Law for Quiet {
     }
 
     fn may_rest(&mut self, now: Timestamp, picture: &Picture, _: &Oracle) -> Result<(), Violation> {
-        // What set out over a slower way may still be on it.
-        let is_on_its_way = picture.next_delay.is_some_and(|(until, _)| now < until);
-        if is_on_its_way
-            || now < self.stirred + self.spread
+        // Messages sent during an earlier, longer delay may still be in flight.
+        let is_in_flight = picture.next_delay.is_some_and(|(until, _)| now < until);
+        if is_in_flight
+            || now < self.last_activity + self.spread
             || picture.hosts.values().any(|host| !host.joined)
         {
-            return self.broken(None, format_args!("it is not at rest"));
+            return self.broken(
+                None,
+                format_args!("no steady state: messages or joins are still pending"),
+            );
         }
         Ok(())
     }
@@ -137,7 +145,7 @@ impl Law for Quiet {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
     use crate::plan::{ChildPlan, Then};
 
     fn quiet(plan: ChildPlan) -> World<Quiet> {
@@ -151,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn change_at_rest_breaks_it() {
+    fn change_in_steady_state_is_a_violation() {
         let mut world = quiet(ChildPlan::default());
         assert!(world.exits("a", 1).is_err());
         assert!(world.stops("a", 1).is_err());
@@ -164,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_at_rest_while_a_change_is_on_its_way() {
+    fn nothing_is_in_steady_state_while_a_change_is_on_its_way() {
         let mut world = World::of(Quiet::new(Duration::from_secs(1), knowledge(0, 5)), &["a"]);
         world.asks(None).unwrap();
         assert!(world.rests().is_err());
@@ -194,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn node_that_has_more_and_more_to_say_breaks_it() {
+    fn unbounded_outputs_are_a_violation() {
         let mut world = quiet(ChildPlan::default());
         let says = Fact::Handled { host: name("a"), input: "timeout", outputs: 3, next: None };
         let talks = |world: &mut World<Quiet>| {

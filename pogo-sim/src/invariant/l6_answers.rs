@@ -1,5 +1,5 @@
-//! L6: each request of a client gets exactly one answer, in time; only the end of the member that
-//! was asked leaves it open. One that stands still or is slow may take longer.
+//! L6: every client request gets exactly one response in time, unless its member exits. A paused or
+//! slow member may take longer.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,12 +15,13 @@ use crate::{fact::Fact, oracle::Oracle, picture::Picture};
 pub(super) struct Answers {
     within: Duration,
     open: BTreeMap<RequestId, MemberName>,
-    /// Requests that must be answered by then.
+    /// The pending requests, ordered by deadline.
     due: BTreeMap<(Timestamp, RequestId), MemberName>,
 }
 
 impl Answers {
-    /// Answers come `within` this time. A drain answers when it has ended (S14).
+    /// Requires a response `within` this time. Drains are exempt, because S14 checks their
+    /// deadline.
     pub(super) fn new(within: Duration) -> Self {
         Self { within, open: BTreeMap::new(), due: BTreeMap::new() }
     }
@@ -42,7 +43,8 @@ impl Law for Answers {
             Fact::Replied { host, request, .. }
                 if self.open.remove(request).as_ref() != Some(host) =>
             {
-                let what = format_args!("{host} answers {request}, which is not open");
+                let what =
+                    format_args!("{host} responded to request {request}, which is not pending");
                 return self.broken(None, what);
             }
             Fact::Crashed { host, .. } | Fact::Stopped { host } | Fact::Abandoned { host, .. } => {
@@ -58,7 +60,7 @@ impl Law for Answers {
             if picture.is_stalled(&host, now, self.within) {
                 self.due.insert((now + self.within, request), host);
             } else {
-                let what = format_args!("{host} owes the answer to {request} for too long");
+                let what = format_args!("{host} did not respond to request {request} in time");
                 return self.broken(None, what);
             }
         }
@@ -68,7 +70,7 @@ impl Law for Answers {
     fn may_rest(&mut self, _: Timestamp, _: &Picture, _: &Oracle) -> Result<(), Violation> {
         match self.open.first_key_value() {
             Some((request, host)) => {
-                self.broken(None, format_args!("request {request} to {host} has no answer"))
+                self.broken(None, format_args!("request {request} to {host} has no response"))
             }
             None => Ok(()),
         }
@@ -77,7 +79,7 @@ impl Law for Answers {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<Answers> {
         let mut world = World::of(Answers::new(Duration::from_secs(5)), &["a", "b"]);
@@ -91,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn second_answer_breaks_it() {
+    fn second_response_is_a_violation() {
         let mut world = world();
         assert!(world.rests().is_err());
         world.see(&replied("a")).unwrap();
@@ -100,12 +102,12 @@ mod tests {
     }
 
     #[test]
-    fn answer_by_somebody_else_breaks_it() {
+    fn response_by_somebody_else_is_a_violation() {
         assert!(world().see(&replied("b")).is_err());
     }
 
     #[test]
-    fn answer_that_does_not_come_breaks_it_unless_the_member_ended() {
+    fn response_that_does_not_come_is_a_violation_unless_the_member_ended() {
         let mut world = world();
         world.at(9);
         assert!(world.see(&Fact::Healed).is_err());

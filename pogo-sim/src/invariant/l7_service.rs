@@ -1,5 +1,4 @@
-//! L7: a cluster that has come through all this still serves: what clients ask of it afterwards is
-//! what runs.
+//! L7: after all faults have healed, the cluster still starts and stops children on request.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use crate::{fact::Fact, picture::Picture, rest::Rest};
 #[derive(Debug, Default)]
 pub(super) struct Service {
     serves: bool,
-    /// What was last asked for while serving: whether it is to run.
+    /// Whether each child requested in the final phase should be running.
     asked: BTreeMap<ChildId, bool>,
 }
 
@@ -36,10 +35,14 @@ impl Law for Service {
         for (child, wanted) in &self.asked {
             let running = rest.picture.of(child).iter().filter(|one| one.is_running()).count();
             let nobody_may = rest.nobody_may_run(child) || rest.is_short_of_members(child);
-            // One that began beside a child which kills may be in quarantine with that (R11).
+            // A child that started next to one that crashes its member may be quarantined too
+            // (R11).
             let excused = running == 0 && (nobody_may || !rest.is_healthy(child));
             if running != usize::from(*wanted) && !excused {
-                let what = format_args!("{running} run, {} asked for", usize::from(*wanted));
+                let what = format_args!(
+                    "{running} instances are running, expected {}",
+                    usize::from(*wanted)
+                );
                 return self.broken(Some(child), what);
             }
         }
@@ -49,11 +52,11 @@ impl Law for Service {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
     use crate::plan::ChildPlan;
 
     #[test]
-    fn what_is_asked_for_after_the_trouble_and_does_not_run_breaks_it() {
+    fn request_after_healing_must_take_effect() {
         let mut world = World::of(Service::default(), &["a"]);
         world.asks(Some(ChildPlan::default())).unwrap();
         world.rests().unwrap();

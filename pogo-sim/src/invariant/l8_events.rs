@@ -1,5 +1,5 @@
-//! L8: whoever folds a node's stream of events has what the node shows (R27), so that a dashboard
-//! built on events does not lie.
+//! L8: replaying a node's events yields the state that the node reports (R27), so a dashboard built
+//! on events is accurate.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use super::{Law, Violation};
 use crate::rest::Rest;
 
-/// Somebody who reads a node's stream of events from its beginning.
+/// Rebuilds a node's lists of children and members from its event stream.
 #[derive(Debug, Default)]
 pub struct Observer {
     children: FxHashMap<ChildId, ChildInfo>,
@@ -21,7 +21,7 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Takes an event in.
+    /// Applies an event to the lists.
     pub fn take(&mut self, event: Event) {
         match event {
             Event::Child(info) => drop(self.children.insert(info.id.clone(), info)),
@@ -32,18 +32,25 @@ impl Observer {
         }
     }
 
-    /// How what was told differs from what is shown, if it does.
+    /// Describes the first difference between the replayed lists and the given ones, if there is
+    /// any.
     pub fn difference(&self, children: &[ChildInfo], members: &[MemberView]) -> Option<String> {
         if let Some(child) = children.iter().find(|it| self.children.get(&it.id) != Some(*it)) {
-            return Some(format!("shows {child:?}, told {:?}", self.children.get(&child.id)));
+            return Some(format!(
+                "lists {child:?}, but its events give {:?}",
+                self.children.get(&child.id)
+            ));
         }
         if let Some(member) = members.iter().find(|it| self.members.get(&it.id.boot) != Some(*it)) {
-            return Some(format!("shows {member:?}, told {:?}", self.members.get(&member.id.boot)));
+            return Some(format!(
+                "lists {member:?}, but its events give {:?}",
+                self.members.get(&member.id.boot)
+            ));
         }
         let counts = [children.len(), members.len(), self.children.len(), self.members.len()];
         let [children, members, told, others] = counts;
         (children != told || members != others).then(|| {
-            format!("shows {children} children, {members} members, told of {told} and {others}")
+            format!("lists {children} children, {members} members; events give {told}, {others}")
         })
     }
 }
@@ -67,10 +74,10 @@ impl Law for Events {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     #[test]
-    fn node_that_shows_what_it_did_not_tell_breaks_it() {
+    fn state_that_differs_from_events_is_a_violation() {
         let mut world = World::of(Events, &["a", "b"]);
         world.rests().unwrap();
         world.nodes.get_mut(&name("b")).unwrap().told_else = Some("shows more".to_owned());

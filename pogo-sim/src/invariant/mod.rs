@@ -1,9 +1,11 @@
-//! The laws: what must hold at every moment (S..) and once a healed cluster is at rest (L..), and
-//! what the backend must keep for that (B0).
+//! The invariants that the simulator checks. The API calls an invariant a [`Law`].
 //!
-//! One file each, with tests on hand-made worlds in which it holds and in which it fires: a law
-//! that cannot fail is no law. [`Laws`] runs them all, after every fact and again in full whenever
-//! a division ends or the cluster is at rest.
+//! Safety properties (S) hold at all times. Liveness properties (L) hold once all faults have
+//! healed and the cluster has converged. B0 is the backend's contract.
+//!
+//! Each invariant has its own file, with tests that show it both passing and failing. The
+//! `knowledge` module defines when a member must know of an event. [`Laws`] checks all invariants
+//! after every fact, and rechecks the whole cluster when a partition ends or the cluster converges.
 
 mod b0_backend_contract;
 mod knowledge;
@@ -40,7 +42,7 @@ mod s22_checkpoints;
 mod s23_call_routing;
 
 #[cfg(test)]
-mod handmade;
+mod fixture;
 
 use std::{fmt, fmt::Debug, time::Duration};
 
@@ -60,45 +62,46 @@ use crate::{
     rest::Rest,
 };
 
-/// How long a node takes to repeat what had no answer, three times in a row: its requests share one
-/// back-off, so a single one may wait for so long.
-const REPEATED: Duration = Duration::from_millis(350);
+/// The time for three retries of a backend request. Requests share one backoff, so a single request
+/// may wait this long.
+const RETRY_TIME: Duration = Duration::from_millis(350);
 
-/// What members do takes time of its own, over the fastest ways too.
-const HANDLED: Duration = Duration::from_millis(1);
+/// The minimum processing time of a member, even without network delay.
+const PROCESSING_TIME: Duration = Duration::from_millis(1);
 
-/// How long a process that went on after a pause may take to end what it may not run any more.
-const KILL: Duration = Duration::from_millis(100);
+/// The time that a process has after a pause to stop instances whose lease has expired.
+const KILL_TIME: Duration = Duration::from_millis(100);
 
-/// How often inputs of nodes tell the laws the time, while nothing else happens.
+/// How often invariants check their deadlines while nodes only handle routine inputs.
 const TICK: Duration = Duration::from_millis(100);
 
-/// A law that was broken.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{law}: {what}")]
 pub struct Violation {
-    /// The law's id.
+    /// The id and name of the invariant.
     pub law: &'static str,
-    /// The child that it was broken for, if it was one.
+    /// The affected child, if the violation concerns one.
     pub child: Option<ChildId>,
-    /// What was found.
+    /// A description of the violation.
     pub what: String,
 }
 
-/// One law.
+/// An invariant that is checked during a simulation run.
 pub trait Law: Debug {
-    /// Its id and name.
+    /// Returns the id and name of the invariant.
     fn name(&self) -> &'static str;
 
-    /// Whether it has to see each [`Fact::Handled`]. To other laws some of them tell the time.
+    /// Returns whether the invariant needs every [`Fact::Handled`]. Others get a sample, as clock
+    /// ticks.
     fn counts_inputs(&self) -> bool {
         false
     }
 
-    /// Judges a fact; `picture` is the cluster just before it.
+    /// Checks a fact. `picture` is the cluster state just before it.
     ///
     /// # Errors
-    /// What is broken.
+    /// Returns the first violation found.
     fn on_fact(
         &mut self,
         _now: Timestamp,
@@ -121,19 +124,18 @@ pub trait Law: Debug {
         Ok(())
     }
 
-    /// Judges the whole picture, whatever was seen on the way to it.
+    /// Checks the whole cluster state, independently of the facts that led to it.
     ///
     /// # Errors
-    /// What is broken.
+    /// Returns the first violation found.
     fn on_picture(&mut self, _now: Timestamp, _picture: &Picture) -> Result<(), Violation> {
         Ok(())
     }
 
-    /// Judges whether the cluster can be at rest, without asking any node: a look that costs
-    /// little, ahead of [`Law::at_rest`].
+    /// Checks cheap preconditions of a steady state, before [`Law::at_rest`] inspects every node.
     ///
     /// # Errors
-    /// What is not at rest.
+    /// Returns the first violation found.
     fn may_rest(
         &mut self,
         _now: Timestamp,
@@ -143,39 +145,39 @@ pub trait Law: Debug {
         Ok(())
     }
 
-    /// Judges the cluster at rest, everything healed.
+    /// Checks the cluster in steady state, after all faults have healed.
     ///
     /// # Errors
-    /// What is broken.
+    /// Returns the first violation found.
     fn at_rest(&mut self, _now: Timestamp, _rest: &Rest<'_>) -> Result<(), Violation> {
         Ok(())
     }
 
-    /// The violation of this law that `what` is.
+    /// Reports a violation of this invariant, described by `what`.
     ///
     /// # Errors
-    /// Always; so that a law can end with it.
+    /// Always returns the violation, so that a check can end with this call.
     fn broken(&self, child: Option<&ChildId>, what: fmt::Arguments<'_>) -> Result<(), Violation> {
         Err(Violation { law: self.name(), child: child.cloned(), what: what.to_string() })
     }
 }
 
-/// All laws of a run.
+/// All invariants of a simulation run.
 #[derive(Debug)]
 pub struct Laws {
     all: Vec<Box<dyn Law>>,
-    /// Where among them those are that count the inputs of nodes.
+    /// The indices of the invariants that need every node input.
     counting: Vec<usize>,
-    /// Until when an input tells the others nothing: they know the picture, and the time well enough.
+    /// Until this time, node inputs go only to the invariants in `counting`.
     idle_until: Timestamp,
 }
 
 impl Laws {
-    /// The laws of a cluster that is set up like this.
+    /// Creates the invariants, with time bounds derived from `options`.
     pub fn new(options: &Options) -> Self {
         let slack = options.slack();
-        let alarm = options.noticed_within() + options.failover_delay + slack;
-        let knowledge = Knowledge::new(slack, alarm);
+        let detection = options.noticed_within() + options.failover_delay + slack;
+        let knowledge = Knowledge::new(slack, detection);
         let with_retries = knowledge.allowing(Duration::from_secs(2));
         let timely = options.request_timeout + slack + Duration::from_secs(1);
         let start = options.start_timeout;
@@ -184,8 +186,8 @@ impl Laws {
             Box::new(b0_backend_contract::BackendContract),
             Box::new(s12_local_consistency::LocalConsistency),
             Box::new(s13_legal_effects::LegalEffects::default()),
-            Box::new(s01_at_most_one::AtMostOne::new(KILL, options.lease_ttl)),
-            Box::new(s02_fencing::Fencing::new(KILL)),
+            Box::new(s01_at_most_one::AtMostOne::new(KILL_TIME, options.lease_ttl)),
+            Box::new(s02_fencing::Fencing::new(KILL_TIME)),
             Box::new(s03_self_fence::SelfFence::new(options.lease_ttl)),
             Box::new(s04_no_lost_change::NoLostChange),
             Box::new(s05_no_resurrection::NoResurrection::new(knowledge.clone())),
@@ -202,7 +204,8 @@ impl Laws {
             Box::new(s15_quorum::Quorum::new(options.noticed_within(), slack)),
             Box::new(s14_drain::Drain::new(options.handover_timeout, slack)),
             Box::new(
-                s16_handover::HandedOver::new(knowledge.clone()).settling_in(options.view_settle),
+                s16_handover::HandedOver::new(knowledge.clone())
+                    .with_view_settle(options.view_settle),
             ),
             Box::new(s21_mass_loss::MassLoss::new(mass_loss_window(options), slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
@@ -221,7 +224,8 @@ impl Laws {
                 knowledge.clone(),
             )),
         ];
-        // After a division what the other side wrote may stand above it, and over gossip nobody is told.
+        // On gossip, a write from the other side of a partition can replace the state without any
+        // event.
         if options.backend != BackendKind::Gossip {
             laws.push(Box::new(s20_absorbed::Absorbed::new(knowledge)));
         }
@@ -234,10 +238,10 @@ impl Laws {
         Self { all: laws, counting, idle_until: Timestamp::ZERO }
     }
 
-    /// Judges a fact; `picture` is the cluster just before it.
+    /// Checks a fact against every invariant. `picture` is the cluster state just before it.
     ///
     /// # Errors
-    /// The first law that it breaks.
+    /// Returns the first violation found.
     pub fn on_fact(
         &mut self,
         now: Timestamp,
@@ -264,18 +268,18 @@ impl Laws {
         self.all.iter_mut().try_for_each(|law| law.on_observation(now, observation, picture))
     }
 
-    /// Judges the whole picture.
+    /// Checks the whole cluster state against every invariant.
     ///
     /// # Errors
-    /// The first law that it breaks.
+    /// Returns the first violation found.
     pub fn on_picture(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
         self.all.iter_mut().try_for_each(|law| law.on_picture(now, picture))
     }
 
-    /// Judges whether the cluster can be at rest, without asking any node.
+    /// Checks the preconditions of a steady state, without inspecting any node.
     ///
     /// # Errors
-    /// What is not at rest.
+    /// Returns the first violation found.
     pub fn may_rest(
         &mut self,
         now: Timestamp,
@@ -285,10 +289,10 @@ impl Laws {
         self.all.iter_mut().try_for_each(|law| law.may_rest(now, picture, oracle))
     }
 
-    /// Judges the cluster at rest.
+    /// Checks the cluster in steady state against every invariant.
     ///
     /// # Errors
-    /// The first law that it breaks.
+    /// Returns the first violation found.
     pub fn at_rest(&mut self, now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
         self.all.iter_mut().try_for_each(|law| law.at_rest(now, rest))
     }
@@ -296,27 +300,28 @@ impl Laws {
 
 /// Returns how much longer than a normal exchange a start may take once it is decided.
 fn start_delay(options: &Options) -> Duration {
-    // Over gossip a start may wait for state from peers that do not answer, until they are held
-    // to be dead; what they run is not heard of any sooner (random clusters, seeds 770, 1138).
+    // On gossip, a start may wait for state from unresponsive peers until they are declared failed.
     match options.backend {
         BackendKind::Gossip => options.detection,
-        // A publish whose answer is lost is repeated, and its start waits for that (seed 1728).
-        BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => REPEATED,
-        BackendKind::Hub | BackendKind::Store => HANDLED,
+        // A report whose response was lost is sent again, and the start waits for it.
+        BackendKind::Hub | BackendKind::Store if options.lost_replies > 0 => RETRY_TIME,
+        BackendKind::Hub | BackendKind::Store => PROCESSING_TIME,
     }
 }
 
 fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end::DuplicatesEnd {
     let law = l2_duplicates_end::DuplicatesEnd::new(knowledge, Duration::from_secs(1));
     match options.backend {
-        BackendKind::Gossip => law.apart_from(options.feed_delay(options.noticed_within() / 20)),
+        BackendKind::Gossip => {
+            law.partitioned_above(options.feed_delay(options.noticed_within() / 20))
+        }
         BackendKind::Hub | BackendKind::Store => law,
     }
 }
 
 fn overlap(options: &Options, knowledge: &Knowledge) -> s07_overlap::Overlap {
     s07_overlap::Overlap::new(options.view_settle, knowledge.allowing(start_delay(options)))
-        .asking_within(options.longest_way())
+        .with_request_latency(options.longest_way())
 }
 
 fn bounded_movement(
@@ -325,7 +330,7 @@ fn bounded_movement(
 ) -> s08_bounded_movement::BoundedMovement {
     let quarantine = options.restarts().quarantine_retry;
     s08_bounded_movement::BoundedMovement::new(knowledge, options.noticed_within(), quarantine)
-        .releasing_for(options.handover_timeout)
+        .with_handover_timeout(options.handover_timeout)
 }
 
 /// Returns how long S21 forbids takeovers after a mass eviction.

@@ -1,12 +1,13 @@
-//! S1: a strict child has at most one instance, starting and stopping ones included.
+//! S1: a strict child has at most one instance, including starting and stopping ones.
 //!
-//! An instance whose process stands still, or went on a moment ago, does not count: no lease can
-//! stop what does not run, and fencing tokens are for that (S2). Nor does one that blocks its thread
-//! and is reported to be stuck (R16), nor one that was begun under another mode (R25).
+//! These instances do not count:
+//! * One whose process is paused or has just resumed. Fencing tokens cover that case (S2).
+//! * One that blocks its thread and is reported as stuck (R16).
+//! * One that was started in another mode (R25).
 //!
-//! Where a copy of the store serves under its old id and was not kept closed for a lease time, as the
-//! manual asks (docs/etcd.md), a claim may be granted that another member still relies on. For one lease
-//! time tokens alone keep the two apart (S2).
+//! A backup restored under the store's old id must stay closed for one lease time (docs/etcd.md).
+//! Otherwise it may grant a claim that is still in use, and for one lease time only fencing tokens
+//! protect the child.
 
 use std::time::Duration;
 
@@ -21,27 +22,28 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct AtMostOne {
     kill: Duration,
-    /// When a process that went on must be rid of what it may not run any more.
+    /// When to recheck all children, because an exemption expires.
     due: Option<Timestamp>,
     lease: Duration,
-    /// Until when a copy of the store may not know who relies on a claim.
-    unsure: Timestamp,
+    /// Until this time, a restored store may grant claims that are still in use.
+    exempt_until: Timestamp,
 }
 
 impl AtMostOne {
-    /// A process that goes on after a pause has `kill` to end its instances; leases last for `lease`.
+    /// Creates the invariant. A resumed process has `kill` to stop its instances, and `lease` is
+    /// the lease time.
     pub(super) fn new(kill: Duration, lease: Duration) -> Self {
-        Self { kill, due: None, lease, unsure: Timestamp::ZERO }
+        Self { kill, due: None, lease, exempt_until: Timestamp::ZERO }
     }
 
-    fn judge(
+    fn check(
         &self,
         now: Timestamp,
         child: &ChildId,
         instances: &[Instance],
         picture: &Picture,
     ) -> Result<(), Violation> {
-        if now < self.unsure {
+        if now < self.exempt_until {
             return Ok(());
         }
         let counts = |one: &&Instance| {
@@ -52,7 +54,7 @@ impl AtMostOne {
         let hosts: Vec<&str> =
             instances.iter().filter(counts).map(|one| one.host.as_str()).collect();
         if hosts.len() > 1 {
-            let what = format_args!("{} have it at once", hosts.join(" and "));
+            let what = format_args!("{} run a strict child at the same time", hosts.join(" and "));
             return self.broken(Some(child), what);
         }
         Ok(())
@@ -71,14 +73,14 @@ impl Law for AtMostOne {
         }
         match fact {
             Fact::CopyOpened => {
-                self.unsure = now + self.lease;
-                self.due = self.due.max(Some(self.unsure));
+                self.exempt_until = now + self.lease;
+                self.due = self.due.max(Some(self.exempt_until));
             }
             Fact::Resumed { .. } => self.due = self.due.max(Some(now + self.kill)),
             Fact::Started(started) if !picture.of(&started.child).is_empty() => {
                 let mut instances = picture.of(&started.child).to_vec();
                 instances.push(Instance::new(now, started));
-                return self.judge(now, &started.child, &instances, picture);
+                return self.check(now, &started.child, &instances, picture);
             }
             _ => {}
         }
@@ -87,13 +89,13 @@ impl Law for AtMostOne {
 
     fn on_picture(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
         let mut doubled = picture.doubled();
-        doubled.try_for_each(|(child, instances)| self.judge(now, child, instances, picture))
+        doubled.try_for_each(|(child, instances)| self.check(now, child, instances, picture))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<AtMostOne> {
         World::of(AtMostOne::new(Duration::from_secs(1), Duration::from_secs(10)), &["a", "b"])
@@ -106,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn second_instance_of_a_strict_child_breaks_it() {
+    fn second_instance_of_a_strict_child_is_a_violation() {
         let mut world = world();
         world.see(&strict("a", 1)).unwrap();
         world.stops("a", 1).unwrap();
@@ -117,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn paused_instance_counts_again_a_while_after_it_went_on() {
+    fn paused_instance_counts_again_a_while_after_it_resumed() {
         let mut world = world();
         world.see(&strict("a", 1)).unwrap();
         world.see(&Fact::Paused { host: name("a") }).unwrap();
@@ -132,9 +134,9 @@ mod tests {
         world.law.on_picture(world.now, &world.picture).unwrap();
     }
 
-    /// A copy brought a member back whose lease had ended (random clusters, seed 639).
+    /// A restored backup brings back a member whose lease had expired.
     #[test]
-    fn copy_that_serves_at_once_excuses_it_for_a_lease_time() {
+    fn restored_backup_allows_an_overlap_for_one_lease_time() {
         let mut world = world();
         world.see(&Fact::CopyOpened).unwrap();
         world.see(&strict("a", 1)).unwrap();
@@ -145,7 +147,7 @@ mod tests {
         assert!(world.see(&Fact::Healed).is_err());
     }
 
-    /// It was not polled past its deadline, and its end was seen late (strict clusters, seed 18163).
+    /// The instance is not polled after its deadline, but the slow process notices its exit late.
     #[test]
     fn instance_of_a_slow_process_may_end_late_by_twice_that() {
         let mut world = world();
@@ -161,7 +163,7 @@ mod tests {
         assert!(world.law.on_picture(world.now, &world.picture).is_err(), "it has not ended");
     }
 
-    /// Its end was among what it had put off (random clusters, seed 84000494).
+    /// The exit is still in the backlog of the formerly slow process.
     #[test]
     fn process_that_is_fast_again_has_yet_to_catch_up() {
         let mut world = world();
@@ -192,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn available_children_are_not_its_business() {
+    fn available_children_may_overlap() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         world.starts("b", 1).unwrap();

@@ -1,12 +1,12 @@
-//! S2: fencing tokens of a child grow from grant to grant, over all time and whatever the backend
-//! comes through, and each is one process' alone; so a resource that takes no token below the
-//! highest it has seen takes no write of an instance that was replaced.
+//! S2: a child's fencing tokens only increase, even across backend faults, and each token belongs
+//! to one process.
 //!
-//! The model resource is here: instances write to it at random times, and writes may be long on
-//! their way. One that runs and was not paused is never behind (S1).
+//! This module also models a resource that rejects any token below the highest it has seen.
+//! Instances write to it at random times, and writes may be delayed. An instance that was not
+//! paused or blocked never has a stale token.
 //!
-//! At rest each strict instance holds the claim that its token is of: one that runs without may be
-//! started elsewhere at any moment (R25).
+//! In steady state, each strict instance holds the claim that issued its token. Without the claim,
+//! another member could start the child at any time (R25).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,12 +23,12 @@ use crate::{
     rest::Rest,
 };
 
-/// A child's tokens.
+/// The fencing tokens of one child.
 #[derive(Debug)]
 struct Tokens {
     granted: FencingToken,
     to: BootId,
-    /// The highest that the resource has seen.
+    /// The highest token that the resource has seen.
     written: Option<FencingToken>,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Fencing {
 }
 
 impl Fencing {
-    /// A process that goes on after a pause has `kill` to end its instances.
+    /// Creates the invariant. A resumed process has `kill` to stop its instances.
     pub(super) fn new(kill: Duration) -> Self {
         Self { kill, tokens: BTreeMap::new() }
     }
@@ -47,7 +47,10 @@ impl Fencing {
     fn on_start(&mut self, started: &Started) -> Result<(), Violation> {
         let Started { child, host, boot, .. } = started;
         let Some(token) = started.token else {
-            return self.broken(Some(child), format_args!("{host} starts it without a token"));
+            return self.broken(
+                Some(child),
+                format_args!("{host} started a strict child without a token"),
+            );
         };
         let fresh = Tokens { granted: token, to: *boot, written: None };
         let last = self.tokens.entry(child.clone()).or_insert(fresh);
@@ -56,7 +59,7 @@ impl Fencing {
         if token < before || (token == before && to != *boot) {
             return self.broken(
                 Some(child),
-                format_args!("{host} has token {token}, {to:?} had {before} before"),
+                format_args!("{host} has token {token}, but {to:?} already had {before}"),
             );
         }
         Ok(())
@@ -76,13 +79,16 @@ impl Law for Fencing {
             Fact::Writes { host, child, run } => {
                 let mut all = picture.of(child).iter();
                 let Some(writer) = all.find(|one| one.host == *host && one.run == *run) else {
-                    return self.broken(Some(child), format_args!("{host} writes after its end"));
+                    return self.broken(
+                        Some(child),
+                        format_args!("{host} wrote after the instance exited"),
+                    );
                 };
                 let seen = self.tokens.get(child).and_then(|tokens| tokens.written);
                 let excused = writer.is_blocked() || picture.is_excused(writer, now, self.kill);
                 if writer.token < seen && !excused {
                     let mine = writer.token;
-                    let what = format_args!("{host} writes with {mine:?}, {seen:?} was seen");
+                    let what = format_args!("{host} wrote with token {mine:?}, below {seen:?}");
                     return self.broken(Some(child), what);
                 }
             }
@@ -106,7 +112,7 @@ impl Law for Fencing {
                 && held.map(|(boot, token)| (*boot, Some(*token))) != Some((one.boot, one.token))
             {
                 let what = format_args!(
-                    "{} runs it with {:?}, the store has {held:?}",
+                    "{} uses token {:?}, but the store has the claim {held:?}",
                     one.host, one.token
                 );
                 return self.broken(Some(child), what);
@@ -120,7 +126,7 @@ impl Law for Fencing {
 mod tests {
     use pogo_core::id::RunId;
 
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<Fencing> {
         World::of(Fencing::new(Duration::from_secs(1)), &["a", "b"])
@@ -138,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn token_that_does_not_grow_breaks_it() {
+    fn token_that_does_not_grow_is_a_violation() {
         let mut world = world();
         world.see(&granted("a", 1, Some(5))).unwrap();
         world.exits("a", 1).unwrap();
@@ -151,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn instance_at_rest_without_its_claim_breaks_it() {
+    fn instance_in_steady_state_without_its_claim_is_a_violation() {
         let mut world = world();
         world.see(&granted("a", 1, Some(5))).unwrap();
         world.rests().unwrap();
@@ -168,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn strict_start_without_a_token_breaks_it() {
+    fn strict_start_without_a_token_is_a_violation() {
         assert!(world().see(&granted("a", 1, None)).is_err());
     }
 

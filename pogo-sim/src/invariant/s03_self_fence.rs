@@ -1,9 +1,8 @@
-//! S3: a strict instance is told to stop in time to be gone by its deadline, by its node's own
-//! clock (R16): whoever watches the deadline for the node never has to end one that was not told,
-//! nor one before it had the time that it may take.
+//! S3: a node asks a strict instance to stop early enough to exit by its lease deadline (R16).
 //!
-//! A process that stood still, is slow, or whose clock jumped is excused: that is what the watcher is
-//! for.
+//! The deadline watchdog therefore never aborts an instance that was not asked to stop or still had
+//! grace time left. A process that was paused or slow, or whose clock jumped, is exempt: the
+//! watchdog exists for those cases.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,20 +18,20 @@ use crate::{
     picture::{Instance, Picture},
 };
 
-/// A strict child may take at most this part of the lease to stop.
-const PART: u32 = 5;
+/// A strict child may use at most the lease time divided by this number to stop.
+const STOP_BUDGET_DIVISOR: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct SelfFence {
     ttl: Duration,
-    /// When strict instances were told to stop for want of a lease.
+    /// When each strict instance was asked to stop because its lease was expiring.
     told: BTreeMap<(MemberName, ChildId, RunId), Timestamp>,
-    /// When each member's clock last jumped, or its process last stood still or was slow.
+    /// When each member was last paused or slowed, or its clock last jumped.
     stalled: BTreeMap<MemberName, Timestamp>,
 }
 
 impl SelfFence {
-    /// Leases last for `ttl`.
+    /// Creates the invariant for leases that last `ttl`.
     pub(super) fn new(ttl: Duration) -> Self {
         Self { ttl, told: BTreeMap::new(), stalled: BTreeMap::new() }
     }
@@ -52,14 +51,20 @@ impl SelfFence {
             return Ok(());
         }
         if one.stopping.is_none() {
-            return self.broken(Some(child), format_args!("{host} did not stop it in time"));
+            return self.broken(
+                Some(child),
+                format_args!("{host} did not stop the child before its lease deadline"),
+            );
         }
-        // Clocks that count durations differ a little.
-        let given = one.plan.grace.min(self.ttl / PART).mul_f64(0.99);
+        // Allow for clock drift.
+        let given = one.plan.grace.min(self.ttl / STOP_BUDGET_DIVISOR).mul_f64(0.99);
         match told {
             Some(told) if now.since(told) < given => {
                 let had = now.since(told);
-                self.broken(Some(child), format_args!("{host} gave it {had:?}, not {given:?}"))
+                self.broken(
+                    Some(child),
+                    format_args!("{host} gave the child {had:?} to stop, instead of {given:?}"),
+                )
             }
             _ => Ok(()),
         }
@@ -100,7 +105,7 @@ impl Law for SelfFence {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<SelfFence> {
         let mut world = World::of(SelfFence::new(Duration::from_secs(5)), &["a"]);
@@ -123,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn instance_that_nobody_told_to_stop_before_its_deadline_breaks_it() {
+    fn instance_that_nobody_told_to_stop_before_its_deadline_is_a_violation() {
         assert!(aborted(&mut world()).is_err());
     }
 
@@ -139,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn process_that_stood_still_is_excused() {
+    fn process_that_was_paused_is_excused() {
         let mut world = world();
         world.see(&Fact::Paused { host: name("a") }).unwrap();
         world.at(40);

@@ -1,9 +1,9 @@
-//! S4: an accepted change is never lost: at rest every member knows a record at or above the one
-//! that was accepted, and a child that must be present is.
+//! S4: an accepted change is never lost. In steady state, every member has the accepted record or a
+//! newer one, and a child that must exist does.
 //!
-//! The mark of a temporary child's start is no part of its change, even where the answering member has it
-//! already: one that was never acknowledged may be lost, and has begun nothing (R5). So may the mark of
-//! its end, where that of its start stands: it does not run again either way.
+//! The start marker of a temporary child is not part of the change. An unacknowledged marker has
+//! started nothing and may be lost (R5). The completion marker may be lost too if the start marker
+//! remains, because the child does not run again either way.
 
 use pogo_core::{
     id::ChildId,
@@ -21,7 +21,7 @@ use crate::{
 pub(super) struct NoLostChange;
 
 impl NoLostChange {
-    fn judge(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
+    fn check(&self, child: &ChildId, rest: &Rest<'_>) -> Result<(), Violation> {
         let accepted =
             rest.oracle.changes(child).iter().filter_map(|change| match change.outcome {
                 Outcome::Accepted { stamp, .. } => stamp.map(|it| spent_as(Stage::Live, it)),
@@ -34,14 +34,14 @@ impl NoLostChange {
             if record.map(|(stamp, _)| spent_as(Stage::Done, stamp)) < highest {
                 return self.broken(
                     Some(child),
-                    format_args!("{host} knows {record:?}, accepted was {highest:?}"),
+                    format_args!("{host} has {record:?}, but {highest:?} was accepted"),
                 );
             }
             let live = record.is_some_and(|(_, live)| live);
             if must_be_there && !live {
                 return self.broken(
                     Some(child),
-                    format_args!("its start was accepted, {host} knows {record:?}"),
+                    format_args!("the start was accepted, but {host} has {record:?}"),
                 );
             }
         }
@@ -59,17 +59,17 @@ impl Law for NoLostChange {
     }
 
     fn at_rest(&mut self, _now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
-        rest.oracle.children().try_for_each(|child| self.judge(child, rest))
+        rest.oracle.children().try_for_each(|child| self.check(child, rest))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
     use crate::plan::ChildPlan;
 
     #[test]
-    fn record_below_the_accepted_one_breaks_it() {
+    fn record_below_the_accepted_one_is_a_violation() {
         let mut world = World::of(NoLostChange, &["a", "b"]);
         world.accepts(Some(ChildPlan::default()), stamp(5));
         world.all_know(Some((stamp(5), true)), "a");
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn accepted_start_that_ends_absent_breaks_it() {
+    fn accepted_start_that_ends_absent_is_a_violation() {
         let mut world = World::of(NoLostChange, &["a"]);
         world.accepts(Some(ChildPlan::default()), stamp(5));
         world.all_know(Some((stamp(7), false)), "a");
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn mark_of_a_start_may_be_lost_and_that_of_a_completion_only_where_the_first_stands() {
+    fn completion_marker_may_be_lost_only_if_the_start_marker_remains() {
         let spent = Stage::Spent(boot("a"));
         for (stage, known, holds) in [
             (spent, Stage::Live, true),

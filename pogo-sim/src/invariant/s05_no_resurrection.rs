@@ -1,6 +1,8 @@
-//! S5: what was removed stays removed: no member starts a child from a record that is not live or
-//! is older than one it has acted on, none starts a temporary child that was started, and at rest a
-//! terminated child is gone.
+//! S5: a removed child stays removed.
+//!
+//! * No member starts a child from a tombstone, or from a record older than one it has used.
+//! * A temporary child starts at most once.
+//! * In steady state a stopped child is gone, even if a replace or restart raced with the stop.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,7 @@ use crate::{
 pub(super) struct NoResurrection {
     acted_on: BTreeMap<(BootId, ChildId), Stamp>,
     knowledge: Knowledge,
-    /// The one start of each write of a temporary child.
+    /// The start marker of each version of a temporary child.
     spent: BTreeMap<(ChildId, Version), AckedWrite>,
 }
 
@@ -35,9 +37,9 @@ impl NoResurrection {
         Self { knowledge, ..Self::default() }
     }
 
-    /// A temporary child runs once, whatever becomes of its member (R5); two sides of a division may
-    /// each run it, and a member that is held to be dead as it stands still or is slow is such a side.
-    fn judge_spent(
+    /// Checks that a temporary child does not start again on a member that must have its start
+    /// marker (R5).
+    fn check_spent(
         &mut self,
         now: Timestamp,
         started: &Started,
@@ -49,7 +51,7 @@ impl NoResurrection {
         let known = earlier.filter(|it| self.knowledge.must_have(started.boot, it, picture));
         let Some(AckedWrite { by: boot, at, .. }) = known else { return Ok(()) };
         let host = &started.host;
-        let what = format_args!("{host} starts it again, {boot:?} did at {at:?}");
+        let what = format_args!("{host} reran a temporary child that {boot:?} started at {at:?}");
         self.broken(Some(&started.child), what)
     }
 }
@@ -65,16 +67,17 @@ impl Law for NoResurrection {
         let child = Some(&started.child);
         let host = &started.host;
         let Some((stamp, true)) = started.record else {
-            return self.broken(child, format_args!("{host} starts it from {:?}", started.record));
+            return self
+                .broken(child, format_args!("{host} started the child from {:?}", started.record));
         };
         if started.plan.restart == Restart::Temporary {
-            self.judge_spent(now, started, stamp.version, picture)?;
+            self.check_spent(now, started, stamp.version, picture)?;
         }
         let before = self.acted_on.insert((started.boot, started.child.clone()), stamp);
         match before {
             Some(before) if stamp < before => self.broken(
                 child,
-                format_args!("{host} starts it from {stamp:?} after it had acted on {before:?}"),
+                format_args!("{host} started the child from {stamp:?} after using {before:?}"),
             ),
             _ => Ok(()),
         }
@@ -86,12 +89,18 @@ impl Law for NoResurrection {
                 continue;
             }
             if let Some(instance) = rest.picture.of(child).first() {
-                return self.broken(Some(child), format_args!("it runs on {}", instance.host));
+                return self.broken(
+                    Some(child),
+                    format_args!("a child that must be absent runs on {}", instance.host),
+                );
             }
             for (host, node) in &rest.nodes {
                 let record = node.known.get(child).and_then(|known| known.record);
                 if record.is_some_and(|(_, live)| live) || node.children.contains_key(child) {
-                    return self.broken(Some(child), format_args!("{host} knows {record:?}"));
+                    return self.broken(
+                        Some(child),
+                        format_args!("{host} has {record:?} for a child that must be absent"),
+                    );
                 }
             }
         }
@@ -101,7 +110,7 @@ impl Law for NoResurrection {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn start(record: Option<(Stamp, bool)>) -> Fact {
         let started = World::<NoResurrection>::start_of("a", 1);
@@ -115,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn start_without_a_live_record_breaks_it() {
+    fn start_without_a_live_record_is_a_violation() {
         let mut world = World::of(NoResurrection::default(), &["a"]);
         assert!(world.see(&start(None)).is_err());
         assert!(world.see(&start(Some((stamp(5), false)))).is_err());
@@ -125,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn temporary_child_that_starts_twice_breaks_it() {
+    fn temporary_child_that_starts_twice_is_a_violation() {
         let mut world = World::of(NoResurrection::new(knowledge(0, 5)), &["a", "b"]);
         world.at(10);
         world.see(&temporary("a")).unwrap();
@@ -137,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn terminated_child_that_is_there_at_rest_breaks_it() {
+    fn terminated_child_that_is_there_in_steady_state_is_a_violation() {
         let mut world = World::of(NoResurrection::default(), &["a", "b"]);
         world.accepts(None, stamp(9));
         world.all_know(Some((stamp(9), false)), "a");
@@ -151,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_stood_still_may_start_it_again_only_if_it_was_held_to_be_dead() {
+    fn member_that_was_paused_may_start_it_again_only_if_it_was_declared_failed() {
         for is_held_dead in [true, false] {
             let mut world = World::of(NoResurrection::new(knowledge(0, 5)), &["a", "b"]);
             world.at(10);

@@ -1,11 +1,9 @@
-//! S6: every instance goes back to a client's change of that child, with that spec to the letter.
+//! S6: every instance runs exactly a spec that a client requested. A change that was reported as
+//! not applied never runs.
 
 use std::collections::BTreeMap;
 
-use pogo_core::{
-    id::{BootId, ChildId},
-    time::Timestamp,
-};
+use pogo_core::{id::ChildId, record::Version, time::Timestamp};
 
 use super::{Law, Violation};
 use crate::{fact::Fact, oracle::Outcome, picture::Picture, plan::ChildPlan, rest::Rest};
@@ -13,8 +11,8 @@ use crate::{fact::Fact, oracle::Outcome, picture::Picture, plan::ChildPlan, rest
 #[derive(Debug, Default)]
 pub(super) struct NoPhantom {
     asked: BTreeMap<ChildId, Vec<ChildPlan>>,
-    /// Every spec that was started, with the process that wrote its record.
-    started: BTreeMap<ChildId, Vec<(BootId, ChildPlan)>>,
+    /// Every spec that was started, with the version of its record.
+    started: BTreeMap<ChildId, Vec<(Version, ChildPlan)>>,
 }
 
 impl NoPhantom {
@@ -45,15 +43,21 @@ impl Law for NoPhantom {
             Fact::Started(started) => {
                 let child = Some(&started.child);
                 if !started.exact {
-                    return self.broken(child, format_args!("its spec was changed on the way"));
+                    return self.broken(
+                        child,
+                        format_args!("the spec differs from the one in the request"),
+                    );
                 }
                 let specs = self.started.entry(started.child.clone()).or_default();
-                let spec = started.record.map(|(stamp, _)| (stamp.version.author, started.plan));
+                let spec = started.record.map(|(stamp, _)| (stamp.version, started.plan));
                 specs.extend(spec.filter(|it| !specs.contains(it)));
                 let asked = self.asked.get(&started.child);
                 if !asked.is_some_and(|plans| plans.contains(&started.plan)) {
                     let host = &started.host;
-                    return self.broken(child, format_args!("{host} starts what nobody asked for"));
+                    return self.broken(
+                        child,
+                        format_args!("{host} started a spec that no client requested"),
+                    );
                 }
             }
             _ => {}
@@ -65,12 +69,12 @@ impl Law for NoPhantom {
         for (child, specs) in &self.started {
             let changes = rest.oracle.changes(child);
             let applied = || changes.iter().filter(|it| it.outcome != Outcome::Refused);
-            for (author, plan) in specs {
+            for (version, plan) in specs {
                 // Checked separately, because a restart rewrites a spec that another member accepted.
                 let is_requested = applied().any(|it| it.wanted == Some(*plan));
-                if !is_requested || !applied().any(|it| it.boot == *author) {
+                if !is_requested || !applied().any(|it| version.is_by(it.boot)) {
                     let what = format_args!(
-                        "spec `{plan}` ran, but {author:?} reported it as not applied"
+                        "spec `{plan}` ({version:?}) ran, but was reported as not applied"
                     );
                     return self.broken(Some(child), what);
                 }
@@ -82,11 +86,11 @@ impl Law for NoPhantom {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
     use crate::fact::Started;
 
     #[test]
-    fn start_of_what_nobody_asked_for_breaks_it() {
+    fn start_of_what_nobody_asked_for_is_a_violation() {
         let mut world = World::of(NoPhantom::default(), &["a"]);
         assert!(world.starts("a", 1).is_err());
         world.asks(Some(ChildPlan::default())).unwrap();
@@ -97,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn spec_that_was_changed_on_the_way_breaks_it() {
+    fn spec_that_was_changed_on_the_way_is_a_violation() {
         let mut world = World::of(NoPhantom::default(), &["a"]);
         world.asks(Some(ChildPlan::default())).unwrap();
         let garbled = Started { exact: false, ..World::<NoPhantom>::start_of("a", 1) };
@@ -105,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_change_that_runs_breaks_it() {
+    fn refused_change_that_runs_is_a_violation() {
         let mut world = World::of(NoPhantom::default(), &["a"]);
         world.asks(Some(ChildPlan::default())).unwrap();
         world.starts("a", 1).unwrap();

@@ -1,20 +1,17 @@
-//! S7: a second instance of a child begins only where the two members' views explain it.
+//! S7: a second instance of a child starts only if the two members' views explain it.
 //!
-//! Either one of them does not see the other at that moment, or saw it come back while the start or
-//! the report of it was under way, or the starter gained a member, the
-//! views do not agree yet (or nobody can know: the feed is slow, the cluster divided), and the time for views to settle ran
-//! out (R6). Where nothing has gone
-//! wrong for longer than it takes to notice, nothing explains it: planned joins, leaves and drains
-//! stop the old instance first (R7). Only a request that may take longer than views have to settle does then.
+//! Without faults, joins, leaves and drains stop the old instance first (R7), unless a backend
+//! request can take longer than `view_settle`. During or shortly after a fault, an overlap is
+//! allowed if:
+//! * one member does not see the other, or saw it return while the start was in flight; or
+//! * the views still differed when `view_settle` expired (R6).
 //!
-//! A member without a session is seen by nobody, and an evicted one joins again only once its strict
-//! children have ended (R15): that is trouble for as long as it takes. One that is refused its name as it
-//! joins again may stay so for ever; it has told its instances to stop (R13), and nobody can wait for
-//! the end of one that does not heed that. One that it has not told to stop breaks the law.
+//! An eviction counts as a fault until the member tries to rejoin, which waits for its strict
+//! children to stop (R15). A member whose name is taken may never rejoin. It must ask its instances
+//! to stop (R13), but other members cannot wait for them.
 //!
-//! A restart in place begins nothing: where there were two before, R8 settles it. Nor does what a
-//! child asks for whose successor is to start before it stops (R7), nor the move of one of two to a
-//! member that cannot have heard of the other.
+//! These are not new overlaps: a restart in place, a start-first handover, and the move of one of
+//! two duplicates to a member that cannot know of the other.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -30,9 +27,9 @@ use crate::{
 pub(super) struct Overlap {
     view_settle: Duration,
     knowledge: Knowledge,
-    /// How long a request takes to the backend at most.
+    /// The longest time for a request to reach the backend.
     way: Duration,
-    /// Who was evicted, and when it first had an answer to a join after that.
+    /// For each evicted process, when its first attempt to rejoin got a response.
     evicted: BTreeMap<BootId, Timestamp>,
 }
 
@@ -42,8 +39,8 @@ impl Overlap {
         Self { view_settle, knowledge, way: Duration::ZERO, evicted: BTreeMap::new() }
     }
 
-    /// The same where a request may take so long to the backend.
-    pub(super) fn asking_within(self, way: Duration) -> Self {
+    /// Sets the longest time for a request to reach the backend.
+    pub(super) fn with_request_latency(self, way: Duration) -> Self {
         Self { way, ..self }
     }
 
@@ -63,55 +60,57 @@ impl Overlap {
         if is_refused || picture.is_restart(&started.child, started.boot) {
             return true;
         }
-        // There and back again, and the wait for a publish that was under way: views that need not
-        // agree for any time at all settle before anybody can have heard of them.
+        // Agreeing on a view takes a round trip and the wait for an earlier publish. A shorter
+        // `view_settle` expires before that.
         let slow = picture.delay * 3 >= self.view_settle;
         let late = newer.starts_late_by(now);
-        let on_its_way = self.knowledge.delivery(started.boot, now, picture);
+        let delivery = self.knowledge.delivery(started.boot, now, picture);
         let is_recovering = !self.knowledge.is_detected(picture.disturbed, now, picture);
-        let trouble = !self.knowledge.is_stable_since(now, picture)
+        let has_fault = !self.knowledge.is_stable_since(now, picture)
             || slow
-            || self.evicted.get(&other.boot).is_some_and(|until| now <= *until + on_its_way);
+            || self.evicted.get(&other.boot).is_some_and(|until| now <= *until + delivery);
 
         let in_view = older.view.get(&started.boot).copied().unwrap_or_default();
         let met = newer.gained.max(older.gained).max(in_view);
-        let just_met = now <= met + on_its_way;
-        // Whose cordon was taken back is its children's owner before the others know.
+        let just_met = now <= met + delivery;
+        // An uncordoned member owns its children again before the others know.
         let cordoned = [&started.host, &other.host];
         let cordoned = cordoned.iter().filter_map(|host| picture.cordoned.get(*host)).max();
         let cordoned = cordoned.copied().unwrap_or_default();
         let due = newer.gained.max(cordoned) + self.view_settle;
-        // What went wrong may hold up a start that was decided before the two could agree. It gives way only to
-        // what is known to run its own version, or a newer one (R8).
+        // A fault may delay a start that was decided before the views agreed. Such a start yields
+        // only to an instance that is known to run the same or a newer version (R8).
         let decided = now.earlier_by(started.decided);
-        let is_unheard =
+        let is_unknown =
             |at| !self.knowledge.must_know(started.boot, (other.boot, at), now, picture);
-        let goes_on = other.ready.is_none_or(is_unheard)
+        let goes_on = other.ready.is_none_or(is_unknown)
             || other.stamp < started.record.map(|(stamp, _)| stamp);
         let is_held_up = goes_on
-            && decided + on_its_way < now
-            && decided <= met.max(cordoned) + self.view_settle + on_its_way;
-        let just_due = (slow || !late.is_zero() || picture.divided) && now <= due + on_its_way;
+            && decided + delivery < now
+            && decided <= met.max(cordoned) + self.view_settle + delivery;
+        let just_due = (slow || !late.is_zero() || picture.divided) && now <= due + delivery;
         let apart = !newer.view.keys().eq(older.view.keys());
-        // The other began before it knew of the starter, who was cut off then and only now catches up.
+        // The other member started before it saw the starter, which was isolated and is still
+        // catching up.
         let catches_up = (newer.gained..=in_view).contains(&other.held) && is_recovering;
-        // The starter's clock measured that, and clocks differ a little.
+        // The starter measures `view_settle` with its own clock, which may drift.
         let drift = self.view_settle / 50;
         let ran_out = now + drift >= due && (apart || just_due || catches_up);
-        // It may begin what it had prepared, whoever owns that by now: on the other side of a division the
-        // owner has, perhaps, and nobody can have heard of it (R23).
+        // A cordoned member completes a prepared start, while the new owner may start the child on
+        // the other side of a partition (R23).
         let keeps = !self.knowledge.is_connected_since(now, picture)
             && [&started.host, &other.host].iter().any(|it| picture.cordoned.contains_key(*it));
-        // What either of them published was still on its way when the time had run out.
+        // A view or report was still in flight when `view_settle` expired.
         let is_outrun = self.way + picture.delay * 3 >= self.view_settle
-            && now <= due + on_its_way
+            && now <= due + delivery
             && due <= decided + drift
-            && due <= other.since + on_its_way
+            && due <= other.since + delivery
             && other.stopping != Some("moving");
-        // Later the starter would have heard of it, or noticed the division.
-        let is_handed_on = is_unheard(other.since)
+        // After the detection time, the starter knows of either the other instance or the
+        // partition.
+        let is_handed_on = is_unknown(other.since)
             && !self.knowledge.is_detected(other.since, now, picture)
-            && is_passed_on_beside(now, started, other, picture, on_its_way);
+            && is_passed_on_beside(now, started, other, picture, delivery);
         let is_apart = keeps
             || is_handed_on
             || just_met
@@ -119,11 +118,12 @@ impl Overlap {
             || !newer.sees_member(other.boot)
             || !older.sees_member(started.boot)
             || ran_out;
-        is_outrun || (trouble && is_apart)
+        is_outrun || (has_fault && is_apart)
     }
 }
 
-/// Whether a third member stopped its instance just now to go on elsewhere, when `other` was there already.
+/// Returns whether a third member just stopped its instance for a move while `other` was already
+/// running.
 fn is_passed_on_beside(
     now: Timestamp,
     started: &Started,
@@ -161,7 +161,10 @@ impl Law for Overlap {
             {
                 return self.broken(
                     Some(&started.child),
-                    format_args!("started on {} while {} has it", started.host, other.host),
+                    format_args!(
+                        "the child started on {} while it was running on {}",
+                        started.host, other.host
+                    ),
                 );
             }
         }
@@ -171,7 +174,7 @@ impl Law for Overlap {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<Overlap> {
         let law = Overlap::new(Duration::from_secs(1), knowledge(0, 10));
@@ -179,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn overlap_in_a_calm_cluster_breaks_it() {
+    fn overlap_in_steady_state_is_a_violation() {
         let mut world = world();
         world.at(20);
         world.starts("a", 1).unwrap();
@@ -191,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn successor_starts_beside_one_that_runs_where_the_child_asks_for_it() {
+    fn successor_starts_beside_one_that_runs_if_the_child_asks_for_it() {
         let mut world = world();
         world.at(20);
         let begins = |host: &str| {
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn division_explains_it_only_once_noticed() {
+    fn partition_explains_an_overlap_only_once_noticed() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         world.see(&Fact::Cut(Vec::new())).unwrap();
@@ -217,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_two_moves_on_while_a_division_is_not_noticed() {
+    fn one_of_two_moves_on_while_a_partition_is_not_noticed() {
         for (stopped_at, taken_at, holds) in [(3, 3, true), (3, 9, false), (30, 30, false)] {
             let mut world = world();
             world.starts("a", 1).unwrap();
@@ -234,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn eviction_explains_it_until_the_member_has_tried_to_join_again() {
+    fn eviction_explains_an_overlap_until_the_member_has_tried_to_join_again() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         world.see(&Fact::Evicted { host: name("a") }).unwrap();
@@ -248,9 +251,9 @@ mod tests {
         assert!(world.starts("c", 1).is_err());
     }
 
-    /// The taker's time for views to settle was none at all (random clusters, seed 1441).
+    /// With a `view_settle` of zero, the new owner does not wait for the other views.
     #[test]
-    fn views_that_need_not_settle_explain_it_while_a_member_is_new() {
+    fn views_that_need_not_settle_explain_an_overlap_while_a_member_is_new() {
         for (settle, is_legal) in [(0, true), (1, false)] {
             let settle = Duration::from_secs(settle);
             let law = Overlap::new(settle, knowledge(2, 10));
@@ -271,10 +274,9 @@ mod tests {
         }
     }
 
-    /// A slow member took up that it may own children again, and what others started meanwhile
-    /// reached it as late (random clusters, seed 1968).
+    /// A slow member handles its uncordon late, and also learns late what others started meanwhile.
     #[test]
-    fn slow_member_starts_later_by_what_it_is_late() {
+    fn slow_member_may_start_late_by_its_lag() {
         let by = Duration::from_secs(1);
         for (second, is_legal) in [(33, true), (34, false)] {
             let law = Overlap::new(Duration::ZERO, knowledge(0, 10));
@@ -288,8 +290,7 @@ mod tests {
         }
     }
 
-    /// The other one was uncordoned, and views need not settle for any time (random clusters on a
-    /// store, seed 441).
+    /// The other member is uncordoned, and `view_settle` is zero.
     #[test]
     fn slow_member_starts_what_one_that_was_uncordoned_has_started() {
         for (uncordoned, is_legal) in [("a", true), ("c", false)] {
@@ -305,10 +306,9 @@ mod tests {
         }
     }
 
-    /// It blocked its thread, and its member's name had been taken over for good (random clusters over
-    /// gossip, seed 1138).
+    /// The instance blocks its thread, and another process has taken its member's name.
     #[test]
-    fn instance_that_does_not_heed_its_stop_is_waited_for_only_where_it_is_seen() {
+    fn instance_that_does_not_heed_its_stop_is_waited_for_only_if_it_is_seen() {
         for (is_evicted, is_told, is_legal) in
             [(true, true, true), (true, false, false), (false, true, false)]
         {
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn long_after_the_trouble_nothing_explains_it() {
+    fn long_after_the_fault_nothing_explains_an_overlap() {
         let mut world = world();
         world.see(&Fact::Cut(Vec::new())).unwrap();
         world.see(&Fact::Healed).unwrap();
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn views_that_settled_apart_explain_it() {
+    fn views_that_settled_apart_explain_an_overlap() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         world.crashes("c");
@@ -362,10 +362,10 @@ mod tests {
     }
 
     #[test]
-    fn way_that_outlasts_the_settling_explains_it_once_that_has_run_out() {
+    fn latency_above_view_settle_explains_an_overlap() {
         let second = Duration::from_secs(1);
         for (way, at, holds) in [(3, 33, true), (3, 31, false), (3, 40, false), (1, 33, false)] {
-            let law = Overlap::new(second * 2, knowledge(3, 10)).asking_within(second * way);
+            let law = Overlap::new(second * 2, knowledge(3, 10)).with_request_latency(second * way);
             let mut world = World::of(law, &["a"]);
             world.at(30);
             world.boots("b");
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn member_that_was_slow_explains_it_until_it_has_caught_up() {
+    fn member_that_was_slow_explains_an_overlap_until_it_has_caught_up() {
         for (second, holds) in [(33, true), (34, false)] {
             let mut world = world();
             world.starts("a", 1).unwrap();

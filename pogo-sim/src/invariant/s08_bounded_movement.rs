@@ -1,8 +1,7 @@
-//! S8: a child moves only because a view changed: to a member that its holder gained since the
-//! child started there, or away from one that may no longer own it; or because a cordon changed.
+//! S8: a child moves only because a view or a cordon changed.
 //!
-//! So a join moves children only to the newcomer, a leave only from the leaver, and a cluster in
-//! which nothing changes moves nothing.
+//! A join moves children only to the new member. A leave moves children only from the leaving
+//! member. In steady state, no child moves.
 
 use std::time::Duration;
 
@@ -33,21 +32,21 @@ impl BoundedMovement {
         Self { knowledge, window, quarantine, release: Duration::ZERO }
     }
 
-    /// The same where a release stands for so long unless its author sees it taken up.
-    pub(super) fn releasing_for(self, release: Duration) -> Self {
+    /// Sets how long a released child stays reserved for its successor.
+    pub(super) fn with_handover_timeout(self, release: Duration) -> Self {
         Self { release, ..self }
     }
 
-    /// A cordon, the view that has it, the want and the stop each take their way through a feed.
+    /// Returns the longest time for a move: the cordon, view, handover request and release each
+    /// take one message.
     fn in_flight(&self, picture: &Picture) -> Duration {
         self.knowledge.round_trips(2, picture)
     }
 
-    /// Whether the starter's view was the same for so long that it cannot have been the owner when
-    /// it decided to start.
-    fn is_stray(&self, now: Timestamp, started: &Started, picture: &Picture) -> bool {
-        // Where the one start of a temporary child was taken it begins, however long its claim is
-        // waited for (R5).
+    /// Returns whether the starter cannot have been the owner when it decided to start the child.
+    fn is_not_owner(&self, now: Timestamp, started: &Started, picture: &Picture) -> bool {
+        // A temporary child starts on the member that wrote its start marker, however long the
+        // claim takes (R5).
         let is_taken = |(stamp, _): (Stamp, bool)| stamp.stage == Stage::Spent(started.boot);
         if started.record.is_some_and(is_taken) {
             return false;
@@ -58,21 +57,23 @@ impl BoundedMovement {
         if !self.knowledge.is_stable_since(now.earlier_by(self.window), picture) {
             in_flight += self.window * 2;
         }
-        // Whoever took it up in quarantine keeps it while cordoned, and tries it when that is over
-        // (R11, R23; random clusters, seed 1002582).
+        // A cordoned member keeps a quarantined child and retries it when the quarantine ends (R11,
+        // R23).
         let has_failed =
             picture.failures.contains_key(&started.child) || outlived_its_holder(started, picture);
         if picture.cordoned.contains_key(&started.host) && has_failed {
             in_flight += self.quarantine;
         }
-        // What was released to it waits for an earlier release, whose author has missed that it was taken up (R7).
+        // The start may wait for an earlier release to expire, if its author missed the takeover
+        // (R7).
         let stopped = picture.last.get(&started.child).and_then(|last| last.told);
         if stopped.is_some_and(|at| {
             !self.knowledge.is_detected(picture.disturbed + self.window, at, picture)
         }) {
             in_flight += self.release;
         }
-        // One that was stuck goes to whom it was stopped for where all were cordoned meanwhile (R23).
+        // If all members are cordoned by now, a stuck child still goes to its original target
+        // (R23).
         let was_stuck = picture
             .last
             .get(&started.child)
@@ -97,8 +98,8 @@ impl BoundedMovement {
             || self.gained_since(to, last.boot, last, picture)
     }
 
-    /// Whether `host` does not see `other` in its view, or gained it after the instance had been
-    /// decided on.
+    /// Returns whether `other` is missing from the view of `host`, or entered it after `last` was
+    /// placed.
     fn gained_since(&self, host: &Host, other: BootId, last: &Instance, picture: &Picture) -> bool {
         let in_flight = self.in_flight(picture);
         host.view.get(&other).is_none_or(|since| *since + in_flight >= last.held)
@@ -115,33 +116,39 @@ impl Law for BoundedMovement {
         let child = Some(&started.child);
         let last = picture.last.get(&started.child);
         let restarts = picture.is_restart(&started.child, started.boot);
-        if !restarts && self.is_stray(now, started, picture) {
-            return self.broken(child, format_args!("{} is not its owner", started.host));
+        if !restarts && self.is_not_owner(now, started, picture) {
+            return self.broken(
+                child,
+                format_args!("{} started a child that it does not own", started.host),
+            );
         }
         match last {
             Some(last) if !restarts && !self.is_explained(started, last, picture) => self.broken(
                 child,
-                format_args!("moved from {} to {} for no reason", last.host, started.host),
+                format_args!(
+                    "the child moved from {} to {} without a view change",
+                    last.host, started.host
+                ),
             ),
             _ => Ok(()),
         }
     }
 }
 
-/// Whether the process that last ran the child is gone.
+/// Returns whether the process that last ran the child has exited.
 fn outlived_its_holder(started: &Started, picture: &Picture) -> bool {
     let last = picture.last.get(&started.child);
     last.is_some_and(|it| picture.hosts.get(&it.host).is_none_or(|host| host.boot != it.boot))
 }
 
-/// When any cordon last changed.
+/// Returns when any cordon last changed.
 fn last_cordon(picture: &Picture) -> Timestamp {
     picture.cordoned.values().max().copied().unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn law() -> BoundedMovement {
         let second = Duration::from_secs(1);
@@ -153,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn move_between_old_members_breaks_it() {
+    fn move_between_old_members_is_a_violation() {
         let mut world = world();
         world.at(10);
         world.starts("a", 1).unwrap();
@@ -178,7 +185,7 @@ mod tests {
         world.starts("d", 1).unwrap();
     }
 
-    /// Two sides of a division tried a failing child in turns (random clusters, seed 2205).
+    /// The two sides of a partition take turns retrying a failing child.
     #[test]
     fn attempts_elsewhere_do_not_make_a_holder_a_new_one() {
         let mut world = World::of(law(), &["a", "b", "c"]);
@@ -211,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn start_by_a_member_that_is_not_the_owner_breaks_it() {
+    fn start_by_a_member_that_is_not_the_owner_is_a_violation() {
         let mut world = world();
         let started = World::<BoundedMovement>::start_of("b", 1);
         let stray = Fact::Started(Started { owned: false, ..started });
@@ -241,9 +248,9 @@ mod tests {
         }
     }
 
-    /// A strict one waited for an epoch that nobody there knew (random clusters, seed 2487).
+    /// A strict temporary child may wait a long time for the store's epoch to be set.
     #[test]
-    fn temporary_child_may_begin_late_where_its_one_start_was_taken() {
+    fn temporary_child_may_begin_late_if_its_start_marker_was_written() {
         for (by, is_legal) in [("b", true), ("a", false)] {
             let mut world = world();
             world.at(17);
@@ -254,10 +261,9 @@ mod tests {
         }
     }
 
-    /// It had decided before it was cordoned, and nobody answered (simulation, random clusters,
-    /// seed 354).
+    /// The member decided to start before it was cordoned, and no peer acknowledged its report.
     #[test]
-    fn start_that_waits_for_an_answer_from_across_a_cut_begins_late() {
+    fn start_that_waits_for_an_response_from_across_a_cut_begins_late() {
         let mut world = world();
         world.see(&Fact::Cut(Vec::new())).unwrap();
         world.at(12);

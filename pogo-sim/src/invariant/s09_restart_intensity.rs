@@ -1,10 +1,9 @@
-//! S9: a child that fails is restarted no more often than its policy says, later and later; one
-//! that fails for ever ends in quarantine; a start that hangs is given up in time (R10, R11).
+//! S9: restarts follow the restart policy (R10, R11). The backoff grows, a child that keeps failing
+//! is quarantined, and a hanging start times out.
 //!
-//! Restarts of one version on one process are counted, from its first start there or from the last
-//! change of that process' view: whoever takes a child over counts afresh. But one that is quarantined
-//! stays so wherever it moves: its counters travel with its release. They end with a member that crashes
-//! or does not drain, and where anything else goes wrong nobody can say whether there was a release.
+//! Restarts are counted per version and process, since the first start or the last view change. A
+//! quarantine survives a planned move, because the release carries the failure counters. After a
+//! crash, a shutdown or another fault, there may be no release and the count may restart.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -29,29 +28,29 @@ use crate::{
     rest::Rest,
 };
 
-/// How long a report takes to the backend, where answers are lost on the way.
-const TOLD_WITHIN: Duration = Duration::from_secs(1);
+/// The time for a report to reach the backend, including retries.
+const PUBLISH_TIME: Duration = Duration::from_secs(1);
 
-/// The restarts of a child on a process.
+/// The restart history of one child on one process.
 #[derive(Debug, Default)]
-struct Chain {
+struct RestartHistory {
     stamp: Option<Stamp>,
-    /// Restarts that may count against it.
+    /// The restarts that count towards the restart intensity.
     starts: VecDeque<Timestamp>,
-    /// Ends that count against it.
+    /// The failures within the restart window.
     ends: VecDeque<Timestamp>,
-    /// Restarts since it was last well for a window.
+    /// The number of restarts since the child last ran for a whole window.
     tries: u32,
-    /// Its first failure since then, and the last.
+    /// The first and last failure since the child last ran for a whole window.
     fails: Option<(Timestamp, Timestamp)>,
-    /// Whether another member ran it beside the last instance, or just before.
-    had_company: bool,
+    /// Whether another member ran the child during or just before the last instance.
+    ran_elsewhere: bool,
 }
 
-impl Chain {
-    /// Whether it has failed for too long to be tried at the usual pace.
-    fn fails_long(&self, policy: &RestartPolicy) -> bool {
-        // Clocks that count durations differ a little, and the node hears of an end later.
+impl RestartHistory {
+    /// Returns whether the child has failed for long enough to be quarantined.
+    fn needs_quarantine(&self, policy: &RestartPolicy) -> bool {
+        // Allow for clock drift, and for the node noticing an exit late.
         let patience = policy.patience.map(|it| it.mul_f64(1.01) + Duration::from_millis(10));
         self.fails.is_some_and(|(first, last)| patience.is_some_and(|it| last.since(first) >= it))
     }
@@ -62,13 +61,13 @@ pub(super) struct RestartIntensity {
     policy: RestartPolicy,
     start_within: Duration,
     knowledge: Knowledge,
-    chains: BTreeMap<(BootId, ChildId), Chain>,
-    /// Starts that must be ready, or told to stop, by then.
+    chains: BTreeMap<(BootId, ChildId), RestartHistory>,
+    /// The deadline by which each instance must be ready or asked to stop.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
     quarantined: BTreeMap<ChildId, Quarantine>,
 }
 
-/// A child that has failed too often, and where and when it did last.
+/// The process, version and time of the failure that put a child in quarantine.
 #[derive(Debug)]
 struct Quarantine {
     boot: BootId,
@@ -77,9 +76,9 @@ struct Quarantine {
 }
 
 impl RestartIntensity {
-    /// Children of this policy that are ready or told to stop `start_within` their start.
+    /// Creates the invariant. An instance must be ready or asked to stop within `start_within`.
     pub(super) fn new(policy: RestartPolicy, start_within: Duration, knowledge: Knowledge) -> Self {
-        // Clocks that count durations differ a little.
+        // Allow for clock drift.
         let start_within = start_within.mul_f64(1.01);
         let (chains, due, quarantined) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self { policy, start_within, knowledge, chains, due, quarantined }
@@ -94,17 +93,18 @@ impl RestartIntensity {
         let Started { child, boot, run, .. } = started;
         self.due.insert((now + self.start_within, child.clone()), (*boot, *run));
         let stamp = started.record.map(|(stamp, _)| stamp);
-        self.judge_move(now, started, picture)?;
+        self.check_move(now, started, picture)?;
         let key = (*boot, child.clone());
         let elsewhere = picture.last.get(child).is_some_and(|last| last.boot != *boot);
         let chain = self.chains.entry(key.clone()).or_default();
-        // It gave way to that one, or to one that it has just met, which handed it back with counters of its own.
+        // The instance may have been superseded by one that handed the child back with its own
+        // counters.
         let has_met =
             picture.hosts.get(&started.host).is_some_and(|it| now <= it.gained + picture.delay * 4);
-        let is_back = (chain.had_company || has_met)
+        let is_back = (chain.ran_elsewhere || has_met)
             && chain.ends.back().is_some_and(|end| started.decided < now.since(*end));
         if chain.stamp != stamp || elsewhere || is_back || !picture.is_restart(child, *boot) {
-            *chain = Chain { stamp, ..Chain::default() };
+            *chain = RestartHistory { stamp, ..RestartHistory::default() };
             return Ok(());
         }
         let Some(end) = chain.ends.back() else { return Ok(()) };
@@ -113,19 +113,19 @@ impl RestartIntensity {
             chain.starts.clear();
             return Ok(());
         }
-        if chain.fails_long(&self.policy) {
+        if chain.needs_quarantine(&self.policy) {
             return self.broken(
                 Some(child),
-                format_args!("is restarted after {waited:?} though it fails for long"),
+                format_args!("the child restarted after {waited:?} but should be quarantined"),
             );
         }
         let doubled = self.policy.first_delay.saturating_mul(1 << chain.tries.min(20));
-        // Clocks that count durations differ a little.
+        // Jitter may halve the delay. Also allow for clock drift.
         let least = doubled.min(self.policy.longest_delay).mul_f64(0.495);
         chain.tries += 1;
-        // Where a quorum was waited for, the failure that is counted was long before.
+        // A restart that waited for a quorum counts from its failure, which may be much earlier.
         chain.starts.push_back(now.min(*end + self.policy.longest_delay));
-        // A restart comes up to the longest delay after the failure that is counted.
+        // The node counts failures, and a restart follows up to `longest_delay` later.
         let window = self.policy.window.saturating_sub(self.policy.longest_delay);
         chain.starts.retain(|at| now.since(*at) < window);
         let (restarts, tries) = (chain.starts.len(), chain.tries);
@@ -141,8 +141,8 @@ impl RestartIntensity {
         Ok(())
     }
 
-    /// A child that was quarantined where it was stays so where it goes.
-    fn judge_move(
+    /// Checks that a move does not end a quarantine.
+    fn check_move(
         &mut self,
         now: Timestamp,
         started: &Started,
@@ -152,17 +152,17 @@ impl RestartIntensity {
         let waited = now.since(before.since);
         let is_same = before.stamp == started.record.map(|(stamp, _)| stamp);
         let is_over = waited >= self.policy.quarantine_retry;
-        // A member that has just come into its quorum may have begun afresh (docs/promises.md).
+        // A member that has just gained its quorum may retry the child at once.
         let is_quorum = matches!(started.exclusivity, Exclusivity::Quorum { .. });
         let is_restart = picture.is_restart(&started.child, started.boot);
-        // Who takes its holder for dead begins afresh.
+        // A member that has declared the holder failed starts a new count.
         let stays = picture.hosts.values().any(|it| it.boot == before.boot && !it.leaving);
         let is_unseen = picture
             .hosts
             .get(&started.host)
             .is_some_and(|it| !it.sees.is_empty() && !it.sees_member(before.boot));
         let is_troubled = !self.knowledge.is_connected_since(before.since, picture);
-        // Nor has one heard of it that came after its holder had left, unless a third took it up in between.
+        // So does a member that joined after the holder left, because it never saw the release.
         let came_later = !stays
             && picture
                 .hosts
@@ -175,27 +175,28 @@ impl RestartIntensity {
             return Ok(());
         }
         let host = &started.host;
-        let what = format_args!("{host} starts it {waited:?} after it was quarantined elsewhere");
+        let what = format_args!("{host} started the child only {waited:?} into its quarantine");
         self.broken(Some(&started.child), what)
     }
 
-    /// What may end a quarantine before its time.
+    /// Forgets the quarantines that this fact may legitimately end early.
     fn release(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) {
         match fact {
-            // Who has a quarantined child now is not seen, as it has no run there.
+            // A quarantined child has no instance, so the simulator cannot tell which member holds
+            // it.
             Fact::Leaving { deadline: None, .. } | Fact::Cordon(_) => self.quarantined.clear(),
-            // Where nobody else may run it, there is no release.
+            // There is no release if no other member can run the child.
             Fact::Leaving { .. } if picture.hosts.values().filter(|it| !it.leaving).count() < 2 => {
                 self.quarantined.clear();
             }
-            // One that has only just begun may be told to nobody before the drain's time is over.
+            // A new quarantine may not be published before the drain's deadline.
             Fact::Leaving { host, deadline: Some(deadline) } => {
                 let leaver = picture.hosts.get(host).map(|it| it.boot);
                 self.quarantined.retain(|_, it| {
-                    Some(it.boot) != leaver || it.since + TOLD_WITHIN <= now + *deadline
+                    Some(it.boot) != leaver || it.since + PUBLISH_TIME <= now + *deadline
                 });
             }
-            // Its holder may know of a change, and drop it, before the next one does.
+            // The holder may see the change and drop the child before the next owner sees it.
             Fact::Asked { .. } | Fact::Replied { .. } => {
                 let changes = picture.changes_by(fact);
                 self.quarantined.retain(|id, _| changes.iter().all(|(changed, _)| changed != id));
@@ -215,7 +216,7 @@ impl RestartIntensity {
         }
         let failed = match ended.stopping {
             None => true,
-            // It was not ready in time; a restart that was asked for is another version.
+            // The start timed out. A restart that a client requested creates a new version instead.
             Some("restarted") => ended.ready.is_none(),
             Some(_) => false,
         };
@@ -223,17 +224,17 @@ impl RestartIntensity {
             chain.ends.push_back(now);
             chain.fails = Some((chain.fails.map_or(now, |(first, _)| first), now));
         } else {
-            *chain = Chain::default();
+            *chain = RestartHistory::default();
         }
         chain.ends.retain(|at| now.since(*at) < self.policy.window);
         if self.policy.intensity.is_some_and(|most| chain.ends.len() > most as usize) {
-            let Chain { stamp, .. } = *chain;
+            let RestartHistory { stamp, .. } = *chain;
             let quarantine = Quarantine { boot: ended.boot, stamp, since: now };
             self.quarantined.insert(child.clone(), quarantine);
         }
     }
 
-    fn judge_due(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
+    fn check_due(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
         while let Some(entry) = self.due.first_entry().filter(|it| it.key().0 < now) {
             let ((_, child), (boot, run)) = entry.remove_entry();
             let mut all = picture.of(&child).iter();
@@ -247,7 +248,7 @@ impl RestartIntensity {
                 let within = self.start_within;
                 return self.broken(
                     Some(&child),
-                    format_args!("is neither ready nor told to stop after {within:?}"),
+                    format_args!("the child is neither ready nor stopping after {within:?}"),
                 );
             }
         }
@@ -261,7 +262,7 @@ impl Law for RestartIntensity {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        self.judge_due(now, picture)?;
+        self.check_due(now, picture)?;
         self.release(now, fact, picture);
         match fact {
             Fact::Started(started) => return self.on_start(now, started, picture),
@@ -271,11 +272,11 @@ impl Law for RestartIntensity {
                     self.on_end(now, child, ended);
                     if let Some(chain) = self.chains.get_mut(&(ended.boot, child.clone())) {
                         let last = picture.last.get(child).filter(|it| it.boot != ended.boot);
-                        chain.had_company = picture.of(child).len() > 1 || last.is_some();
+                        chain.ran_elsewhere = picture.of(child).len() > 1 || last.is_some();
                     }
                 }
-                // While its member leaves a failure counts for nothing (R4), and the other side of a division
-                // has not heard of it.
+                // Failures do not count while the member leaves (R4), and unreachable members never
+                // learn of them.
                 if !all_reachable(picture)
                     || picture.hosts.get(host).is_some_and(|host| host.leaving)
                 {
@@ -293,15 +294,17 @@ impl Law for RestartIntensity {
 
     fn at_rest(&mut self, now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
         for ((boot, child), chain) in &self.chains {
-            // Who took it over from a process that did not release it counts afresh, and so does
-            // the next process of the same member (R11).
+            // Without a release, the next holder starts a new count, even under the same member
+            // name (R11).
             let had_it_last = rest.picture.last.get(child).is_some_and(|last| last.boot == *boot);
             if !had_it_last || rest.picture.hosts.values().all(|host| host.boot != *boot) {
                 continue;
             }
             let ends = chain.ends.iter().filter(|at| now.since(**at) < self.policy.window).count();
             let are_many = self.policy.intensity.is_some_and(|most| ends > most as usize);
-            if !(are_many || chain.fails_long(&self.policy)) || !rest.picture.of(child).is_empty() {
+            if !(are_many || chain.needs_quarantine(&self.policy))
+                || !rest.picture.of(child).is_empty()
+            {
                 continue;
             }
             for (host, node) in &rest.nodes {
@@ -309,7 +312,10 @@ impl Law for RestartIntensity {
                 if !matches!(listed.status, Status::Quarantined { .. } | Status::Starting) {
                     return self.broken(
                         Some(child),
-                        format_args!("{ends} failures, {host} lists it as {:?}", listed.status),
+                        format_args!(
+                            "{ends} failures need a quarantine, but {host} lists {:?}",
+                            listed.status
+                        ),
                     );
                 }
             }
@@ -320,7 +326,7 @@ impl Law for RestartIntensity {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<RestartIntensity> {
         of(RestartPolicy::counting(5, Duration::from_secs(60)))
@@ -333,7 +339,7 @@ mod tests {
         )
     }
 
-    /// Fails and is started again after so many seconds.
+    /// Fails the instance and restarts it `after` this many seconds.
     fn again(world: &mut World<RestartIntensity>, run: u64, after: u64) -> Result<(), Violation> {
         world.readies("a", run).unwrap();
         world.exits("a", run).unwrap();
@@ -343,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn sixth_restart_in_a_window_breaks_it() {
+    fn sixth_restart_in_a_window_is_a_violation() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         for run in 1..=5 {
@@ -367,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_fails_for_long_and_is_tried_at_the_usual_pace_breaks_it() {
+    fn child_that_fails_for_long_and_is_tried_at_the_usual_pace_is_a_violation() {
         let mut world = of(RestartPolicy::default());
         world.starts("a", 1).unwrap();
         for run in 1..=17 {
@@ -378,14 +384,14 @@ mod tests {
     }
 
     #[test]
-    fn restart_before_its_delay_breaks_it() {
+    fn restart_before_its_delay_is_a_violation() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         assert!(again(&mut world, 1, 0).is_err());
     }
 
     #[test]
-    fn start_that_hangs_unnoticed_breaks_it() {
+    fn start_that_hangs_unnoticed_is_a_violation() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         world.at(7);
@@ -399,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_fails_for_ever_and_is_not_said_to_be_quarantined_breaks_it() {
+    fn child_that_fails_for_ever_and_is_not_said_to_be_quarantined_is_a_violation() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         for run in 1..=5 {
@@ -416,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_leaves_its_quarantine_by_a_move_breaks_it() {
+    fn child_that_leaves_its_quarantine_by_a_move_is_a_violation() {
         let quarantined = || {
             let mut world = world();
             world.starts("a", 1).unwrap();
@@ -436,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_of_a_process_that_is_no_more_say_nothing_of_the_next() {
+    fn crash_resets_the_failure_count() {
         let mut world = world();
         world.starts("a", 1).unwrap();
         for run in 1..=5 {

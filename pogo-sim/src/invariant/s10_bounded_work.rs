@@ -1,5 +1,5 @@
-//! S10: what a node does in a second is bounded by what it was told and by the children there are;
-//! at rest it is bounded by a number that does not depend on them.
+//! S10: a node's outputs per second are bounded by its inputs and the number of children. In steady
+//! state, its inputs per second are bounded by a constant.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use rustc_hash::FxHashMap;
 use super::{Law, Violation};
 use crate::{fact::Fact, picture::Picture, rest::STRIKES};
 
-/// Effects of a node in a second, beside some for each input and each child.
+/// A node's output budget per second: a fixed amount, plus an amount per input and per child.
 const EFFECTS: u64 = 2_048;
 const EACH_INPUT: u64 = 16;
 const EACH_CHILD: u64 = 32;
-/// Inputs of a node in a second of rest, beside its own regular looks.
-const AT_REST: u64 = 48;
+/// A node's input budget per second in steady state, in addition to its periodic timers.
+const IDLE_INPUTS: u64 = 48;
 
-/// What a node did in a second.
+/// The inputs and outputs of one node in one second.
 #[derive(Debug, Default)]
 struct Second {
     at: u64,
@@ -26,19 +26,20 @@ struct Second {
 
 #[derive(Debug)]
 pub(super) struct BoundedWork {
-    looks: u64,
+    timer_inputs: u64,
     rests: bool,
     children: u64,
     seconds: FxHashMap<MemberName, Second>,
 }
 
 impl BoundedWork {
-    /// A node looks at a slice of its children each `sync`, and at its lease several times in `window`.
+    /// Creates the invariant. A node reconciles every `sync` and checks its lease several times per
+    /// `window`.
     pub(super) fn new(sync: Duration, window: Duration) -> Self {
         let each_second =
             |every: Duration| 1_000 / u64::try_from(every.as_millis().max(1)).unwrap_or(1);
-        let looks = 2 * each_second(sync) + 2 * each_second(window / 8);
-        Self { looks, rests: false, children: 0, seconds: FxHashMap::default() }
+        let timer_inputs = 2 * each_second(sync) + 2 * each_second(window / 8);
+        Self { timer_inputs, rests: false, children: 0, seconds: FxHashMap::default() }
     }
 }
 
@@ -53,7 +54,7 @@ impl Law for BoundedWork {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         if let Fact::Phase(phase) = fact {
-            // What may be quarantined is tried again at any time (R11).
+            // A quarantined child may be retried at any time (R11).
             let is_struck = picture.strikes.values().any(|boots| boots.len() >= STRIKES);
             self.rests = *phase == "quiet" && !is_struck;
             self.seconds.clear();
@@ -71,12 +72,12 @@ impl Law for BoundedWork {
         second.effects += *outputs as u64;
         let (inputs, effects) = (second.inputs, second.effects);
         if effects > EFFECTS + EACH_INPUT * inputs + EACH_CHILD * self.children {
-            let what = format_args!("{host} had {effects} effects of {inputs} inputs in a second");
+            let what = format_args!("{host} made {effects} outputs from {inputs} inputs in 1 s");
             return self.broken(None, what);
         }
-        if self.rests && picture.failures.is_empty() && inputs > AT_REST + self.looks {
+        if self.rests && picture.failures.is_empty() && inputs > IDLE_INPUTS + self.timer_inputs {
             return self
-                .broken(None, format_args!("{host} took {inputs} inputs in a second of rest"));
+                .broken(None, format_args!("{host} handled {inputs} inputs in one idle second"));
         }
         Ok(())
     }
@@ -84,7 +85,7 @@ impl Law for BoundedWork {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<BoundedWork> {
         let second = Duration::from_secs(1);
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_without_bound_break_it() {
+    fn unbounded_outputs_are_a_violation() {
         let mut world = world();
         assert!((0..1_000).any(|_| world.see(&took(100)).is_err()));
         let mut world = self::world();
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_node_at_rest_breaks_it() {
+    fn busy_node_in_steady_state_is_a_violation() {
         let mut world = world();
         let busy = |world: &mut World<BoundedWork>| (0..100).all(|_| world.see(&took(0)).is_ok());
         assert!(busy(&mut world));

@@ -1,8 +1,8 @@
-//! S11: nobody goes back: a feed never tells of a member under a lower incarnation than before, and a
-//! node never knows an older record of a child than it has known. A store that was restored may name
-//! members as they were, until they have joined again.
+//! S11: the incarnations and record versions that a member sees never decrease. A restored store
+//! may list old incarnations until the members rejoin.
 //!
-//! Nor does a view name two starts under one name: to placement they would be one member (R13).
+//! Also, no view contains two processes with the same name, because placement would treat them as
+//! one member (R13).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,22 +17,22 @@ use crate::{fact::Fact, picture::Picture, rest::Rest};
 
 #[derive(Debug, Default)]
 pub(super) struct Monotone {
-    /// What each process was told of each.
+    /// The latest incarnation that each process has seen of each other process.
     told: BTreeMap<(BootId, BootId), Incarnation>,
-    /// What each process knew when the cluster was last at rest.
+    /// The record that each process had for each child at the last steady-state check.
     known: BTreeMap<(BootId, ChildId), Stamp>,
-    /// The name of each process.
+    /// The member name of each process.
     names: BTreeMap<BootId, MemberName>,
-    /// The names of machines that are none of members.
+    /// The member name used by each extra host that runs a duplicate of a member.
     machines: BTreeMap<MemberName, MemberName>,
 }
 
 impl Monotone {
-    fn judge_view(&self, host: &MemberName, members: &[BootId]) -> Result<(), Violation> {
+    fn check_view(&self, host: &MemberName, members: &[BootId]) -> Result<(), Violation> {
         let mut seen = BTreeSet::new();
         let mut names = members.iter().filter_map(|boot| self.names.get(boot));
         match names.find(|name| !seen.insert(*name)) {
-            Some(name) => self.broken(None, format_args!("{host} sees two starts as {name}")),
+            Some(name) => self.broken(None, format_args!("{host} sees two processes named {name}")),
             None => Ok(()),
         }
     }
@@ -45,7 +45,8 @@ impl Law for Monotone {
 
     fn on_fact(&mut self, _: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         match fact {
-            // Incarnations may begin anew, and who had a name is known by those that went on alone.
+            // After data loss, incarnations may restart and the store no longer knows which process
+            // has a name.
             Fact::DataLost { .. } => {
                 self.told.clear();
                 self.names.clear();
@@ -55,7 +56,7 @@ impl Law for Monotone {
                 let name = self.machines.get(host).unwrap_or(host);
                 self.names.insert(*boot, name.clone());
             }
-            Fact::Views { host, members } => return self.judge_view(host, members),
+            Fact::Views { host, members } => return self.check_view(host, members),
             _ => {}
         }
         let Fact::Sees { host, boot, incarnation, status: Some(_) } = fact else { return Ok(()) };
@@ -64,7 +65,7 @@ impl Law for Monotone {
         match before {
             Some(before) if *incarnation < before => self.broken(
                 None,
-                format_args!("{host} is told of {boot:?} as {incarnation}, it was {before}"),
+                format_args!("{host} saw incarnation {incarnation} of {boot:?} after {before}"),
             ),
             _ => Ok(()),
         }
@@ -79,7 +80,9 @@ impl Law for Monotone {
                 if before > Some(stamp) {
                     return self.broken(
                         Some(child),
-                        format_args!("{host} knows {stamp:?}, it knew {before:?}"),
+                        format_args!(
+                            "{host} has record {stamp:?}, older than its earlier {before:?}"
+                        ),
                     );
                 }
             }
@@ -92,10 +95,10 @@ impl Law for Monotone {
 mod tests {
     use pogo_core::membership::MemberStatus;
 
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     #[test]
-    fn older_incarnation_after_a_newer_one_breaks_it() {
+    fn older_incarnation_after_a_newer_one_is_a_violation() {
         let mut world = World::of(Monotone::default(), &["a", "b"]);
         let told = |number| Fact::Sees {
             host: name("a"),
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn view_of_two_starts_under_one_name_breaks_it() {
+    fn view_of_two_starts_under_one_name_is_a_violation() {
         let mut world = World::of(Monotone::default(), &["a", "b"]);
         world.see(&Fact::Booted { host: name("b"), boot: boot("later") }).unwrap();
         let views = |members| Fact::Views { host: name("a"), members };
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn older_record_after_a_newer_one_breaks_it() {
+    fn older_record_after_a_newer_one_is_a_violation() {
         let mut world = World::of(Monotone::default(), &["a", "b"]);
         world.all_know(Some((stamp(5), true)), "a");
         world.rests().unwrap();

@@ -1,4 +1,4 @@
-//! S12: each node's own books agree, by its own check of itself.
+//! S12: each node passes its own internal consistency check.
 
 use pogo_core::time::Timestamp;
 
@@ -23,10 +23,10 @@ impl Law for LocalConsistency {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     #[test]
-    fn node_that_finds_its_books_wrong_breaks_it() {
+    fn failed_self_check_is_a_violation() {
         let mut world = World::of(LocalConsistency, &["a"]);
         world.starts("a", 1).unwrap();
         let what = "a run and its phase disagree".to_owned();

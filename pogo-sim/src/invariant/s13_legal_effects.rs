@@ -1,9 +1,10 @@
-//! S13: effects are legal: a start only without a local instance, by a member that is in the
-//! cluster, has read a snapshot and is not leaving (what failed there may be started again until it
-//! has moved); a stop only of a run that is there, and once.
+//! S13: a node starts and stops instances only in valid states.
 //!
-//! A temporary child whose one start was taken before its member was told to drain has no other
-//! start (R5): it begins there until the drain's deadline (R23).
+//! A start requires that the member has read a snapshot, is not leaving, and has no instance of the
+//! child. A stop requires an existing instance and happens only once.
+//!
+//! A leaving member may still restart a failed child in place. Until its drain deadline, it may
+//! also start a temporary child whose start marker it wrote, because no other member can (R5, R23).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,17 +16,17 @@ use crate::{
     picture::Picture,
 };
 
-/// What a member does at a deadline is seen this much later.
+/// The tolerance for actions that are due at a drain deadline.
 const LATE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct LegalEffects {
-    /// Until when each member drains.
+    /// The deadline of each draining member.
     drains: BTreeMap<MemberName, Timestamp>,
 }
 
 impl LegalEffects {
-    /// Whether it is a temporary child that has spent its one start there.
+    /// Returns whether a draining member starts a temporary child whose start marker it wrote.
     fn is_spent(&self, now: Timestamp, started: &Started) -> bool {
         let by_it = |stage| stage == Stage::Spent(started.boot);
         started.plan.restart == Restart::Temporary
@@ -33,7 +34,7 @@ impl LegalEffects {
             && self.drains.get(&started.host).is_some_and(|until| now <= *until + LATE)
     }
 
-    fn judge_start(
+    fn check_start(
         &self,
         now: Timestamp,
         started: &Started,
@@ -45,11 +46,12 @@ impl LegalEffects {
             return self.broken(child, format_args!("started on {name}, which is down"));
         };
         if !host.synced {
-            return self.broken(child, format_args!("{name} starts it before its first snapshot"));
+            return self
+                .broken(child, format_args!("{name} started the child before its first snapshot"));
         }
         let restarts = picture.is_restart(&started.child, started.boot);
         if host.leaving && !restarts && !self.is_spent(now, started) {
-            return self.broken(child, format_args!("{name} takes it while leaving"));
+            return self.broken(child, format_args!("{name} started the child while leaving"));
         }
         if picture.of(&started.child).iter().any(|other| other.host == *name) {
             return self.broken(child, format_args!("{name} has an instance already"));
@@ -65,7 +67,7 @@ impl Law for LegalEffects {
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
         match fact {
-            Fact::Started(started) => self.judge_start(now, started, picture),
+            Fact::Started(started) => self.check_start(now, started, picture),
             Fact::Leaving { host, deadline } => {
                 match deadline {
                     Some(deadline) => self.drains.insert(host.clone(), now + *deadline),
@@ -78,7 +80,7 @@ impl Law for LegalEffects {
                 match known {
                     None => self.broken(
                         Some(child),
-                        format_args!("{host} stops run {run} ({reason}), which is not there"),
+                        format_args!("{host} stops run {run} ({reason}), which does not exist"),
                     ),
                     Some(instance) if instance.stopping.is_some() => self.broken(
                         Some(child),
@@ -96,10 +98,10 @@ impl Law for LegalEffects {
 mod tests {
     use pogo_core::id::BootId;
 
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     #[test]
-    fn second_start_on_one_member_breaks_it() {
+    fn second_start_on_one_member_is_a_violation() {
         let mut world = World::of(LegalEffects::default(), &["a"]);
         world.starts("a", 1).unwrap();
         assert!(world.starts("a", 2).is_err());
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn start_before_the_first_snapshot_or_while_leaving_breaks_it() {
+    fn start_before_the_first_snapshot_or_while_leaving_is_a_violation() {
         let mut world = World::of(LegalEffects::default(), &["a"]);
         assert!(world.starts("b", 1).is_err(), "it is down");
         let boot = BootId::from_random(9);
@@ -121,7 +123,7 @@ mod tests {
         world.starts("a", 2).unwrap();
     }
 
-    /// The mark took as long as a division (simulation, random clusters, seed 818).
+    /// A partition delays the start marker until the member is draining.
     #[test]
     fn temporary_child_whose_start_is_taken_begins_on_a_draining_member() {
         let mut world = World::of(LegalEffects::default(), &["a"]);
@@ -138,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_of_a_run_that_is_not_there_or_stops_already_breaks_it() {
+    fn stop_of_a_run_that_is_not_there_or_stops_already_is_a_violation() {
         let mut world = World::of(LegalEffects::default(), &["a"]);
         assert!(world.stops("a", 1).is_err());
         world.starts("a", 1).unwrap();

@@ -1,7 +1,8 @@
-//! S14: a member that leaves has nothing left when it is gone, says truly what became of its
-//! children, and takes no longer than it was given. Time counts for a process only while it goes on:
-//! one that stands still ends nothing; and of one that is left for good nothing more is told. A child
-//! that a client changes meanwhile need not be named, nor one whose termination is held up until then.
+//! S14: a leaving member stops all its children, reports what happened to each, and meets its
+//! deadline.
+//!
+//! Time during a pause does not count, and a member that is never healed is exempt. The result may
+//! omit a child that a client changes or stops during the drain.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,15 +22,15 @@ use crate::{
     picture::{Instance, Picture},
 };
 
-/// What follows the end of the last child: its last writes, and the leave itself.
-const LAST_WORDS: Duration = Duration::from_secs(7);
+/// The time allowed after the last child exits, for final writes and the leave itself.
+const FINAL_WRITES: Duration = Duration::from_secs(7);
 
-/// A member that leaves.
+/// A member that is draining or shutting down.
 #[derive(Debug)]
 struct Leaver {
     since: Timestamp,
     until: Timestamp,
-    /// What it ran when it began and nobody has changed since.
+    /// The children that it ran when it began to leave and that no client has changed since.
     ran: BTreeSet<ChildId>,
 }
 
@@ -38,12 +39,13 @@ pub(super) struct Drain {
     handover: Duration,
     slack: Duration,
     leavers: BTreeMap<MemberName, Leaver>,
-    /// When the end of each child was last asked for or answered: its holder may hear of that only as it leaves.
+    /// When a stop of each child was last requested or answered. The holder may see it only during
+    /// the drain.
     terminated: BTreeMap<ChildId, Timestamp>,
 }
 
 impl Drain {
-    /// Last writes of children that stop are waited for `handover` long.
+    /// Creates the invariant. A member waits up to `handover` for the final writes of its children.
     pub(super) fn new(handover: Duration, slack: Duration) -> Self {
         Self { handover, slack, leavers: BTreeMap::new(), terminated: BTreeMap::new() }
     }
@@ -58,7 +60,7 @@ impl Drain {
         let here: Vec<_> = on(host, picture).collect();
         let longest = here.iter().map(|(_, one)| one.plan.grace).max().unwrap_or_default();
         let given = deadline.unwrap_or_default() + longest * 2 + self.handover;
-        let until = now + given + LAST_WORDS + self.slack;
+        let until = now + given + FINAL_WRITES + self.slack;
         let alone = here.iter().filter(|(child, one)| {
             picture.of(child).len() == 1 && one.is_running() && one.plan.is_healthy()
         });
@@ -72,7 +74,7 @@ impl Drain {
         self.leavers.insert(host.clone(), Leaver { since: now, until, ran });
     }
 
-    /// The time for which it stood still does not count.
+    /// Extends the member's deadline by the time for which it was paused.
     fn resume(&mut self, now: Timestamp, host: &MemberName, picture: &Picture) {
         let paused = picture.hosts.get(host).and_then(|host| host.paused);
         if let (Some(leaver), Some(paused)) = (self.leavers.get_mut(host), paused) {
@@ -80,14 +82,15 @@ impl Drain {
         }
     }
 
-    fn judge_drained(
+    fn check_drained(
         &self,
         host: &MemberName,
         named: [&[ChildId]; 3],
         picture: &Picture,
     ) -> Result<(), Violation> {
         if let Some((child, _)) = on(host, picture).next() {
-            return self.broken(Some(child), format_args!("{host} is drained and still runs it"));
+            return self
+                .broken(Some(child), format_args!("{host} is drained and still runs the child"));
         }
         let Some(leaver) = self.leavers.get(host) else { return Ok(()) };
         if picture.divided || picture.disturbed >= leaver.since {
@@ -105,7 +108,10 @@ impl Drain {
             picture.open.values().flatten().any(|(id, wanted)| id == child && wanted.is_none())
         };
         match hidden.find(|child| !is_ending(child)) {
-            Some(child) => self.broken(Some(child), format_args!("{host} hides what became of it")),
+            Some(child) => self.broken(
+                Some(child),
+                format_args!("{host} omitted the child from its drain result"),
+            ),
             None => Ok(()),
         }
     }
@@ -138,12 +144,15 @@ impl Law for Drain {
             }
             Fact::Resumed { host } => self.resume(now, host, picture),
             Fact::Drained { host, moved, stopped, left_behind } => {
-                return self.judge_drained(host, [moved, stopped, left_behind], picture);
+                return self.check_drained(host, [moved, stopped, left_behind], picture);
             }
             Fact::Stopped { host } => {
                 self.leavers.remove(host);
                 if let Some((child, _)) = on(host, picture).next() {
-                    return self.broken(Some(child), format_args!("{host} left with it running"));
+                    return self.broken(
+                        Some(child),
+                        format_args!("{host} left while the child was running"),
+                    );
                 }
             }
             _ => {}
@@ -153,7 +162,7 @@ impl Law for Drain {
         let overdue = |(host, leaver): &(&_, &Leaver)| leaver.until < now && !is_paused(host);
         match self.leavers.iter().find(overdue) {
             Some((host, leaver)) => {
-                self.broken(None, format_args!("{host} leaves since {:?}", leaver.since))
+                self.broken(None, format_args!("{host} has been leaving since {:?}", leaver.since))
             }
             None => Ok(()),
         }
@@ -161,13 +170,13 @@ impl Law for Drain {
 
     fn may_rest(&mut self, _: Timestamp, picture: &Picture, _: &Oracle) -> Result<(), Violation> {
         match picture.hosts.iter().find(|(_, host)| host.leaving) {
-            Some((name, _)) => self.broken(None, format_args!("{name} does not end its leave")),
+            Some((name, _)) => self.broken(None, format_args!("{name} has not finished leaving")),
             None => Ok(()),
         }
     }
 }
 
-/// The instances on a member, but for those that block a thread: the end of the process ends those.
+/// Returns the instances on a member, except blocked ones, which end only with the process.
 fn on<'a>(
     host: &'a MemberName,
     picture: &'a Picture,
@@ -180,7 +189,7 @@ fn on<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<Drain> {
         let law = Drain::new(Duration::from_secs(10), Duration::ZERO);
@@ -198,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn drained_member_with_a_child_breaks_it() {
+    fn drained_member_with_a_child_is_a_violation() {
         let mut world = world();
         assert!(world.see(&drained(&[child()])).is_err());
         assert!(world.see(&Fact::Stopped { host: name("a") }).is_err());
@@ -208,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn child_that_the_drain_does_not_name_breaks_it() {
+    fn child_that_the_drain_does_not_name_is_a_violation() {
         let mut world = world();
         world.stops("a", 1).unwrap();
         world.exits("a", 1).unwrap();
@@ -218,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn termination_from_before_the_drain_excuses_only_where_it_was_held_up_until_then() {
+    fn termination_from_before_the_drain_excuses_only_if_it_was_held_up_until_then() {
         for (answered, holds) in [(Some(1), false), (Some(4), true), (None, true)] {
             let law = Drain::new(Duration::from_secs(10), Duration::ZERO);
             let mut world = World::of(law, &["a", "b"]);
@@ -241,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn leave_that_does_not_end_breaks_it() {
+    fn leave_that_does_not_end_is_a_violation() {
         let mut world = world();
         world.at(30);
         world.see(&Fact::Healed).unwrap();
@@ -251,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn time_in_which_the_leaver_stands_still_does_not_count() {
+    fn time_in_which_the_leaver_is_paused_does_not_count() {
         let mut world = world();
         world.at(20);
         world.see(&Fact::Paused { host: name("a") }).unwrap();
@@ -265,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn leaver_that_is_left_for_good_owes_nothing() {
+    fn abandoned_member_has_no_drain_deadline() {
         let mut world = world();
         world.see(&Fact::Abandoned { host: name("a"), how: "paused" }).unwrap();
         world.at(90);

@@ -1,12 +1,12 @@
-//! S15: instances of a child that needs a quorum never overlap, on whichever sides of a division
-//! they are; and the side that is too small has stopped its own in time (R17).
+//! S15: instances of a quorum child never overlap, and the minority side of a partition stops its
+//! instances in time (R17).
 //!
-//! Pauses excuse, and slowness: nobody stops anything while it stands still. So does a clock that jumps
-//! ahead while its member waits: R17 rests on clocks that count durations alike. That member begins too
-//! early, and may hand the child on; the lost one may restart its own instance beside it.
+//! A paused or slow process is exempt, because it cannot stop anything in time. So is a forward
+//! clock jump, because quorums assume that clocks run at the same rate. A member whose clock jumps
+//! starts the child too early and may hand it on.
 //!
-//! The side that keeps a store learns that it is too small as the others' leases end, and those begin anew
-//! when the store has elected a leader. Nobody else can start anything meanwhile.
+//! A minority that still reaches the store learns its size when the other leases expire. A store
+//! election renews those leases. No other member can start a child during that time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,18 +30,19 @@ use crate::{
 pub(super) struct Quorum {
     window: Duration,
     slack: Duration,
-    /// Whether a second process was started under a name.
+    /// Whether a second process was ever started under an existing member name.
     has_twins: bool,
-    /// Until when the store may be without a leader.
+    /// Until this time, the store may have no leader.
     elected: Timestamp,
-    /// When a process last ended where there were so many.
+    /// When a process last exited, by the number of processes at that time.
     ended_among: BTreeMap<usize, Timestamp>,
-    /// Instances on a side that is too small, and when they must have ended.
+    /// The instances on the minority side, ordered by the time they must have exited.
     due: BTreeMap<(Timestamp, ChildId), (BootId, RunId)>,
 }
 
 impl Quorum {
-    /// A member counts for `window` after its last answer, and a step takes `slack`.
+    /// Creates the invariant. A probe response is valid for `window`, and `slack` allows for
+    /// message delays.
     pub(super) fn new(window: Duration, slack: Duration) -> Self {
         let (ended_among, due) = (BTreeMap::new(), BTreeMap::new());
         Self { window, slack, has_twins: false, elected: Timestamp::ZERO, ended_among, due }
@@ -51,13 +52,13 @@ impl Quorum {
         one.is_blocked() || picture.is_stalled(&one.host, now, self.lingers(one))
     }
 
-    /// For how long an instance may go on once its member has heard nothing more.
+    /// Returns how long an instance may keep running after its member is isolated.
     fn lingers(&self, one: &Instance) -> Duration {
         self.window + one.plan.grace + self.slack
     }
 
-    /// Whether namesakes make more processes than its quorum is a majority of, or did so lately that the answers
-    /// of one that has ended still count. Members count names, so none of them can know.
+    /// Returns whether duplicate member names allow two disjoint quorums, now or recently. Members
+    /// count names, so they cannot detect this.
     fn are_too_many(&self, one: &Instance, now: Timestamp, picture: &Picture) -> bool {
         let Exclusivity::Quorum { size } = one.exclusivity else { return false };
         let many = 2 * size.get() as usize;
@@ -65,8 +66,8 @@ impl Quorum {
         self.has_twins && (were || picture.hosts.len() >= many)
     }
 
-    /// Whether the clock of either member has just jumped; or that of a third, which may have handed the child on,
-    /// where the two do not see each other.
+    /// Returns whether a recent clock jump explains the overlap. A jump on a third member counts
+    /// only if the two members do not see each other.
     fn is_early(
         &self,
         started: &Started,
@@ -82,7 +83,7 @@ impl Quorum {
         })
     }
 
-    /// Who is in the minority after this cut stops within the window and its own grace.
+    /// Sets a deadline of one window plus the grace period for each instance on a minority side.
     fn on_cut(&mut self, now: Timestamp, groups: &[BTreeSet<MemberName>], picture: &Picture) {
         self.due.clear();
         let side = |host: &MemberName| groups.iter().position(|group| group.contains(host));
@@ -100,14 +101,15 @@ impl Quorum {
         }
     }
 
-    fn judge_due(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
+    fn check_due(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {
         while let Some(entry) = self.due.first_entry().filter(|it| it.key().0 < now) {
             let ((_, child), (boot, run)) = entry.remove_entry();
             let mut all = picture.of(&child).iter();
             let left = all.find(|one| one.boot == boot && one.run == run);
             if let Some(one) = left.filter(|one| !self.is_excused(one, now, picture)) {
                 let host = &one.host;
-                return self.broken(Some(&child), format_args!("{host} runs it out of quorum"));
+                return self
+                    .broken(Some(&child), format_args!("{host} runs the child without a quorum"));
             }
         }
         Ok(())
@@ -120,7 +122,7 @@ impl Law for Quorum {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        self.judge_due(now, picture)?;
+        self.check_due(now, picture)?;
         match fact {
             Fact::Cut(groups) => self.on_cut(now, groups, picture),
             Fact::Twin { .. } => self.has_twins = true,
@@ -131,7 +133,7 @@ impl Law for Quorum {
                 self.elected = now + ELECTION * 2;
                 self.due.clear();
             }
-            // What else goes wrong, or no longer does, may bring its side together again.
+            // These events may give the minority its quorum back.
             Fact::Healed
             | Fact::Unlinked { .. }
             | Fact::Linked { .. }
@@ -148,7 +150,7 @@ impl Law for Quorum {
                 });
                 if let Some(other) = other {
                     let (host, there) = (&started.host, &other.host);
-                    let what = format_args!("started on {host} while {there} has it");
+                    let what = format_args!("the child started on {host} while running on {there}");
                     return self.broken(Some(&started.child), what);
                 }
             }
@@ -162,7 +164,7 @@ impl Law for Quorum {
 mod tests {
     use std::num::NonZeroU32;
 
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<Quorum> {
         let second = Duration::from_secs(1);
@@ -180,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn instances_that_overlap_break_it() {
+    fn overlap_is_a_violation() {
         let mut world = world();
         world.see(&starts("a")).unwrap();
         assert!(world.see(&starts("b")).is_err());
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn minority_that_does_not_stop_in_time_breaks_it() {
+    fn minority_that_does_not_stop_in_time_is_a_violation() {
         let mut world = world();
         world.see(&starts("a")).unwrap();
         world.see(&cut("a")).unwrap();
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn namesake_that_has_just_ended_still_counts() {
+    fn duplicate_member_that_has_just_ended_still_counts() {
         for (second, holds) in [(3, true), (30, false)] {
             let mut world = world();
             world.law.has_twins = true;

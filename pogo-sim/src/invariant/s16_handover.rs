@@ -1,19 +1,19 @@
-//! S16: an instance is given the state that the last one handed over, or the loss was told; never
-//! an older one after a newer one, and never one that an instance has already made its own by
-//! becoming ready before it was told to stop (R9). Where the loss of a newer one was told, an older
-//! one that nobody has used is what there is.
+//! S16: an instance inherits the state that its predecessor handed over, or the loss is reported
+//! (R9).
 //!
-//! An instance that was terminated, or that ended because it was no longer its member's to run, hands
-//! nothing over, whatever it says at its end: another may run elsewhere by then. What it was given
-//! stays good for the next attempt where it was never ready; what it said is given to nobody.
+//! An instance never inherits an older state unless the loss of the newer one was reported. It
+//! never inherits a state that another instance consumed by becoming ready, unless the child uses
+//! checkpoints (S22).
 //!
-//! A restart in place, a start beside another instance (which S7 judges) or on a slow member may be under way when
-//! another hands over or becomes ready. And who restarts a child that it had before a second instance began (S7
-//! again) stays with its own state: that of the second does not follow from it, so neither is the newer.
+//! An instance that was terminated or lost its lease or quorum hands nothing over. If it never
+//! became ready, the state that it inherited stays available.
 //!
-//! Where members cannot reach each other, or one has crashed with what it had, none of this can be
-//! promised: only what was handed over since the last such trouble is held against them. Nor can it
-//! where the successor holds a slow member to be dead that lives: that one still writes.
+//! A restart in place, a duplicate start or a start on a slow member may be in flight during a
+//! handover. It needs only the states that its member must know. A restart in place also ignores
+//! the state of a duplicate that started later, because neither state derives from the other.
+//!
+//! Only handovers since the last fault are checked, and none from a member that the successor has
+//! wrongly declared failed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -33,45 +33,45 @@ use crate::{
     picture::{Instance, Picture},
 };
 
-/// A state that was handed over.
+/// A state that an instance handed over or checkpointed.
 #[derive(Debug)]
 struct State {
     number: u64,
     at: Timestamp,
-    /// By whom.
+    /// The process that wrote the state.
     by: BootId,
-    /// When that instance had begun.
+    /// When the writing instance started.
     began: Timestamp,
-    /// An instance that was given it became ready then.
+    /// The process and time at which an instance consumed the state by becoming ready.
     used: Option<(BootId, Timestamp)>,
-    /// Its loss was told, or its child was being terminated.
+    /// Whether a start may skip this state, for example because its loss was reported.
     is_lost: bool,
 }
 
-/// The states of a child.
+/// The state history of one child.
 #[derive(Debug, Default)]
-struct Lineage {
+struct StateHistory {
     states: Vec<State>,
-    /// The next start must be given this.
+    /// The state that the next instance must inherit, with its time and writer.
     owed: Option<(u64, Timestamp, BootId)>,
-    /// When it was last asked to be terminated, or that was answered.
+    /// When a stop of the child was last requested or answered.
     terminated: Option<Timestamp>,
-    /// Who was given which.
+    /// The state that each current instance inherited.
     given: Vec<(Instance, u64)>,
     /// Whether the child calls `keep`. Its state then stays available after use.
     has_checkpoints: bool,
 }
 
-impl Lineage {
-    /// A loss names no state: it is the last one, or the teller's own where several handed over at once. Those
-    /// that were used had gone into it.
-    fn lose(&mut self, teller: Option<BootId>) {
+impl StateHistory {
+    /// Records a `HandoverLost` event. The event names no state, so it covers the latest state, the
+    /// reporter's own latest state, and all consumed states.
+    fn lose(&mut self, reporter: Option<BootId>) {
         self.owed = None;
         self.states.iter_mut().for_each(|state| state.is_lost |= state.used.is_some());
         if let Some(last) = self.states.last_mut() {
             last.is_lost = true;
         }
-        if let Some(own) = self.states.iter_mut().rfind(|state| Some(state.by) == teller) {
+        if let Some(own) = self.states.iter_mut().rfind(|state| Some(state.by) == reporter) {
             own.is_lost = true;
         }
     }
@@ -81,16 +81,16 @@ impl Lineage {
 pub(super) struct HandedOver {
     knowledge: Knowledge,
     view_settle: Duration,
-    lineages: BTreeMap<ChildId, Lineage>,
+    histories: BTreeMap<ChildId, StateHistory>,
 }
 
 impl HandedOver {
     pub(super) fn new(knowledge: Knowledge) -> Self {
-        Self { knowledge, view_settle: Duration::MAX, lineages: BTreeMap::new() }
+        Self { knowledge, view_settle: Duration::MAX, histories: BTreeMap::new() }
     }
 
-    /// The same where views have no longer than this to settle.
-    pub(super) fn settling_in(self, view_settle: Duration) -> Self {
+    /// Sets the longest time that members wait for their views to agree.
+    pub(super) fn with_view_settle(self, view_settle: Duration) -> Self {
         Self { view_settle, ..self }
     }
 
@@ -102,10 +102,10 @@ impl HandedOver {
     ) -> Result<(), Violation> {
         let child = Some(&started.child);
         let host = &started.host;
-        let lineage = self.lineages.entry(started.child.clone()).or_default();
-        let owed = lineage.owed.take();
+        let history = self.histories.entry(started.child.clone()).or_default();
+        let owed = history.owed.take();
         let is_race = is_race(now, started, picture, &self.knowledge, self.view_settle);
-        let is_calm = |since| !is_race && self.knowledge.is_connected_since(since, picture);
+        let is_fault_free = |since| !is_race && self.knowledge.is_connected_since(since, picture);
         let decided = now.earlier_by(started.decided);
         let is_suspected = |boot| is_falsely_suspected(started.boot, boot, decided, picture);
         let is_restart = picture.is_restart(&started.child, started.boot);
@@ -117,54 +117,60 @@ impl HandedOver {
         };
         let Some(number) = started.inherited else {
             return match owed.filter(|(_, at, by)| is_known(*by, *at)) {
-                Some((owed, at, by)) if is_calm(at) && !is_suspected(by) => {
-                    self.broken(child, format_args!("{host} starts it without state {owed}"))
-                }
+                Some((owed, at, by)) if is_fault_free(at) && !is_suspected(by) => self
+                    .broken(child, format_args!("{host} started the child without state {owed}")),
                 _ => Ok(()),
             };
         };
-        let Some(at) = lineage.states.iter().position(|state| state.number == number) else {
-            return self.broken(child, format_args!("{host} invents its state {number}"));
+        let Some(at) = history.states.iter().position(|state| state.number == number) else {
+            return self.broken(
+                child,
+                format_args!("{host} inherited state {number}, which was never written"),
+            );
         };
         let is_of_a_second =
             |state: &State| is_restart && state.by != started.boot && decided < state.began;
-        let mut later = lineage.states.iter().filter(|state| state.number > number);
+        let mut later = history.states.iter().filter(|state| state.number > number);
         let newer = later.rfind(|state| !state.is_lost && !is_of_a_second(state));
         let newer = newer.map(|state| (state.number, state.at, state.by));
-        let used = lineage.states.get(at).and_then(|state| state.used);
-        lineage.given.push((Instance::new(now, started), number));
-        let newer =
-            newer.filter(|(_, at, by)| is_calm(*at) && is_known(*by, *at) && !is_suspected(*by));
+        let used = history.states.get(at).and_then(|state| state.used);
+        history.given.push((Instance::new(now, started), number));
+        let newer = newer
+            .filter(|(_, at, by)| is_fault_free(*at) && is_known(*by, *at) && !is_suspected(*by));
         if let Some((newer, ..)) = newer {
-            return self
-                .broken(child, format_args!("{host} is given state {number}, {newer} is newer"));
+            return self.broken(
+                child,
+                format_args!("{host} inherited state {number}, but {newer} is newer"),
+            );
         }
         let mut others = picture.of(&started.child).iter();
         let was_cut_short = picture.delay > PROBE_TIMEOUT
             && picture.last.get(&started.child).is_some_and(|last| {
                 last.ready == used.map(|(_, at)| at) && last.stopping == Some("supervisor stopped")
             });
-        // That a state is used is its user's word. That may not be heard here, as its member is held to be dead; or
-        // the member has ended before its far peers had it, and told the loss.
-        let is_unheard = others.any(|one| is_suspected(one.boot))
-            || (was_cut_short && lineage.states.get(at).is_some_and(|state| state.is_lost));
-        match used.filter(|_| !is_unheard && !lineage.has_checkpoints) {
+        // The consumer marks a state as used. The starter may miss that mark if it suspects the
+        // consumer, or if the consumer shut down before the mark was replicated and reported the
+        // loss.
+        let is_unknown = others.any(|one| is_suspected(one.boot))
+            || (was_cut_short && history.states.get(at).is_some_and(|state| state.is_lost));
+        match used.filter(|_| !is_unknown && !history.has_checkpoints) {
             Some((by, used))
-                if is_calm(used) && ((!is_second && late.is_zero()) || is_known(by, used)) =>
+                if is_fault_free(used)
+                    && ((!is_second && late.is_zero()) || is_known(by, used)) =>
             {
                 self.broken(
                     child,
-                    format_args!("{host} is given state {number}, which was used at {used:?}"),
+                    format_args!("{host} inherited state {number}, which was used at {used:?}"),
                 )
             }
             _ => Ok(()),
         }
     }
 
-    /// Terminated and started anew, a child begins with nothing.
+    /// Records a stop request. A child that is started again afterwards has no state.
     fn on_termination(&mut self, now: Timestamp, child: ChildId) {
-        let lineage = self.lineages.entry(child).or_default();
-        (lineage.owed, lineage.terminated) = (None, Some(now));
+        let history = self.histories.entry(child).or_default();
+        (history.owed, history.terminated) = (None, Some(now));
     }
 
     fn on_end(
@@ -175,32 +181,32 @@ impl HandedOver {
         state: Option<u64>,
         picture: &Picture,
     ) {
-        let lineage = self.lineages.entry(child.clone()).or_default();
-        lineage.given.retain(|(one, _)| one.boot != ended.boot || one.run != ended.run);
-        lineage.owed = None;
+        let history = self.histories.entry(child.clone()).or_default();
+        history.given.retain(|(one, _)| one.boot != ended.boot || one.run != ended.run);
+        history.owed = None;
         let told = ended.stopping.unwrap_or_default();
-        // That of one which gives way to another that runs is no start's (S20).
+        // The state of a superseded instance goes to the survivor, not to a new instance (S20).
         let is_absorbed = told == "superseded" || (told == "moving" && ended.plan.start_first);
         let kept_back = is_absorbed || matches!(told, "ownership lost" | "terminated");
         let Some(number) = state.filter(|_| !kept_back) else { return };
         let (by, began) = (ended.boot, ended.since);
-        // Who ends it may know that it is terminated, and write nothing; or not yet.
+        // The member may already know that the child is stopped, and then writes no state.
         let is_lost =
-            lineage.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
-        lineage.states.push(State { number, at: now, by, began, used: None, is_lost });
-        // A temporary child ends with its member (R5); what is started under its id then is another one.
+            history.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
+        history.states.push(State { number, at: now, by, began, used: None, is_lost });
+        // A temporary child ends with its member (R5). A later child with the same id is unrelated.
         let outlives = ended.plan.restart != Restart::Temporary;
         let goes_on = matches!(told, "moving" | "replaced" | "restarted")
             || (outlives && matches!(told, "supervisor stopped" | "draining"));
         if goes_on && !is_lost {
-            lineage.owed = Some((number, now, ended.boot));
+            history.owed = Some((number, now, ended.boot));
         }
     }
 }
 
-/// Whether the last instance began and ended elsewhere just now, and the starter has just met others: both may
-/// have taken the child for theirs (R6). So may they as the cordon of either changes, where views settle sooner
-/// than news comes.
+/// Returns whether the starter and the previous holder may both have considered themselves the
+/// owner (R6). That requires a very recent previous start, and a recent join or a cordon change
+/// that `view_settle` is too short to cover.
 fn is_race(
     now: Timestamp,
     started: &Started,
@@ -231,11 +237,11 @@ impl Law for HandedOver {
         _: &Picture,
     ) -> Result<(), Violation> {
         if let Observation::CheckpointRequested(it) = observation {
-            let lineage = self.lineages.entry(it.child.clone()).or_default();
-            lineage.has_checkpoints = true;
+            let history = self.histories.entry(it.child.clone()).or_default();
+            history.has_checkpoints = true;
             // A start may inherit the checkpoint. S22 decides when it must.
             let (number, by) = (it.state, it.boot);
-            lineage.states.push(State {
+            history.states.push(State {
                 number,
                 at: now,
                 by,
@@ -263,18 +269,18 @@ impl Law for HandedOver {
                 if told.is_some_and(|one| one.stopping.is_some()) {
                     return Ok(());
                 }
-                let Some(lineage) = self.lineages.get_mut(child) else { return Ok(()) };
-                let mut given = lineage.given.iter();
+                let Some(history) = self.histories.get_mut(child) else { return Ok(()) };
+                let mut given = history.given.iter();
                 let given = given.find(|(one, _)| one.host == *host && one.run == *run);
                 let number = given.map(|(_, number)| *number);
-                let mut states = lineage.states.iter_mut();
+                let mut states = history.states.iter_mut();
                 if let Some(state) = states.find(|state| Some(state.number) == number) {
                     state.used = given.map(|(one, _)| (one.boot, now));
                 }
             }
             Fact::HandoverLost { host, child } => {
-                if let Some(lineage) = self.lineages.get_mut(child) {
-                    lineage.lose(picture.hosts.get(host).map(|host| host.boot));
+                if let Some(history) = self.histories.get_mut(child) {
+                    history.lose(picture.hosts.get(host).map(|host| host.boot));
                 }
             }
             Fact::Asked { .. } | Fact::Replied { .. } => {
@@ -291,7 +297,7 @@ impl Law for HandedOver {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn world() -> World<HandedOver> {
         let mut world = World::of(HandedOver::new(knowledge(1, 5)), &["a", "b"]);
@@ -300,7 +306,7 @@ mod tests {
         world
     }
 
-    /// Moves away from a member with this state.
+    /// Stops the instance for a move and hands over `state`.
     fn hands_over(world: &mut World<HandedOver>, host: &str, run: u64, state: u64) {
         world.stops(host, run).unwrap();
         let (host, child, run) = (name(host), child(), pogo_core::id::RunId::new(run));
@@ -319,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn successor_without_the_state_breaks_it() {
+    fn successor_without_the_state_is_a_violation() {
         let mut world = world();
         hands_over(&mut world, "a", 1, 7);
         assert!(begins(&mut world, "b", 1, None).is_err());
@@ -328,8 +334,7 @@ mod tests {
         begins(&mut world, "b", 1, Some(7)).unwrap();
     }
 
-    /// A slow member was held to be dead while it stopped its children (random clusters over gossip,
-    /// seeds 326 and 422).
+    /// A slow member is declared failed while it stops its children.
     #[test]
     fn successor_that_holds_a_slow_member_to_be_dead_need_not_have_its_state() {
         let slow = |millis| Fact::Slowed { host: name("a"), by: Duration::from_millis(millis) };
@@ -368,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_that_was_told_and_a_new_beginning_owe_nothing() {
+    fn no_state_is_required_after_a_reported_loss_or_a_stop() {
         let mut world = world();
         hands_over(&mut world, "a", 1, 7);
         world.see(&Fact::HandoverLost { host: name("a"), child: child() }).unwrap();
@@ -379,14 +384,14 @@ mod tests {
     }
 
     #[test]
-    fn state_that_nobody_handed_over_breaks_it() {
+    fn state_that_nobody_handed_over_is_a_violation() {
         let mut world = world();
         world.exits("a", 1).unwrap();
         assert!(begins(&mut world, "b", 1, Some(9)).is_err());
     }
 
     #[test]
-    fn older_state_after_a_newer_one_breaks_it() {
+    fn older_state_after_a_newer_one_is_a_violation() {
         let mut world = world();
         hands_over(&mut world, "a", 1, 7);
         begins(&mut world, "b", 1, Some(7)).unwrap();
@@ -394,9 +399,9 @@ mod tests {
         assert!(begins(&mut world, "a", 2, Some(7)).is_err());
     }
 
-    /// The newer one was too large for the backend (strict clusters, seed 12212).
+    /// For example, the newer state is too large for the backend.
     #[test]
-    fn unused_state_is_given_again_where_the_loss_of_a_newer_one_was_told() {
+    fn unused_state_is_given_again_if_the_loss_of_a_newer_one_was_reported() {
         let mut world = world();
         hands_over(&mut world, "a", 1, 7);
         begins(&mut world, "b", 1, Some(7)).unwrap();
@@ -407,7 +412,7 @@ mod tests {
 
     #[test]
     fn of_states_that_are_handed_over_at_once_each_newer_one_needs_its_loss_told() {
-        for (tellers, holds) in [(["b", "c"], true), (["c", "c"], false)] {
+        for (reporters, holds) in [(["b", "c"], true), (["c", "c"], false)] {
             let law = HandedOver::new(knowledge(1, 5));
             let mut world = World::of(law, &["a", "b", "c", "d"]);
             world.at(10);
@@ -417,15 +422,15 @@ mod tests {
             for (host, state) in [("a", 7), ("b", 8), ("c", 9)] {
                 hands_over(&mut world, host, 1, state);
             }
-            for teller in tellers {
-                world.see(&Fact::HandoverLost { host: name(teller), child: child() }).unwrap();
+            for reporter in reporters {
+                world.see(&Fact::HandoverLost { host: name(reporter), child: child() }).unwrap();
             }
             assert_eq!(begins(&mut world, "d", 1, Some(7)).is_ok(), holds);
         }
     }
 
     #[test]
-    fn instance_that_lost_its_ground_hands_nothing_over() {
+    fn instance_that_lost_ownership_hands_nothing_over() {
         let ended = |world: &mut World<HandedOver>| {
             hands_over(world, "a", 1, 7);
             begins(world, "b", 1, Some(7)).unwrap();
@@ -459,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_excuses_what_was_handed_over_before_it() {
+    fn fault_excuses_what_was_handed_over_before_it() {
         let mut world = world();
         hands_over(&mut world, "a", 1, 7);
         world.crashes("a");
@@ -515,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn state_of_an_instance_that_gave_way_is_for_no_start() {
+    fn state_of_an_instance_that_yielded_is_for_no_start() {
         for (given, holds) in [(7, true), (8, false)] {
             let mut world = world();
             world.starts("b", 1).unwrap();
@@ -540,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn termination_counts_from_its_answer() {
+    fn termination_counts_from_its_response() {
         for (stops_at, holds) in [(24, true), (26, false)] {
             let mut world = world();
             world.asks(None).unwrap();

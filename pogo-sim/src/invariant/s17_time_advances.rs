@@ -1,5 +1,5 @@
-//! S17: time advances: no node is woken for ever at one moment, and no input has effects without
-//! bound.
+//! S17: virtual time advances. No node loops at a single instant, and no input causes unbounded
+//! outputs.
 
 use pogo_core::{id::MemberName, time::Timestamp};
 use rustc_hash::FxHashMap;
@@ -7,16 +7,16 @@ use rustc_hash::FxHashMap;
 use super::{Law, Violation};
 use crate::{fact::Fact, picture::Picture};
 
-/// Time-outs of one node at one moment.
+/// The maximum number of timeouts of one node at one instant.
 const WAKE_UPS: u32 = 32;
-/// Inputs of any kind of one node at one moment; where the way to the backend takes no time, all
-/// of a burst may fall on one.
+/// The maximum number of inputs of one node at one instant. With zero latency, a whole burst may
+/// arrive at once.
 const INPUTS: u32 = 4_096;
-/// Effects of one input, beside some for each child in the cluster.
+/// The maximum number of outputs per input: a fixed amount, plus an amount per child.
 const OUTPUTS: usize = 2_048;
 const OUTPUTS_PER_CHILD: usize = 16;
 
-/// What one node took at one moment.
+/// The inputs that one node handled at one instant.
 #[derive(Debug, Default)]
 struct Moment {
     at: Timestamp,
@@ -43,7 +43,7 @@ impl Law for TimeAdvances {
         let Fact::Handled { host, input, outputs, .. } = fact else { return Ok(()) };
         self.children = self.children.max(picture.instances.len() + picture.last.len());
         if *outputs > OUTPUTS + OUTPUTS_PER_CHILD * self.children {
-            return self.broken(None, format_args!("{host}: {input} had {outputs} effects"));
+            return self.broken(None, format_args!("{host}: {input} caused {outputs} outputs"));
         }
         let moment = self.moments.entry(host.clone()).or_default();
         if moment.at != now {
@@ -52,7 +52,7 @@ impl Law for TimeAdvances {
         moment.inputs += 1;
         moment.wake_ups += u32::from(*input == "timeout");
         if moment.wake_ups > WAKE_UPS || moment.inputs > INPUTS {
-            return self.broken(None, format_args!("{host} takes {input} again and again"));
+            return self.broken(None, format_args!("{host} handles the input `{input}` in a loop"));
         }
         Ok(())
     }
@@ -60,14 +60,14 @@ impl Law for TimeAdvances {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn took(input: &'static str, outputs: usize) -> Fact {
         Fact::Handled { host: name("a"), input, outputs, next: None }
     }
 
     #[test]
-    fn node_that_spins_breaks_it() {
+    fn node_that_spins_is_a_violation() {
         let mut world = World::of(TimeAdvances::default(), &["a"]);
         for second in 0..100 {
             world.at(second);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn effects_without_bound_break_it() {
+    fn unbounded_outputs_are_a_violation() {
         let mut world = World::of(TimeAdvances::default(), &["a"]);
         world.see(&took("timeout", OUTPUTS)).unwrap();
         assert!(world.see(&took("timeout", OUTPUTS + 1)).is_err());

@@ -1,6 +1,7 @@
-//! S18: what one child does changes nothing for another: a child is told to stop only for a cause
-//! that is its own (it was asked for, it was not ready in time) or the cluster's (a view or a cordon
-//! changed, a member leaves, two run it).
+//! S18: one child never causes another to stop.
+//!
+//! The valid causes of a stop are a client request, a start timeout, a change of view or cordon, a
+//! leaving member, and a duplicate instance.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,11 +13,11 @@ use crate::{
     picture::{Instance, Picture},
 };
 
-/// What clients asked of a child.
+/// A summary of the client requests for one child.
 #[derive(Debug, Default)]
 struct Asked {
     changed: bool,
-    /// It was terminated, or may complete.
+    /// Whether the child was terminated or may complete.
     may_end: bool,
     last: Timestamp,
 }
@@ -27,7 +28,7 @@ pub(super) struct NoHarm {
     knowledge: Knowledge,
     window: Duration,
     asked: BTreeMap<ChildId, Asked>,
-    /// When any member's view, or its stay, last changed.
+    /// When any member's view or session last changed.
     shifted: Timestamp,
     /// When each child last had two instances.
     doubled: BTreeMap<ChildId, Timestamp>,
@@ -55,32 +56,33 @@ impl NoHarm {
         picture: &Picture,
     ) -> bool {
         let asked = self.asked.get(child);
-        // Its start may have waited for as long as the change does.
+        // The start may have been delayed for as long as the pending request.
         let is_open = picture.open.values().flatten().any(|(other, _)| other == child)
             && asked.is_some_and(|it| one.held <= it.last);
         let asked_since = is_open
             || asked
                 .is_some_and(|it| one.since <= it.last + self.knowledge.round_trips(2, picture));
-        let trouble = !self.knowledge.is_stable_since(one.since, picture);
+        let has_fault = !self.knowledge.is_stable_since(one.since, picture);
         let cordoned = picture.cordoned.values().max().copied().unwrap_or_default();
-        // A move may have to wait for others that go on (R7), and a restart in place is no new stay.
+        // A move may queue behind other moves (R7), so count from when the member first took the
+        // child.
         let shifted =
             one.held <= self.shifted.max(cordoned) + self.knowledge.round_trips(1, picture);
         let leaving = picture.hosts.get(&one.host).is_some_and(|host| host.leaving);
         match reason {
             "terminated" => asked.is_some_and(|it| it.may_end),
-            "replaced" => asked.is_some_and(|it| it.changed) && (asked_since || trouble),
+            "replaced" => asked.is_some_and(|it| it.changed) && (asked_since || has_fault),
             "restarted" => {
-                // Clocks that count durations differ a little.
+                // Allow for clock drift.
                 let timeout = self.start_timeout.mul_f64(0.99);
                 let hangs = one.ready.is_none() && one.since + timeout <= now;
-                hangs || asked_since || trouble
+                hangs || asked_since || has_fault
             }
-            "superseded" => trouble || shifted || self.doubled.contains_key(child),
+            "superseded" => has_fault || shifted || self.doubled.contains_key(child),
             "supervisor stopped" => leaving,
-            // Over such ways too few answers come back within the window of a lease or a quorum.
+            // At this delay, too few responses arrive in time to keep a lease or quorum.
             "ownership lost" if picture.delay * 4 >= self.window => true,
-            _ => leaving || shifted || trouble,
+            _ => leaving || shifted || has_fault,
         }
     }
 }
@@ -106,7 +108,7 @@ impl Law for NoHarm {
                     self.asked.entry(child.clone()).or_default().last = now;
                 }
             }
-            // A draining member is in no view any more, but counts for a quorum until it is gone.
+            // A draining member is in no view, but counts towards a quorum until it has left.
             Fact::Sees { status: None, .. }
             | Fact::Views { .. }
             | Fact::Leaving { .. }
@@ -124,7 +126,7 @@ impl Law for NoHarm {
                 if !self.is_explained(now, child, one, reason, picture) {
                     return self.broken(
                         Some(child),
-                        format_args!("{host} stops it ({reason}) for no cause of its own"),
+                        format_args!("{host} stopped the child ({reason}) without a valid cause"),
                     );
                 }
             }
@@ -136,7 +138,7 @@ impl Law for NoHarm {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
     use crate::plan::ChildPlan;
 
     fn world() -> World<NoHarm> {
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_without_a_cause_breaks_it() {
+    fn stop_without_a_cause_is_a_violation() {
         let mut world = world();
         world.readies("a", 1).unwrap();
         for reason in ["terminated", "replaced", "restarted", "moving", "superseded", "draining"] {
@@ -175,8 +177,7 @@ mod tests {
         world.see(&told("replaced")).unwrap();
     }
 
-    /// The other member of its quorum had been draining for long (random clusters over gossip, seed
-    /// 1004077).
+    /// The member that completed the quorum had been draining, so its exit changes no view.
     #[test]
     fn member_that_is_gone_explains_a_quorum_that_is_lost() {
         let mut world = world();
@@ -186,8 +187,7 @@ mod tests {
         world.see(&told("ownership lost")).unwrap();
     }
 
-    /// Its change was held up by slow ways, and the old version started meanwhile (the same seed, made
-    /// smaller).
+    /// A slow network delays the replace, and the old version starts meanwhile.
     #[test]
     fn change_explains_a_stop_once_it_is_answered() {
         let mut world = world();
@@ -206,8 +206,7 @@ mod tests {
         world.see(&told).unwrap();
     }
 
-    /// Its move had to wait for another one, and its start failed meanwhile (random clusters on a
-    /// store, seed 3178).
+    /// The move queues behind another move, and the child restarts meanwhile.
     #[test]
     fn restart_in_place_leaves_a_move_its_cause() {
         let mut world = world();

@@ -1,7 +1,7 @@
-//! S19: the same seed gives the same run.
+//! S19: the simulation is deterministic, so the same seed gives the same run.
 //!
-//! Judged over two runs, not within one: the runner repeats some seeds and compares. The first
-//! fact that differs says where something other than the seed decided.
+//! The runner repeats some seeds and compares the traces. The first differing fact points to the
+//! source of nondeterminism.
 
 use std::{
     fmt,
@@ -14,21 +14,21 @@ use rustc_hash::FxHasher;
 use super::Violation;
 use crate::fact::Fact;
 
-/// Its id and name.
+/// The id and name of the determinism invariant.
 pub const PURITY: &str = "S19 purity";
 
-/// The hash over a trace.
+/// A running hash of all facts in a trace.
 #[derive(Clone, Default)]
 pub struct TraceHash(FxHasher);
 
 impl TraceHash {
-    /// Takes the next fact in.
+    /// Adds a fact and its time to the hash.
     pub fn add(&mut self, now: Timestamp, fact: &Fact) {
         now.hash(&mut self.0);
         fact.hash(&mut self.0);
     }
 
-    /// The hash over all facts so far.
+    /// Returns the hash of all facts so far.
     pub fn value(&self) -> u64 {
         self.0.finish()
     }
@@ -40,10 +40,10 @@ impl fmt::Debug for TraceHash {
     }
 }
 
-/// Compares the traces and trace hashes of two runs of one plan.
+/// Compares two runs of one plan, each given as its hash and trace.
 ///
 /// # Errors
-/// The first fact that differs.
+/// Returns a violation that names the first differing fact.
 pub fn same_run(
     one: (u64, &[(Timestamp, Fact)]),
     two: (u64, &[(Timestamp, Fact)]),
@@ -62,7 +62,7 @@ pub fn same_run(
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn hash(facts: &[(Timestamp, Fact)]) -> u64 {
         let mut hash = TraceHash::default();
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn run_that_differs_breaks_it_and_the_first_difference_is_named() {
+    fn run_that_differs_is_a_violation_and_the_first_difference_is_named() {
         let (a, b) = (run("a"), run("b"));
         same_run((a.0, &a.1), (a.0, &a.1)).unwrap();
         let broken = same_run((a.0, &a.1), (b.0, &b.1)).unwrap_err();

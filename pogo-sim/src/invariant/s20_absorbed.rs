@@ -1,8 +1,9 @@
-//! S20: what an instance hands over as it gives way reaches the one that it gave way to, or the loss
-//! is told (R8, R9).
+//! S20: the state of a superseded instance reaches the surviving instance, or the loss is reported
+//! (R8, R9).
 //!
-//! Nothing is promised where anything goes wrong meanwhile, where a client changes the child, or where
-//! the other one stops before it can have heard. Of three, it is not seen which one it gave way to.
+//! The check is skipped if a fault occurs meanwhile, a client changes the child, or the survivor
+//! stops first. It is also skipped with three instances, because the simulator cannot tell which
+//! one is the survivor.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,9 +21,9 @@ use crate::{
     picture::{Instance, Picture},
 };
 
-/// A state, and whose it is by now.
+/// A state in transit, and the instance that must receive it.
 #[derive(Debug)]
-struct Owed {
+struct PendingState {
     state: u64,
     to: (MemberName, RunId),
 }
@@ -30,12 +31,12 @@ struct Owed {
 #[derive(Debug)]
 pub(super) struct Absorbed {
     knowledge: Knowledge,
-    owed: BTreeMap<ChildId, Owed>,
-    /// When each state must have been taken over, the next one first.
+    owed: BTreeMap<ChildId, PendingState>,
+    /// The delivery deadline of each state, earliest first.
     due: VecDeque<(Timestamp, ChildId, u64)>,
-    /// When clients last changed each child.
+    /// When a client last changed each child.
     asked: BTreeMap<ChildId, Timestamp>,
-    /// When a process last ended without a word: one may still give way to what it ran.
+    /// When a process last crashed. Its instances can supersede others until the crash is detected.
     lost: Option<Timestamp>,
 }
 
@@ -50,7 +51,7 @@ impl Absorbed {
         }
     }
 
-    /// An instance has ended. A later state takes the place of one that is still on its way.
+    /// Records the exit of an instance. A newer state replaces one that is still in transit.
     fn on_end(
         &mut self,
         now: Timestamp,
@@ -59,42 +60,45 @@ impl Absorbed {
         state: Option<u64>,
         picture: &Picture,
     ) {
-        let is_heir = (ended.host.clone(), ended.run);
-        self.owed.retain(|id, owed| id != child || (owed.to != is_heir && state.is_none()));
-        let gives_way = match ended.stopping {
+        let is_survivor = (ended.host.clone(), ended.run);
+        self.owed.retain(|id, owed| id != child || (owed.to != is_survivor && state.is_none()));
+        let yields = match ended.stopping {
             Some("superseded") => true,
             Some("moving") => ended.plan.start_first,
             _ => false,
         };
         let is_detected = |at| self.knowledge.is_detected(at, now, picture);
         let was_asked = self.asked.get(child).is_some_and(|at| !is_detected(*at));
-        let is_calm = self.lost.is_none_or(is_detected) && all_reachable(picture);
-        let is_owed = gives_way && is_calm && !was_asked;
+        let is_fault_free = self.lost.is_none_or(is_detected) && all_reachable(picture);
+        let is_owed = yields && is_fault_free && !was_asked;
         let Some(state) = state.filter(|_| is_owed) else { return };
         let mut others = picture.of(child).iter().filter(|one| one.boot != ended.boot);
         let third = picture
             .last
             .get(child)
             .filter(|last| last.boot != ended.boot && last.told.is_some_and(|at| !is_detected(at)));
-        if let (Some(heir), None) = (others.next(), others.next())
-            && heir.is_running()
-            && third.is_none_or(|third| third.boot == heir.boot)
+        if let (Some(survivor), None) = (others.next(), others.next())
+            && survivor.is_running()
+            && third.is_none_or(|third| third.boot == survivor.boot)
         {
-            let to = (heir.host.clone(), heir.run);
-            self.owed.insert(child.clone(), Owed { state, to });
-            // It may go by way of a third one that has given way meanwhile.
+            let to = (survivor.host.clone(), survivor.run);
+            self.owed.insert(child.clone(), PendingState { state, to });
+            // The state may be forwarded by a third instance that was superseded meanwhile.
             let until = self.knowledge.detected_by(now, picture);
             let at = self.due.partition_point(|(due, ..)| *due <= until);
             self.due.insert(at, (until, child.clone(), state));
         }
     }
 
-    fn judge_due(&mut self, now: Timestamp) -> Result<(), Violation> {
+    fn check_due(&mut self, now: Timestamp) -> Result<(), Violation> {
         while self.due.front().is_some_and(|(at, ..)| *at < now) {
             let Some((_, child, state)) = self.due.pop_front() else { break };
             if let Some(owed) = self.owed.get(&child).filter(|owed| owed.state == state) {
-                let heir = &owed.to.0;
-                return self.broken(Some(&child), format_args!("{heir} never had state {state}"));
+                let survivor = &owed.to.0;
+                return self.broken(
+                    Some(&child),
+                    format_args!("{survivor} never received the superseded state {state}"),
+                );
             }
         }
         Ok(())
@@ -107,7 +111,7 @@ impl Law for Absorbed {
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {
-        // A member that leaves in order has written what it leaves.
+        // A graceful leave is no fault, because the member writes its states first.
         if fact.is_trouble() && !matches!(fact, Fact::Stopped { .. }) {
             self.owed.clear();
         }
@@ -119,8 +123,8 @@ impl Law for Absorbed {
                 }
             }
             Fact::StopAsked { host, child, run, .. } => {
-                let is_heir = |owed: &Owed| owed.to.0 == *host && owed.to.1 == *run;
-                if self.owed.get(child).is_some_and(is_heir) {
+                let is_survivor = |owed: &PendingState| owed.to.0 == *host && owed.to.1 == *run;
+                if self.owed.get(child).is_some_and(is_survivor) {
                     self.owed.remove(child);
                 }
             }
@@ -139,16 +143,16 @@ impl Law for Absorbed {
             }
             _ => {}
         }
-        self.judge_due(now)
+        self.check_due(now)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
-    /// Two run it, and the first gives way with a state.
-    fn gave_way() -> World<Absorbed> {
+    /// Returns a cluster in which `b` has superseded `a`, and `a` has handed over state 7.
+    fn superseded() -> World<Absorbed> {
         let mut world = World::of(Absorbed::new(knowledge(0, 5)), &["a", "b"]);
         for host in ["a", "b"] {
             world.starts(host, 1).unwrap();
@@ -168,26 +172,26 @@ mod tests {
     }
 
     #[test]
-    fn state_that_the_survivor_never_has_breaks_it() {
+    fn state_that_the_survivor_never_has_is_a_violation() {
         let absorbed =
             |state| Fact::Absorbed { host: name("b"), child: child(), run: RunId::new(1), state };
-        assert!(!is_kept_after(&mut gave_way()));
+        assert!(!is_kept_after(&mut superseded()));
         for (state, is_kept) in [(7, true), (6, false)] {
-            let mut world = gave_way();
+            let mut world = superseded();
             world.see(&absorbed(state)).unwrap();
             assert_eq!(is_kept_after(&mut world), is_kept);
         }
     }
 
     #[test]
-    fn what_came_between_explains_it() {
-        let mut world = gave_way();
+    fn reported_loss_or_stopped_survivor_needs_no_delivery() {
+        let mut world = superseded();
         world.see(&Fact::HandoverLost { host: name("a"), child: child() }).unwrap();
         assert!(is_kept_after(&mut world), "its loss was told");
-        let mut world = gave_way();
+        let mut world = superseded();
         world.stops("b", 1).unwrap();
         assert!(is_kept_after(&mut world), "the survivor stops");
-        let mut world = gave_way();
+        let mut world = superseded();
         world.crashes("b");
         assert!(is_kept_after(&mut world), "its member is gone");
     }

@@ -1,5 +1,6 @@
-//! S21: whose store ended its stay, and who finds fewer than half of the members there that it knew,
-//! takes nothing over for a detection window (R22): the others run on, and are about to be back.
+//! S21: an evicted member that rejoins and sees fewer than half of the previous members takes over
+//! no child for one detection window (R22). The others are probably still running and about to
+//! rejoin.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,22 +15,22 @@ use crate::{
     picture::{Host, Picture},
 };
 
-/// A process whose stay was ended.
+/// A process that was evicted and rejoins.
 #[derive(Debug)]
-struct Return {
-    /// How many members it knew.
+struct Rejoin {
+    /// The number of members that it saw before the eviction.
     knew: usize,
-    /// When it had read who is there.
+    /// When it finished reading the snapshot of its new session.
     since: Option<Timestamp>,
-    /// When it last heard that somebody is gone.
+    /// When it last saw a member go down.
     lost: Option<Timestamp>,
 }
 
-impl Return {
-    /// Whether a start may have been decided in this stay, before the last member went: a lost answer
-    /// holds it up for longer than `in_flight`.
+impl Rejoin {
+    /// Returns whether the start may have been decided in this session, before the last member went
+    /// down. A lost response can delay a start beyond `in_flight`.
     fn was_under_way(&self, now: Timestamp, decided: Duration, in_flight: Duration) -> bool {
-        // Its member's clock measured that.
+        // `decided` comes from the member's clock, which may drift.
         let [first, last] = [1.01, 0.99].map(|drift| now.earlier_by(decided.mul_f64(drift)));
         self.lost.is_some_and(|lost| {
             now <= lost + in_flight || self.since.is_some_and(|it| it <= last && first <= lost)
@@ -41,25 +42,31 @@ impl Return {
 pub(super) struct MassLoss {
     window: Duration,
     in_flight: Duration,
-    returns: BTreeMap<BootId, Return>,
+    returns: BTreeMap<BootId, Rejoin>,
     /// When an instance of each child last exited.
     exited: BTreeMap<ChildId, Timestamp>,
-    /// Who last said that a state is lost, whose, and when: a start with that word was handed over.
-    bereft: Option<(BootId, ChildId, Timestamp)>,
+    /// The latest `HandoverLost` event. A start that comes with one is a handover, not a takeover.
+    last_state_loss: Option<(BootId, ChildId, Timestamp)>,
 }
 
 impl MassLoss {
-    /// Members take `window` to be back. A start that was decided before one more was gone may begin
-    /// `in_flight` after that.
+    /// Creates the invariant. Members rejoin within `window`, and a decided start begins within
+    /// `in_flight`.
     pub(super) fn new(window: Duration, in_flight: Duration) -> Self {
-        // Clocks that count durations differ a little.
+        // Allow for clock drift.
         let window = window.mul_f64(0.98);
-        Self { window, in_flight, returns: BTreeMap::new(), exited: BTreeMap::new(), bereft: None }
+        Self {
+            window,
+            in_flight,
+            returns: BTreeMap::new(),
+            exited: BTreeMap::new(),
+            last_state_loss: None,
+        }
     }
 }
 
-/// Whether another member gave the child up, so that it is not taken from anybody. The news of that may be
-/// late: who still sees a giver that has ended has not heard what came after it.
+/// Returns whether another member released the child, so that the start is not a takeover. If the
+/// starter still sees a releasing member that has exited, it cannot know of later instances.
 fn is_released(
     started: &Started,
     host: &Host,
@@ -70,7 +77,7 @@ fn is_released(
     let given = last.filter(|it| {
         matches!(it.stopping, Some("moving" | "draining" | "supervisor stopped" | "replaced"))
     });
-    // It is released when its stop has ended, which may take its whole grace.
+    // The release follows the exit, which may take the whole grace period.
     let released =
         given.and_then(|last| last.told.max(exited.filter(|_| host.sees_member(last.boot))));
     let has_ended = |boot| picture.hosts.values().all(|host| host.boot != boot);
@@ -89,7 +96,7 @@ impl Law for MassLoss {
         let Some(host) = host else { return Ok(()) };
         match fact {
             Fact::Evicted { .. } => {
-                let back = Return { knew: host.sees.len(), since: None, lost: None };
+                let back = Rejoin { knew: host.sees.len(), since: None, lost: None };
                 self.returns.insert(host.boot, back);
             }
             Fact::Sees { status: None, .. } => {
@@ -97,11 +104,14 @@ impl Law for MassLoss {
                     back.lost = Some(now);
                 }
             }
-            // By its own clock the window may be over.
+            // After a clock jump, the member may consider the window over.
             Fact::Jumped { .. } => drop(self.returns.remove(&host.boot)),
             Fact::Exited { child, .. } => drop(self.exited.insert(child.clone(), now)),
-            Fact::HandoverLost { child, .. } => self.bereft = Some((host.boot, child.clone(), now)),
-            Fact::Started(it) if self.bereft == Some((it.boot, it.child.clone(), now)) => {}
+            Fact::HandoverLost { child, .. } => {
+                self.last_state_loss = Some((host.boot, child.clone(), now))
+            }
+            Fact::Started(it) if self.last_state_loss == Some((it.boot, it.child.clone(), now)) => {
+            }
             Fact::Synced { .. } => {
                 if let Some(back) = self.returns.get_mut(&host.boot) {
                     back.since.get_or_insert(now);
@@ -124,7 +134,7 @@ impl Law for MassLoss {
                 if let Some(other) = other.filter(|_| waits && host.sees.len() * 2 < back.knew) {
                     let (sees, knew) = (host.sees.len(), back.knew);
                     let what = format_args!(
-                        "{} takes it from {}, and sees {sees} of {knew} members",
+                        "{} took the child from {} while seeing only {sees} of {knew} members",
                         started.host, other.host
                     );
                     return self.broken(Some(&started.child), what);
@@ -138,9 +148,9 @@ impl Law for MassLoss {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
-    /// Everybody's stay ends, and one is back first.
+    /// Returns a cluster in which `a` is the first member to rejoin after an eviction.
     fn back_first(sees: &[&str]) -> World<MassLoss> {
         let mut world = World::of(
             MassLoss::new(Duration::from_secs(5), Duration::from_secs(1)),
@@ -159,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_back_first_and_takes_over_at_once_breaks_it() {
+    fn first_member_to_rejoin_must_not_take_over_at_once() {
         assert!(back_first(&["a"]).starts("a", 1).is_err());
         back_first(&["a", "c"]).starts("a", 1).unwrap();
         let mut world = back_first(&["a"]);
@@ -202,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn release_counts_where_the_other_began_before_the_giver_had_stopped() {
+    fn release_counts_if_the_other_began_before_the_giver_had_stopped() {
         for (begins, holds) in [(2, true), (4, false)] {
             let law = MassLoss::new(Duration::from_secs(5), Duration::ZERO);
             let mut world = World::of(law, &["a", "b", "c", "d", "e"]);

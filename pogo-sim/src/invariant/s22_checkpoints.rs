@@ -259,7 +259,7 @@ impl Law for Checkpoints {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn start(
         world: &mut World<Checkpoints>,

@@ -103,7 +103,7 @@ impl Law for CallRouting {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::handmade::*, *};
+    use super::{super::fixture::*, *};
 
     fn call(route: Route) -> Observation {
         Observation::CallRouted { caller: boot("b"), child: child(), route }

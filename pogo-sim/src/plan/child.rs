@@ -1,4 +1,5 @@
-//! How a simulated child behaves, carried in its arguments so that every member knows it.
+//! The behaviour of a simulated child. It is stored in the child's arguments, so every member knows
+//! it.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -14,70 +15,71 @@ use super::{
     parse_millis, parse_word,
 };
 
-/// The kind that every simulated member offers.
+/// The child kind that every simulated member registers.
 pub const KIND: &str = "sim";
 
-/// What happens to a run before it is ready.
+/// How an instance behaves while it starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Start {
-    /// It becomes ready after about this time.
+    /// Becomes ready after a random time with this mean.
     Ready(Duration),
-    /// It never becomes ready.
+    /// Never becomes ready.
     Hangs,
-    /// It fails after about this time.
+    /// Returns an error after a random time with this mean.
     Fails(Duration),
-    /// It panics after about this time.
+    /// Panics after a random time with this mean.
     Panics(Duration),
-    /// It takes its whole member down after about this time.
+    /// Crashes its member's process after a random time with this mean.
     Kills(Duration),
 }
 
-/// What happens to a run that is ready.
+/// How an instance behaves once it is ready.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Then {
-    /// It runs until it is stopped.
+    /// Runs until it is stopped.
     Runs,
-    /// It ends normally after about this time.
+    /// Exits normally after a random time with this mean.
     Ends(Duration),
-    /// It fails after about this time.
+    /// Returns an error after a random time with this mean.
     Fails(Duration),
-    /// It panics after about this time.
+    /// Panics after a random time with this mean.
     Panics(Duration),
 }
 
-/// How a run takes being told to stop.
+/// How an instance reacts to a stop request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Stop {
-    /// It ends after about this time and hands its state over.
+    /// Hands over its state and exits after a random time with this mean.
     After(Duration),
-    /// It fails after about this time, its state lost.
+    /// Returns an error, without handing over state, after a random time with this mean.
     Fails(Duration),
-    /// It goes on until it is aborted.
+    /// Keeps running until it is aborted.
     Ignored,
-    /// It blocks its thread: once aborted it ends about this time later, or when everything heals.
+    /// Blocks its thread. Exits about this long after the abort or, with `None`, when all faults
+    /// heal.
     Blocks(Option<Duration>),
 }
 
-/// A child as a plan writes it.
+/// The behaviour and settings of a simulated child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ChildPlan {
-    /// Before it is ready.
+    /// The behaviour while starting.
     pub start: Start,
-    /// Once it is ready.
+    /// The behaviour once ready.
     pub then: Then,
-    /// When it is told to stop.
+    /// The reaction to a stop request.
     pub stop: Stop,
-    /// When it is started again.
+    /// The restart policy.
     pub restart: Restart,
-    /// How long it may take to stop.
+    /// The time allowed for stopping before the instance is aborted.
     pub grace: Duration,
-    /// How many instances there may be; `None` leaves that to the scope's mode.
+    /// The exclusivity mode, or `None` for the cluster's default.
     pub exclusivity: Option<Exclusivity>,
-    /// Whether its state is too large to be handed over.
+    /// Whether the child's state exceeds the size limit for a handover.
     pub huge: bool,
-    /// Whether its successor starts before it stops where it moves (R7).
+    /// Whether a move starts the new instance before it stops the old one.
     pub start_first: bool,
-    /// Sets specs apart that behave the same.
+    /// An arbitrary number that distinguishes specs with the same behaviour.
     pub value: u32,
 }
 
@@ -98,7 +100,7 @@ impl Default for ChildPlan {
 }
 
 impl ChildPlan {
-    /// The spec of child `id` that behaves like this.
+    /// Builds the spec of a child with this behaviour.
     pub fn spec(&self, id: ChildId, kind: Kind) -> ChildSpec {
         let args = Args::from_value(&Value::String(self.to_string()));
         let mut spec = ChildSpec::of_kind(id, kind, args)
@@ -108,8 +110,8 @@ impl ChildPlan {
         if self.start_first { spec.handover(Handover::StartFirst) } else { spec }
     }
 
-    /// Reads the behaviour out of a spec's arguments. Of a user's child nothing is known but what
-    /// the spec says, and that it should run.
+    /// Reads the behaviour from a spec's arguments. A real child is assumed to start and keep
+    /// running.
     pub fn of_spec(spec: &ChildSpec) -> Self {
         let modelled = spec.args.decode::<String>().ok().filter(|_| spec.kind.as_str() == KIND);
         modelled.and_then(|text| text.parse().ok()).unwrap_or_else(|| Self {
@@ -123,12 +125,12 @@ impl ChildPlan {
         })
     }
 
-    /// Whether it can be expected to run and stay running.
+    /// Returns whether the child is expected to become ready and keep running.
     pub const fn is_healthy(&self) -> bool {
         matches!((self.start, self.then), (Start::Ready(_), Then::Runs))
     }
 
-    /// Whether its normal end completes it for the whole cluster.
+    /// Returns whether the child can complete, which removes it from the cluster.
     pub const fn may_complete(&self) -> bool {
         match self.restart {
             Restart::Permanent => false,
@@ -253,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn behaviour_survives_its_text_and_a_spec() {
+    fn behaviour_round_trips_through_text_and_a_spec() {
         let plan = ChildPlan {
             start: Start::Kills(Duration::from_millis(7)),
             then: Then::Ends(Duration::from_secs(2)),

@@ -1,8 +1,8 @@
-//! A plan is what happens to a cluster, made before the run: data that can be printed, written by
-//! hand, made smaller, and kept as a regression.
+//! Plans: the timed faults and requests of one simulation run.
 //!
-//! A plan holds faults and work only. Healing, settling and the last requests belong to the
-//! harness, else "never healed" would be the smallest failing plan.
+//! A plan has a text form, so it can be edited, shrunk and kept as a regression test. Healing and
+//! convergence are not part of it. Otherwise the shrinker would reduce every failure to a fault
+//! that never heals.
 
 mod child;
 mod mode;
@@ -21,10 +21,10 @@ pub use self::{
     store_op::StoreOp,
 };
 
-/// What random clusters are called where scenarios have their names.
+/// The scenario name of randomly generated plans.
 pub const CLUSTER: &str = "cluster";
 
-/// A text that is not a plan.
+/// A syntax error in the text of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: cannot read {word:?}")]
 pub struct PlanError {
@@ -42,31 +42,31 @@ impl PlanError {
     }
 }
 
-/// What happens to a cluster, and how that cluster is set up.
+/// The settings of a simulated cluster and the operations to apply to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// What the run's own draws depend on: delays, clocks, boot ids.
+    /// The seed for the random choices during the run, such as delays, clock skew and boot ids.
     pub seed: u64,
-    /// How the cluster is set up.
+    /// The cluster's settings.
     pub options: Options,
-    /// What happens, each at a time since the start; in this order where times are equal.
+    /// The operations, each with its time since the start. Simultaneous ones run in list order.
     pub ops: Vec<(Duration, Op)>,
 }
 
 impl Plan {
-    /// A plan in which nothing happens.
+    /// Creates a plan without operations.
     pub fn new(seed: u64, options: Options) -> Self {
         Self { seed, options, ops: Vec::new() }
     }
 
-    /// Adds what happens at `millis` milliseconds after the start.
+    /// Adds an operation at `millis` milliseconds after the start.
     pub fn at(&mut self, millis: u64, op: Op) {
         self.ops.push((Duration::from_millis(millis), op));
     }
 }
 
-/// The text form: `seed`, `set` lines for the options, then `<milliseconds> <operation>` lines.
-/// Empty lines and lines that begin with `#` are for people.
+/// Writes a `seed` line, one `set` line per option, and one `<milliseconds> <operation>` line per
+/// operation. The parser ignores empty lines and lines that start with `#`.
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seed {}", self.seed)?;
@@ -171,7 +171,7 @@ set min-members=3
 ";
 
     #[test]
-    fn plan_survives_its_text() {
+    fn plan_round_trips_through_text() {
         let plan: Plan = TEXT.parse().unwrap();
         assert_eq!(plan.ops.len(), 32);
         assert_eq!(plan.options.latency, Duration::from_millis(3));

@@ -1,4 +1,4 @@
-//! The mode of a cluster's children, as plans are sorted by it.
+//! The exclusivity modes by which simulation runs are grouped.
 
 use std::{fmt, num::NonZeroU32};
 
@@ -6,22 +6,22 @@ use pogo_core::spec::Exclusivity;
 
 use super::BackendKind;
 
-/// The mode of a cluster's children.
+/// The default exclusivity mode of a simulated cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
-    /// Rather twice than not at all.
+    /// A child keeps running during a partition, possibly on both sides.
     Available,
-    /// Where enough members see each other.
+    /// A child runs only on a member that reaches a quorum.
     Quorum,
-    /// At most once.
+    /// A child has at most one instance, enforced by a lease.
     Strict,
 }
 
 impl Mode {
-    /// All of them.
+    /// All modes.
     pub const ALL: [Self; 3] = [Self::Available, Self::Quorum, Self::Strict];
 
-    /// The mode that a plan sets.
+    /// Returns the mode of an exclusivity setting.
     pub const fn of(exclusivity: Exclusivity) -> Self {
         match exclusivity {
             Exclusivity::Quorum { .. } => Self::Quorum,
@@ -30,7 +30,7 @@ impl Mode {
         }
     }
 
-    /// Its name on the command line.
+    /// Returns the name of the mode on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Available => "available",
@@ -39,12 +39,13 @@ impl Mode {
         }
     }
 
-    /// Whether this backend offers it. Gossip has no claims, which strict children rest on.
+    /// Returns whether `backend` supports the mode. Strict mode needs lease-backed locks, which
+    /// gossip lacks.
     pub fn is_on(self, backend: BackendKind) -> bool {
         self != Self::Strict || backend != BackendKind::Gossip
     }
 
-    /// The same for a cluster of this many members.
+    /// Returns the exclusivity setting for a cluster of `nodes` members, with a majority as quorum.
     pub(crate) fn exclusivity(self, nodes: u64) -> Exclusivity {
         match self {
             Self::Available => Exclusivity::Available,

@@ -1,4 +1,4 @@
-//! The operations of a plan, one line of text each.
+//! The operations of a plan, each written as one line of text.
 
 use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 
@@ -6,56 +6,55 @@ use pogo_core::id::{ChildId, MemberName};
 
 use super::{ChildPlan, PlanError, StoreOp, millis, parse_millis, parse_word};
 
-/// One thing that happens to the cluster.
+/// A fault or client request in a plan.
 ///
-/// A request names the member that it goes through; where that one is down, the next live one by
-/// name takes it, so that removing an operation from a plan keeps the others meaningful.
+/// If the member named in a request is down, the next live member by name receives it. A plan
+/// therefore stays meaningful when the shrinker removes operations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Op {
-    /// A member's process starts; nothing where it runs already.
+    /// Starts a member's process, unless it is already running.
     Boot(MemberName),
-    /// A member's process ends at once; the others are told so by its closed connections, or have
-    /// to find out.
+    /// Kills a member's process.
     Crash {
-        /// Which.
+        /// The member to kill.
         member: MemberName,
-        /// Whether they have to find out.
+        /// If true, no connection is closed, so peers detect the crash only by timeout.
         silent: bool,
     },
-    /// A member drains and leaves.
+    /// Makes a member hand over its children and leave.
     Drain {
-        /// Which.
+        /// The member to drain.
         member: MemberName,
-        /// How long it may take.
+        /// The time allowed for the drain.
         deadline: Duration,
     },
-    /// A member stops its children and leaves.
+    /// Makes a member stop its children and leave.
     Shutdown(MemberName),
-    /// The backend ends a member's session.
+    /// Makes the backend end a member's session.
     Evict(MemberName),
-    /// Only members of the same group reach each other; those not named form one more group.
+    /// Partitions the cluster into these groups. Unlisted members form one more group.
     Cut(Vec<BTreeSet<MemberName>>),
-    /// The division ends.
+    /// Ends the partition and all link faults.
     Heal,
-    /// Feeds are delayed by this much from now on.
+    /// Sets the delay of backend events.
     Delay(Duration),
-    /// Children are started in one request.
+    /// Starts children in one request.
     Start {
-        /// Through which member.
+        /// The member that receives the request.
         via: MemberName,
-        /// Which.
+        /// The children to start.
         children: Vec<ChildId>,
-        /// How they behave.
+        /// The behaviour of the children.
         plan: ChildPlan,
     },
-    /// A child is started, or replaced where it is present.
+    /// Starts a child, or replaces its spec if it exists.
     Replace {
-        /// Through which member.
+        /// The member that receives the request.
         via: MemberName,
-        /// Which.
+        /// The child to start or replace.
         child: ChildId,
-        /// How it behaves from now on.
+        /// The child's new behaviour.
         plan: ChildPlan,
     },
     /// Replaces the spec of an existing child, as `replace_child` does. Never creates the child.
@@ -74,121 +73,116 @@ pub enum Op {
         /// The mean time between two checkpoints.
         every: Duration,
     },
-    /// A child is terminated.
+    /// Stops a child and removes it from the cluster.
     Terminate {
-        /// Through which member.
+        /// The member that receives the request.
         via: MemberName,
-        /// Which.
+        /// The child to stop.
         child: ChildId,
     },
-    /// A child is stopped and started where it is.
+    /// Restarts a child in place.
     Restart {
-        /// Through which member.
+        /// The member that receives the request.
         via: MemberName,
-        /// Which.
+        /// The child to restart.
         child: ChildId,
     },
-    /// A member gets no new children.
+    /// Stops placing new children on a member.
     Cordon {
-        /// Through which member.
+        /// The member that receives the request.
         via: MemberName,
-        /// Which.
+        /// The member to cordon.
         member: MemberName,
     },
-    /// A member gets children again.
+    /// Allows new children on a member again.
     Uncordon {
-        /// Through which member.
+        /// The member that receives the request.
         via: MemberName,
-        /// Which.
+        /// The member to uncordon.
         member: MemberName,
     },
-    /// Every instance of a child fails.
+    /// Makes every instance of a child fail.
     Fail(ChildId),
-    /// A member's process stands still: it handles nothing, its children and its part of the
-    /// backend do nothing. Its clock goes on, and what has fallen due is handled late.
+    /// Suspends a member's process, including its children and backend client. Its clock keeps
+    /// running, so timers fire late.
     Pause {
-        /// Which.
+        /// The member to pause.
         member: MemberName,
-        /// For how long.
+        /// The length of the pause.
         lasts: Duration,
     },
-    /// A member handles everything so much later, until it is told otherwise.
+    /// Delays everything that a member handles, until the next `Slow` operation.
     Slow {
-        /// Which.
+        /// The member to slow down.
         member: MemberName,
-        /// How much later.
+        /// The added delay; zero ends the fault.
         by: Duration,
     },
-    /// A second process starts under a name that may live, on a machine of its own. Once it gets
-    /// the name its operator sees the mistake and ends it, or it stays and is a member until it is
-    /// crashed.
+    /// Starts a second process with an existing member name, on a separate host.
     Twin {
-        /// The machine; no member's name.
+        /// The name of the new host, which must not be a member name.
         host: MemberName,
-        /// The name.
+        /// The member name that the process uses.
         name: MemberName,
-        /// Whether it stays.
+        /// Whether the process stays as a member. If false, it exits as soon as it has joined.
         stays: bool,
     },
-    /// A member's monotonic clock jumps forward.
+    /// Moves a member's monotonic clock forward.
     Jump {
-        /// Whose.
+        /// The member whose clock jumps.
         member: MemberName,
-        /// How far.
+        /// The size of the jump.
         by: Duration,
     },
-    /// Wall clocks are set, all at once and by the same amount.
+    /// Adjusts the wall clocks of several members by the same amount.
     Step {
-        /// Whose.
+        /// The members whose clocks change.
         members: BTreeSet<MemberName>,
-        /// How much later they show then, in milliseconds.
+        /// The adjustment in milliseconds; a negative value sets the clocks back.
         millis: i64,
     },
-    /// Nothing reaches any of `to` from any of `from`, until a heal (gossip; elsewhere members do
-    /// not talk to each other, and it has no effect).
+    /// Drops all traffic from `from` to `to` until it is healed (gossip only).
     CutLinks {
-        /// From whom.
+        /// The senders.
         from: BTreeSet<MemberName>,
-        /// To whom.
+        /// The receivers.
         to: BTreeSet<MemberName>,
     },
-    /// A firewall refuses what goes from any of `from` to any of `to`: the streams between them are
-    /// reset and dials that way refused, until a heal (gossip).
+    /// Resets connections from `from` to `to` and refuses new ones until healed, like a firewall
+    /// (gossip only).
     Refuse {
-        /// From whom.
+        /// The senders.
         from: BTreeSet<MemberName>,
-        /// To whom.
+        /// The receivers.
         to: BTreeSet<MemberName>,
-        /// Whether datagrams pass.
+        /// If true, only streams are refused and datagrams still pass.
         streams: bool,
     },
-    /// A firewall forgets the streams that stand between any of `from` and any of `to`: what either
-    /// end sends vanishes for ever, and neither is told for many minutes. Datagrams and new streams
-    /// pass (gossip).
+    /// Makes existing connections half-open, like a firewall that loses its state. Their data is
+    /// dropped silently, while datagrams and new connections work (gossip only).
     Forget {
-        /// Some members.
+        /// The members at one end of the connections.
         from: BTreeSet<MemberName>,
-        /// Some others.
+        /// The members at the other end of the connections.
         to: BTreeSet<MemberName>,
     },
-    /// The end of cuts and refusals, for these.
+    /// Ends `CutLinks` and `Refuse` faults from `from` to `to`.
     HealLinks {
-        /// From whom.
+        /// The senders.
         from: BTreeSet<MemberName>,
-        /// To whom.
+        /// The receivers.
         to: BTreeSet<MemberName>,
     },
-    /// Everything takes so much longer from any of `from` to any of `to`, until a heal or until it
-    /// is told otherwise (gossip).
+    /// Delays all traffic from `from` to `to` until it is healed or changed (gossip only).
     Clog {
-        /// From whom.
+        /// The senders.
         from: BTreeSet<MemberName>,
-        /// To whom.
+        /// The receivers.
         to: BTreeSet<MemberName>,
-        /// How much longer.
+        /// The added delay; zero ends the fault.
         by: Duration,
     },
-    /// Something happens to the store that the members share (store).
+    /// Injects a fault into the store (store backend only).
     Store(StoreOp),
 }
 
@@ -282,7 +276,7 @@ impl FromStr for Op {
 }
 
 impl Op {
-    /// Reads what happens between some members and others.
+    /// Parses an operation on the links between two groups of members.
     fn on_links(word: &str, words: &mut Words<'_>) -> Result<Self, PlanError> {
         if !["cut-link", "heal-link", "refuse", "forget", "clog"].contains(&word) {
             return Err(PlanError::word(word));
@@ -298,7 +292,7 @@ impl Op {
     }
 }
 
-/// The words of a line, taken one by one.
+/// A cursor over the words of one plan line.
 pub(super) struct Words<'a> {
     line: &'a str,
     rest: &'a str,
@@ -330,7 +324,7 @@ impl<'a> Words<'a> {
         Ok((parse_ids(from)?, parse_ids(to)?))
     }
 
-    /// Takes this word where it is the last one.
+    /// Consumes `word` and returns true if it is the only word left.
     fn ends_with(&mut self, word: &str) -> bool {
         let ends = self.rest.trim() == word;
         if ends {

@@ -1,4 +1,4 @@
-//! How a simulated cluster is set up; printed in full with every plan.
+//! The settings of a simulated cluster. A printed plan lists all of them.
 
 use std::{collections::BTreeSet, fmt, num::NonZeroU32, str::FromStr, time::Duration};
 
@@ -10,7 +10,7 @@ use crate::store::Strength;
 
 macro_rules! options {
     ($($(#[$doc:meta])* $field:ident: $type:ty = $default:expr, $key:literal;)*) => {
-        /// How a simulated cluster is set up.
+        /// The settings of a simulated cluster.
         #[derive(Debug, Clone, PartialEq, Eq)]
         #[non_exhaustive]
         pub struct Options {
@@ -24,7 +24,7 @@ macro_rules! options {
         }
 
         impl Options {
-            /// Reads one `key=value`.
+            /// Parses and applies one `key=value` setting.
             pub(super) fn set(&mut self, text: &str) -> Result<(), PlanError> {
                 let (key, value) = text.split_once('=').ok_or_else(|| PlanError::word(text))?;
                 match key {
@@ -45,83 +45,83 @@ macro_rules! options {
 }
 
 options! {
-    /// What the members share.
+    /// The membership backend.
     backend: BackendKind = BackendKind::Hub, "backend";
-    /// Mean time from a membership request to its answer, or on gossip from one member to another
-    /// and back; half of it passes before it is applied.
+    /// The mean round-trip time to the backend or, on gossip, between members. A request is applied
+    /// halfway through.
     latency: Duration = Duration::from_millis(2), "latency";
-    /// Requests in 1,000 that are applied but answered as ambiguous.
+    /// Backend requests per 1,000 that are applied but lose their response.
     lost_replies: u32 = 0, "lost-replies";
-    /// Datagrams in 1,000 that are lost; what is lost of a stream comes later (gossip).
+    /// Packets per 1,000 that are lost. Streams retransmit them (gossip only).
     loss: u32 = 0, "loss";
-    /// Datagrams in 1,000 that come twice (gossip).
+    /// Datagrams per 1,000 that are duplicated (gossip only).
     copies: u32 = 0, "copies";
-    /// Whether messages between members go through their binary form (gossip).
+    /// Whether messages are encoded and decoded in the wire format (gossip only).
     encoded: bool = false, "encoded";
-    /// How many of the first members each member has as its seeds; 0 is all (gossip).
+    /// How many of the first members serve as seeds; 0 means all (gossip only).
     seeds: u32 = 0, "seeds";
-    /// How long a join looks for others before it forms a cluster alone (gossip).
+    /// How long a joining member looks for peers before it forms a cluster alone (gossip only).
     join_within: Duration = Duration::from_secs(2), "join-within";
-    /// How long the backend's feed takes from a change to its readers; on gossip, what is added
-    /// to the way from one member to another.
+    /// The delay from a backend change to its event. On gossip, an extra one-way network delay.
     delay: Duration = Duration::from_millis(2), "delay";
-    /// How long the backend takes to notice a silent crash or a division.
+    /// The time that the backend takes to detect a silent crash or a partition.
     detection: Duration = Duration::from_secs(5), "detection";
-    /// What the backend promises (store).
+    /// The consistency level of the store (store backend only).
     strength: Strength = Strength::Linearizable, "strength";
-    /// How long additions to the view settle at most (R6).
+    /// The longest wait for views to agree after a member joins.
     view_settle: Duration = Duration::from_millis(500), "view-settle";
-    /// Largest distance of a member's wall clock from the true time, either way.
+    /// The largest offset of a member's wall clock from the true time, in either direction.
     clock_skew: Duration = Duration::from_millis(500), "clock-skew";
-    /// Largest deviation of a member's monotonic clock, either way, in parts per million.
+    /// The largest drift of a member's monotonic clock, in parts per million.
     drift: u32 = 0, "drift";
-    /// Messages in 1,000 that take 200 ms to 5 s longer (gossip).
+    /// Messages per 1,000 that get an extra delay of 200 ms to 5 s (gossip only).
     tail: u32 = 0, "tail";
-    /// Datagrams under way from one member to another before more are lost; 0 is any number
-    /// (gossip).
+    /// The number of datagrams in flight per link above which more are dropped; 0 means unlimited
+    /// (gossip only).
     in_flight: u32 = 0, "in-flight";
-    /// How many instances there may be of children that do not say themselves.
+    /// The exclusivity mode of children whose spec sets none.
     mode: Exclusivity = Exclusivity::Available, "mode";
-    /// How long a lease lasts from its last renewal (R16; hub and store). A store takes a second
-    /// more to notice a silent crash.
+    /// The lease time (hub and store). A store detects a silent crash up to one second after the
+    /// lease expires.
     lease_ttl: Duration = Duration::from_secs(10), "lease-ttl";
-    /// How long a crashed member is waited for (R14).
+    /// How long to wait for a crashed member before its children fail over.
     failover_delay: Duration = Duration::ZERO, "failover-delay";
-    /// The members that are healed at the end, the others being left as they are or worse; nobody
-    /// named is everybody.
+    /// The members that are healed at the end of the plan; empty means all. The others end up
+    /// crashed, paused or isolated.
     core: BTreeSet<MemberName> = BTreeSet::new(), "core";
-    /// Members to be seen before children start (R12).
+    /// The number of members that must be seen before any child starts.
     min_members: NonZeroU32 = NonZeroU32::MIN, "min-members";
-    /// How long a start may take (R10).
+    /// The time that an instance has to become ready.
     start_timeout: Duration = Duration::from_secs(5), "start-timeout";
-    /// How long a released child waits for its successor (R7).
+    /// How long a released child stays reserved for its successor.
     handover_timeout: Duration = Duration::from_secs(10), "handover-timeout";
-    /// How long a client's request is tried.
+    /// How long a member retries a client request.
     request_timeout: Duration = Duration::from_secs(5), "request-timeout";
     /// Whether clients retry a request that was not applied. A retry hides a wrong "not applied".
     retry_unapplied: bool = true, "retry-unapplied";
     /// Planned stops per 1,000 during which a random member calls the child.
     calls: u32 = 0, "calls";
-    /// Time between a node's slow full passes.
+    /// The interval between a node's full reconciliation passes.
     sync_interval: Duration = Duration::from_secs(5), "sync-interval";
-    /// Moves towards one member at once (R7).
+    /// The maximum number of concurrent moves to one member.
     max_moves: NonZeroU32 = NonZeroU32::MIN.saturating_add(255), "max-moves";
-    /// How long a child may fail before it is quarantined; 0 counts its failures instead (R11).
+    /// How long a child may keep failing before it is quarantined. With 0, the number of failures
+    /// decides instead.
     patience: Duration = Duration::ZERO, "patience";
-    /// How long the cluster may take to come to rest after everything has healed.
+    /// The time allowed for convergence after all faults have healed.
     settle: Duration = Duration::from_secs(60), "settle";
-    /// How long the cluster must then stay at rest.
+    /// How long the cluster must stay in steady state after it has converged.
     quiet: Duration = Duration::from_secs(10), "quiet";
 }
 
-/// What the members of a simulated cluster share.
+/// The membership backend of a simulated cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BackendKind {
-    /// The hub of `memory://`: one model of a store for all.
+    /// The in-memory backend of `memory://`, shared by all members.
     Hub,
-    /// A real engine of the gossip backend in each process, and a network between them.
+    /// The real gossip engine in each process, over a simulated network.
     Gossip,
-    /// A store such as etcd or Redis, and an adapter in each process.
+    /// A model of a store such as etcd or Redis, with a client in each process.
     Store,
 }
 
@@ -148,7 +148,7 @@ impl FromStr for BackendKind {
     }
 }
 
-/// The text of a mode: `available`, `quorum:SIZE` or `strict`.
+/// Formats a mode as `available`, `quorum:SIZE` or `strict`.
 pub(crate) fn mode_text(mode: Exclusivity) -> String {
     match mode {
         Exclusivity::Quorum { size } => format!("quorum:{size}"),
@@ -156,10 +156,10 @@ pub(crate) fn mode_text(mode: Exclusivity) -> String {
     }
 }
 
-/// Reads the text of a mode.
+/// Parses `available`, `quorum:SIZE` or `strict`.
 ///
 /// # Errors
-/// The text, where it is none.
+/// Returns an error for any other string.
 pub fn parse_mode(text: &str) -> Result<Exclusivity, PlanError> {
     match text.split_once(':') {
         None if text == "available" => Ok(Exclusivity::Available),
@@ -169,13 +169,14 @@ pub fn parse_mode(text: &str) -> Result<Exclusivity, PlanError> {
     }
 }
 
-/// A lost part of a stream is sent again after this.
+/// The retransmission delay for a lost stream segment.
 pub(crate) const RESEND: Duration = Duration::from_millis(200);
-/// What is slow beyond all others takes so much longer at most.
+/// The largest extra delay of a message with tail latency.
 pub(crate) const TAIL: Duration = Duration::from_secs(5);
 
 impl Options {
-    /// What happens to failing children: in short, where patience counts, as a plan takes no hour.
+    /// Returns the restart policy. With `patience` set, its times are scaled down to fit a short
+    /// plan.
     pub(crate) fn restarts(&self) -> RestartPolicy {
         let counting = RestartPolicy::counting(5, Duration::from_secs(60));
         if self.patience.is_zero() {
@@ -188,34 +189,34 @@ impl Options {
         restarts
     }
 
-    /// How long an event of the feed takes at most while everybody reaches everybody, where `delay`
-    /// is the present one.
+    /// Returns the longest time for a backend event to arrive without a partition, given the
+    /// current `delay`.
     pub(crate) fn feed_delay(&self, delay: Duration) -> Duration {
         match self.backend {
             BackendKind::Hub => delay * 2,
             BackendKind::Gossip => {
                 delay * 2 + self.longest_way() + self.resend() + self.longest_tail()
             }
-            // A snapshot is as old as it took to come.
+            // A snapshot is already stale by its transfer time.
             BackendKind::Store => delay * 2 + self.longest_way(),
         }
     }
 
-    /// A draw of one way is at most ten times its mean, which is half of the latency.
+    /// Returns the longest one-way latency. Random latencies are capped at ten times their mean.
     pub(crate) fn longest_way(&self) -> Duration {
         self.latency * 5
     }
 
-    /// How much longer than its own time a step of several members may take.
+    /// Returns the time that message delays may add to an exchange between members.
     pub(crate) fn slack(&self) -> Duration {
         match self.backend {
             BackendKind::Hub | BackendKind::Store => 4 * (self.delay + self.latency * 10),
-            // Members wait for 100 ms for each other's acknowledgement (R3).
+            // A gossip write waits up to 100 ms for acknowledgements (R3).
             BackendKind::Gossip => 4 * self.feed_delay(self.delay) + Duration::from_millis(200),
         }
     }
 
-    /// How long an accepted change takes at most to all members that can be reached.
+    /// Returns the longest time for an accepted change to reach all connected members.
     pub(crate) fn spread(&self) -> Duration {
         match self.backend {
             BackendKind::Hub | BackendKind::Store => self.delay * 4 + self.latency * 10,
@@ -223,7 +224,7 @@ impl Options {
         }
     }
 
-    /// How long an accepted change may be unknown to the next member that is asked.
+    /// Returns how long a request to another member may miss an accepted change.
     pub(crate) fn lag(&self) -> Duration {
         match self.backend {
             BackendKind::Hub | BackendKind::Store => Duration::ZERO,
@@ -231,7 +232,7 @@ impl Options {
         }
     }
 
-    /// The preset of the gossip backend with this time of detection.
+    /// Returns the fastest gossip preset whose detection window covers `detection`.
     pub(crate) fn timing(&self) -> Timing {
         [Timing::LOCAL, Timing::LAN]
             .into_iter()
@@ -239,8 +240,8 @@ impl Options {
             .unwrap_or(Timing::WAN)
     }
 
-    /// The longest time from a member's silence to its death at the others: over gossip what the preset
-    /// promises, also where a plan names less.
+    /// Returns the longest time until a silent member is declared failed. On gossip, this is at
+    /// least the preset's window.
     pub(crate) fn noticed_within(&self) -> Duration {
         match self.backend {
             BackendKind::Hub => self.detection,
@@ -258,7 +259,7 @@ impl Options {
     }
 }
 
-/// A value of an option and its text.
+/// Converts an option value to and from its text form.
 trait Setting: Sized {
     fn read(text: &str) -> Result<Self, PlanError>;
     fn text(&self) -> String;

@@ -1,4 +1,4 @@
-//! What goes wrong with a store, one line of text each, after the word `store`.
+//! Store faults in a plan, each written as one line that starts with `store`.
 
 use std::{fmt, time::Duration};
 
@@ -6,45 +6,45 @@ use pogo_core::id::{ChildId, MemberName};
 
 use super::{PlanError, millis, op::Words, parse_millis};
 
-/// One thing that happens to the store that members share, or to a member's way to it. Over other
-/// backends nothing happens.
+/// A fault of the store or of a member's connection to it. Other backends ignore it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreOp {
-    /// The store answers nobody, or does again.
+    /// Begins (`true`) or ends (`false`) an outage of the whole store.
     Outage(bool),
-    /// Everything that it does takes so many times longer.
+    /// Multiplies all store latencies by this factor.
     Slow(u32),
-    /// A member does not reach it, or does again.
+    /// Disconnects (`true`) or reconnects (`false`) a member.
     CutOff(MemberName, bool),
-    /// It refuses a member's credentials, or accepts them again.
+    /// Rejects (`true`) or accepts (`false`) a member's credentials.
     Denied(MemberName, bool),
-    /// What is on its way to a member is lost, and a snapshot follows.
+    /// Drops the events in flight to a member, which then reads a new snapshot.
     Gap(MemberName),
-    /// Its log is forgotten.
+    /// Discards the store's change log.
     Compact,
-    /// A member's feed is held back by this much from now on.
+    /// Delays a member's event stream by this time.
     Stale(MemberName, Duration),
-    /// It ends a member's lease before its time, its claims with it. No strict child withstands
-    /// that but by its token.
+    /// Expires a member's lease and claims early. Only fencing tokens protect a strict child from
+    /// this.
     Expire(MemberName),
-    /// An operator deletes the claim of a child.
+    /// Deletes the claim of a child, as an operator might.
     Unclaim(ChildId),
-    /// Its leader goes, and for 2 to 4 s there is none; a best-effort store loses the last so many
-    /// writes.
+    /// Leaves the store without a leader for 2 to 4 s. A best-effort store also loses this many
+    /// recent writes.
     Failover(u64),
-    /// It comes back empty.
+    /// Restarts the store with no data.
     Wipe,
-    /// A copy of all data is made.
+    /// Takes a backup of all data.
     BackUp,
-    /// It comes back with the last copy; nothing where there is none.
+    /// Restores the last backup, if there is one.
     Restore,
-    /// The same under its old id, and with a revision above all that it ever had.
+    /// Restores the last backup under the store's old id, with a revision above all earlier ones.
     RestoreAbove,
-    /// The server that a member is connected to hangs on its disk and was replaced as the leader: it
-    /// acknowledges renewals, which do not count. The member's next connection leads elsewhere.
+    /// Turns a member's server into a deposed leader with a hung disk. It acknowledges lease
+    /// renewals that have no effect. The member's next connection goes to a healthy server.
     Hang(MemberName),
-    /// It has no space left and refuses writes, but renews leases and is read; or it has space again.
+    /// Fills (`true`) or frees (`false`) the store's space. A full store rejects writes but still
+    /// serves reads and lease renewals.
     Full(bool),
 }
 
@@ -76,7 +76,7 @@ impl fmt::Display for StoreOp {
 }
 
 impl StoreOp {
-    /// Reads the words after `store`.
+    /// Parses the words that follow `store`.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Self, PlanError> {
         Ok(match words.next()? {
             "outage" => Self::Outage(true),
@@ -109,7 +109,7 @@ mod tests {
     use super::{super::Op, *};
 
     #[test]
-    fn every_operation_survives_its_text() {
+    fn every_operation_round_trips_through_text() {
         let m = || MemberName::new("m0").unwrap();
         let all = [
             StoreOp::Outage(true),

@@ -1,4 +1,4 @@
-//! Worlds made by hand, fact by fact, for the tests of laws.
+//! A test fixture that feeds scripted facts to a single invariant.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,7 +45,7 @@ pub(super) fn stamp(hlc: u64) -> Stamp {
     Stamp { version: Version::of(hlc, boot("a"), Some(b"spec")), stage: Stage::Live }
 }
 
-/// A cluster of members that see each other, and a law that judges what happens to it.
+/// A scripted cluster, and the invariant under test.
 #[derive(Debug)]
 pub(super) struct World<L> {
     pub(super) law: L,
@@ -79,7 +79,7 @@ impl<L: Law> World<L> {
         world
     }
 
-    /// Goes to this second.
+    /// Sets the virtual time, in seconds.
     pub(super) fn at(&mut self, second: u64) {
         self.now = Timestamp::from_nanos(second * 1_000_000_000);
     }
@@ -161,26 +161,27 @@ impl<L: Law> World<L> {
         self.nodes.remove(&name(host));
     }
 
-    /// A client's change that was accepted with this stamp.
+    /// Records in the oracle that a client's change was accepted with this stamp.
     pub(super) fn accepts(&mut self, wanted: Option<ChildPlan>, stamp: Stamp) {
         let index = self.oracle.asked(self.now, &child(), boot("a"), wanted);
         let outcome = Outcome::Accepted { at: self.now, stamp: Some(stamp) };
         self.oracle.answered(&child(), index, outcome);
     }
 
-    /// A client asks member `a` for this.
+    /// Sends a change request to member `a`. `None` stops the child.
     pub(super) fn asks(&mut self, wanted: Option<ChildPlan>) -> Result<(), Violation> {
         let (host, request, what) = (name("a"), RequestId::new(1), String::new());
         self.see(&Fact::Asked { host, request, what, changes: vec![(child(), wanted)] })
     }
 
-    /// Member `a` answers that.
+    /// Makes member `a` respond to the pending request.
     pub(super) fn answers(&mut self) -> Result<(), Violation> {
         let (host, request, what) = (name("a"), RequestId::new(1), String::new());
         self.see(&Fact::Replied { host, request, what })
     }
 
-    /// Every node knows the child by this record and owner, and lists it on `on` if it is live.
+    /// Gives every node this record and the owner `on`. A live child is also listed as running
+    /// there.
     pub(super) fn all_know(&mut self, record: Option<(Stamp, bool)>, on: &str) {
         let known = Known { record, owner: Some(name(on)) };
         let listed = Listed { member: Some(name(on)), status: Status::Running };
