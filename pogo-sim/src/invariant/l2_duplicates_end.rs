@@ -26,6 +26,7 @@ use super::{
 };
 use crate::{
     fact::Fact,
+    observation::Observation,
     picture::{Instance, Picture},
 };
 
@@ -54,6 +55,9 @@ pub(super) struct DuplicatesEnd {
 
     /// The members whose latest attempt to join was rejected.
     refused: BTreeSet<MemberName>,
+    /// The children that call `keep`. A newer checkpoint supersedes their instances even if no
+    /// other instance runs (R9).
+    checkpointing: BTreeSet<ChildId>,
 }
 
 /// The deadlines that the last fact may have changed. They are recomputed at the next fact, when
@@ -80,6 +84,7 @@ impl DuplicatesEnd {
             failed: BTreeMap::new(),
 
             refused: BTreeSet::new(),
+            checkpointing: BTreeSet::new(),
         }
     }
 
@@ -210,7 +215,7 @@ impl Law for DuplicatesEnd {
             Fact::Refused { host, .. } => drop(self.refused.insert(host.clone())),
             Fact::Joined { host } => drop(self.refused.remove(host)),
             Fact::StopAsked { host, child, reason: "superseded", .. }
-                if !self.refused.contains(host) =>
+                if !self.refused.contains(host) && !self.checkpointing.contains(child) =>
             {
                 let boot = picture.hosts.get(host).map(|host| host.boot);
                 self.check_yield(now, child, boot.unwrap_or(BootId::from_random(0)), picture)?;
@@ -255,6 +260,18 @@ impl Law for DuplicatesEnd {
             None => Stale::None,
         };
         self.check(now, picture)
+    }
+
+    fn on_observation(
+        &mut self,
+        _: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        if let Observation::CheckpointRequested(checkpoint) = observation {
+            self.checkpointing.insert(checkpoint.child.clone());
+        }
+        Ok(())
     }
 
     fn on_picture(&mut self, now: Timestamp, picture: &Picture) -> Result<(), Violation> {

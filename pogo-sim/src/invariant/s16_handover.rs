@@ -144,15 +144,13 @@ impl HandedOver {
             );
         }
         let mut others = picture.of(&started.child).iter();
-        let was_cut_short = picture.delay > PROBE_TIMEOUT
-            && picture.last.get(&started.child).is_some_and(|last| {
-                last.ready == used.map(|(_, at)| at) && last.stopping == Some("supervisor stopped")
-            });
+
         // The consumer marks a state as used. The starter may miss that mark if it suspects the
         // consumer, or if the consumer shut down before the mark was replicated and reported the
         // loss.
         let is_unknown = others.any(|one| is_suspected(one.boot))
-            || (was_cut_short && history.states.get(at).is_some_and(|state| state.is_lost));
+            || (is_cut_short(started, used, picture)
+                && history.states.get(at).is_some_and(|state| state.is_lost));
         match used.filter(|_| !is_unknown && !history.has_checkpoints) {
             Some((by, used))
                 if is_fault_free(used)
@@ -187,12 +185,14 @@ impl HandedOver {
         let told = ended.stopping.unwrap_or_default();
         // The state of a superseded instance goes to the survivor, not to a new instance (S20).
         let is_absorbed = told == "superseded" || (told == "moving" && ended.plan.start_first);
-        let kept_back = is_absorbed || matches!(told, "ownership lost" | "terminated");
+        // If the child uses checkpoints, a new instance may inherit that state too, but need not.
+        let kept_back = (is_absorbed && !history.has_checkpoints)
+            || matches!(told, "ownership lost" | "terminated");
         let Some(number) = state.filter(|_| !kept_back) else { return };
         let (by, began) = (ended.boot, ended.since);
         // The member may already know that the child is stopped, and then writes no state.
-        let is_lost =
-            history.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
+        let is_lost = is_absorbed
+            || history.terminated.is_some_and(|at| !self.knowledge.is_detected(at, now, picture));
         history.states.push(State { number, at: now, by, began, used: None, is_lost });
         // A temporary child ends with its member (R5). A later child with the same id is unrelated.
         let outlives = ended.plan.restart != Restart::Temporary;
@@ -223,6 +223,14 @@ fn is_race(
     last.boot != started.boot
         && is_recent(last.since)
         && cordons.chain([gained]).flatten().any(is_recent)
+}
+
+/// Returns whether the instance that consumed a state shut down while the network was slow.
+fn is_cut_short(started: &Started, used: Option<(BootId, Timestamp)>, picture: &Picture) -> bool {
+    picture.delay > PROBE_TIMEOUT
+        && picture.last.get(&started.child).is_some_and(|last| {
+            last.ready == used.map(|(_, at)| at) && last.stopping == Some("supervisor stopped")
+        })
 }
 
 impl Law for HandedOver {

@@ -108,7 +108,7 @@ impl Law for MassLoss {
             Fact::Jumped { .. } => drop(self.returns.remove(&host.boot)),
             Fact::Exited { child, .. } => drop(self.exited.insert(child.clone(), now)),
             Fact::HandoverLost { child, .. } => {
-                self.last_state_loss = Some((host.boot, child.clone(), now))
+                self.last_state_loss = Some((host.boot, child.clone(), now));
             }
             Fact::Started(it) if self.last_state_loss == Some((it.boot, it.child.clone(), now)) => {
             }

@@ -2,6 +2,8 @@
 //!
 //! * A new instance inherits nothing older than an acknowledged checkpoint.
 //! * An instance of a strict or quorum child cannot overwrite its successor's checkpoint.
+//! * On a store, no instance overwrites a checkpoint that it has not inherited, unless the child
+//!   is start-first.
 //!
 //! Two instances of an available child may run at once. Their states are unordered until one of
 //! them is superseded. Checkpoints are deleted with the child, and lost if the backend loses data.
@@ -32,6 +34,7 @@ struct Writer {
     boot: BootId,
     run: RunId,
     is_exclusive: bool,
+    is_start_first: bool,
     /// When its member decided to run the child.
     decided: Timestamp,
     started: Timestamp,
@@ -132,14 +135,17 @@ impl Checkpoints {
         let Checkpoint { child, boot, state, .. } = checkpoint;
         let writers = || self.histories.get(child).into_iter().flat_map(|it| &it.writers);
         let found = writers().find_map(|it| Some((it, *it.states.get(state)?)));
-        let Some((writer, requested)) = found.filter(|(it, _)| it.is_exclusive) else {
-            return Ok(());
-        };
-        for successor in writers().filter(|it| writer.precedes(it)) {
-            if successor.acked.iter().any(|(_, it)| self.is_visible(*boot, it, requested, picture))
-            {
-                let (old, new) = (&writer.host, &successor.host);
-                let what = format_args!("{old} overwrote the checkpoint of its successor on {new}");
+        let Some((writer, requested)) = found else { return Ok(()) };
+        let has_one_history = self.backend == BackendKind::Store && !writer.is_start_first;
+        for other in writers().filter(|it| it.boot != *boot) {
+            let is_newer = |state| {
+                (writer.is_exclusive && writer.precedes(other))
+                    || (has_one_history && other.states.get(state) > Some(&writer.started))
+            };
+            let mut newer = other.acked.iter().filter(|(state, _)| is_newer(state));
+            if newer.any(|(_, it)| self.is_visible(*boot, it, requested, picture)) {
+                let (old, new) = (&writer.host, &other.host);
+                let what = format_args!("{old} overwrote a newer checkpoint from {new}");
                 return self.broken(Some(child), what);
             }
         }
@@ -204,6 +210,7 @@ impl Law for Checkpoints {
                     boot: started.boot,
                     run: started.run,
                     is_exclusive: started.exclusivity != Exclusivity::Available,
+                    is_start_first: started.plan.start_first,
                     decided: now.earlier_by(started.decided),
                     started: now,
                     ended: None,
@@ -269,8 +276,8 @@ mod tests {
         world.now = world.now + std::time::Duration::from_secs(10);
         let exclusivity = Exclusivity::Strict;
         world.see(&Fact::Started(Started {
-            inherited,
             exclusivity,
+            inherited,
             ..World::<Checkpoints>::start_of(host, 1)
         }))
     }

@@ -37,6 +37,8 @@ struct Shared {
     /// Members of two groups do not reach each other; those in none are one more.
     groups: Vec<BTreeSet<MemberName>>,
     processes: u64,
+    /// The processes that have left gracefully. Data on their connections still arrives.
+    left: BTreeSet<u64>,
 }
 
 /// Which process of a member.
@@ -53,6 +55,22 @@ struct Seat {
     sights: BTreeMap<ChildId, watch::Sender<Option<ChildInfo>>>,
 }
 
+/// One process's attachment to the simulated network.
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    pub(super) asker: Asker,
+    net: Net,
+    number: u64,
+}
+
+impl Endpoint {
+    /// Keeps the process's connections open until its listener has shut down gracefully.
+    pub(super) fn close_after(self, shutdown: impl Future<Output = ()> + Send + 'static) {
+        self.net.lock().left.insert(self.number);
+        self.net.1.spawn(shutdown);
+    }
+}
+
 impl Net {
     /// A network whose messages take so long.
     pub(super) fn new(runtime: Handle, delay: Duration) -> Self {
@@ -60,15 +78,16 @@ impl Net {
     }
 
     /// A process begins.
-    pub(super) fn join(&self, member: &MemberName, runner: &mut ChildRunner) {
+    pub(super) fn join(&self, member: &MemberName, runner: &mut ChildRunner) -> Endpoint {
         let (streams, incoming) = mpsc::channel(WAITING);
         runner.listen(incoming);
         let mut shared = self.lock();
         shared.processes += 1;
         let number = shared.processes;
         let asker = runner.asker(Eyes { net: self.clone(), process: (member.clone(), number) });
-        let seat = Seat { asker, streams, number, sights: BTreeMap::new() };
+        let seat = Seat { asker: asker.clone(), streams, number, sights: BTreeMap::new() };
         shared.seats.insert(member.clone(), seat);
+        Endpoint { asker, net: self.clone(), number }
     }
 
     /// Who asks children as this member does.
@@ -112,7 +131,7 @@ impl Net {
         let shared = self.lock();
         let lives = |(name, number): &Process| {
             let seat = shared.seats.get(name).filter(|seat| seat.number == *number);
-            seat.is_some_and(|seat| !seat.streams.is_closed())
+            seat.is_some_and(|seat| !seat.streams.is_closed()) || shared.left.contains(number)
         };
         let group = |name| shared.groups.iter().position(|group| group.contains(name));
         let [one, other] = pair;

@@ -55,7 +55,7 @@ use bytes::Bytes;
 use pogo_core::{
     id::{ChildId, IdError, MemberName, RunId},
     membership::MemberMetadata,
-    node::{Input, StartChild, StartMode, StopReason},
+    node::{Event, Input, StartChild, StartMode, StopReason},
     runtime::{Asker, Callable, ChildKinds, ChildRunner},
     spec::{ChildSpec, Restart, Shutdown},
     time::{Clock, Now, Timestamp, WallTime},
@@ -68,7 +68,7 @@ use tokio::{
 
 pub use self::error::KitError;
 use self::{
-    calls::Net,
+    calls::{Endpoint, Net},
     story::{last_error, story},
 };
 use crate::{
@@ -155,8 +155,8 @@ impl SimCluster {
             // They were made once without a fault.
             let runner = ChildRunner::new(kinds().unwrap_or_default(), handle.clone());
             let mut runner = runner.with_leases(Arc::<Virtual>::clone(&clock), ttl);
-            joins.join(member, &mut runner);
-            Box::new(Real(runner)) as Box<dyn Executor>
+            let endpoint = joins.join(member, &mut runner);
+            Box::new(Real(runner, endpoint)) as Box<dyn Executor>
         });
         let mut world = World::new(&plan);
         world.employ(Workshop { metadata, make });
@@ -446,7 +446,7 @@ async fn run(world: &mut World, calls: &Net, began: Instant, until: Timestamp) {
 
 /// The real runs of one process.
 #[derive(Debug)]
-struct Real(ChildRunner);
+struct Real(ChildRunner, Endpoint);
 
 impl Executor for Real {
     fn start(&mut self, member: &MemberName, start: StartChild) {
@@ -467,6 +467,15 @@ impl Executor for Real {
     fn set_paused(&mut self, is_paused: bool) {
         self.0.set_paused(is_paused);
     }
+    fn observe(&self, event: &Event) {
+        self.1.asker.observe(event);
+    }
+
+    fn leave(mut self: Box<Self>) {
+        let closed = self.0.stop_listening();
+        self.1.close_after(closed);
+    }
+
     fn next_alarm(&self) -> Option<Timestamp> {
         self.0.next_alarm()
     }

@@ -255,7 +255,7 @@ impl World {
             }
             Output::Absorb { child, run, state } => self.absorb(name, child, run, state),
             Output::Kept { child, run, number, refusal } => {
-                self.kept(name, child, run, number, refusal)
+                self.kept(name, child, run, number, refusal);
             }
             Output::Reply(id, reply) => self.replied(name, id, &reply),
             Output::Event(event) => self.told(name, event),
@@ -292,6 +292,9 @@ impl World {
             _ => {}
         }
         if let Some(up) = self.up(name) {
+            if let Some(real) = &up.real {
+                real.observe(&event);
+            }
             up.observer.take(event);
         }
     }

@@ -131,6 +131,9 @@ impl World {
         let clock = self.true_clock();
         let Some((process, up)) = self.end_process(name) else { return };
         self.backend.stop(clock, &process, up.session);
+        if let Some(real) = up.real {
+            real.leave();
+        }
         self.see(Fact::Stopped { host: name.clone() });
         self.last_end = self.now;
         self.lose_changes();

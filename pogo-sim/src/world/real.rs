@@ -10,7 +10,7 @@ use bytes::Bytes;
 use pogo_core::{
     id::{ChildId, MemberName, RunId},
     membership::MemberMetadata,
-    node::{ChildInfo, Input, StartChild, StopReason},
+    node::{ChildInfo, Event, Input, StartChild, StopReason},
     spec::Shutdown,
     time::Timestamp,
 };
@@ -29,6 +29,10 @@ pub(crate) trait Executor: Debug {
     fn renew(&mut self, session: u64, until: Timestamp);
     /// The process stands still, or goes on.
     fn set_paused(&mut self, is_paused: bool);
+    /// Passes an event of the node to the call router.
+    fn observe(&self, event: &Event);
+    /// Lets pending calls finish after the member has left gracefully.
+    fn leave(self: Box<Self>);
     fn next_alarm(&self) -> Option<Timestamp>;
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()>;
     fn take_inputs(&mut self, now: Timestamp) -> Vec<Input>;

@@ -1,6 +1,7 @@
 //! Users' own children in a simulated cluster.
 
 mod calls;
+mod moves;
 mod paused;
 
 use std::{

@@ -16,6 +16,7 @@ impl Cluster {
         self.script.draw_aside("races");
         if self.script.chance(500) {
             self.spread(from, 6, checkpoint);
+            self.spread(from, 1, return_after_failover);
         }
         if self.script.chance(500) {
             self.spread(from, 1 + self.shape.seconds / 20, stop_during_update);
@@ -32,6 +33,25 @@ fn checkpoint(cluster: &mut Cluster) {
     cluster.script.now /= 4;
     let every = cluster.script.duration(500, 8_000);
     cluster.script.op(Op::Checkpoint { child, every });
+}
+
+/// Pauses or isolates a member until its children have failed over. Soon after it returns, another
+/// member crashes, so that new instances inherit whichever checkpoints have won.
+fn return_after_failover(cluster: &mut Cluster) {
+    let (Some(member), Some(other)) = (cluster.any_member(), cluster.any_member()) else { return };
+    let away = cluster.detection() * 2 + 3_000 + cluster.script.below(5_000);
+    cluster.script.now /= 2;
+    if cluster.script.chance(500) {
+        cluster.script.op(Op::Pause { member, lasts: Duration::from_millis(away) });
+    } else {
+        cluster.script.op(Op::Cut(vec![[member].into()]));
+    }
+    cluster.script.now += away;
+    cluster.script.op(Op::Heal);
+    cluster.script.wait(0, 3_000);
+    cluster.script.op(Op::Crash { member: other.clone(), silent: false });
+    cluster.script.wait(0, 5_000);
+    cluster.script.op(Op::Boot(other));
 }
 
 /// Stops a child while other members replace or restart it, sometimes across a partition.
