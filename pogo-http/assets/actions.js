@@ -111,7 +111,8 @@ export async function act(button, name, about) {
     const response = await request(action.path, { method: action.method });
     say(response.status === 202 && action.begun ? action.begun : action.done);
   } catch (error) {
-    say(`${action.button} failed: ${error.message}`, true);
+    const isRefused = error instanceof Refused && ![502, 504].includes(error.status);
+    say(`${action.button} ${isRefused ? "failed" : "was not confirmed"}: ${error.message}`, true);
   } finally {
     button.disabled = false;
     // A disabled button loses the focus.

@@ -6,7 +6,7 @@ use axum::{
     Json,
     body::Body,
     extract::State,
-    http::{HeaderMap, StatusCode},
+    http::{HeaderMap, StatusCode, header::USER_AGENT},
     response::{IntoResponse, Response},
 };
 use pogo_core::{
@@ -120,6 +120,7 @@ impl<'a> Outcome<'a> {
         (self.result, self.child, self.refusal) = match result {
             Ok(Started::AlreadyPresent(child)) => ("already_present", Some(Box::new(child)), None),
             Ok(_) => ("accepted", None, None),
+            Err(error) if error.is_unknown_outcome() => ("unknown", None, Some(Box::new(error))),
             Err(refusal) => ("refused", None, Some(Box::new(refusal))),
         };
     }
@@ -141,8 +142,7 @@ pub(super) struct StartQuery {
 
 /// Starts a batch of children and returns one outcome per spec, in request order.
 ///
-/// The HTTP status is 200 if no spec was refused, 207 if some were, and the status of the first
-/// error if all were.
+/// See [`status_of`] for the HTTP status.
 pub(super) async fn start(
     State(api): State<Interface>,
     QueryParams(query): QueryParams<StartQuery>,
@@ -178,11 +178,25 @@ pub(super) async fn start(
             outcome.set(started.next().map_or_else(|| Err(Stopped.into()), |it| Ok(it?)));
         }
     }
+    adapt_to_old_client(&headers, &mut outcomes);
     Ok((status_of(&outcomes), Json(outcomes)).into_response())
 }
 
+/// Replaces the result `unknown` for the 0.1.0 command line, which treats every result except `refused` as
+/// a success. Later versions include their version in `User-Agent`.
+fn adapt_to_old_client(headers: &HeaderMap, outcomes: &mut [Outcome<'_>]) {
+    if headers.get(USER_AGENT).is_some_and(|agent| agent == "pogo") {
+        for outcome in outcomes.iter_mut().filter(|it| it.refusal.is_some()) {
+            outcome.result = "refused";
+        }
+    }
+}
+
+/// Returns 200 if all specs succeeded, and 207 if some did. Otherwise returns the status of the first error,
+/// except that an unknown outcome takes precedence: any other status would claim that nothing was changed.
 fn status_of(outcomes: &[Outcome<'_>]) -> StatusCode {
-    let refusal = outcomes.iter().find_map(|outcome| outcome.refusal.as_ref());
+    let errors = || outcomes.iter().filter_map(|outcome| outcome.refusal.as_ref());
+    let refusal = errors().find(|it| it.is_unknown_outcome()).or_else(|| errors().next());
     match refusal {
         None => StatusCode::OK,
         Some(refusal) if outcomes.iter().all(|it| it.refusal.is_some()) => refusal.status,
@@ -267,5 +281,41 @@ pub(super) async fn restart(
         Ok(Json(Outcome::done(&id, "accepted")))
     } else {
         Err(absent(&id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use pogo_core::{membership::MembershipError, node::RequestError};
+
+    use super::*;
+
+    fn refused_and_unknown() -> [Outcome<'static>; 2] {
+        let unknown =
+            RequestError::Unknown { waited: Duration::ZERO, source: MembershipError::SessionEnded };
+        [RequestError::Stopping, unknown]
+            .map(|error| Outcome::of(RequestedId::Raw(None), Err(error.into())))
+    }
+
+    #[test]
+    fn batch_with_an_unknown_outcome_is_not_reported_as_refused() {
+        let outcomes = refused_and_unknown();
+        assert_eq!(status_of(&outcomes), StatusCode::GATEWAY_TIMEOUT);
+        assert_eq!(status_of(&outcomes[..1]), StatusCode::SERVICE_UNAVAILABLE);
+        assert_eq!(outcomes.map(|it| it.result), ["refused", "unknown"]);
+    }
+
+    #[test]
+    fn old_command_line_still_sees_an_unknown_outcome_as_a_failure() {
+        for (agent, result) in [("pogo", "refused"), ("pogo/0.2.0", "unknown")] {
+            let mut outcomes = refused_and_unknown();
+            adapt_to_old_client(
+                &HeaderMap::from_iter([(USER_AGENT, agent.parse().unwrap())]),
+                &mut outcomes,
+            );
+            assert_eq!(outcomes[1].result, result);
+        }
     }
 }

@@ -34,6 +34,11 @@ impl ApiError {
         Self { status, error: error.into(), code, child: None }
     }
 
+    /// Returns whether the request may have been applied despite this error.
+    pub(super) fn is_unknown_outcome(&self) -> bool {
+        self.code == "unknown_outcome"
+    }
+
     pub(super) fn bad_request(code: &'static str, error: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code, error)
     }

@@ -7,7 +7,10 @@ use hyper::Method;
 use pogo::{ChildId, ChildSpec};
 use serde::Serialize;
 
-use super::{Answered, ApplyArgs, Client, ClientError, children::path_of, table::printable};
+use super::{
+    Answered, ApplyArgs, Client, ClientError, children::path_of, is_unknown_outcome,
+    table::printable,
+};
 use crate::text;
 
 /// The planned or completed changes, as lists of child ids.
@@ -18,19 +21,24 @@ struct Plan {
     changed: Vec<ChildId>,
     stopped: Vec<ChildId>,
     unchanged: Vec<ChildId>,
-    refused: Vec<Refused>,
+    refused: Vec<Failure>,
+    /// Changes that may have been applied.
+    unknown: Vec<Failure>,
 }
 
 #[derive(Debug, Serialize)]
-struct Refused {
+struct Failure {
     id: ChildId,
     error: String,
+    code: String,
 }
 
 /// The result for one spec in a batch request.
 #[derive(Debug, serde::Deserialize)]
 struct Outcome {
     error: Option<String>,
+    #[serde(default)]
+    code: String,
 }
 
 impl Plan {
@@ -53,13 +61,14 @@ impl Plan {
         plan
     }
 
-    /// Records the refused children and removes them from the lists of successful changes.
-    fn refuse(&mut self, refused: Vec<Refused>) {
-        let not_done: BTreeSet<&ChildId> = refused.iter().map(|it| &it.id).collect();
+    /// Records the failed changes and removes them from the lists of successful changes.
+    fn record_failures(&mut self, failures: Vec<Failure>) {
+        let not_done: BTreeSet<&ChildId> = failures.iter().map(|it| &it.id).collect();
         for list in [&mut self.created, &mut self.changed, &mut self.stopped] {
             list.retain(|id| !not_done.contains(id));
         }
-        self.refused = refused;
+        (self.unknown, self.refused) =
+            failures.into_iter().partition(|it| is_unknown_outcome(&it.code));
     }
 
     fn to_text(&self) -> String {
@@ -72,10 +81,12 @@ impl Plan {
                 text.extend([printable(id.as_str()).as_str(), " ", would, what, "\n"]);
             }
         }
-        for Refused { id, error } in &self.refused {
-            let (id, error) = (printable(id.as_str()), printable(error));
-            let was = if self.dry_run { " would be refused: " } else { " was refused: " };
-            text.extend([id.as_str(), was, &error, "\n"]);
+        let refused = if self.dry_run { " would be refused: " } else { " was refused: " };
+        for (what, failures) in [(refused, &self.refused), (" was not confirmed: ", &self.unknown)]
+        {
+            for Failure { id, error, .. } in failures {
+                text.extend([printable(id.as_str()).as_str(), what, &printable(error), "\n"]);
+            }
         }
         text + &format!(
             "{} created, {} changed, {} stopped, {} unchanged{}\n",
@@ -111,25 +122,26 @@ pub(super) async fn run(client: &Client, args: &ApplyArgs) -> Result<Answered, C
     let present: Vec<ChildSpec> = client.agent.request(Method::GET, "/v1/specs", None).await?;
     let mut plan = Plan::of(&wanted, &present, args.prune);
     plan.dry_run = args.dry_run;
-    let refused = if args.dry_run {
+    let failures = if args.dry_run {
         let (created, changed) = (plan.created.clone(), plan.changed.clone());
         let pending = created.into_iter().chain(changed).collect::<Vec<_>>();
         send(client, &pending, &wanted, "dry_run=true").await?
     } else {
         execute(client, &plan, &wanted).await?
     };
-    plan.refuse(refused);
+    let result = if failures.is_empty() { Answered::Done } else { Answered::Refused };
+    plan.record_failures(failures);
     client.show(&plan, Plan::to_text)?;
-    Ok(if plan.refused.is_empty() { Answered::Done } else { Answered::Refused })
+    Ok(result)
 }
 
-/// Sends the specs in batches and returns the refused ones with their errors.
+/// Sends the specs in batches and returns the failed ones with their errors.
 async fn send(
     client: &Client,
     ids: &[ChildId],
     wanted: &BTreeMap<ChildId, ChildSpec>,
     query: &str,
-) -> Result<Vec<Refused>, ClientError> {
+) -> Result<Vec<Failure>, ClientError> {
     if ids.is_empty() {
         return Ok(Vec::new());
     }
@@ -140,39 +152,45 @@ async fn send(
         let path = format!("/v1/children?{query}");
         outcomes.extend(client.agent.request_batch::<Outcome>(&path, body).await?);
     }
-    let refused =
-        |(id, it): (&ChildId, Outcome)| Some(Refused { id: id.clone(), error: it.error? });
-    Ok(ids.iter().zip(outcomes).filter_map(refused).collect())
+    let failure = |(id, it): (&ChildId, Outcome)| {
+        Some(Failure { id: id.clone(), error: it.error?, code: it.code })
+    };
+    Ok(ids.iter().zip(outcomes).filter_map(failure).collect())
 }
 
-/// Applies the plan and returns the refused changes.
+/// Applies the plan and returns the failed changes.
 async fn execute(
     client: &Client,
     plan: &Plan,
     wanted: &BTreeMap<ChildId, ChildSpec>,
-) -> Result<Vec<Refused>, ClientError> {
-    let mut refused = send(client, &plan.created, wanted, "all_or_nothing=false").await?;
+) -> Result<Vec<Failure>, ClientError> {
+    let mut failures = send(client, &plan.created, wanted, "all_or_nothing=false").await?;
     for id in &plan.changed {
         let Some(spec) = wanted.get(id) else { continue };
         let path = format!("{}?replace=true", path_of(id.as_str())?);
         let body = serde_json::to_vec(spec).map_err(std::io::Error::from)?;
         let pending =
             client.agent.request::<serde_json::Value>(Method::PUT, &path, Some(Bytes::from(body)));
-        refused.extend(refusal(pending.await)?.map(|error| Refused { id: id.clone(), error }));
+        failures.extend(failure(id, pending.await)?);
     }
     for id in &plan.stopped {
         let path = path_of(id.as_str())?;
         let pending = client.agent.request::<serde_json::Value>(Method::DELETE, &path, None);
-        refused.extend(refusal(pending.await)?.map(|error| Refused { id: id.clone(), error }));
+        failures.extend(failure(id, pending.await)?);
     }
-    Ok(refused)
+    Ok(failures)
 }
 
-/// Returns the agent's error message if it refused the request. Propagates all other errors.
-fn refusal<T>(pending: Result<T, ClientError>) -> Result<Option<String>, ClientError> {
+/// Converts an error response into a failure of one child. Propagates all other errors.
+fn failure<T>(
+    id: &ChildId,
+    pending: Result<T, ClientError>,
+) -> Result<Option<Failure>, ClientError> {
     match pending {
         Ok(_) => Ok(None),
-        Err(ClientError::Refused { error, .. }) => Ok(Some(error)),
+        Err(ClientError::Refused { error, code }) => {
+            Ok(Some(Failure { id: id.clone(), error, code }))
+        }
         Err(error) => Err(error),
     }
 }
@@ -185,6 +203,17 @@ mod tests {
 
     fn spec(id: &str, args: u32) -> ChildSpec {
         text::spec(json!({"id": id, "kind": "idle", "args": args})).unwrap()
+    }
+
+    #[test]
+    fn unknown_outcome_is_listed_apart_from_refusals() {
+        let failures = [("a", "unavailable"), ("b", "unknown_outcome")].map(|(id, code)| {
+            let error = ClientError::Refused { error: "cause".to_owned(), code: code.to_owned() };
+            failure::<()>(&id.parse().unwrap(), Err(error)).unwrap().unwrap()
+        });
+        let mut plan = Plan::default();
+        plan.record_failures(failures.into());
+        assert!(plan.to_text().starts_with("a was refused: cause\nb was not confirmed: cause\n"));
     }
 
     #[test]

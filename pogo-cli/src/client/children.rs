@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{
     Answered, ChildFilter, Client, ClientError, ReplaceArgs, SpecArgs, StartArgs, app_status,
-    display,
+    display, is_unknown_outcome,
     members::POLL_INTERVAL,
     specs,
     table::{printable, table},
@@ -92,10 +92,23 @@ impl Outcome {
         self.id.as_str().map_or_else(|| self.id.to_string(), str::to_owned)
     }
 
+    /// Corrects the result from a 0.1.0 agent, which reports an unknown outcome as `refused`.
+    fn normalized(mut self) -> Self {
+        if self.code.as_deref().is_some_and(is_unknown_outcome) {
+            "unknown".clone_into(&mut self.result);
+        }
+        self
+    }
+
+    fn has_failed(&self) -> bool {
+        matches!(self.result.as_str(), "refused" | "unknown")
+    }
+
     fn to_text(&self) -> String {
         let result = match self.result.as_str() {
             "already_present" => "already exists",
             "refused" => "was refused",
+            "unknown" => "was not confirmed",
             _ => "was accepted",
         };
         let reason = self.error.as_ref().map(|error| format!(": {}", printable(error)));
@@ -115,14 +128,15 @@ pub(super) async fn start(client: &Client, start: &StartArgs) -> Result<Answered
     let file = start.file.as_deref().unwrap_or_else(|| Path::new("-"));
     let mut outcomes: Vec<Outcome> = Vec::new();
     for body in bodies.map_err(|reason| in_file(file, reason))? {
-        outcomes.extend(client.agent.request_batch::<Outcome>(&path, body).await?);
+        let batch = client.agent.request_batch::<Outcome>(&path, body).await?;
+        outcomes.extend(batch.into_iter().map(Outcome::normalized));
     }
     warn_of_kinds(client, &specs).await;
-    let refused = outcomes.iter().any(|outcome| outcome.result == "refused");
-    let wait = start.wait.filter(|_| !refused);
+    let failed = outcomes.iter().any(Outcome::has_failed);
+    let wait = start.wait.filter(|_| !failed);
     let Some(wait) = wait else {
         client.show(&outcomes, |outcomes| outcomes.iter().map(Outcome::to_text).collect())?;
-        return Ok(if refused { Answered::Refused } else { Answered::Done });
+        return Ok(if failed { Answered::Refused } else { Answered::Done });
     };
     let until = Instant::now() + wait;
     let mut children = Vec::new();
@@ -363,4 +377,22 @@ fn to_text(explanation: &Explanation) -> String {
     let history = explanation.history.iter().map(|line| display::history_line(line));
     section("recent history on the queried member", history.collect());
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn unknown_outcome_fails_but_is_not_shown_as_refused() {
+        for result in ["unknown", "refused"] {
+            let body =
+                json!({"id": "a", "result": result, "code": "unknown_outcome", "error": "timeout"});
+            let outcome = serde_json::from_value::<Outcome>(body).unwrap().normalized();
+            assert!(outcome.has_failed());
+            assert_eq!(outcome.to_text(), "a was not confirmed: timeout\n");
+        }
+    }
 }

@@ -187,7 +187,7 @@ impl Connection {
             .method(method)
             .uri(path)
             .header(HOST, &self.address)
-            .header(USER_AGENT, "pogo")
+            .header(USER_AGENT, concat!("pogo/", env!("CARGO_PKG_VERSION")))
             .header(ACCEPT, "*/*");
         if body.is_some() {
             request = request.header(CONTENT_TYPE, "application/json");

@@ -159,13 +159,19 @@ impl ClientError {
     }
 }
 
+/// Returns whether an error code means that the change may have been applied. A numeric code is the status of a
+/// response that did not come from an agent, such as a proxy's timeout.
+fn is_unknown_outcome(code: &str) -> bool {
+    matches!(code, "unknown_outcome" | "502" | "504")
+}
+
 /// The result of a client command that ran to completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answered {
     /// The command succeeded.
     Done,
-    /// At least one request was refused. The errors have been printed.
+    /// At least one request was refused or has an unknown outcome. The errors have been printed.
     Refused,
     /// A drain timed out before other members took over all children.
     LeftChildrenBehind,
