@@ -1,7 +1,7 @@
-//! Shared records and the order of writes, by which members that hear of two keep the same.
+//! Shared records and their last-writer-wins order.
 //!
-//! Merging takes the higher [`Stamp`], nothing else, so members agree whatever the order, the
-//! number of times, or the road by which records reach them (laws S4, S5).
+//! A merge keeps the record with the higher [`Stamp`]. It is commutative and idempotent, so members
+//! converge even if records are reordered or duplicated (invariants S4, S5).
 
 use std::{fmt, sync::Arc};
 
@@ -17,7 +17,7 @@ use crate::{id::BootId, text::Text, time::WallTime};
 pub struct Key(Text);
 
 impl Key {
-    /// Makes a key.
+    /// Creates a key.
     pub fn new(text: impl Into<Arc<str>>) -> Self {
         Self(Text::from(text.into()))
     }
@@ -26,7 +26,7 @@ impl Key {
         Self(Text::joined(family, name))
     }
 
-    /// The text of the key.
+    /// Returns the key as a string.
     #[inline]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -75,7 +75,7 @@ impl Version {
     /// The clock value of initial children. It is lower than that of any other write.
     pub(crate) const INITIAL_HLC: u64 = 0;
 
-    /// The version of `value` written by `author` at `hlc`.
+    /// Returns the version of `value`, written by `author` at the time `hlc`.
     pub fn of(hlc: u64, author: BootId, value: Option<&[u8]>) -> Self {
         Self { hlc, author, hash: xxh3_64(value.unwrap_or_default()) }
     }
@@ -124,40 +124,41 @@ impl fmt::Debug for Version {
     }
 }
 
-/// What became of one write; a later stage of the same write wins, a newer write beats all.
+/// The progress of one version of a spec. A later stage wins within a version, and a newer version
+/// wins at any stage.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub enum Stage {
-    /// The value stands.
+    /// The record as it was first written.
     #[default]
     Live,
-    /// A temporary child's one start was taken by this process.
+    /// The given process has reserved a temporary child's single start.
     Spent(BootId),
     /// The child completed. A tombstone at this stage is [permanent](Record::is_permanent).
     Done,
 }
 
-/// The place of a record in the order of writes.
+/// The last-writer-wins ordering key of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Stamp {
-    /// Which write.
+    /// The write that created the record.
     pub version: Version,
-    /// What became of it.
+    /// The progress within that version.
     pub stage: Stage,
 }
 
-/// A shared record: a value or a tombstone, and its place in the order.
+/// A shared record: a value or a tombstone, with its ordering key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Its place in the order of writes.
+    /// The ordering key. The highest stamp wins a merge.
     pub stamp: Stamp,
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
 }
 
 impl Record {
-    /// Whether `self` wins over `other` when both are merged.
+    /// Returns whether `self` wins a merge with `other`.
     pub fn supersedes(&self, other: &Self) -> bool {
         self.stamp > other.stamp
     }
@@ -169,24 +170,24 @@ impl Record {
     }
 }
 
-/// The clock that stamps writes: never behind what was seen, so order follows causality whatever
-/// the wall clock does.
+/// A hybrid logical clock. It never falls behind an observed value, so writes are ordered causally
+/// even if the wall clock jumps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Hlc(u64);
 
 impl Hlc {
-    /// The next stamp for a write of one's own.
+    /// Advances the clock for a local write and returns its value in milliseconds.
     pub fn tick(&mut self, wall: WallTime) -> u64 {
         self.0 = wall.as_millis().max(self.0.saturating_add(1));
         self.0
     }
 
-    /// Takes note of a stamp seen elsewhere.
+    /// Advances the clock to at least `hlc`.
     pub fn observe(&mut self, hlc: u64) {
         self.0 = self.0.max(hlc);
     }
 
-    /// The highest stamp given or seen.
+    /// Returns the highest value issued or observed.
     pub const fn last(self) -> u64 {
         self.0
     }

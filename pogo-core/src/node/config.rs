@@ -4,33 +4,34 @@ use std::{num::NonZeroU32, time::Duration};
 
 use crate::{membership::MemberMetadata, spec::Exclusivity};
 
-/// Settings of a node; every duration says what it bounds.
+/// The settings of a node.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Config {
-    /// What the others need to place children here.
+    /// The kinds, labels and weight that this member publishes for placement.
     pub metadata: MemberMetadata,
-    /// For children that do not say themselves.
+    /// The exclusivity mode of children whose spec sets none.
     pub exclusivity: Exclusivity,
-    /// Whether strict children may rest on best-effort claims.
+    /// Whether strict children may use claims (locks) that are not linearizable.
     pub accept_best_effort_claims: bool,
-    /// Members that must be seen at once, once, before children start (R12).
+    /// The number of members that must have been visible together before any child starts (R12).
     pub min_members: NonZeroU32,
-    /// What happens to failing children (R11).
+    /// Backoff and quarantine for failing children (R11).
     pub restart: RestartPolicy,
-    /// Planned moves towards this member that may be under way at once (R7).
+    /// The maximum number of concurrent planned moves to this member (R7).
     pub max_moves: NonZeroU32,
-    /// How long a crashed member is waited for (R14).
+    /// How long to wait for a crashed member to return before taking over its children (R14).
     pub failover_delay: Duration,
-    /// Time between slow full passes.
+    /// The interval between full reconciliation passes.
     pub sync_interval: Duration,
-    /// How long a start may take (R10).
+    /// How long a child may take to become ready (R10).
     pub start_timeout: Duration,
-    /// How long a released child waits for its successor (R7).
+    /// How long to wait for the new owner to take over a released child (R7).
     pub handover_timeout: Duration,
-    /// Overrides the backend's bound on settling after an addition (R6).
+    /// Overrides the backend's limit on waiting for views to agree after a member joins (R6).
     pub view_settle: Option<Duration>,
-    /// How long a user's request is tried; of one that waits for room, since its last progress (R3).
+    /// How long a client request is retried. For a queued request, this counts from its last
+    /// progress (R3).
     pub request_timeout: Duration,
 }
 
@@ -53,26 +54,27 @@ impl Default for Config {
     }
 }
 
-/// What happens to failing children (R11).
+/// Backoff and quarantine settings for failing children (R11).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RestartPolicy {
-    /// Restarts allowed within the window before quarantine; `None` counts none.
+    /// The number of restarts allowed within `window` before quarantine. `None` means no limit.
     pub intensity: Option<u32>,
-    /// The window, and how long a child must run to count as healthy again.
+    /// The period over which restarts are counted. A child that runs this long is healthy again.
     pub window: Duration,
     /// Delay before the first restart.
     pub first_delay: Duration,
     /// Longest delay between restarts.
     pub longest_delay: Duration,
-    /// How long a child may fail, never healthy in between, before quarantine; `None` is for ever.
+    /// How long a child may keep failing before it is quarantined. `None` means no limit.
     pub patience: Option<Duration>,
-    /// Time between tries in quarantine.
+    /// The interval between attempts during quarantine.
     pub quarantine_retry: Duration,
 }
 
 impl RestartPolicy {
-    /// Quarantine for whoever fails more often than this, however soon that is.
+    /// Returns a policy that quarantines a child after more than `restarts` restarts within
+    /// `window`.
     pub const fn counting(restarts: u32, window: Duration) -> Self {
         Self {
             intensity: Some(restarts),
@@ -86,7 +88,8 @@ impl RestartPolicy {
 }
 
 impl Default for RestartPolicy {
-    /// Quarantine only for what fails for long: most failures are somebody else's, and over soon.
+    /// Quarantines a child only after ten minutes of failures, because most have a brief external
+    /// cause.
     fn default() -> Self {
         Self {
             intensity: None,

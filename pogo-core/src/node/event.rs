@@ -1,8 +1,8 @@
-//! The public stream of events (R27).
+//! The public event stream (R27).
 //!
-//! [`Event::Child`], [`Event::ChildGone`], [`Event::Member`] and [`Event::MemberGone`] carry whole
-//! values, so folding the stream over its first snapshot gives what `inspect` shows (law L8). The others tell of
-//! moments.
+//! [`Event::Child`], [`Event::ChildGone`], [`Event::Member`] and [`Event::MemberGone`] carry
+//! complete values. Applying them to the first snapshot gives the state that `inspect` returns
+//! (invariant L8). The other events are one-off notifications.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,97 +15,99 @@ use crate::{
     membership::{DownReason, Health},
 };
 
-/// Something that observers may want to know.
+/// A change in the cluster or on this member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Event {
-    /// A child as it is now.
+    /// A child was added or has changed.
     Child(ChildInfo),
     /// A child is no longer listed.
     ChildGone {
-        /// Which.
+        /// The child's id.
         id: ChildId,
     },
-    /// A member as it is now.
+    /// A member joined or has changed.
     Member(MemberView),
-    /// A member is gone.
+    /// A member left or failed.
     MemberGone {
-        /// Who.
+        /// The member's identity.
         member: MemberId,
-        /// Why.
+        /// The reason for its removal.
         reason: DownReason,
     },
     /// This member started a run.
     RunStarted {
-        /// Whose.
+        /// The child's id.
         id: ChildId,
-        /// Which.
+        /// The id of the run.
         run: RunId,
         /// 1 for the first start of this spec on this member, then counting up.
         attempt: u32,
     },
     /// This member told a run to stop.
     RunStopping {
-        /// Whose.
+        /// The child's id.
         id: ChildId,
-        /// Which.
+        /// The id of the run.
         run: RunId,
-        /// Why.
+        /// The reason for the stop.
         reason: StopReason,
     },
     /// A run on this member ended.
     RunExited {
-        /// Whose.
+        /// The child's id.
         id: ChildId,
-        /// Which.
+        /// The id of the run.
         run: RunId,
-        /// How.
+        /// The result of the run.
         reason: ExitReason,
-        /// Whether the child is complete for the whole cluster.
+        /// Whether the child has completed, so that no member restarts it.
         completed: bool,
     },
-    /// This member's instance gives way to another's.
+    /// The local instance is a duplicate and stops in favour of another member's.
     Superseded {
-        /// Whose.
+        /// The child's id.
         id: ChildId,
         /// The member whose instance survives.
         by: MemberName,
     },
     /// A change accepted here lost to a concurrent one.
     Overwritten {
-        /// Whose.
+        /// The child's id.
         id: ChildId,
-        /// The boot id whose write won, as text.
+        /// The boot id of the process whose write won, in hexadecimal. It is an opaque id if a
+        /// replace or restart won and its member is no longer visible.
         by: String,
     },
-    /// State that was to be handed over is lost.
+    /// A child's state could not be handed over to its successor.
     HandoverLost {
-        /// Whose.
+        /// The child's id.
         id: ChildId,
-        /// Why.
+        /// The cause of the loss.
         reason: String,
     },
-    /// An initial child differs from the present spec, which stays.
+    /// An initial child's spec differs from the existing one, which is kept.
     InitialDiffers {
-        /// Whose.
+        /// The child's id.
         id: ChildId,
     },
-    /// A record that cannot be read was dropped.
+    /// A record could not be decoded and was ignored.
     GarbageDropped {
-        /// Its key.
+        /// The record's key.
         key: String,
-        /// What the decoder said.
+        /// The decoding error.
         reason: String,
     },
     /// The backend's health changed.
     Health {
-        /// As it is now.
+        /// The new health status.
         health: Health,
     },
-    /// An impossible state was met and the safe choice taken; please report it.
+    /// An internal invariant was violated, and the node used a safe fallback. Please report this as
+    /// a bug.
     Bug {
-        /// What was seen.
+        /// A description of the violation.
         what: String,
     },
 }
@@ -115,23 +117,24 @@ pub enum Event {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum StopReason {
-    /// It was terminated.
+    /// The child was terminated.
     Terminated,
-    /// A newer spec takes its place.
+    /// The child's spec was replaced.
     Replaced,
-    /// It moves to another member.
+    /// The child is moving to another member.
     Moving {
-        /// The member that takes it.
+        /// The destination member.
         to: MemberName,
     },
-    /// Its member drains and nobody can take it.
+    /// The member is draining, and no other member can run the child.
     Draining,
-    /// Its claim, lease or quorum is gone.
+    /// The member lost its claim, lease or quorum.
     OwnershipLost,
-    /// Another instance of it survives, or another member has its member's name.
+    /// Another instance of the child takes precedence, or another process has taken this member's
+    /// name.
     Superseded,
-    /// A restart was asked for, or it was not ready in time.
+    /// A restart was requested, or the child did not become ready in time.
     Restarted,
-    /// Its supervisor stops.
+    /// The supervisor is shutting down.
     SupervisorStopped,
 }

@@ -1,4 +1,4 @@
-//! What the driver tells the node.
+//! The inputs that the driver passes to the node.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -11,115 +11,117 @@ use crate::{
     time::Timestamp,
 };
 
-/// Everything that can happen to a node. Any input is legal in any state.
+/// An input to the node. Every input is valid in every state.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Input {
-    /// The time that `poll_timeout` named has come.
+    /// The deadline returned by `poll_timeout` has passed.
     Timeout,
     /// A session began: the first one, or the next after [`super::Output::Rejoin`].
     Joined {
-        /// Who this member is now.
+        /// This member's identity in the new session.
         me: MemberId,
-        /// What the backend promises.
+        /// The backend's capabilities.
         capabilities: Capabilities,
     },
-    /// The session has ended, and the next one cannot begin for now: another start has this
-    /// member's name. Joining goes on.
+    /// Rejoining is blocked because another process has this member's name. The driver keeps
+    /// trying.
     NameTaken,
-    /// The session's feed.
+    /// An event from the backend.
     Membership(Event),
-    /// The answer to a membership request; each request gets one.
+    /// The response to a backend request. Each request gets exactly one.
     Answer(RequestId, Answer),
-    /// A user's request; each gets one reply.
+    /// A client request. Each gets exactly one reply.
     Client(RequestId, Request),
     /// A run called `ready`.
     ChildReady {
-        /// Whose run.
+        /// The child's id.
         child: ChildId,
-        /// Which run.
+        /// The id of the run.
         run: RunId,
-        /// Where it can be reached, as it says itself.
+        /// The address that the child advertises.
         endpoint: Option<String>,
     },
-    /// A run tells what it does.
+    /// A run published an application-defined status.
     ChildFound {
-        /// Whose run.
+        /// The child's id.
         child: ChildId,
-        /// Which run.
+        /// The id of the run.
         run: RunId,
-        /// What it tells, in place of what it told before.
+        /// The status, which replaces the previous one.
         finding: Finding,
     },
-    /// A run leaves state with the cluster while it goes on; one [`super::Output::Kept`] answers.
+    /// A run wrote a checkpoint. The node responds with [`super::Output::Kept`].
     ChildKeeps {
-        /// Whose run.
+        /// The child's id.
         child: ChildId,
-        /// Which run.
+        /// The id of the run.
         run: RunId,
-        /// Counts what the run has left.
+        /// The checkpoint's sequence number within the run.
         number: u64,
-        /// In place of what it left before.
+        /// The state, which replaces the previous checkpoint.
         state: Bytes,
     },
-    /// A run has ended and nothing of it is left; the last input about it.
+    /// A run and all its tasks have ended. This is the last input for that run.
     ChildExited {
-        /// Whose run.
+        /// The child's id.
         child: ChildId,
-        /// Which run.
+        /// The id of the run.
         run: RunId,
-        /// How it ended.
+        /// The result of the run.
         end: RunEnd,
     },
-    /// A run was aborted and does not end: it blocks its thread.
+    /// A run was aborted but has not ended, because it blocks its thread.
     ChildStuck {
-        /// Whose run.
+        /// The child's id.
         child: ChildId,
-        /// Which run.
+        /// The id of the run.
         run: RunId,
     },
-    /// What [`super::Output::ReadContact`] asked for.
+    /// The response to [`super::Output::ReadContact`].
     Contact(Contact),
-    /// Stop every child, leave, and end.
+    /// Stops every local child and leaves the cluster.
     Shutdown,
 }
 
-/// How this member stands with its backend: what strict and quorum children rest on.
+/// The lease deadline and peer probe results, which decide whether strict and quorum children may
+/// run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contact {
-    /// [`crate::membership::Presence::lease_deadline`].
+    /// The value of [`crate::membership::Presence::lease_deadline`].
     pub lease: Option<Timestamp>,
-    /// [`crate::membership::Presence::contacts`].
+    /// The value of [`crate::membership::Presence::contacts`].
     pub answered: Vec<(BootId, Timestamp)>,
 }
 
 /// How a run ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunEnd {
-    /// Its result.
+    /// The reason for the exit.
     pub reason: ExitReason,
-    /// Whether it called `finished`: its end is final whatever its restart setting.
+    /// Whether the run called `finished`, which completes the child regardless of its restart
+    /// setting.
     pub finished: bool,
-    /// What it handed over, if anything.
+    /// The state that the run handed over, if any.
     pub state: Option<Bytes>,
 }
 
-/// The result of a run; data, never an error of the supervisor.
+/// The reason why a run ended. A failed run is not an error of the supervisor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum ExitReason {
-    /// It returned `Ok`.
+    /// The child returned `Ok`.
     Normal,
-    /// It returned an error.
+    /// The child returned an error.
     Failed(String),
-    /// It panicked.
+    /// The child panicked.
     Panicked(String),
-    /// It did not become ready in time.
+    /// The child did not become ready in time.
     StartTimeout,
-    /// It was aborted: told to, or its grace period ran out.
+    /// The child was aborted, either immediately or when its grace period expired.
     Aborted,
-    /// Its kind is not offered here or does not accept its arguments.
+    /// This member does not offer the child's kind, or rejects its arguments.
     Unstartable(String),
 }
 

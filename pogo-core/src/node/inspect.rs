@@ -1,4 +1,4 @@
-//! What a node shows: the values that users, observers and laws read.
+//! The types that describe children, members and placement to applications and tests.
 
 use std::{collections::BTreeSet, fmt, num::NonZeroU32};
 
@@ -10,93 +10,94 @@ use crate::{
     spec::{Finding, Labels},
 };
 
-/// A child as a member sees it.
+/// A child's status as seen by one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ChildInfo {
-    /// Its id.
+    /// The child's id.
     pub id: ChildId,
-    /// The code that runs it.
+    /// The name of the child's implementation.
     pub kind: Kind,
-    /// The member that reports it.
+    /// The member that has an instance of the child.
     pub member: Option<MemberName>,
-    /// Where it can be reached, as it says itself.
+    /// The address that the child advertises.
     pub endpoint: Option<String>,
-    /// What it does.
+    /// The child's life cycle state.
     pub status: Status,
-    /// Its fencing token, where it is strict.
+    /// The fencing token, if the child is strict.
     pub token: Option<FencingToken>,
     /// Restarts of this spec after failures.
     pub restarts: u32,
-    /// Counts the changes of its spec, for people.
+    /// The number of changes to the spec, for display only.
     pub generation: Generation,
-    /// For people and filters.
+    /// The spec's labels, for display and filtering.
     pub labels: Labels,
-    /// What it tells itself of what it does: a monitor, whether its service is up.
+    /// The application-defined status, such as whether a monitored service is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<Finding>,
-    /// Why a strict child that is starting gets no claim, in the words of its member's backend.
+    /// The backend error that keeps a starting strict child from acquiring its claim (lock).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,
 }
 
-/// How a child that is listed no more came to its end.
+/// The final outcome of a child that is no longer listed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "ending", rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Ending {
-    /// Somebody terminated it.
+    /// A client terminated the child.
     Terminated,
-    /// It is complete: it ended well, or said that it is finished.
+    /// The child exited successfully or called `finished`.
     Completed,
-    /// It failed, and is not started again: that is known for a minute, and is `Completed` then.
+    /// The child failed and will not be restarted. After one minute, it is reported as `Completed`.
     Failed {
-        /// What it failed of.
+        /// The error message.
         reason: String,
     },
 }
 
-/// What a child does.
+/// The life cycle state of a child.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Status {
-    /// Nobody runs it yet.
+    /// No member runs the child yet.
     Pending {
-        /// What it waits for.
+        /// The reason for the wait.
         why: PendingReason,
     },
-    /// A member is starting it.
+    /// A member is starting the child.
     Starting,
-    /// It is ready.
+    /// The child has reported that it is ready.
     Running,
-    /// It was told to stop.
+    /// The child was told to stop and has not exited yet.
     Stopping,
-    /// It stops here to start elsewhere.
+    /// The child is stopping in order to start on another member.
     Moving {
-        /// The member that takes it.
+        /// The destination member.
         to: MemberName,
     },
-    /// It failed and waits for its restart.
+    /// The child failed and is waiting to be restarted.
     Backoff {
-        /// How it ended last.
+        /// The last failure.
         last: String,
     },
-    /// It failed too often; it is tried slowly, or at once by `restart_child`.
+    /// The child keeps failing and is retried only at long intervals. `restart_child` retries it
+    /// immediately.
     Quarantined {
-        /// How it ended last.
+        /// The last failure.
         last: String,
     },
-    /// It was aborted and does not end: it blocks a thread.
+    /// The child was aborted but has not ended, because it blocks a thread.
     Stuck,
 }
 
 impl Status {
-    /// What [`name`](Self::name) can answer.
+    /// All values that [`name`](Self::name) can return.
     pub const NAMES: [&str; 8] =
         ["pending", "starting", "running", "stopping", "moving", "backoff", "quarantined", "stuck"];
 
-    /// In one word, as JSON, metrics and filters have it.
+    /// Returns the name used in JSON, metrics and filters.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Pending { .. } => "pending",
@@ -111,78 +112,76 @@ impl Status {
     }
 }
 
-/// What a pending child waits for.
+/// The reason why a child has not started yet.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(tag = "reason", rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum PendingReason {
     /// This member has not read its first snapshot.
     Joining,
-    /// Too few members were ever seen at once.
+    /// The cluster has not reached `min_members` yet.
     WaitingForMembers {
-        /// Members seen now.
+        /// The current number of members.
         have: u32,
-        /// Members wanted.
+        /// The required number of members.
         want: u32,
     },
-    /// No live member offers its kind.
+    /// No live member offers the child's kind.
     NoMemberOffersKind {
-        /// The kind.
+        /// The child's kind.
         kind: Kind,
     },
-    /// No live member has a label that it requires.
+    /// No live member has a label that the child requires.
     NoMemberHasLabel {
-        /// The label.
+        /// The label's name.
         label: String,
         /// The value required.
         value: String,
     },
-    /// No live member that offers its kind, and has its labels, allows this value in a field of its
-    /// arguments.
+    /// No otherwise eligible member has this argument value on its allow-list.
     NoMemberAllows {
-        /// The field.
+        /// The name of the argument.
         field: String,
         /// The child's value.
         value: String,
     },
-    /// Members could run it, but each is cordoned, draining, joining, or an observer.
+    /// Every member that could run the child is cordoned, draining, joining or an observer.
     NoMemberAvailable,
-    /// A member was added, and not all see the same members yet.
+    /// A member joined, and the members do not agree on the member list yet.
     ViewSettling,
-    /// Over half of the members went after a degraded spell; they may come back.
+    /// More than half of the members disappeared after a backend outage. They may return.
     MassLoss,
-    /// Its owner has not reported it yet.
+    /// The child's owner has not reported a start yet.
     OwnerStarting {
-        /// The owner.
+        /// The member that placement selects.
         owner: MemberName,
     },
-    /// Its claim is held elsewhere.
+    /// Another member holds the child's claim (lock).
     ClaimHeld {
-        /// The member that holds it.
+        /// The member that holds the claim.
         by: MemberName,
     },
-    /// Its member crashed and is waited for.
+    /// The child's member crashed, and `failover_delay` has not elapsed.
     FailoverDelay,
-    /// This member's lease is over, or too close to its end to start anything.
+    /// This member's lease has expired, or expires too soon to start a child.
     LeaseLapsed,
-    /// Too few members answer this one.
+    /// This member cannot reach enough members for a quorum.
     NoQuorum {
-        /// How many are needed, this one among them.
+        /// The quorum size, including this member.
         size: NonZeroU32,
     },
-    /// There are more members than the quorum is a majority of: no side of a division would be
-    /// the only one.
+    /// The quorum is not a majority of the members, so both sides of a partition could reach it.
     QuorumTooSmall {
-        /// How many members there are, lost ones that have not left among them.
+        /// The number of members, including failed ones that have not left.
         members: u32,
-        /// The quorum that is asked for.
+        /// The requested quorum size.
         size: NonZeroU32,
     },
-    /// Members that were lost may still run it; they have to have stopped it soon.
+    /// Unreachable members may still run the child. Their deadline for stopping it has not passed.
     HolderStops,
-    /// A member that may still run it was lost, and too few others have noticed.
+    /// An unreachable member may still run the child, and too few others have declared it failed.
     HolderMayRun {
-        /// That member.
+        /// The unreachable member.
         member: MemberName,
     },
 }
@@ -190,7 +189,7 @@ pub enum PendingReason {
 impl fmt::Display for PendingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Joining => f.write_str("this member has not read its first snapshot"),
+            Self::Joining => f.write_str("this member is still loading the cluster state"),
             Self::WaitingForMembers { have, want } => {
                 write!(f, "waiting for members {have}/{want}")
             }
@@ -206,53 +205,60 @@ impl fmt::Display for PendingReason {
             Self::NoMemberAvailable => f.write_str(
                 "every member that could run it is cordoned, draining, joining, or an observer",
             ),
-            Self::ViewSettling => f.write_str("views settle after a member was added"),
-            Self::MassLoss => {
-                f.write_str("over half of the members went at once; waiting for them")
+            Self::ViewSettling => f.write_str("waiting for all members to see a new member"),
+            Self::MassLoss => f.write_str(
+                "more than half of the members disappeared at once; waiting for them to return",
+            ),
+            Self::OwnerStarting { owner } => write!(f, "waiting for {owner} to start it"),
+            Self::ClaimHeld { by } => write!(f, "waiting for {by} to release the child's lock"),
+            Self::FailoverDelay => {
+                f.write_str("its member crashed; waiting for the failover delay")
             }
-            Self::OwnerStarting { owner } => write!(f, "{owner} has not reported it yet"),
-            Self::ClaimHeld { by } => write!(f, "its claim is held by {by}"),
-            Self::FailoverDelay => f.write_str("its member crashed and is waited for"),
-            Self::LeaseLapsed => f.write_str("the backend does not renew this member's lease"),
-            Self::NoQuorum { size } => write!(f, "fewer than {size} members see each other"),
+            Self::LeaseLapsed => f.write_str("this member cannot renew its lease with the backend"),
+            Self::NoQuorum { size } => {
+                write!(f, "no quorum: fewer than {size} members can reach each other")
+            }
             Self::QuorumTooSmall { members, size } => write!(
                 f,
-                "a quorum of {size} is no majority of {members} members: raise it, or let lost members leave"
+                "a quorum of {size} is not a majority of {members} members: raise the quorum, or have failed members rejoin and leave"
             ),
             Self::HolderStops => {
-                f.write_str("members that were lost may still run it; they stop it soon")
+                f.write_str("unreachable members may still run it; waiting for their stop deadline")
             }
             Self::HolderMayRun { member } => {
-                write!(f, "{member} may still run it: others have not noticed its loss")
+                write!(
+                    f,
+                    "{member} may still run it; waiting for more members to detect that member's failure"
+                )
             }
         }
     }
 }
 
-/// A member as another sees it.
+/// A cluster member as seen by the local member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberView {
-    /// Who.
+    /// The member's identity.
     pub id: MemberId,
-    /// How far it is in its stay.
+    /// Whether the member is joining, active or draining.
     pub status: MemberStatus,
-    /// Whether it refuses new children.
+    /// Whether the member is excluded from receiving new children.
     pub cordoned: bool,
-    /// Its share of children relative to others; 0 is an observer.
+    /// The member's relative share of children. An observer has weight 0.
     pub weight: u16,
-    /// For `require`.
+    /// The labels that a spec's `require` is matched against.
     pub labels: Labels,
-    /// The kinds that it can run.
+    /// The kinds that the member can run.
     pub kinds: BTreeSet<Kind>,
     /// The application's version.
     pub version: String,
-    /// Whether it is the member that answers.
+    /// Whether this is the local member.
     pub is_me: bool,
-    /// Where others reach it, where the backend knows.
+    /// The member's network address, if the backend knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Where it answers over HTTP, as it says itself.
+    /// The advertised address of the member's HTTP API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,
 }
@@ -261,19 +267,19 @@ pub struct MemberView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Listing {
-    /// Those that this member runs.
+    /// The children on this member.
     Local,
-    /// Those of the whole cluster.
+    /// All children in the cluster.
     Global,
 }
 
-/// Why a child is where it is.
+/// An explanation of a child's placement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Explanation {
     /// The child as this member sees it.
     pub child: ChildInfo,
-    /// The member that placement names; `None` where nobody is eligible.
+    /// The member that placement selects, or `None` if no member is eligible.
     pub owner: Option<MemberName>,
     /// Eligible members in placement order, the owner first.
     pub order: Vec<MemberName>,
@@ -281,7 +287,8 @@ pub struct Explanation {
     pub excluded: Vec<(MemberName, Exclusion)>,
     /// Every live member that reports the child, and the phase it reports.
     pub reports: Vec<(MemberName, String)>,
-    /// The last transitions of the child on this member, oldest first.
+    /// The child's recent transitions on this member, oldest first. Each has the form
+    /// `<Unix time> ms: <description>`.
     pub history: Vec<String>,
 }
 
@@ -290,49 +297,49 @@ pub struct Explanation {
 #[serde(tag = "exclusion", rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Exclusion {
-    /// Still reading its first snapshot.
+    /// The member is still reading its first snapshot.
     Joining,
-    /// Leaving.
+    /// The member is leaving.
     Draining,
-    /// Refuses new children.
+    /// The member accepts no new children.
     Cordoned,
-    /// Of weight 0.
+    /// The member has weight 0.
     Observer,
-    /// Does not offer the kind.
+    /// The member does not offer the child's kind.
     KindNotOffered,
-    /// Lacks a required label.
+    /// The member lacks a required label.
     LabelMissing {
-        /// The label.
+        /// The label's name.
         label: String,
         /// The value required.
         value: String,
     },
-    /// Does not allow this value in a field of the child's arguments.
+    /// The member's allow-list does not contain this argument value.
     NotAllowed {
-        /// The field.
+        /// The name of the argument.
         field: String,
         /// The child's value.
         value: String,
     },
 }
 
-/// What a member's departure would do.
+/// A preview of where a member's children would move if it left.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LeavePlan {
-    /// The member.
+    /// The member that would leave.
     pub member: MemberName,
-    /// Where each of its children would go.
+    /// The destination of each child.
     pub moves: Vec<(ChildId, MemberName)>,
-    /// Its children that nobody else may run.
+    /// The children that no other member can run.
     pub unplaceable: Vec<ChildId>,
 }
 
-/// A digest of a member's view: the members that may own children, and what placement needs of them.
+/// The members that may own children, as seen by one member, with a digest for comparing views.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// The members, in order.
+    /// The members' boot ids, sorted.
     pub members: Vec<BootId>,
-    /// XXH3 over everything about them that placement reads.
+    /// The XXH3 hash of all member attributes that affect placement.
     pub digest: u64,
 }

@@ -1,7 +1,7 @@
-//! What the node asks of the driver.
+//! The effects that the node asks the driver to execute.
 //!
-//! The order of outputs is the order of execution; the driver may overlap only effects on
-//! different children and requests to the backend.
+//! The driver executes them in order. Only backend requests and effects on different children may
+//! overlap.
 
 use std::sync::Arc;
 
@@ -17,73 +17,74 @@ use crate::{
     spec::{ChildSpec, Shutdown},
 };
 
-/// One effect.
+/// An effect for the driver to execute.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Output {
-    /// Ask the session; answer with [`super::Input::Answer`].
+    /// Send a request to the backend, and respond with [`super::Input::Answer`].
     Membership(RequestId, MembershipRequest),
-    /// Read the session's lease and contacts, and answer with [`super::Input::Contact`] before
-    /// anything else; without a session there is no answer.
+    /// Read the lease deadline and probe results, and respond with [`super::Input::Contact`] before
+    /// any other input. Do not respond if there is no session.
     ReadContact,
-    /// Tell the session whether to probe every member (R17).
+    /// Enable or disable probing of every member, which quorum mode needs (R17).
     ProbeAll(bool),
-    /// The session has ended: join again under the same boot id, then [`super::Input::Joined`].
+    /// Rejoin with the same boot id because the session has ended, then send
+    /// [`super::Input::Joined`].
     Rejoin,
     /// Run a child; exactly one `ChildExited` follows for this run.
     StartChild(StartChild),
     /// Stop a run that was started and has not exited.
     StopChild {
-        /// Whose run.
+        /// The child's id.
         child: ChildId,
-        /// Which run.
+        /// The id of the run.
         run: RunId,
-        /// Why; the child sees it.
+        /// The reason, which is passed to the child.
         reason: StopReason,
-        /// How long it may take.
+        /// The time allowed for stopping.
         shutdown: Shutdown,
     },
-    /// Give a running child the state of an instance that it outlived (R7, R8).
+    /// Give a running child the state of an instance that it superseded (R7, R8).
     Absorb {
-        /// Whose run.
+        /// The child's id.
         child: ChildId,
-        /// Which run.
+        /// The id of the run.
         run: RunId,
         /// The other instance's state.
         state: Bytes,
     },
-    /// Answer a run that left state with the cluster.
+    /// Acknowledge or reject a run's checkpoint.
     Kept {
-        /// Whose run.
+        /// The child's id.
         child: ChildId,
-        /// Which run.
+        /// The id of the run.
         run: RunId,
-        /// Which state: all up to this number are kept, or replaced by later ones.
+        /// The checkpoint's sequence number. All earlier ones are stored or superseded.
         number: u64,
-        /// Why the backend will not take it, where that is so.
+        /// The error, if the checkpoint was rejected.
         refusal: Option<String>,
     },
-    /// Answer a user's request.
+    /// Reply to a client request.
     Reply(RequestId, Reply),
-    /// Something that observers may want to know (R27).
+    /// Publish an event to subscribers (R27).
     Event(Event),
-    /// The member has left; nothing follows.
+    /// The member has left. This is the last output.
     Stopped,
 }
 
-/// A run to begin.
+/// The parameters of a new run.
 #[derive(Debug, Clone)]
 pub struct StartChild {
-    /// Which child.
+    /// The child's id.
     pub child: ChildId,
-    /// The new run.
+    /// The id of the new run.
     pub run: RunId,
-    /// What to run.
+    /// The child's spec.
     pub spec: Arc<ChildSpec>,
     /// 1 for the first start of this spec on this member, then counting up.
     pub attempt: u32,
     /// State handed over by a former instance (R9).
     pub inherited: Option<Bytes>,
-    /// The fencing token, where the child is strict.
+    /// The fencing token, if the child is strict.
     pub token: Option<FencingToken>,
 }

@@ -1,4 +1,4 @@
-//! What users ask of a node, and what it answers.
+//! Client requests to a node, with their replies and errors.
 
 use std::time::Duration;
 
@@ -9,192 +9,203 @@ use crate::{
     spec::{ChildSpec, SpecError},
 };
 
-/// A user's request.
+/// A client's request to change a child or a member.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Request {
-    /// Start or replace children; answered by [`Reply::Started`].
+    /// Starts or replaces children. The reply is [`Reply::Started`].
     Start {
-        /// The children, each id once.
+        /// The specs, with distinct ids.
         specs: Vec<ChildSpec>,
-        /// What to do where one is present.
+        /// How to treat a child that already exists.
         mode: StartMode,
-        /// Whether one refusal refuses all; on a store that fails midway, what was written is
-        /// terminated again.
+        /// Whether to refuse all specs if one is refused. If the batch fails midway, the children
+        /// already written are terminated.
         all_or_nothing: bool,
     },
-    /// Terminate a child; answered by [`Reply::Terminated`].
+    /// Terminates a child. The reply is [`Reply::Terminated`].
     Terminate(ChildId),
-    /// Stop and start a child where it is, and end its quarantine; answered by [`Reply::Restarted`].
+    /// Restarts a child on its current member and ends any quarantine. The reply is
+    /// [`Reply::Restarted`].
     Restart(ChildId),
-    /// Refuse new children on a member; answered by [`Reply::Member`].
+    /// Stops placing new children on a member. The reply is [`Reply::Member`].
     Cordon(MemberName),
-    /// Undo a cordon; answered by [`Reply::Member`].
+    /// Removes a cordon. The reply is [`Reply::Member`].
     Uncordon(MemberName),
-    /// Move a member's children away and let it leave; oneself: answered by [`Reply::Drained`] at its end,
-    /// another: by [`Reply::Member`] once asked.
+    /// Moves a member's children elsewhere and makes it leave. For the local member, the reply is
+    /// [`Reply::Drained`] when the drain ends. For another member, it is [`Reply::Member`] once the
+    /// request is stored.
     Drain {
-        /// Who.
+        /// The member to drain.
         member: MemberName,
-        /// How long it may take.
+        /// The maximum duration of the drain.
         deadline: Duration,
     },
 }
 
-/// What `Start` does where the child is present.
+/// How a start request treats an existing child with the same id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StartMode {
-    /// The same spec is `AlreadyPresent`, another a `Conflict`; a tombstone is overridden.
+    /// Starts the child, even if it was terminated before. An existing child gives `AlreadyPresent`
+    /// if its spec is equal, and `Conflict` otherwise.
     Start,
-    /// Another spec replaces it.
+    /// Starts the child, or replaces its spec if it exists.
     StartOrReplace,
-    /// Another spec replaces it; an absent child is `NotFound`.
+    /// Replaces the spec of an existing child, or fails with `NotFound`.
     Replace,
-    /// Any record, a tombstone too, counts as present.
+    /// Starts the child only if the cluster has no record of it, not even a tombstone.
     Initial,
 }
 
-/// The answer to a request; each gets exactly one (L6).
+/// The reply to a [`Request`]. Every request gets exactly one (L6).
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Reply {
     /// One result per spec, in order.
     Started(Vec<Result<Started, StartChildError>>),
-    /// To `Terminate`.
+    /// The result of `Terminate`.
     Terminated(Result<Terminated, RequestError>),
-    /// To `Restart`: whether the child is present.
+    /// The result of `Restart`: whether the child exists.
     Restarted(Result<bool, RequestError>),
-    /// To requests about another member.
+    /// The result of a cordon, an uncordon or another member's drain.
     Member(Result<(), RequestError>),
-    /// To `Drain` of oneself.
+    /// The result of draining the local member.
     Drained(Drained),
 }
 
-/// An accepted start.
+/// The result of a successful start request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 #[expect(
     clippy::large_enum_variant,
-    reason = "released as it is, and one lives for as long as an answer is read"
+    reason = "boxing would break the public API, and values are short-lived"
 )]
 pub enum Started {
-    /// The cluster has the spec: it outlives this member.
+    /// The backend has stored or replicated the spec, so the child survives the loss of this
+    /// member.
     Accepted,
-    /// The child is present with the same spec; nothing was written.
+    /// The child already exists with the same spec. Nothing was written.
     AlreadyPresent(ChildInfo),
     /// An initial child that was terminated or has completed; nothing was written.
     NotWanted,
 }
 
-/// An accepted terminate.
+/// The result of a successful terminate request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Terminated {
-    /// The cluster knows, also once this member is gone.
+    /// The backend has stored or replicated the termination, so it survives the loss of this
+    /// member.
     Accepted,
     /// There is no such child; nothing was written.
     NotFound,
 }
 
-/// What a drain did.
+/// The result of a drain.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Drained {
-    /// Children that another member took up.
+    /// Children that another member took over.
     pub moved: Vec<ChildId>,
-    /// Children that were stopped because nobody else may run them.
+    /// Children that were stopped because no other member is eligible to run them.
     pub stopped: Vec<ChildId>,
-    /// Children that nobody had taken up by the deadline; they were stopped.
+    /// Children that were stopped because no member took them over by the deadline.
     pub left_behind: Vec<ChildId>,
 }
 
-/// Why a start was refused.
+/// An error from starting or replacing a child.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartChildError {
-    /// The spec breaks a limit. Nothing was changed.
+    /// The spec is invalid or exceeds a limit. Nothing was changed.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// The arguments do not fit the kind, which this member knows. Nothing was changed.
-    #[error("args do not fit kind {kind:?}: {reason}")]
+    /// The arguments are invalid for the kind, as registered on this member. Nothing was changed.
+    #[error("invalid args for kind {kind:?}: {reason}")]
     Args {
-        /// The kind.
+        /// The child's kind.
         kind: crate::id::Kind,
-        /// What its decoder said.
+        /// The decoding or validation error.
         reason: String,
     },
-    /// The id stands twice in one request. Nothing was changed.
-    #[error("{id:?} stands twice in one request")]
+    /// The id appears more than once in the request. This spec was not applied.
+    #[error("child id {id:?} appears twice in one request")]
     Duplicate {
-        /// The id.
+        /// The duplicate id.
         id: ChildId,
     },
-    /// The child is present with another spec. Nothing was changed; `start_or_replace` replaces.
-    #[error("{id:?} is present with another spec: replace it, or terminate it first")]
+    /// The child exists with a different spec. Nothing was changed; use `start_or_replace` to
+    /// replace it.
+    #[error("{id:?} already exists with another spec: replace it, or terminate it first")]
     Conflict {
-        /// The id.
+        /// The child's id.
         id: ChildId,
-        /// The child as it is.
+        /// The existing child.
         present: Box<ChildInfo>,
     },
     /// `replace_child` found no such child. Nothing was changed.
-    #[error("{id:?} is not present")]
+    #[error("child {id:?} not found")]
     NotFound {
-        /// The id.
+        /// The child's id.
         id: ChildId,
     },
-    /// The child asks for what the backend cannot give. Nothing was changed.
-    #[error("{id:?} asks for {wanted}, which {backend}")]
+    /// The backend does not support the spec's exclusivity mode. Nothing was changed.
+    #[error("{id:?} requires {wanted}, but {backend}")]
     Unsupported {
-        /// The id.
+        /// The child's id.
         id: ChildId,
-        /// What the spec asks for.
+        /// The requested mode.
         wanted: &'static str,
-        /// What the backend lacks.
+        /// A description of the backend's limitation.
         backend: String,
     },
-    /// Another spec of the same request was refused and it was all or nothing. Nothing was
-    /// changed, or what had been changed was undone.
-    #[error("refused with the others of its request: {reason}")]
+    /// Another spec in the same all-or-nothing batch failed. Nothing was written for this one.
+    #[error("not started because another child of the all-or-nothing batch failed: {reason}")]
     RefusedTogether {
-        /// The first refusal.
+        /// The message of the first error.
         reason: String,
     },
-    /// The request itself failed; see there for what was changed.
+    /// The request failed for a reason other than the spec. [`RequestError`] says whether it may
+    /// have been applied.
     #[error(transparent)]
     Request(#[from] RequestError),
 }
 
-/// Why a request failed as a request.
+/// An error from a request to change a child or a member.
+///
+/// Every variant except [`Unknown`](Self::Unknown) means that the change was not applied and never
+/// will be.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
-    /// The backend did not take it in time; nothing is known to have changed. Retry.
+    /// The backend was unavailable until the timeout. Nothing was changed, and the request can be
+    /// retried.
     #[error("not applied (gave up after {waited:.1?}): {source}")]
     Unavailable {
-        /// How long it was tried without progress.
+        /// How long the request made no progress.
         waited: Duration,
-        /// The last failure.
+        /// The last backend error.
         source: MembershipError,
     },
-    /// The backend gave no answer in time; it may or may not have been done. Retrying is safe.
+    /// A write was sent, but its outcome is unknown. The change may have been applied, or may still
+    /// be. The request can be retried, although a retried restart or one-off job may run again.
     #[error("outcome unknown after {waited:.1?}, the change may still take effect: {source}")]
     Unknown {
-        /// How long it was tried without progress.
+        /// How long the request made no progress.
         waited: Duration,
-        /// The last failure.
+        /// The reason why the outcome is unknown.
         source: MembershipError,
     },
-    /// The backend refuses it for good. Nothing was changed.
+    /// The backend rejected the change permanently. Nothing was changed.
     #[error(transparent)]
     Refused(MembershipError),
     /// No live member has this name. Nothing was changed.
-    #[error("no live member is called {name:?}")]
+    #[error("no live member is named {name:?}")]
     UnknownMember {
-        /// The name.
+        /// The requested name.
         name: MemberName,
     },
-    /// The supervisor stops or has stopped. Nothing was changed.
+    /// The supervisor is stopping or has stopped. Nothing was changed.
     #[error("the supervisor is stopping")]
     Stopping,
 }
@@ -212,7 +223,7 @@ impl RequestError {
         matches!(self, Self::Unknown { .. })
     }
 
-    /// Whether the same request may succeed later.
+    /// Returns whether the same request may succeed later.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Unknown { .. })
     }

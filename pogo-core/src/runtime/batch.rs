@@ -14,12 +14,12 @@ use crate::{
     spec::ChildSpec,
 };
 
-/// Children in one request to the node where they need not stand together.
-const PART: usize = 1_000;
+/// The number of specs per node request, unless the batch is all-or-nothing.
+const CHUNK_SIZE: usize = 1_000;
 
 type Outcome = Result<Started, StartChildError>;
 
-/// Refuses here what needs no cluster, and asks the node for the rest; one outcome per spec.
+/// Validates the specs locally and submits the valid ones to the node. Returns one result per spec.
 pub(super) async fn start(inner: &Inner, specs: Vec<ChildSpec>, batch: Batch) -> Vec<Outcome> {
     let mut refusals = refusals(inner, &specs);
     let all_or_nothing = batch == Batch::AllOrNothing;
@@ -27,24 +27,27 @@ pub(super) async fn start(inner: &Inner, specs: Vec<ChildSpec>, batch: Batch) ->
         return if all_or_nothing {
             ask(inner, specs, true).await
         } else {
-            ask_in_parts(inner, specs).await
+            submit_in_chunks(inner, specs).await
         };
     }
-    let places = 0..specs.len();
+    let indices = 0..specs.len();
     if all_or_nothing && let Some(reason) = refusals.values().next().map(ToString::to_string) {
         let together = || StartChildError::RefusedTogether { reason: reason.clone() };
-        return places.map(|place| Err(refusals.remove(&place).unwrap_or_else(together))).collect();
+        return indices
+            .map(|index| Err(refusals.remove(&index).unwrap_or_else(together)))
+            .collect();
     }
-    let good = specs.into_iter().enumerate().filter(|(place, _)| !refusals.contains_key(place));
-    let mut outcomes = ask_in_parts(inner, good.map(|(_, spec)| spec).collect()).await.into_iter();
-    let outcome = |place| match refusals.remove(&place) {
+    let good = specs.into_iter().enumerate().filter(|(index, _)| !refusals.contains_key(index));
+    let mut outcomes =
+        submit_in_chunks(inner, good.map(|(_, spec)| spec).collect()).await.into_iter();
+    let outcome = |index| match refusals.remove(&index) {
         Some(refusal) => Err(refusal),
         None => outcomes.next().unwrap_or_else(stopping),
     };
-    places.map(outcome).collect()
+    indices.map(outcome).collect()
 }
 
-/// What is wrong with specs, by their places.
+/// Returns the validation errors, keyed by the index of the spec.
 fn refusals(inner: &Inner, specs: &[ChildSpec]) -> BTreeMap<usize, StartChildError> {
     let mut seen = FxHashSet::with_capacity_and_hasher(specs.len(), FxBuildHasher);
     let checks = specs.iter().map(|spec| {
@@ -54,42 +57,43 @@ fn refusals(inner: &Inner, specs: &[ChildSpec]) -> BTreeMap<usize, StartChildErr
             Err(StartChildError::Duplicate { id: spec.id.clone() })
         }
     });
-    checks.enumerate().filter_map(|(place, check)| Some((place, check.err()?))).collect()
+    checks.enumerate().filter_map(|(index, check)| Some((index, check.err()?))).collect()
 }
 
-/// Asks for each part by itself, all at once: the driver does other work between two.
-async fn ask_in_parts(inner: &Inner, specs: Vec<ChildSpec>) -> Vec<Outcome> {
-    if specs.len() <= PART {
+/// Submits the specs as several concurrent requests, so that the driver can do other work between
+/// them.
+async fn submit_in_chunks(inner: &Inner, specs: Vec<ChildSpec>) -> Vec<Outcome> {
+    if specs.len() <= CHUNK_SIZE {
         return ask(inner, specs, false).await;
     }
     let mut outcomes = list_for(specs.len());
     let mut specs = specs.into_iter().peekable();
     let mut parts = Vec::new();
     while specs.peek().is_some() {
-        parts.push(ask(inner, specs.by_ref().take(PART).collect(), false));
+        parts.push(ask(inner, specs.by_ref().take(CHUNK_SIZE).collect(), false));
     }
-    // One by one, so that the next has the room of the last.
+    // Collect the replies one at a time, so that each reuses the memory of the previous one.
     for part in parts {
         outcomes.extend(part.await);
     }
     outcomes
 }
 
-/// The request is sent by this call, whatever becomes of the future.
+/// Submits one request immediately, even if the returned future is never polled.
 fn ask(
     inner: &Inner,
     specs: Vec<ChildSpec>,
     all_or_nothing: bool,
 ) -> impl Future<Output = Vec<Outcome>> {
-    let asked = specs.len();
+    let count = specs.len();
     let request = Request::Start { specs, mode: StartMode::Start, all_or_nothing };
-    let answer = (asked > 0).then(|| inner.ask(move |reply| Command::Client(request, reply)));
+    let answer = (count > 0).then(|| inner.ask(move |reply| Command::Client(request, reply)));
     async move {
         let Some(answer) = answer else { return Vec::new() };
         match answer.await {
             Ok(Reply::Started(outcomes)) => outcomes,
-            // The only other answer is that of a supervisor that stops.
-            Ok(_) | Err(_) => std::iter::repeat_with(stopping).take(asked).collect(),
+            // The supervisor stopped before it read the request.
+            Ok(_) | Err(_) => std::iter::repeat_with(stopping).take(count).collect(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Why a supervisor does not start, and why waiting for something ended without it.
+//! Errors from starting a supervisor and from waiting for a child.
 
 use std::{io, time::Duration};
 
@@ -10,77 +10,81 @@ use crate::{
     spec::SpecError,
 };
 
-/// Why a supervisor did not start. Nothing is left running.
+/// An error from starting a supervisor. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// A name, scope, cluster or kind is not acceptable.
+    /// A member name, scope, cluster name or kind is invalid.
     #[error(transparent)]
     Id(#[from] IdError),
-    /// The member's labels break a limit.
+    /// The member's labels exceed a limit.
     #[error(transparent)]
     Labels(SpecError),
-    /// A setting makes no sense.
+    /// A builder setting is invalid.
     #[error("{setting} {reason}")]
     Setting {
-        /// The builder's method.
+        /// The name of the builder method.
         setting: &'static str,
-        /// What is wrong with its value.
+        /// The requirement that the value violates.
         reason: &'static str,
     },
-    /// Two pieces of code were given for one kind.
-    #[error("kind {kind:?} was given twice")]
+    /// A kind was registered twice.
+    #[error("kind {kind:?} was registered twice")]
     DuplicateKind {
-        /// The kind.
+        /// The duplicate kind.
         kind: Kind,
     },
-    /// An initial child is not acceptable.
+    /// An initial child is invalid.
     #[error("initial child {id:?}: {source}")]
     Child {
-        /// The child.
+        /// The child's id.
         id: ChildId,
-        /// What is wrong with it.
+        /// The validation error.
         source: StartChildError,
     },
     /// Neither `backend` nor `membership` was called.
     #[error("no backend: set one with `backend` or `membership`")]
     NoBackend,
-    /// The backend's URL is not acceptable.
+    /// The backend URL is invalid.
     #[error(transparent)]
     Backend(#[from] BackendError),
-    /// Strict exclusivity needs more than the backend promises.
-    #[error("strict exclusivity needs linearizable claims, but those of {backend} are {claims}")]
+    /// The backend's claims (locks) are too weak for strict exclusivity.
+    #[error(
+        "strict exclusivity needs linearizable claims (locks), which {backend} lacks (claims: {claims})"
+    )]
     ClaimsTooWeak {
         /// The backend's name.
         backend: &'static str,
-        /// The strength of its claims.
+        /// The consistency guarantee of its claims.
         claims: Guarantee,
     },
-    /// Leases so short leave a strict child no time to stop in.
+    /// The lease is too short for a strict child to stop before it expires.
     #[error(
         "leases of {ttl:?} are too short for strict children: give {backend} a ttl of 2 s or more"
     )]
     LeaseTooShort {
         /// The backend's name.
         backend: &'static str,
-        /// How long its leases last.
+        /// The configured lease duration.
         ttl: Duration,
     },
-    /// A quorum needs leases or round trips, which the backend does not tell of.
-    #[error("{backend} tells neither of leases nor of round trips, which a quorum rests on")]
+    /// Quorum mode needs leases or peer probe results, and the backend provides neither.
+    #[error(
+        "{backend} does not support quorum mode: it provides neither leases nor peer probe results"
+    )]
     QuorumNotOffered {
         /// The backend's name.
         backend: &'static str,
     },
-    /// `start` was called outside a tokio runtime, on which the children are to run.
-    #[error("there is no tokio runtime here to run children on")]
+    /// `start` was called outside a tokio runtime. Children need one to run on.
+    #[error("no tokio runtime to run children on: call `start` from within one")]
     NoRuntime,
-    /// The operating system gave no thread, clock or randomness.
-    #[error("the operating system refused {what}")]
+    /// The operating system could not provide a thread, a clock or random numbers.
+    #[error("the operating system could not provide {what}")]
     System {
-        /// What was asked of it.
+        /// The requested resource.
         what: &'static str,
-        /// What it said.
+        /// The system error.
         source: io::Error,
     },
     /// The backend refused the join.
@@ -88,17 +92,17 @@ pub enum StartError {
     Join {
         /// The backend's name.
         backend: &'static str,
-        /// What it said.
+        /// The backend's error.
         source: MembershipError,
     },
     /// The join did not succeed within `join_timeout`.
-    #[error("could not join by {backend} within {waited:?}{}", last_text(last.as_ref()))]
+    #[error("could not join the cluster via {backend} within {waited:?}{}", last_text(last.as_ref()))]
     JoinTimeout {
         /// The backend's name.
         backend: &'static str,
-        /// How long it was tried.
+        /// How long the join was retried.
         waited: Duration,
-        /// What the last try met, if it ended.
+        /// The error of the last attempt, if it finished.
         last: Option<MembershipError>,
     },
 }
@@ -108,9 +112,9 @@ fn last_text(last: Option<&MembershipError>) -> String {
 }
 
 impl StartError {
-    /// Whether the same settings may start later.
+    /// Returns whether starting with the same settings may succeed later.
     pub const fn is_retryable(&self) -> bool {
-        // A retryable refusal of the join was retried until the time was over.
+        // Retryable join errors end as `JoinTimeout`, so `Join` is always permanent.
         matches!(self, Self::JoinTimeout { .. } | Self::System { .. })
     }
 }
@@ -120,18 +124,18 @@ impl StartError {
 #[error("the supervisor has stopped")]
 pub struct Stopped;
 
-/// Why a wait ended before what it waited for. Nothing was changed.
+/// An error from waiting for a child. Nothing was changed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum WaitError {
-    /// The time is over.
+    /// The timeout expired.
     #[error("{id:?} is {} after {within:?}", seen_text(last.as_deref()))]
     Timeout {
-        /// The child.
+        /// The child's id.
         id: ChildId,
-        /// How long it was waited for.
+        /// The timeout.
         within: Duration,
-        /// The child as it is; `None` where it is not listed.
+        /// The child's last status, or `None` if it is not listed.
         last: Option<Box<ChildInfo>>,
     },
     /// The supervisor has stopped.
@@ -140,7 +144,7 @@ pub enum WaitError {
 }
 
 impl WaitError {
-    /// Whether waiting again may help.
+    /// Returns whether waiting again may succeed.
     pub const fn is_retryable(&self) -> bool {
         matches!(self, Self::Timeout { .. })
     }

@@ -1,4 +1,4 @@
-//! The handle that applications hold.
+//! The application's handle to a supervisor.
 
 use std::{fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration};
 
@@ -19,33 +19,51 @@ use crate::{
     spec::ChildSpec,
 };
 
-/// Whether the children of one request stand or fall together.
+/// How a batch of starts handles the failure of one spec.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Batch {
-    /// Each is accepted or refused by itself.
+    /// Each spec succeeds or fails independently.
     #[default]
     EachAlone,
-    /// One refusal refuses all; on a store that fails midway, what was written is terminated again.
+    /// All specs are checked first, and none is started if one is invalid or conflicts.
+    ///
+    /// This is not a transaction. After a backend failure or a concurrent start, the children
+    /// already written are terminated again. They may have run, so their result is
+    /// [`RequestError::Unknown`].
     AllOrNothing,
 }
 
-/// What a drain came to.
+/// The result of a drain request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DrainOutcome {
     /// This member has drained and left.
     Drained(Drained),
-    /// Another member was asked to drain; it goes on there.
+    /// The request is stored, and the other member drains asynchronously.
     Asked,
 }
 
-/// A member of a cluster that keeps children running; a cheap clone of one handle.
+/// A handle to a cluster member that keeps children running. It is cheap to clone.
 ///
-/// The last handle dropped shuts the supervisor down in the background, as
-/// [`shutdown`](Self::shutdown) does while somebody waits.
+/// Dropping the last handle shuts the supervisor down in the background. Call
+/// [`shutdown`](Self::shutdown) to wait for that.
 ///
-/// No method blocks. A future that is dropped before its end has perhaps handed its request over
-/// already; the request then still takes effect, and nobody hears the answer.
+/// No method blocks. If a future is dropped after it has submitted its request, the request still
+/// takes effect.
+///
+/// # Examples
+///
+/// ```
+/// # use pogo_core::{runtime::Supervisor, spec::ChildSpec};
+/// # async fn example<B>(supervisor: Supervisor<B>, spec: ChildSpec) {
+/// match supervisor.start_child(spec).await {
+///     Ok(_) => println!("the cluster has stored the spec"),
+///     Err(error) if error.may_have_applied() => println!("the child may run: {error}"),
+///     Err(error) => println!("nothing was changed: {error}"),
+/// }
+/// supervisor.shutdown().await;
+/// # }
+/// ```
 pub struct Supervisor<B> {
     pub(super) inner: Arc<Inner>,
     backends: PhantomData<fn() -> B>,
@@ -54,14 +72,14 @@ pub struct Supervisor<B> {
 #[derive(Debug)]
 pub(super) struct Inner {
     pub(super) commands: mpsc::UnboundedSender<Command>,
-    /// Whether the node is ready; closed when the driver's thread is at its end.
+    /// Whether the node is ready. The channel closes when the driver thread exits.
     pub(super) ready: watch::Receiver<bool>,
     pub(super) kinds: Kinds,
     pub(super) desk: Arc<Desk>,
 }
 
 impl<B: Backends> Supervisor<B> {
-    /// A supervisor of `scope`, to be configured and started.
+    /// Returns a builder for a supervisor in `scope`.
     pub fn builder(scope: impl Into<String>) -> Builder<B> {
         Builder::new(scope.into())
     }
@@ -72,30 +90,33 @@ impl<B> Supervisor<B> {
         Self { inner, backends: PhantomData }
     }
 
-    /// The same handle for who does not care which backends its builder could open.
+    /// Returns a handle to the same supervisor with another `Backends` type, which only the builder
+    /// uses.
     pub fn over<C>(&self) -> Supervisor<C> {
         Supervisor::new(Arc::clone(&self.inner))
     }
 
-    /// Waits until this member takes part: it has read the cluster's records, has seen
-    /// `min_members`, and views have settled once.
+    /// Waits until this member has read the cluster's records, has seen `min_members`, and views
+    /// have settled once.
     ///
     /// # Errors
-    /// [`Stopped`].
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn ready(&self) -> Result<(), Stopped> {
         let mut ready = self.inner.ready.clone();
         ready.wait_for(|ready| *ready).await.map(drop).map_err(|_closed| Stopped)
     }
 
-    /// Starts a child somewhere in the cluster; resolves when the cluster has the spec, so that it outlives this member, not
-    /// when the child runs: [`wait_running`](Self::wait_running) waits for that.
+    /// Starts a child on some member of the cluster.
+    ///
+    /// Returns once the backend has stored or replicated the spec. Use
+    /// [`wait_running`](Self::wait_running) to wait until the child runs.
     ///
     /// # Errors
-    /// [`StartChildError`]; each variant says whether state changed. The same id with another spec
-    /// is a `Conflict`.
+    /// Returns `Conflict` if the id exists with a different spec. Nothing was changed unless
+    /// [`StartChildError::may_have_applied`] is true.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -103,19 +124,20 @@ impl<B> Supervisor<B> {
         self.start_one(spec, StartMode::Start).await
     }
 
-    /// Checks what can be known of a spec without the cluster: its form, and its arguments where this
-    /// member offers the kind. Nothing is changed.
+    /// Validates a spec locally without starting it. The arguments are checked only if this member
+    /// offers the kind.
     ///
     /// # Errors
-    /// [`StartChildError`], as [`start_child`](Self::start_child) would refuse it.
+    /// Returns the validation error that [`start_child`](Self::start_child) would return.
     pub fn check(&self, spec: &ChildSpec) -> Result<(), StartChildError> {
         self.inner.kinds.check(spec)
     }
 
-    /// Starts many children in one request; one result per spec, in order.
+    /// Starts many children and returns one result per spec, in order.
     ///
     /// # Errors
-    /// [`StartChildError`] for each spec; an id that stands twice is refused the second time.
+    /// Each spec can fail as in [`start_child`](Self::start_child). The second spec with the same
+    /// id fails with `Duplicate`.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -127,10 +149,13 @@ impl<B> Supervisor<B> {
         super::batch::start(&self.inner, specs.into_iter().collect(), batch).await
     }
 
-    /// Starts a child, or replaces its spec where another is present: for deploys.
+    /// Starts a child, or replaces its spec if it exists. Use this for deployments.
+    ///
+    /// This counts as an explicit start, so it also brings back a terminated child.
     ///
     /// # Errors
-    /// [`StartChildError`]; each variant says whether state changed.
+    /// Fails if the spec is invalid or the backend does not acknowledge it. Nothing was changed
+    /// unless [`StartChildError::may_have_applied`] is true.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -138,11 +163,12 @@ impl<B> Supervisor<B> {
         self.start_one(spec, StartMode::StartOrReplace).await
     }
 
-    /// Replaces the spec of a child that is present. Its state is handed over where the kind stays
-    /// the same.
+    /// Replaces the spec of an existing child. Its state is handed over if the kind is unchanged. A
+    /// concurrent termination wins.
     ///
     /// # Errors
-    /// [`StartChildError`]; `NotFound` where there is no such child.
+    /// Returns `NotFound` if the child does not exist. Nothing was changed unless
+    /// [`StartChildError::may_have_applied`] is true.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -150,11 +176,13 @@ impl<B> Supervisor<B> {
         self.start_one(spec, StartMode::Replace).await
     }
 
-    /// Terminates a child for good, wherever it runs; resolves when the cluster knows, not
-    /// when the child has ended: [`wait_gone`](Self::wait_gone) waits for that.
+    /// Terminates a child, on whichever member it runs. Only an explicit start brings it back.
+    ///
+    /// Returns once the backend has stored or replicated the termination. Use
+    /// [`wait_gone`](Self::wait_gone) to wait until the child has exited.
     ///
     /// # Errors
-    /// [`RequestError`]; each variant says whether state changed.
+    /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -164,11 +192,11 @@ impl<B> Supervisor<B> {
         result
     }
 
-    /// Stops and starts a child where it is, and ends its back-off or quarantine; whether there is
-    /// such a child.
+    /// Restarts a child on its current member, and ends any backoff or quarantine. Returns whether
+    /// the child exists. A concurrent termination wins.
     ///
     /// # Errors
-    /// [`RequestError`]; each variant says whether state changed.
+    /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -178,38 +206,38 @@ impl<B> Supervisor<B> {
         result
     }
 
-    /// This member as it tells the others: its name, which may have got a suffix, and the address
-    /// that it gives them, where the backend has one.
+    /// Returns this member as others see it. That includes any suffix added to its name, and its
+    /// advertised address if the backend has one.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn me(&self) -> Result<MemberView, Stopped> {
         ask_who(&self.inner.commands).await
     }
 
-    /// What this member counts and sees now.
+    /// Returns a snapshot of this member's metrics.
     ///
     /// # Errors
-    /// [`Stopped`]. Reading changes nothing.
+    /// Returns [`Stopped`] if the supervisor has stopped.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// This method is cancel safe.
     pub async fn metrics(&self) -> Result<Metrics, Stopped> {
         self.inner.ask(Command::Metrics).await
     }
 
-    /// The stream of events, a snapshot first.
+    /// Returns a stream of events that begins with a snapshot.
     pub fn events(&self) -> Events {
         Events::new(self.inner.commands.downgrade())
     }
 
-    /// Makes a member refuse new children; those that it has stay.
+    /// Stops placing new children on a member. Its current children keep running.
     ///
     /// # Errors
-    /// [`RequestError`]; each variant says whether state changed.
+    /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -220,7 +248,7 @@ impl<B> Supervisor<B> {
     /// Undoes [`cordon`](Self::cordon).
     ///
     /// # Errors
-    /// [`RequestError`]; each variant says whether state changed.
+    /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -228,11 +256,13 @@ impl<B> Supervisor<B> {
         of_member(self.inner.request(Request::Uncordon(member.clone())).await?)
     }
 
-    /// Moves a member's children away within the time given and lets it leave. The drain of
-    /// this member resolves at its end, that of another once it was asked.
+    /// Moves a member's children elsewhere within the given time, and makes the member leave.
+    ///
+    /// For the local member, returns when the drain has ended. For another member, returns once the
+    /// request is stored.
     ///
     /// # Errors
-    /// [`RequestError`]; each variant says whether state changed.
+    /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
     ///
     /// # Cancel safety
     /// Dropping the future does not withdraw the request.
@@ -249,13 +279,13 @@ impl<B> Supervisor<B> {
         of_member(reply).map(|()| DrainOutcome::Asked)
     }
 
-    /// Stops every child, leaves the cluster, and waits until nothing of the supervisor is left.
-    /// The others take the children up. Calling it again waits for the same end.
+    /// Stops the local children, leaves the cluster and waits until the supervisor has exited.
+    /// Other members take over the children. Further calls wait for the same shutdown.
     ///
     /// # Cancel safety
     /// Dropping the future does not stop the shutdown.
     pub async fn shutdown(&self) {
-        // Where nobody takes the command the supervisor is at its end already.
+        // Sending fails only if the driver has already exited.
         drop(self.inner.commands.send(Command::Shutdown));
         let mut ready = self.inner.ready.clone();
         while ready.changed().await.is_ok() {}
@@ -275,14 +305,14 @@ impl<B> Supervisor<B> {
 }
 
 impl Inner {
-    /// Gives the node a request and waits for its reply.
+    /// Sends a request to the node and waits for its reply.
     pub(super) async fn request(&self, request: Request) -> Result<Reply, RequestError> {
         self.ask(|reply| Command::Client(request, reply))
             .await
             .map_err(|Stopped| RequestError::Stopping)
     }
 
-    /// Gives the driver a command and waits for what it sends back.
+    /// Sends a command to the driver and waits for its response.
     pub(super) fn ask<T>(
         &self,
         command: impl FnOnce(oneshot::Sender<T>) -> Command,
@@ -303,12 +333,12 @@ pub(super) fn ask<T, C: FnOnce(oneshot::Sender<T>) -> Command>(
     }
 }
 
-/// Asks a driver for its member. Nothing of `commands` is held meanwhile.
+/// Queries the driver for the local member. The future does not keep the command channel open.
 pub(super) fn ask_who(
     commands: &mpsc::UnboundedSender<Command>,
 ) -> impl Future<Output = Result<MemberView, Stopped>> + use<> {
     let members = ask(commands, Command::Members);
-    // A member is among those that it sees from its join to its end.
+    // The member list includes the local member from its join until it stops.
     async move { members.await?.into_iter().find(|member| member.is_me).ok_or(Stopped) }
 }
 
@@ -317,10 +347,10 @@ fn of_member(reply: Reply) -> Result<(), RequestError> {
     result
 }
 
-/// A reply of another kind than the request has: the node never gives one.
+/// Logs a reply that does not match its request type, which would be a bug in the node.
 fn unexpected(reply: &Reply) -> RequestError {
-    debug_assert!(false, "a reply of another kind: {reply:?}");
-    tracing::error!(target: LOG, ?reply, "a reply of another kind than its request");
+    debug_assert!(false, "unexpected reply type: {reply:?}");
+    tracing::error!(target: LOG, ?reply, "the reply does not match its request type");
     RequestError::Stopping
 }
 

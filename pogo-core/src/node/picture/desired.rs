@@ -1,6 +1,6 @@
-//! The spec record of a child as a node holds it.
+//! The in-memory form of a child's spec record.
 //!
-//! What a member has read it can write again, so the bytes are kept only where they would come out differently.
+//! To save memory, the original bytes are kept only if re-encoding would not reproduce them.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::{
     id::{BootId, Generation},
-    node::wire::{SpecRecord, Spelling},
+    node::wire::{Encoding, SpecRecord},
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
 };
@@ -22,8 +22,8 @@ pub(in crate::node) struct Desired {
 
 #[derive(Debug, Clone)]
 enum Write {
-    /// Of a new child, at its first stage.
-    New(Arc<ChildSpec>, Spelling),
+    /// The first version of a child, at stage `Live`. This is the common case.
+    New(Arc<ChildSpec>, Encoding),
     Tombstone,
     Other(Box<Whole>),
 }
@@ -32,39 +32,39 @@ enum Write {
 struct Whole {
     stage: Stage,
     /// `None` is a tombstone.
-    value: Option<(SpecRecord, Spelt)>,
+    value: Option<(SpecRecord, Encoded)>,
 }
 
 #[derive(Debug, Clone)]
-enum Spelt {
-    In(Spelling),
-    /// By a release that this one does not know.
+enum Encoded {
+    In(Encoding),
+    /// An encoding that this release cannot reproduce, kept verbatim.
     As(Bytes),
 }
 
 impl Desired {
-    /// Holds `record`, whose value reads as `value`.
+    /// Creates the in-memory form of `record`. `value` is its decoded value.
     pub(super) fn new(record: Record, value: Option<SpecRecord>) -> Self {
         let Stamp { version, stage } = record.stamp;
         let value = value.zip(record.value).map(|(value, bytes)| {
-            // A copy: what the feed brings may be part of something larger.
-            let kept = || Spelt::As(Bytes::copy_from_slice(&bytes));
-            let spelt = value.spelling_of(&bytes).map_or_else(kept, Spelt::In);
-            (value, spelt)
+            // Copy the bytes, because a slice would keep the whole receive buffer alive.
+            let kept = || Encoded::As(Bytes::copy_from_slice(&bytes));
+            let encoded = value.encoding_of(&bytes).map_or_else(kept, Encoded::In);
+            (value, encoded)
         });
         let write = match (stage, value) {
             (Stage::Live, None) => Write::Tombstone,
-            (Stage::Live, Some((value, Spelt::In(spelling)))) if value.is_new() => {
-                Write::New(value.spec, spelling)
+            (Stage::Live, Some((value, Encoded::In(encoding)))) if value.is_new() => {
+                Write::New(value.spec, encoding)
             }
             (stage, value) => Write::Other(Box::new(Whole { stage, value })),
         };
         Self { version, write }
     }
 
-    /// The same write at a later stage.
+    /// Returns the same version at a later stage.
     pub(super) fn at(&self, stage: Stage) -> Self {
-        let whole = Whole { stage, value: self.spelt() };
+        let whole = Whole { stage, value: self.encoded() };
         Self { version: self.version, write: Write::Other(Box::new(whole)) }
     }
 
@@ -76,9 +76,9 @@ impl Desired {
         self.whole().map_or(Stage::Live, |it| it.stage)
     }
 
-    fn spelt(&self) -> Option<(SpecRecord, Spelt)> {
-        if let Write::New(spec, spelling) = &self.write {
-            return Some((SpecRecord::of_a_new_child(Arc::clone(spec)), Spelt::In(*spelling)));
+    fn encoded(&self) -> Option<(SpecRecord, Encoded)> {
+        if let Write::New(spec, encoding) = &self.write {
+            return Some((SpecRecord::of_a_new_child(Arc::clone(spec)), Encoded::In(*encoding)));
         }
         self.whole()?.value.clone()
     }
@@ -88,22 +88,23 @@ impl Desired {
         Some(whole)
     }
 
-    /// What it says; `None` is a tombstone.
+    /// Returns the decoded value, or `None` for a tombstone.
     pub(in crate::node) fn value(&self) -> Option<SpecRecord> {
-        self.spelt().map(|(value, _)| value)
+        self.encoded().map(|(value, _)| value)
     }
 
-    /// The record, byte for byte as it came (R15). Never `None`: what is written here was written once before.
+    /// Reproduces the record byte for byte, for writing it back (R15). Never returns `None` in
+    /// practice, because the value has been encoded before.
     pub(in crate::node) fn to_record(&self) -> Option<Record> {
-        let value = match self.spelt() {
-            Some((value, Spelt::In(spelling))) => Some(value.write(spelling).ok()?),
-            Some((_, Spelt::As(bytes))) => Some(bytes),
+        let value = match self.encoded() {
+            Some((value, Encoded::In(encoding))) => Some(value.write(encoding).ok()?),
+            Some((_, Encoded::As(bytes))) => Some(bytes),
             None => None,
         };
         Some(Record { stamp: self.stamp(), value })
     }
 
-    /// The spec, also where it is complete; `None` is a tombstone.
+    /// Returns the spec even if the child has completed, or `None` for a tombstone.
     pub(in crate::node) fn written_spec(&self) -> Option<&Arc<ChildSpec>> {
         if let Write::New(spec, _) = &self.write {
             return Some(spec);
@@ -111,7 +112,7 @@ impl Desired {
         Some(&self.whole()?.value.as_ref()?.0.spec)
     }
 
-    /// The spec, where it stands and is not complete.
+    /// Returns the spec, unless the child was terminated or has completed.
     pub(in crate::node) fn spec(&self) -> Option<&Arc<ChildSpec>> {
         self.written_spec().filter(|_| self.stage() != Stage::Done)
     }
@@ -123,12 +124,13 @@ impl Desired {
         Some(self.whole()?.value.as_ref()?.0.generation)
     }
 
-    /// Whether two members asked for the same at one moment, neither knowing of the other's write (R3).
-    pub(super) fn asks_the_same(&self, other: &Self) -> bool {
+    /// Returns whether both records have the same value, as after identical concurrent requests
+    /// (R3).
+    pub(super) fn has_same_value(&self, other: &Self) -> bool {
         self.value().is_some_and(|value| Some(value) == other.value())
     }
 
-    /// The process that took the one start of a temporary child (R5).
+    /// Returns the process that reserved a temporary child's single start (R5).
     pub(in crate::node) fn spent_by(&self) -> Option<BootId> {
         match self.stage() {
             Stage::Spent(boot) => Some(boot),
@@ -141,7 +143,7 @@ impl Desired {
 mod tests {
     use super::*;
 
-    /// As 617b2b3 wrote it.
+    /// A record in the format of early 0.1.0.
     const NEW: &str = r#"{"generation":1,"restarts-asked":0,"over":null,"spec":{"id":"a","kind":"k","args":{"b":1.5},"restart":"permanent","shutdown":{"grace":{"secs":5,"nanos":0}},"handover":"stop-first","placement":{}}}"#;
     const SHORT: &str =
         r#"{"generation":1,"restarts-asked":0,"spec":{"id":"a","kind":"k","args":{"b":1.5}}}"#;
@@ -155,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn record_is_put_back_byte_for_byte_and_bytes_are_kept_only_of_another_spelling() {
+    fn record_round_trips_and_only_unknown_encodings_keep_their_bytes() {
         let ours = [
             ("", ""),
             ("}}}", r#"},"labels":{"x":"y"}}}"#),
@@ -171,7 +173,7 @@ mod tests {
                 let (mut record, desired) = held(Some(&text.replacen(from, to, 1)), stage);
                 assert_eq!(desired.to_record().as_ref(), Some(&record), "{to}");
                 assert!(record.value.as_ref().is_some_and(Bytes::is_unique), "{to}");
-                let is_kept = matches!(desired.spelt(), Some((_, Spelt::As(_))));
+                let is_kept = matches!(desired.encoded(), Some((_, Encoded::As(_))));
                 assert_eq!(is_kept, others.contains(&(from, to)), "{to}");
                 record.stamp.stage = Stage::Spent(BootId::from_random(2));
                 assert_eq!(desired.at(record.stamp.stage).to_record(), Some(record), "{to}");

@@ -1,4 +1,5 @@
-//! Shared records as others wrote them: what is newer is taken (R2, R15).
+//! Merges shared records into the local copy of the cluster state. The highest stamp wins (R2,
+//! R15).
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +19,7 @@ use crate::{
 };
 
 impl Node {
-    /// Takes a record if it is newer than the one known; the order of arrival does not matter.
+    /// Merges a record if it is newer than the known one. Records may arrive in any order.
     pub(in crate::node) fn merge_shared(&mut self, key: &Key, record: Record) {
         if !planted("clock does not learn") {
             self.hlc.observe(record.stamp.version.hlc.max(record.stamp.version.written_at()));
@@ -54,7 +55,7 @@ impl Node {
             if planted("later stage is not taken") {
                 return Ok(());
             }
-            // The same write at a later stage: no need to read it again.
+            // Only the stage changed, so the value need not be decoded again.
             let desired = known.at(record.stamp.stage);
             self.set_desired(id, desired);
             return Ok(());
@@ -67,7 +68,7 @@ impl Node {
             None => None,
         };
         if value.as_ref().is_some_and(|value| value.spec.id != *id) {
-            return Err(Garbage::Json("the spec is another child's".to_owned()));
+            return Err(Garbage::Json("the spec's id does not match its key".to_owned()));
         }
         self.track_prior_grace(id, value.as_ref());
         let version = record.stamp.version;
@@ -77,8 +78,8 @@ impl Node {
         }
         let known = self.children.get(id).and_then(Child::desired);
         let desired = Desired::new(record, value);
-        let twin = known.filter(|known| known.asks_the_same(&desired)).map(Desired::stamp);
-        self.tell_overwritten(id, &desired);
+        let twin = known.filter(|known| known.has_same_value(&desired)).map(Desired::stamp);
+        self.emit_overwritten(id, &desired);
         self.set_desired(id, desired);
         self.pin_initial_tombstone(id);
         if let Some(twin) = twin {
@@ -87,15 +88,15 @@ impl Node {
         Ok(())
     }
 
-    /// Takes a newer spec record. The end of a child is the end of its state: a later start under
-    /// its id must not find it (R9).
+    /// Stores a newer spec record. If the child has ended, deletes its state, so that a later child
+    /// with the same id does not inherit it (R9).
     fn set_desired(&mut self, id: &ChildId, desired: Desired) {
         let ended = desired.spec().is_none();
         if let Some(spec) = desired.spec() {
             self.note_quorum(spec);
         }
         let child = self.children.get(id);
-        // Whoever ended it lives, which its owner may not.
+        // The record's writer deletes the state too, because the owner may have crashed.
         let is_author = desired.version.is_by(self.boot);
         let was_owner = is_author || child.is_some_and(|child| child.owner() == Some(self.boot));
         let former = child.filter(|child| ended && child.is_reported());
@@ -117,8 +118,8 @@ impl Node {
         }
     }
 
-    /// A winner that had not seen the loser overwrote it (R3).
-    fn tell_overwritten(&mut self, id: &ChildId, winner: &Desired) {
+    /// Emits `Overwritten` if this member's write lost to a concurrent one (R3).
+    fn emit_overwritten(&mut self, id: &ChildId, winner: &Desired) {
         let loser = self.children.get(id).and_then(Child::desired);
         let Some(loser) = loser.map(|it| it.version) else { return };
         let Some(value) = winner.value() else { return };
@@ -181,7 +182,7 @@ impl Node {
             record.value.as_ref().map(|bytes| from_json(bytes)).transpose()?;
         let Some(child) = self.children.entry(id) else { return Ok(()) };
         child.detail_mut().strikes.merge(record.stamp, value);
-        // Written before its author knew that one of them is there again.
+        // The record may count a crash of a member that has turned out to be alive.
         let members = &self.members;
         let stale = child.detail_mut().strikes.absolve_all(|boot| members.is_live(boot));
         if stale && child.owner() == Some(self.boot) {
@@ -209,7 +210,7 @@ impl Node {
         Ok(())
     }
 
-    /// A record was collected for good (R19), or a snapshot did not name it.
+    /// Forgets a record that was garbage-collected (R19) or is missing from a snapshot.
     pub(in crate::node) fn drop_shared(&mut self, key: &Key) {
         match SharedKey::parse(key) {
             Ok(SharedKey::Spec(id)) => {
@@ -233,9 +234,10 @@ impl Node {
         }
     }
 
-    /// What the snapshot did not name is gone, or was lost by the store and is put back (R15).
+    /// Drops the records that a snapshot lacks. If the store lost data, writes them back instead
+    /// (R15).
     pub(in crate::node) fn sweep_shared(&mut self, gone: &Gone) {
-        // What a session before this one was to put back, and could not, is on its way.
+        // Records that an earlier session began to write back must not be dropped.
         let restored = self.outbox.facts();
         for id in self.children.ids() {
             let spec = spec_key(&id);
@@ -246,7 +248,7 @@ impl Node {
                     self.drop_shared(&spec);
                 }
             } else if gone.rolled_back() {
-                // An older backup names it, perhaps at an older version.
+                // A restored backup may have an older version of the record.
                 self.restore_spec(&id);
             }
             for key in [state_key(&id), strikes_key(&id)] {

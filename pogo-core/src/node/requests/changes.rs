@@ -1,4 +1,5 @@
-//! Changes of children that users ask for: in order for each child, each until the cluster has it (R3).
+//! Executes starts, replacements, restarts and terminations. The changes of one child run in
+//! request order, and each is retried until the backend acknowledges it (R3).
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -10,20 +11,20 @@ use crate::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         picture::{Child, Desired},
         session::{Lookup, Purpose},
-        wire::{SpecRecord, Spelling, spec_key},
+        wire::{Encoding, SpecRecord, spec_key},
     },
     record::{Record, Stamp, Version},
     spec::{ChildSpec, SpecError},
 };
 
-/// What is next for a change.
+/// The next step of a change.
 enum Next {
     Read,
     Write {
         spec: Option<Arc<ChildSpec>>,
         restart: bool,
     },
-    /// The record that stands here, once more.
+    /// Write the known record again, to make sure that it is replicated.
     Repeat(Record),
     Finish(Reply),
 }
@@ -42,7 +43,7 @@ impl Node {
             in_flight: false,
             may_have_applied: false,
             found: None,
-            is_unsure: false,
+            is_read_incomplete: false,
             is_repeat: false,
             shared: None,
             written: None,
@@ -52,7 +53,7 @@ impl Node {
         self.advance(&child);
     }
 
-    /// A session is live again: what waited goes on.
+    /// Resumes the pending changes once the session is live again.
     pub(in crate::node) fn resume_changes(&mut self) {
         let mut ids: Vec<_> = self.requests.changes.keys().cloned().collect();
         ids.sort();
@@ -61,16 +62,16 @@ impl Node {
         }
     }
 
-    /// Does as much for the first change of a child as can be done now.
+    /// Advances a child's pending changes until one must wait for the backend.
     pub(super) fn advance(&mut self, child: &ChildId) {
         while self.session.is_live() {
             let Some(open) = self.first_change(child).filter(|open| !open.in_flight) else {
                 return;
             };
             let id = open.id.clone();
-            match self.next_for_all(open) {
+            match self.next_durable_step(open) {
                 Next::Finish(reply) => {
-                    self.tell_initial_differs(child);
+                    self.emit_initial_differs(child);
                     self.finish_first(&id, reply);
                 }
                 Next::Read => {
@@ -90,8 +91,9 @@ impl Node {
         self.requests.changes.get(child).and_then(VecDeque::front)
     }
 
-    /// An initial child gives way to what is present, and says so where that is not the same (R20).
-    fn tell_initial_differs(&mut self, id: &ChildId) {
+    /// Emits `InitialDiffers` if an initial child's spec differs from the existing one, which is
+    /// kept (R20).
+    fn emit_initial_differs(&mut self, id: &ChildId) {
         let Some(open) = self.first_change(id) else { return };
         let Change::Start { spec, mode: StartMode::Initial } = &open.change else { return };
         let present = self.children.get(id).and_then(|child| self.present(child));
@@ -100,17 +102,19 @@ impl Node {
         }
     }
 
-    /// Where the members keep the records between them, this one may be the only one that has what it
-    /// would call present or gone: an earlier write that nobody has acknowledged, or one whose other
-    /// holders have died. The others have to have it before a user relies on it (R3).
-    fn next_for_all(&self, open: &OpenChange) -> Next {
-        let next = self.next_of(open);
+    /// Returns the next step, replicating the known record before a reply that relies on it.
+    ///
+    /// Without a central store, this member may have the only copy: its write was never
+    /// acknowledged, or the other replicas have failed. "Already present" or "not found" would then
+    /// not be durable (R3).
+    fn next_durable_step(&self, open: &OpenChange) -> Next {
+        let next = self.next_step(open);
         let Next::Finish(reply) = &next else { return next };
-        if self.session.has_compare_and_set() || !is_promise(&open.change, reply) {
+        if self.session.has_compare_and_set() || !confirms_state(&open.change, reply) {
             return next;
         }
-        // Who wrote it has it as well, while that process lives. A write of this member that was given up may
-        // stand above it, which only writing tells.
+        // A live writer has a second copy. However, an abandoned local write may have superseded
+        // the record, and only writing again reveals that.
         let is_held = |stamp: &Stamp| {
             let author = stamp.version.author;
             author != self.boot
@@ -135,21 +139,22 @@ impl Node {
         }
     }
 
-    fn next_of(&self, open: &OpenChange) -> Next {
+    fn next_step(&self, open: &OpenChange) -> Next {
         let child = self.children.get(&open.id.child);
         let must_read = self.session.has_compare_and_set() && open.found.is_none();
         let present = child.and_then(|child| self.present(child));
         match (&open.change, present) {
             (Change::Start { spec, mode }, present) => {
                 let known = child.and_then(Child::desired).map(Desired::stamp);
-                // What a store has lost is a memory, and others may remember better (R3, R15).
+                // If the store has lost the record, another member may restore a newer one (R3,
+                // R15).
                 let is_lost = open.found.is_some_and(|Found(found)| found < known);
-                self.next_of_start(spec, *mode, known.is_some(), present, must_read, is_lost)
+                self.next_start_step(spec, *mode, known.is_some(), present, must_read, is_lost)
             }
             (Change::Check { .. }, _) if must_read => Next::Read,
             (Change::Check { spec, mode }, present) => {
                 let known = child.and_then(Child::desired).is_some();
-                match self.next_of_start(spec, *mode, known, present, false, false) {
+                match self.next_start_step(spec, *mode, known, present, false, false) {
                     finish @ Next::Finish(_) => finish,
                     Next::Read | Next::Write { .. } | Next::Repeat(_) => {
                         Next::Finish(Reply::Started(vec![Ok(Started::Accepted)]))
@@ -157,10 +162,10 @@ impl Node {
                 }
             }
             (Change::Terminate, Some(_)) => Next::Write { spec: None, restart: false },
-            (Change::Terminate, None) if open.is_unsure => {
+            (Change::Terminate, None) if open.is_read_incomplete => {
                 Next::Write { spec: None, restart: false }
             }
-            // Not known here is not yet unknown: ask before saying so.
+            // The local copy may lag, so query the backend before replying "not found".
             (Change::Terminate | Change::Restart, None) if open.found.is_none() => Next::Read,
             (Change::Terminate, None) => Next::Finish(Reply::Terminated(Ok(Terminated::NotFound))),
             (Change::Restart, Some(spec)) => {
@@ -170,7 +175,7 @@ impl Node {
         }
     }
 
-    fn next_of_start(
+    fn next_start_step(
         &self,
         spec: &Arc<ChildSpec>,
         mode: StartMode,
@@ -188,7 +193,7 @@ impl Node {
                 Some(info) => finish(Ok(Started::AlreadyPresent(info))),
                 None => finish(Ok(Started::NotWanted)),
             },
-            // What is known may be out of date where the store is the judge.
+            // The store is authoritative, and the local copy may be stale.
             _ if known && must_read && (same || mode == StartMode::Start) => Next::Read,
             _ if same && is_lost => write(),
             _ if same => match info() {
@@ -210,7 +215,7 @@ impl Node {
         }
     }
 
-    /// The spec of a child that is wanted; a temporary one that has ended is not (R5).
+    /// Returns the spec of an existing child. A temporary child that has ended does not count (R5).
     fn present<'a>(&self, child: &'a Child) -> Option<&'a Arc<ChildSpec>> {
         let desired = child.desired()?;
         let spec = desired.spec()?;
@@ -220,7 +225,7 @@ impl Node {
         Some(spec)
     }
 
-    /// Whether a temporary child's one run is over (R5).
+    /// Returns whether a temporary child's single run has ended (R5).
     pub(super) fn has_ended(&self, child: &Child) -> bool {
         let spent_by = child.desired().and_then(Desired::spent_by);
         spent_by.is_some_and(|boot| {
@@ -229,7 +234,8 @@ impl Node {
         })
     }
 
-    /// Hands the write to the outbox; answers with a refusal where it has no form.
+    /// Queues the write of a spec or tombstone. Returns an error reply if the spec cannot be
+    /// encoded.
     fn write_spec(
         &mut self,
         id: &ChangeId,
@@ -247,7 +253,7 @@ impl Node {
             prior_grace: self.prior_grace(child, Some(&spec)),
             spec,
         });
-        let bytes = match value.as_ref().map(|it| it.write(Spelling::Short)).transpose() {
+        let bytes = match value.as_ref().map(|it| it.write(Encoding::Short)).transpose() {
             Ok(bytes) => bytes,
             Err(garbage) => {
                 let reason = garbage.to_string();
@@ -257,12 +263,12 @@ impl Node {
         };
         let record = self.new_spec_record(child, bytes);
         let found = self.current(id).and_then(|open| {
-            let value = value.filter(SpecRecord::is_read_as_it_is);
+            let value = value.filter(SpecRecord::round_trips);
             open.written = value.map(|value| (record.stamp.version, value));
             open.found
         });
-        let stands = found.map_or(known, |Found(found)| found);
-        let expect = match stands {
+        let stored = found.map_or(known, |Found(found)| found);
+        let expect = match stored {
             _ if !self.session.has_compare_and_set() => Expect::Newer,
             Some(stamp) => Expect::Exactly(stamp),
             None => Expect::Absent,
@@ -272,7 +278,7 @@ impl Node {
         None
     }
 
-    /// What a spec record says, where it is this member's write under way.
+    /// Returns the value of this member's pending write of `version`, to avoid decoding it again.
     pub(in crate::node) fn being_written(
         &self,
         id: &ChildId,
@@ -288,7 +294,7 @@ impl Node {
         }
     }
 
-    /// Answers the first change of a child, which is no longer under way.
+    /// Removes a child's first pending change and records its result.
     fn finish_first(&mut self, id: &ChangeId, reply: Reply) {
         let Some(queue) = self.requests.changes.get_mut(&id.child) else { return };
         let Some(open) = queue.pop_front() else { return };
@@ -310,7 +316,7 @@ impl Node {
         self.finish(id.request, id.slot, reply);
     }
 
-    /// The first change of its child, if it is this one.
+    /// Returns the change if it is first in its child's queue.
     pub(super) fn current(&mut self, id: &ChangeId) -> Option<&mut OpenChange> {
         let open = self.requests.changes.get_mut(&id.child)?.front_mut()?;
         (open.id == *id).then_some(open)
@@ -333,12 +339,13 @@ impl Node {
         self.advance(&id.child);
     }
 
-    /// What the backend has is known, and has been merged: judging anew is all.
+    /// Re-evaluates a change after the backend's current record has been read and merged.
     pub(in crate::node) fn on_change_read(&mut self, id: &ChangeId, found: Option<Stamp>) {
         let known = self.known_stamp(&id.child);
         if let Some(open) = self.current(id) {
             if open.is_repeat && found > known {
-                // What stands there cannot be read here: nothing that is known could be put above it.
+                // The stored record is newer but cannot be decoded, so repeating the known one
+                // would never succeed.
                 open.shared = found;
             }
             (open.is_repeat, open.in_flight) = (false, false);
@@ -347,16 +354,17 @@ impl Node {
         }
     }
 
-    /// Not every member could be asked. A termination then writes a tombstone above all that was
-    /// seen, which ends the child wherever it is (R3); answers whether it does.
+    /// Handles a read that did not reach every member. A termination then writes a tombstone
+    /// anyway, in case an unreachable member has the child (R3). Returns whether the change
+    /// continues without the read.
     pub(in crate::node) fn on_change_unreadable(&mut self, id: &ChangeId) -> bool {
-        // Without a store that compares, the members have the records between them.
+        // Backends without compare-and-set replicate the records among the members.
         let is_kept_by_members = !self.session.has_compare_and_set();
         let open = self.current(id).filter(|_| is_kept_by_members);
         let Some(open) = open.filter(|open| matches!(open.change, Change::Terminate)) else {
             return false;
         };
-        open.is_unsure = true;
+        open.is_read_incomplete = true;
         self.on_change_read(id, None);
         true
     }
@@ -366,8 +374,8 @@ impl Node {
         let is_own = known.is_some_and(|stamp| stamp.version.is_by(self.boot));
         let Some(open) = self.current(id) else { return };
         if open.is_repeat && !is_own {
-            // Nothing new was to be written, and it has come from another member: the answer is what is known
-            // here. What this one wrote nobody else may have.
+            // The record came from another member, so it has been replicated and the reply can rely
+            // on it. This member's own record might exist nowhere else.
             (open.is_repeat, open.in_flight) = (false, false);
             open.shared = known;
             return self.advance(&id.child);
@@ -378,9 +386,9 @@ impl Node {
     }
 }
 
-/// Whether a reply that writes nothing says that what was asked for holds. Of an initial child nobody
-/// is told that.
-fn is_promise(change: &Change, reply: &Reply) -> bool {
+/// Returns whether a reply without a write tells the client that the requested state already holds.
+/// No client relies on the reply for an initial child.
+fn confirms_state(change: &Change, reply: &Reply) -> bool {
     match (change, reply) {
         (Change::Start { mode: StartMode::Initial, .. }, _) => false,
         (Change::Start { .. }, Reply::Started(results)) => results.iter().all(Result::is_ok),

@@ -1,4 +1,4 @@
-//! Why a child is where it is, and what a departure would do.
+//! Explains placement, and previews the effect of a member leaving.
 
 use super::listing::Inspect;
 use crate::{
@@ -9,18 +9,19 @@ use crate::{
 };
 
 impl Inspect<'_> {
-    /// Why a child is where it is.
+    /// Explains a child's placement, or returns `None` if it is not listed.
     pub fn explain(&self, id: &ChildId) -> Option<Explanation> {
         self.node().explain(id)
     }
 
-    /// What a member's departure would do; `None` where no live member has the name.
+    /// Returns where a member's children would move if it left, or `None` if no live member has
+    /// that name.
     pub fn plan_leave(&self, member: &MemberName) -> Option<LeavePlan> {
         self.node().plan_leave(member)
     }
 
-    /// How many children nobody knows of once this member has left: all, where no other stays and
-    /// the backend keeps what its members keep.
+    /// Returns how many specs would be lost if this member left. All are lost if it is the last
+    /// member and the backend keeps records only in the members' memory.
     pub fn forgotten_by_leaving(&self) -> usize {
         let session = &self.node().session;
         let durability = session.capabilities.as_ref().map(|it| it.durability);

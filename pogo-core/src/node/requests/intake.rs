@@ -1,10 +1,10 @@
-//! A request comes in: what cannot be done is refused at once, the rest becomes changes of children.
+//! Validates client requests and splits them into one change per child.
 
 use std::sync::Arc;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use super::open::{Change, ChangeId, Form};
+use super::open::{Change, ChangeId, ReplyKind};
 use crate::{
     id::{ChildId, RequestId},
     membership::Guarantee,
@@ -16,18 +16,18 @@ use crate::{
 };
 
 impl Node {
-    pub(in crate::node) fn on_request(&mut self, request: RequestId, asked: Request) {
+    pub(in crate::node) fn on_request(&mut self, request: RequestId, body: Request) {
         if self.is_leaving() {
-            return self.refuse(request, asked);
+            return self.refuse(request, body);
         }
-        self.take_request(request, asked);
+        self.take_request(request, body);
         if self.session.is_name_taken() {
             self.on_request_overdue(request);
         }
     }
 
-    fn take_request(&mut self, request: RequestId, asked: Request) {
-        match asked {
+    fn take_request(&mut self, request: RequestId, body: Request) {
+        match body {
             Request::Start { specs, mode, all_or_nothing } => {
                 self.on_start(request, specs, mode, all_or_nothing);
             }
@@ -39,16 +39,16 @@ impl Node {
         }
     }
 
-    fn refuse(&mut self, request: RequestId, asked: Request) {
+    fn refuse(&mut self, request: RequestId, body: Request) {
         let stopping = || RequestError::Stopping;
-        let reply = match asked {
+        let reply = match body {
             Request::Start { specs, .. } => {
                 Reply::Started(specs.iter().map(|_| Err(stopping().into())).collect())
             }
             Request::Terminate(_) => Reply::Terminated(Err(stopping())),
             Request::Restart(_) => Reply::Restarted(Err(stopping())),
             Request::Drain { member, .. } if self.is_me(&member) => {
-                return self.departure.also_tell(request);
+                return self.departure.add_waiter(request);
             }
             Request::Cordon(_) | Request::Uncordon(_) | Request::Drain { .. } => {
                 Reply::Member(Err(stopping()))
@@ -74,7 +74,7 @@ impl Node {
             })
             .collect();
         drop(seen);
-        self.open_request(request, ids, Form::Start { all_or_nothing });
+        self.open_request(request, ids, ReplyKind::Start { all_or_nothing });
         if all_or_nothing && let Some(refusal) = checked.iter().find_map(|it| it.as_ref().err()) {
             let reason = refusal.to_string();
             for (slot, spec) in checked.into_iter().enumerate() {
@@ -105,7 +105,7 @@ impl Node {
     }
 
     fn open_one(&mut self, request: RequestId, child: ChildId, change: Change) {
-        self.open_request(request, vec![child.clone()], Form::One);
+        self.open_request(request, vec![child.clone()], ReplyKind::One);
         self.enqueue(ChangeId { child, request, slot: 0 }, change);
     }
 
@@ -116,38 +116,42 @@ impl Node {
         }
         let exclusivity = self.exclusivity_of(&spec);
         spec.fits(exclusivity)?;
-        let (wanted, lack) = match exclusivity {
+        let (wanted, limitation) = match exclusivity {
             Exclusivity::Available => return Ok(spec),
-            Exclusivity::Quorum { .. } => ("a quorum", self.quorum_lack()),
-            Exclusivity::Strict => ("strict exclusivity", self.strict_lack()),
+            Exclusivity::Quorum { .. } => ("a quorum", self.quorum_limitation()),
+            Exclusivity::Strict => ("strict exclusivity", self.strict_limitation()),
         };
-        match lack {
+        match limitation {
             Some(backend) => Err(StartChildError::Unsupported { id: spec.id, wanted, backend }),
             None => Ok(spec),
         }
     }
 
-    /// What the backend lacks for a quorum child, if so.
-    fn quorum_lack(&self) -> Option<String> {
-        let told = self.session.capabilities.as_ref()?;
-        let lacks = told.lease_ttl.is_none() && !told.contacts;
-        lacks.then(|| "the backend, with neither leases nor round trips, cannot give".to_owned())
+    /// Returns why the backend cannot run quorum children, or `None` if it can.
+    fn quorum_limitation(&self) -> Option<String> {
+        let capabilities = self.session.capabilities.as_ref()?;
+        let lacks = capabilities.lease_ttl.is_none() && !capabilities.contacts;
+        lacks.then(|| "the backend provides neither leases nor peer probe results".to_owned())
     }
 
-    /// What the backend lacks for a strict child, if so.
-    fn strict_lack(&self) -> Option<String> {
+    /// Returns why the backend cannot run strict children, or `None` if it can.
+    fn strict_limitation(&self) -> Option<String> {
         let claims =
             self.session.capabilities.as_ref().map_or(Guarantee::Linearizable, |it| it.claims);
-        let least = if self.config.accept_best_effort_claims {
+        let required = if self.config.accept_best_effort_claims {
             Guarantee::BestEffort
         } else {
             Guarantee::Linearizable
         };
-        if claims < least {
-            return Some(format!("the backend's claims ({claims}) cannot give"));
+        if claims < required {
+            return Some(format!(
+                "the backend lacks linearizable locks (claims: {claims}): use etcd or another exclusivity mode"
+            ));
         }
         let ttl = self.session.capabilities.as_ref()?.lease_ttl?;
         let short = !is_long_enough_a_lease(ttl);
-        short.then(|| format!("the backend's leases of {ttl:?} are too short for"))
+        short.then(|| {
+            format!("the backend's leases of {ttl:?} are too short: set a ttl of 2 s or more")
+        })
     }
 }

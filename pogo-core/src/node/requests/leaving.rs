@@ -1,4 +1,4 @@
-//! How this member leaves: by a drain or a shutdown (R23).
+//! Drains or shuts down the local member (R23).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,25 +13,26 @@ use crate::{
     time::Timestamp,
 };
 
-/// How long a leave is waited for; without an answer the member ends as a crashed one.
+/// How long to wait for the backend to acknowledge a leave. After that, the exit looks like a crash
+/// to other members.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far this member is in leaving.
+/// The progress of this member's drain or shutdown.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Departure {
     stage: Stage,
-    /// Who waits for the drain's end.
+    /// The drain requests to reply to when the drain ends.
     waiting: Vec<RequestId>,
-    /// What became of the children that ran here.
-    fates: BTreeMap<ChildId, Fate>,
-    /// The first child that still ran when looked last. Nothing begins any more, so what is before it
-    /// needs no second look, however many end one by one.
+    /// The outcome for each child that ran on this member.
+    results: BTreeMap<ChildId, DrainResult>,
+    /// The first child that was still running at the last check. No child starts during shutdown,
+    /// so the next scan resumes here and the total work is linear.
     first_running: Option<ChildId>,
 }
 
-/// What became of a child in a drain; what came last counts.
+/// A child's outcome in a drain. A later outcome replaces an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum DrainResult {
     Moved,
     Stopped,
     LeftBehind,
@@ -41,15 +42,15 @@ enum Fate {
 enum Stage {
     #[default]
     Staying,
-    /// Children move away, until then.
+    /// Children are moving to other members, until the deadline.
     Draining {
         until: Timestamp,
     },
-    /// Children stop; with none running, their last writes are waited for until then.
+    /// Children are stopping. Once all have exited, their final writes have until `give_up`.
     Stopping {
         give_up: Option<Timestamp>,
     },
-    /// The session was told.
+    /// The leave request has been sent to the backend.
     Leaving,
     Left,
 }
@@ -63,7 +64,7 @@ impl Departure {
         }
     }
 
-    pub(super) fn also_tell(&mut self, request: RequestId) {
+    pub(super) fn add_waiter(&mut self, request: RequestId) {
         self.waiting.push(request);
     }
 
@@ -71,33 +72,33 @@ impl Departure {
         if planted("drain hides what moved") {
             return;
         }
-        self.note(id, Fate::Moved);
+        self.note(id, DrainResult::Moved);
     }
 
-    /// It was released, and nobody took it up (R23).
+    /// Records that no member took over a child in time (R23).
     pub(in crate::node) fn note_left_behind(&mut self, id: &ChildId) {
-        self.note(id, Fate::LeftBehind);
+        self.note(id, DrainResult::LeftBehind);
     }
 
     pub(in crate::node) fn note_stopped(&mut self, id: &ChildId) {
-        self.note(id, Fate::Stopped);
+        self.note(id, DrainResult::Stopped);
     }
 
-    fn note(&mut self, id: &ChildId, fate: Fate) {
+    fn note(&mut self, id: &ChildId, result: DrainResult) {
         if matches!(self.stage, Stage::Draining { .. }) {
-            self.fates.insert(id.clone(), fate);
+            self.results.insert(id.clone(), result);
         }
     }
 
     fn drained(&self) -> Drained {
-        let of = |fate| {
-            let ids = self.fates.iter().filter(move |(_, it)| **it == fate);
+        let of = |result| {
+            let ids = self.results.iter().filter(move |(_, it)| **it == result);
             ids.map(|(id, _)| id.clone()).collect()
         };
         Drained {
-            moved: of(Fate::Moved),
-            stopped: of(Fate::Stopped),
-            left_behind: of(Fate::LeftBehind),
+            moved: of(DrainResult::Moved),
+            stopped: of(DrainResult::Stopped),
+            left_behind: of(DrainResult::LeftBehind),
         }
     }
 }
@@ -129,7 +130,7 @@ impl Node {
     }
 
     fn begin_leaving(&mut self) {
-        self.refuse_line();
+        self.refuse_queued();
         self.set_my_status(MemberStatus::Draining);
         for id in self.children.local_ids() {
             self.children.revisit(&id);
@@ -153,7 +154,7 @@ impl Node {
         }
     }
 
-    /// Goes on with leaving as far as the children allow.
+    /// Advances the drain or shutdown if the children and pending writes allow it.
     pub(in crate::node) fn continue_departure(&mut self) {
         match self.departure.stage {
             Stage::Staying | Stage::Leaving | Stage::Left => {}
@@ -164,7 +165,7 @@ impl Node {
                         .is_none_or(|it| matches!(it.phase, Phase::Done { until: Some(_) }))
                 });
                 let clear = clear || planted("leaves before its children");
-                if clear && self.is_all_told() {
+                if clear && self.is_flushed() {
                     self.leave();
                 }
             }
@@ -174,14 +175,15 @@ impl Node {
 
     fn continue_stopping(&mut self, give_up: Option<Timestamp>) {
         let from = self.departure.first_running.clone();
-        let runs = |(_, child): &(&ChildId, &Child)| rest_of(child) == Rest::Run;
+        let runs = |(_, child): &(&ChildId, &Child)| unfinished_work(child) == Unfinished::Run;
         let first_running = self.children.local_from(from).find(runs).map(|(id, _)| id.clone());
         if first_running.is_some() {
             self.departure.first_running = first_running;
             return;
         }
-        let writes = self.children.local().any(|(_, child)| rest_of(child) != Rest::Nothing);
-        if !writes && self.is_all_told() {
+        let writes =
+            self.children.local().any(|(_, child)| unfinished_work(child) != Unfinished::Nothing);
+        if !writes && self.is_flushed() {
             return self.leave();
         }
         if give_up.is_none() {
@@ -191,12 +193,14 @@ impl Node {
         }
     }
 
-    fn is_all_told(&self) -> bool {
+    fn is_flushed(&self) -> bool {
         !self.session.is_live() || (self.publisher.is_idle() && !self.outbox.has_puts())
     }
 
-    /// Who leaves says that nothing runs here any more. A stuck instance still does, until this
-    /// process ends: its member ends as a crashed one, and the others find that out then (R7).
+    /// Leaves the cluster, which tells the other members that no child runs here.
+    ///
+    /// A stuck instance runs until the process exits. If there is one, no leave is announced, and
+    /// the other members detect the exit as a crash (R7).
     fn leave(&mut self) {
         self.tell_open_exports();
         let is_stuck =
@@ -232,19 +236,19 @@ impl Node {
     }
 }
 
-/// What the end of a supervisor waits for.
+/// The unfinished work of a child that delays shutdown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Rest {
+enum Unfinished {
     Nothing,
     Write,
     Run,
 }
 
-fn rest_of(child: &Child) -> Rest {
-    let Some(local) = child.local() else { return Rest::Nothing };
+fn unfinished_work(child: &Child) -> Unfinished {
+    let Some(local) = child.local() else { return Unfinished::Nothing };
     match &local.phase {
         Phase::Exporting { .. } | Phase::Unclaiming { .. } | Phase::Done { until: None } => {
-            Rest::Write
+            Unfinished::Write
         }
         Phase::Preparing(_)
         | Phase::Starting { .. }
@@ -252,10 +256,10 @@ fn rest_of(child: &Child) -> Rest {
         | Phase::Stopping { .. }
         | Phase::Ended { .. }
         | Phase::Backoff { .. }
-        | Phase::Quarantined { .. } => Rest::Run,
-        // Nothing here can end a stuck one; the end of the process can.
+        | Phase::Quarantined { .. } => Unfinished::Run,
+        // Only the exit of the process can end a stuck instance, so do not wait for it.
         Phase::Stuck { .. } | Phase::Released { .. } | Phase::Done { until: Some(_) } => {
-            Rest::Nothing
+            Unfinished::Nothing
         }
     }
 }

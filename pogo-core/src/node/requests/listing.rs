@@ -1,4 +1,4 @@
-//! Reading a node: children and members as users see them.
+//! Read-only queries about children and members.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// A read-only look at a node.
+/// Read-only access to a node's state.
 #[derive(Debug, Clone, Copy)]
 pub struct Inspect<'a>(&'a Node);
 
@@ -33,22 +33,23 @@ impl<'a> Inspect<'a> {
         self.0
     }
 
-    /// Who this member is, once joined.
+    /// Returns this member's identity, or `None` before the first join.
     pub fn me(&self) -> Option<&'a MemberId> {
         self.0.session.me.as_ref()
     }
 
-    /// Whether the first snapshot was read, enough members were seen, and views have settled once.
+    /// Returns whether the first snapshot was read, `min_members` was reached, and views have
+    /// settled once.
     pub fn is_ready(&self) -> bool {
         self.0.session.settled_once && self.0.scene().takeover_gate.is_none()
     }
 
-    /// The backend's health.
+    /// Returns the backend's health.
     pub const fn health(&self) -> &'a Health {
         &self.0.session.health
     }
 
-    /// The members, by name.
+    /// Returns the members, sorted by name.
     pub fn members(&self) -> Vec<MemberView> {
         let mut members: Vec<_> =
             self.0.members.iter().map(|member| member.to_view(self.0.boot)).collect();
@@ -56,7 +57,7 @@ impl<'a> Inspect<'a> {
         members
     }
 
-    /// The children, by id.
+    /// Returns the children, sorted by id.
     pub fn children(&self, listing: Listing) -> Vec<ChildInfo> {
         match listing {
             Listing::Global => {
@@ -76,17 +77,18 @@ impl<'a> Inspect<'a> {
         }
     }
 
-    /// One child; `None` where it is not listed.
+    /// Returns a child, or `None` if it is not listed.
     pub fn child(&self, id: &ChildId) -> Option<ChildInfo> {
         self.0.child_info(id)
     }
 
-    /// The number of listed children.
+    /// Returns the number of listed children.
     pub fn count(&self) -> usize {
         self.0.children.iter().filter(|(_, child)| self.0.is_listed(child)).count()
     }
 
-    /// The children, without a list of them and in any order; with each, whether this member has it.
+    /// Iterates over the children in arbitrary order. The flag is `true` if the child has a local
+    /// instance.
     #[cfg(feature = "runtime")]
     pub(crate) fn each(self) -> impl Iterator<Item = (ChildInfo, bool)> {
         self.0.children.iter().filter_map(move |(id, child)| {
@@ -94,44 +96,43 @@ impl<'a> Inspect<'a> {
         })
     }
 
-    /// The number of children that anything is known of.
+    /// Returns the number of known ids, including terminated children.
     #[cfg(feature = "runtime")]
     pub(crate) fn known(self) -> usize {
         self.0.children.len()
     }
 
-    /// Children that this member may ask for only when others of its moves have ended (R7).
+    /// Returns the number of incoming moves that are queued behind the concurrency limit (R7).
     pub fn moves_held_back(&self) -> usize {
         self.0.moves.held_back()
     }
 
-    /// The member that placement names for a child.
+    /// Returns the member that placement selects for a child.
     pub fn owner(&self, id: &ChildId) -> Option<&'a MemberId> {
         let owner = self.0.children.get(id)?.owner()?;
         self.0.members.id(owner)
     }
 
-    /// The place of a child's spec record in R2's order, and whether it is a live, uncompleted
-    /// spec.
+    /// Returns the stamp of a child's spec record. The flag is `false` if the child was terminated
+    /// or has completed.
     pub fn record(&self, id: &ChildId) -> Option<(Stamp, bool)> {
         let desired = self.0.children.get(id)?.desired()?;
         Some((desired.stamp(), desired.spec().is_some()))
     }
 
-    /// When this member decided to run the child, while it has it. Its run may begin much later: it waits
-    /// for its report, claim and state.
+    /// Returns when this member decided to run its instance of the child. The run may begin much
+    /// later, because it waits for its report, claim and state.
     pub fn taken(&self, id: &ChildId) -> Option<Timestamp> {
         Some(self.0.children.get(id)?.local()?.taken)
     }
 
-    /// The spec of a child as it is known, where that is not a tombstone.
+    /// Returns a child's spec even if it has completed, or `None` if it is unknown or terminated.
     pub fn spec(&self, id: &ChildId) -> Option<&'a ChildSpec> {
         let desired = self.0.children.get(id)?.desired()?;
         desired.written_spec().map(Arc::as_ref)
     }
 
-    /// How a child that is listed no more came to its end; `None` where it is listed or was never
-    /// heard of.
+    /// Returns a child's final outcome, or `None` if it is still listed or unknown.
     pub fn ending(&self, id: &ChildId) -> Option<Ending> {
         let child = self.0.children.get(id)?;
         let desired = child.desired().filter(|_| !self.0.is_listed(child))?;
@@ -152,41 +153,41 @@ impl<'a> Inspect<'a> {
         Some(failure.map_or(Ending::Completed, |reason| Ending::Failed { reason }))
     }
 
-    /// Whether an instance of a child was ready, here or elsewhere, since it was asked for.
+    /// Returns whether any instance has become ready since the child was started.
     pub fn has_run(&self, id: &ChildId) -> bool {
         self.0.children.get(id).is_some_and(|child| child.has_run)
     }
 
-    /// Since when another instance has run beside that of this member, which gives way to it.
+    /// Returns since when the local instance has overlapped with the instance that supersedes it.
     pub fn beside(&self, id: &ChildId) -> Option<Timestamp> {
         self.0.children.get(id)?.local()?.beside
     }
 
-    /// The spec of a child that is wanted.
+    /// Returns a child's spec if the child should be running.
     pub fn wanted(&self, id: &ChildId) -> Option<Arc<ChildSpec>> {
         self.0.children.get(id)?.wanted().map(|(spec, _)| Arc::clone(spec))
     }
 
-    /// The specs of all children that are wanted, by id.
+    /// Returns the specs of all children that should be running, sorted by id.
     pub fn specs(&self) -> Vec<Arc<ChildSpec>> {
         let wanted = self.0.children.sorted().filter_map(|(_, child)| child.wanted());
         wanted.map(|(spec, _)| Arc::clone(spec)).collect()
     }
 
-    /// This member's view (R6).
+    /// Returns this member's view of the membership (R6).
     pub fn view(&self) -> View {
         let view = self.0.members.view(self.0.session.cordons);
         View { members: view.members, digest: view.digest }
     }
 
-    /// A digest over all spec records, equal on members that agree (L3).
+    /// Returns a digest of all spec records. Members that have converged have equal digests (L3).
     pub fn specs_digest(&self) -> u64 {
         let specs = self.0.children.iter().filter_map(|(id, child)| {
             let desired = child.desired()?;
             let Version { hlc, author, hash } = desired.version;
             let seed = xxh3_64_with_seed(id.as_str().as_bytes(), hash);
-            let stands = u128::from(desired.spec().is_some()) << 64 | u128::from(hlc);
-            let write = [author.bits().to_le_bytes(), stands.to_le_bytes()];
+            let stored = u128::from(desired.spec().is_some()) << 64 | u128::from(hlc);
+            let write = [author.bits().to_le_bytes(), stored.to_le_bytes()];
             Some(xxh3_64_with_seed(write.as_flattened(), seed))
         });
         specs.fold(0, u64::wrapping_add)
@@ -198,7 +199,8 @@ impl Node {
         self.info_of(id, self.children.get(id)?)
     }
 
-    /// A child is listed while it is wanted, and until its last instance has ended.
+    /// Returns whether a child appears in listings: it should be running, or an instance has not
+    /// ended yet.
     fn is_listed(&self, child: &Child) -> bool {
         if child.wanted().is_some() {
             return !self.has_ended(child);
@@ -253,7 +255,7 @@ impl Node {
         Some(info(self.members.name(best.by), status_of(&best.report), Some(&best.report)))
     }
 
-    /// What a child that nobody runs waits for.
+    /// Returns why a child has no instance yet.
     fn pending_reason(&self, child: &Child, spec: &ChildSpec) -> PendingReason {
         let scene = self.scene();
         if let Some(gate) = scene.takeover_gate {
@@ -303,7 +305,7 @@ impl Node {
         }
     }
 
-    /// Where a gate has opened or closed, the children that wait have changed.
+    /// Marks the pending children as changed if a condition that blocks starts has changed.
     pub(in crate::node) fn note_gates(&mut self) {
         let gates = self.gates();
         if self.told_gates != gates {
@@ -312,8 +314,8 @@ impl Node {
         }
     }
 
-    /// The next of the children that changed with the last input, once each. Their events are large and may be many,
-    /// so each is made when it is asked for; the child gives back its spare room then.
+    /// Returns the event for the next child that the last input changed, and frees that child's
+    /// spare memory. The events are created lazily because they are large and numerous.
     pub(in crate::node) fn next_change(&mut self) -> Option<Event> {
         loop {
             let id = self.children.pop_changed()?;

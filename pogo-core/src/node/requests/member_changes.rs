@@ -1,4 +1,4 @@
-//! Changes of members that users ask for: cordons, and drains of others (R23).
+//! Executes cordon, uncordon and remote drain requests (R23).
 
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ impl Node {
         self.put_member_change(request);
     }
 
-    /// Writes a member's record above the one that is known.
+    /// Applies the request to the member's known record and writes the result.
     pub(in crate::node) fn put_member_change(&mut self, request: RequestId) {
         let Some(change) = self.requests.members.get(&request).cloned() else { return };
         let known = self.session.member_records.get(&change.name);
@@ -110,7 +110,7 @@ impl Node {
         }
     }
 
-    /// Takes a cordon of this member.
+    /// Applies a cordon or uncordon to this member and publishes its new view.
     pub(in crate::node) fn set_cordoned(&mut self, cordoned: bool) {
         if self.session.is_cordoned() == cordoned {
             return;

@@ -1,4 +1,4 @@
-//! What users ask, and what they are told.
+//! Client requests and queries.
 
 mod changes;
 mod explain;

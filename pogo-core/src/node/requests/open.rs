@@ -1,4 +1,4 @@
-//! What users have asked for and were not answered yet.
+//! The state of client requests that have no reply yet.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -21,51 +21,52 @@ use crate::{
     time::Timestamp,
 };
 
-/// Requests under way.
+/// All pending client requests.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Requests {
-    /// Those that ask for changes of children.
+    /// Requests that change children.
     pub(super) open: BTreeMap<RequestId, OpenRequest>,
-    /// Changes of each child, in the order in which they were asked for.
+    /// The pending changes of each child, in request order.
     pub(super) changes: IndexMap<ChildId, VecDeque<OpenChange>, FxBuildHasher>,
     pub(super) window: Window,
-    /// Those about members; each asks for one change.
+    /// Cordon, uncordon and drain requests.
     pub(super) members: BTreeMap<RequestId, MemberChange>,
-    /// Numbers requests that nobody waits for, from the top down.
-    pub(super) undone: u64,
+    /// The number of internal rollback requests. Their ids count down from `u64::MAX`.
+    pub(super) rollbacks: u64,
     /// The ids of this member's initial children.
     pub(super) initial: BTreeSet<ChildId>,
 }
 
-/// A request with the replies to its changes so far.
+/// A pending request, with the results of its finished changes.
 #[derive(Debug, Clone)]
 pub(super) struct OpenRequest {
-    pub(super) replies: Vec<Option<Kept>>,
+    pub(super) replies: Vec<Option<ChangeResult>>,
     pub(super) missing: usize,
     pub(super) children: Vec<ChildId>,
-    pub(super) form: Form,
-    /// From when its time counts.
+    pub(super) reply_kind: ReplyKind,
+    /// The time from which the timeout is measured.
     pub(super) since: Timestamp,
     /// The last backend error.
     pub(super) failure: Option<MembershipError>,
     /// The number of [`Change::Check`]s that must finish before the request writes anything.
     pub(super) unchecked: usize,
-    /// Its changes that have not begun, by their slots.
+    /// The changes that have not begun, with their indices in the request.
     pub(super) waiting: VecDeque<(usize, Change)>,
-    /// Whether its time begins anew with each of its changes that ends, as where some have had to wait.
+    /// Whether each finished change restarts the timeout. This is set for requests that were
+    /// queued.
     pub(super) is_timed_by_progress: bool,
-    /// Why a change was refused, where it asks for all or nothing: those that wait need not begin.
+    /// The first error of an all-or-nothing request. It cancels the changes that have not begun.
     pub(super) refusal: Option<String>,
 }
 
-/// The reply to one change; the usual one takes no room of its own.
+/// The result of one change. The common case needs no allocation.
 #[derive(Debug, Clone)]
-pub(super) enum Kept {
+pub(super) enum ChangeResult {
     Accepted,
     Other(Box<Reply>),
 }
 
-impl Kept {
+impl ChangeResult {
     pub(super) fn new(reply: Reply) -> Self {
         if matches!(&reply, Reply::Started(results) if matches!(results[..], [Ok(Started::Accepted)]))
         {
@@ -85,16 +86,16 @@ impl Kept {
 
 /// How the reply to a request is built.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Form {
-    /// Of those to many changes; with one refusal all are undone, where it was all or nothing.
+pub(super) enum ReplyKind {
+    /// One result per spec. If an all-or-nothing request fails in part, it is rolled back.
     Start { all_or_nothing: bool },
-    /// It is the reply to its one change.
+    /// The result of the request's only change.
     One,
-    /// Nobody waits for it.
+    /// An internal request without a reply.
     Silent,
 }
 
-/// What a request asks for of one child.
+/// The operation that a request performs on one child.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
     Start {
@@ -111,7 +112,7 @@ pub(super) enum Change {
 }
 
 impl Change {
-    /// The reply to it where it failed as a request.
+    /// Wraps `error` in the reply type of this operation.
     pub(super) fn failed(&self, error: RequestError) -> Reply {
         match self {
             Self::Start { .. } | Self::Check { .. } => Reply::Started(vec![Err(error.into())]),
@@ -121,42 +122,42 @@ impl Change {
     }
 }
 
-/// Which change it is, wherever it is on its way.
+/// Identifies one change of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) struct ChangeId {
     pub(super) child: ChildId,
     pub(in crate::node) request: RequestId,
-    /// Its place among the changes of its request.
+    /// The index of the change within its request.
     pub(super) slot: usize,
 }
 
-/// A change without its reply yet.
+/// A change that has begun and has no result yet.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(super) struct OpenChange {
     pub(super) id: ChangeId,
     pub(super) change: Change,
-    /// It waits for the backend.
+    /// Whether a read or write for this change is pending.
     pub(super) in_flight: bool,
     /// Whether an earlier attempt to write may have been applied.
     pub(super) may_have_applied: bool,
-    /// What the backend had when it was read for this change, once it was.
+    /// The result of reading the child's record, if it was read for this change.
     pub(super) found: Option<Found>,
-    /// Some member could not be asked, so what is not known here may be there all the same (R3).
-    pub(super) is_unsure: bool,
-    /// What is under way is no new record, but the one that stands here already.
+    /// Whether the read missed a member, which may know a child that this one does not (R3).
+    pub(super) is_read_incomplete: bool,
+    /// Whether the pending write only replicates the known record again.
     pub(super) is_repeat: bool,
-    /// The record that the others were found to have, too.
+    /// The stamp of the record that is known to be replicated.
     pub(super) shared: Option<Stamp>,
-    /// The spec record that was written for it last: it need not be read when it comes back.
+    /// The last spec record written for this change, cached to avoid decoding it.
     pub(super) written: Option<(Version, SpecRecord)>,
 }
 
-/// What a read found: a record of this place in the order, or none.
+/// The stamp of the record that a read returned, or `None` if the key was absent.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Found(pub(super) Option<Stamp>);
 
-/// A change of a member's record, until it stands.
+/// A pending cordon, uncordon or drain request.
 #[derive(Debug, Clone)]
 pub(super) struct MemberChange {
     pub(super) name: MemberName,

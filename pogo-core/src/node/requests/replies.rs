@@ -1,9 +1,10 @@
-//! Requests under way: each is answered exactly once, whatever the backend does (L6).
+//! Completes and times out client requests. Each gets exactly one reply, even if the backend fails
+//! (L6).
 
 use std::{collections::VecDeque, time::Duration};
 
 use super::{
-    open::{Change, ChangeId, Form, Kept, OpenChange, OpenRequest},
+    open::{Change, ChangeId, ChangeResult, OpenChange, OpenRequest, ReplyKind},
     outcome::{timed_out, unknown},
 };
 use crate::{
@@ -15,7 +16,12 @@ use crate::{
 };
 
 impl Node {
-    pub(super) fn open_request(&mut self, request: RequestId, children: Vec<ChildId>, form: Form) {
+    pub(super) fn open_request(
+        &mut self,
+        request: RequestId,
+        children: Vec<ChildId>,
+        reply_kind: ReplyKind,
+    ) {
         let missing = children.len();
         let replies = vec![None; missing];
         let since = self.now.mono;
@@ -23,8 +29,8 @@ impl Node {
             replies,
             missing,
             children,
-            is_timed_by_progress: form == Form::Silent,
-            form,
+            is_timed_by_progress: reply_kind == ReplyKind::Silent,
+            reply_kind,
             since,
             failure: None,
             unchecked: 0,
@@ -36,8 +42,8 @@ impl Node {
         self.timers.arm(Timer::Request(request), until);
     }
 
-    /// Whether what is done for `request` is to be tried again: a user who was told that it failed
-    /// must not see it done much later.
+    /// Returns whether an operation should be retried. A change that was reported as failed must
+    /// not be applied later. Operations without a client request are always retried.
     pub(in crate::node) fn is_awaited(&self, request: Option<RequestId>) -> bool {
         request.is_none_or(|request| {
             self.requests.open.contains_key(&request)
@@ -45,7 +51,7 @@ impl Node {
         })
     }
 
-    /// The time of a request is over, unless it has made progress meanwhile.
+    /// Handles a request's timer. Extends the timeout if the request has made progress.
     pub(in crate::node) fn on_request_due(&mut self, request: RequestId) {
         let until = self.stalled_since(request).map(|since| since + self.config.request_timeout);
         match until.filter(|until| *until > self.now.mono) {
@@ -54,7 +60,7 @@ impl Node {
         }
     }
 
-    /// What is not decided by now never will be for its user.
+    /// Fails all unfinished changes of a request.
     pub(super) fn on_request_overdue(&mut self, request: RequestId) {
         if self.requests.members.contains_key(&request) {
             return self.on_member_change_overdue(request);
@@ -85,32 +91,34 @@ impl Node {
         }
     }
 
-    /// Why nothing that users ask can be done, where another start has this member's name.
+    /// Returns the error for client requests if another process has taken this member's name.
     pub(super) fn name_taken(&self) -> Option<MembershipError> {
         let me = self.session.me.as_ref().filter(|_| self.session.is_name_taken())?;
         Some(MembershipError::NameTaken { name: me.name.clone() })
     }
 
-    /// No session can begin for now: who waits is told so. What nobody waits for goes on later.
+    /// Fails all client requests because the member cannot rejoin for now. Internal requests resume
+    /// later.
     pub(in crate::node) fn give_up_requests(&mut self) {
-        let open = self.requests.open.iter().filter(|(_, open)| open.form != Form::Silent);
+        let open =
+            self.requests.open.iter().filter(|(_, open)| open.reply_kind != ReplyKind::Silent);
         let open = open.map(|(request, _)| *request).chain(self.requests.members.keys().copied());
         for request in open.collect::<Vec<_>>() {
             self.on_request_overdue(request);
         }
     }
 
-    /// Takes the reply to one change of a request.
+    /// Records the result of one change, and replies if it was the request's last.
     pub(super) fn finish(&mut self, request: RequestId, slot: usize, reply: Reply) {
         let Some(open) = self.requests.open.get_mut(&request) else { return };
-        if open.form == (Form::Start { all_or_nothing: true })
+        if open.reply_kind == (ReplyKind::Start { all_or_nothing: true })
             && let Reply::Started(results) = &reply
             && let [Err(refusal)] = results.as_slice()
         {
             open.refusal.get_or_insert_with(|| refusal.to_string());
         }
         if let Some(missing @ None) = open.replies.get_mut(slot) {
-            *missing = Some(Kept::new(reply));
+            *missing = Some(ChangeResult::new(reply));
             open.missing -= 1;
         }
         self.reply_when_done(request);
@@ -122,14 +130,14 @@ impl Node {
         }
         let Some(open) = self.requests.open.remove(&request) else { return };
         self.timers.disarm(Timer::Request(request));
-        let mut replies = open.replies.into_iter().flatten().map(Kept::into_reply);
-        let reply = match open.form {
-            Form::Silent => return,
-            Form::Start { all_or_nothing } => {
+        let mut replies = open.replies.into_iter().flatten().map(ChangeResult::into_reply);
+        let reply = match open.reply_kind {
+            ReplyKind::Silent => return,
+            ReplyKind::Start { all_or_nothing } => {
                 let mut results = list_for(open.children.len());
                 results.extend(replies.flat_map(started));
                 Reply::Started(if all_or_nothing {
-                    self.undo_where_refused(
+                    self.roll_back_if_failed(
                         &open.children,
                         results,
                         self.now.mono.since(open.since),
@@ -138,7 +146,7 @@ impl Node {
                     results
                 })
             }
-            Form::One => match replies.next() {
+            ReplyKind::One => match replies.next() {
                 Some(reply) => reply,
                 None => return self.bug("a request without a reply"),
             },
@@ -149,9 +157,9 @@ impl Node {
         self.emit(Output::Reply(request, reply));
     }
 
-    /// Terminates what was accepted of an all-or-nothing request that was refused in part. Later
-    /// requests on these children come after, as their order is kept.
-    fn undo_where_refused(
+    /// Rolls back a partly failed all-or-nothing request by terminating the children that it wrote.
+    /// Later changes of these children queue behind the terminations.
+    fn roll_back_if_failed(
         &mut self,
         ids: &[ChildId],
         results: Vec<Result<Started, StartChildError>>,
@@ -162,10 +170,10 @@ impl Node {
         let accepted =
             ids.iter().zip(&results).filter(|(_, it)| matches!(it, Ok(Started::Accepted)));
         let accepted: Vec<_> = accepted.map(|(id, _)| id.clone()).collect();
-        self.requests.undone += 1;
-        let request = RequestId::new(u64::MAX - self.requests.undone);
-        self.open_request(request, accepted.clone(), Form::Silent);
-        // Past the window: the user is told that they are undone, and what waits in line may be given up.
+        self.requests.rollbacks += 1;
+        let request = RequestId::new(u64::MAX - self.requests.rollbacks);
+        self.open_request(request, accepted.clone(), ReplyKind::Silent);
+        // Bypass the window, because queued changes can time out without being sent.
         for (slot, child) in accepted.into_iter().enumerate() {
             self.begin_change(ChangeId { child, request, slot }, Change::Terminate);
         }
@@ -184,7 +192,7 @@ impl Node {
         results.into_iter().map(|result| result.and_then(refused)).collect()
     }
 
-    /// The member is gone: nobody else will answer.
+    /// Fails all pending changes after the member has left.
     pub(super) fn refuse_open_requests(&mut self) {
         let requests = self.requests.open.keys().chain(self.requests.members.keys());
         for request in requests.copied().collect::<Vec<_>>() {

@@ -1,7 +1,8 @@
-//! How much is asked of the backend at once (R3).
+//! Backpressure: limits the number and size of changes in flight (R3).
 //!
-//! Changes begin in the order in which they were asked for, as far as the window has room. So a request of any size
-//! fills no queue below, its first children run while its last ones wait, and its time counts from the last progress.
+//! Changes begin in request order as the window frees up. A large request therefore overflows no
+//! backend queue, and its first children run while the rest wait. Its timeout counts from its last
+//! progress.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -16,32 +17,33 @@ use crate::{
     time::Timestamp,
 };
 
-/// What may be under way, in bytes: 2,048 common changes, or 32 of the largest.
+/// The window's size in bytes: 2,048 typical changes, or 32 of the maximum size.
 const BYTES: usize = 2 * 1024 * 1024;
-/// What a change counts for at least.
-const LEAST_BYTES: usize = 1024;
-/// So many batches under way keep everybody busy. More take room that the allocator keeps long after.
+/// The minimum number of bytes charged for a change.
+const MIN_CHANGE_BYTES: usize = 1024;
+/// The maximum number of batches in flight. More would not raise throughput, and the allocator
+/// would retain their memory.
 const BATCHES: usize = 4;
 
-/// What is under way, and who waits for room.
+/// The changes in flight, and the requests that wait for capacity.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Window {
     bytes: usize,
     changes: usize,
-    /// Requests with changes that have not begun; some may be answered by now.
-    line: VecDeque<RequestId>,
-    /// When a change last came to its end, other than by a time-out.
+    /// Requests with changes that have not begun. Some may have timed out already.
+    queue: VecDeque<RequestId>,
+    /// When a change last finished without timing out.
     progress: Timestamp,
 }
 
 impl Window {
-    /// A change is under way.
+    /// Reserves capacity for a change.
     pub(super) fn take(&mut self, change: &Change) {
         self.bytes += bytes_of(change);
         self.changes += 1;
     }
 
-    /// A change is under way no more.
+    /// Releases the capacity of a finished change.
     pub(super) fn free(&mut self, change: &Change) {
         self.bytes = self.bytes.saturating_sub(bytes_of(change));
         self.changes = self.changes.saturating_sub(1);
@@ -51,26 +53,26 @@ impl Window {
 fn bytes_of(change: &Change) -> usize {
     match change {
         Change::Start { spec, .. } | Change::Check { spec, .. } => {
-            spec.args.as_json().len().max(LEAST_BYTES)
+            spec.args.as_json().len().max(MIN_CHANGE_BYTES)
         }
-        Change::Terminate | Change::Restart => LEAST_BYTES,
+        Change::Terminate | Change::Restart => MIN_CHANGE_BYTES,
     }
 }
 
 impl Node {
-    fn window_has_room(&self) -> bool {
+    fn window_has_capacity(&self) -> bool {
         let window = &self.requests.window;
         window.bytes < BYTES && window.changes < BATCHES * self.batch_size()
     }
 
-    /// Begins a change, or puts it in line.
+    /// Begins a change, or queues it if the window is full.
     pub(super) fn enqueue(&mut self, id: ChangeId, change: Change) {
-        if self.requests.window.line.is_empty() && self.window_has_room() {
+        if self.requests.window.queue.is_empty() && self.window_has_capacity() {
             return self.begin_change(id, change);
         }
         let Some(open) = self.requests.open.get_mut(&id.request) else { return };
         if open.waiting.is_empty() {
-            self.requests.window.line.push_back(id.request);
+            self.requests.window.queue.push_back(id.request);
         }
         open.is_timed_by_progress = true;
         open.waiting.push_back((id.slot, change));
@@ -90,7 +92,7 @@ impl Node {
         open.waiting.extend(slots().map(|(slot, spec)| (slot, Change::Start { spec, mode })));
         open.unchecked = specs.len();
         open.is_timed_by_progress = true;
-        self.requests.window.line.push_back(request);
+        self.requests.window.queue.push_back(request);
     }
 
     /// Returns whether all checks of a request have begun and some have not finished.
@@ -100,22 +102,23 @@ impl Node {
         })
     }
 
-    /// Begins what there is room for.
+    /// Begins queued changes while the window has capacity.
     pub(in crate::node) fn fill_window(&mut self) {
-        while let Some(&request) = self.requests.window.line.front()
-            && self.window_has_room()
+        while let Some(&request) = self.requests.window.queue.front()
+            && self.window_has_capacity()
             && !self.awaits_checks(request)
         {
-            if let Some((id, change)) = self.next_in_line(request) {
+            if let Some((id, change)) = self.dequeue_change(request) {
                 self.begin_change(id, change);
             } else {
-                self.requests.window.line.pop_front();
+                self.requests.window.queue.pop_front();
             }
         }
     }
 
-    /// The next change of a request, where one waits and is still worth beginning.
-    fn next_in_line(&mut self, request: RequestId) -> Option<(ChangeId, Change)> {
+    /// Dequeues a request's next change. Fails its queued changes instead if the request cannot
+    /// succeed.
+    fn dequeue_change(&mut self, request: RequestId) -> Option<(ChangeId, Change)> {
         let stalled = self.now.mono.since(self.stalled_since(request)?);
         let open = self.requests.open.get_mut(&request)?;
         if open.unchecked == 0
@@ -125,7 +128,8 @@ impl Node {
             self.answer_waiting(request, |_| Reply::Started(vec![Err(refused.clone())]));
             return None;
         }
-        // Room that a time-out has made is of no use to one that has waited nearly as long: unsent, its answer is certain.
+        // The backend seems to hang, and this request is about to time out too. Not sending it
+        // gives a definite "not applied" instead of an unknown outcome.
         if stalled > self.config.request_timeout / 2 {
             if open.unchecked > 0 {
                 // Also cancels the checks in flight.
@@ -141,26 +145,26 @@ impl Node {
         Some((ChangeId { child: open.children.get(slot)?.clone(), request, slot }, change))
     }
 
-    /// A change of this request has its answer.
+    /// Records that a change of this request has finished.
     pub(super) fn note_progress(&mut self, request: RequestId) {
         self.requests.window.progress = self.now.mono;
         if let Some(open) =
             self.requests.open.get_mut(&request).filter(|open| open.is_timed_by_progress)
         {
             open.since = self.now.mono;
-            // That the backend was away says nothing of what is sent from now on.
+            // The backend responds again, so its earlier error is obsolete.
             open.failure = None;
         }
     }
 
-    /// Since when nothing has brought a request nearer to its answer.
+    /// Returns when the request, or the queue ahead of it, last made progress.
     pub(super) fn stalled_since(&self, request: RequestId) -> Option<Timestamp> {
         let open = self.requests.open.get(&request)?;
         let ahead = (!open.waiting.is_empty()).then_some(self.requests.window.progress);
         Some(open.since).max(ahead)
     }
 
-    /// The changes of a request that have not begun never will.
+    /// Fails the changes of a request that have not begun.
     pub(super) fn refuse_waiting(&mut self, request: RequestId, error: &RequestError) {
         self.answer_waiting(request, |change| change.failed(error.clone()));
     }
@@ -172,9 +176,9 @@ impl Node {
         }
     }
 
-    /// This member stops: nothing begins that it could not see to its end.
-    pub(super) fn refuse_line(&mut self) {
-        for request in std::mem::take(&mut self.requests.window.line) {
+    /// Fails all queued changes, because this member is leaving and could not finish them.
+    pub(super) fn refuse_queued(&mut self) {
+        for request in std::mem::take(&mut self.requests.window.queue) {
             self.refuse_waiting(request, &RequestError::Stopping);
         }
     }

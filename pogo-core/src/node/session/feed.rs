@@ -1,4 +1,4 @@
-//! A session from its join to its end: what its feed says, and when the next one may begin.
+//! Tracks the backend session and handles its events: join, snapshot, eviction and rejoin.
 
 use std::collections::BTreeMap;
 
@@ -11,44 +11,44 @@ use crate::{
     time::Timestamp,
 };
 
-/// This member's stay in the cluster.
+/// The state of this member's backend session.
 #[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "each outlasts changes of the state on its own")]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent of `state`")]
 pub(in crate::node) struct Session {
     pub(in crate::node) me: Option<MemberId>,
     pub(in crate::node) capabilities: Option<Capabilities>,
     state: State,
     pub(in crate::node) diff: ViewDiff,
     pub(in crate::node) health: Health,
-    /// When the last degraded spell ended (R22).
+    /// When the backend last recovered from degradation (R22).
     pub(in crate::node) degraded_at: Option<Timestamp>,
-    /// Members known when it began.
+    /// The number of members when the degradation began.
     pub(in crate::node) members_when_degraded: usize,
     pub(in crate::node) mass_loss: bool,
-    /// Whether the last session was ended by its store, and there is no next one yet.
+    /// Whether the store evicted this member, and it has not rejoined yet.
     pub(in crate::node) is_evicted_by_store: bool,
-    /// Whether its name was another's, and no snapshot has been read since (R13).
+    /// Whether another process took this member's name, and no snapshot has been read since (R13).
     pub(in crate::node) is_displaced: bool,
-    /// How often this member was cordoned and uncordoned: odd while it is cordoned.
+    /// The number of cordons and uncordons of this member. It is odd while the member is cordoned.
     pub(in crate::node) cordons: u32,
     /// Whether views have agreed once since the first join.
     pub(in crate::node) settled_once: bool,
-    /// What was asked of members by name; the stamps order the answers.
+    /// The latest cordon and drain record for each member name.
     pub(in crate::node) member_records: BTreeMap<MemberName, (Stamp, MemberRecord)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
-    /// Before the first session.
-    Apart,
-    /// Joined, its snapshot not yet read.
+    /// The member has not joined yet.
+    NotJoined,
+    /// The member has joined and is reading the snapshot.
     Reading,
     Live,
-    /// Evicted; strict runs must end before the next join (R15).
+    /// The member was evicted. Its strict runs must end before it rejoins (R15).
     Evicted,
-    /// The driver joins again.
+    /// The driver is rejoining.
     Rejoining,
-    /// It does, but another start has this member's name (R13).
+    /// The driver is rejoining, but another process has this member's name (R13).
     NameTaken,
 }
 
@@ -57,7 +57,7 @@ impl Default for Session {
         Self {
             me: None,
             capabilities: None,
-            state: State::Apart,
+            state: State::NotJoined,
             diff: ViewDiff::default(),
             health: Health::Healthy,
             degraded_at: None,
@@ -73,17 +73,17 @@ impl Default for Session {
 }
 
 impl Session {
-    /// Whether a snapshot was read and the session has not ended.
+    /// Returns whether the snapshot was read and the session has not ended.
     pub(in crate::node) fn is_live(&self) -> bool {
         self.state == State::Live
     }
 
-    /// Whether requests to it make sense.
+    /// Returns whether the member has joined and the session has not ended.
     pub(in crate::node) fn is_open(&self) -> bool {
         matches!(self.state, State::Reading | State::Live)
     }
 
-    /// Whether another start is this member now.
+    /// Returns whether another process has taken this member's name.
     pub(in crate::node) fn is_name_taken(&self) -> bool {
         self.state == State::NameTaken
     }
@@ -165,7 +165,7 @@ impl Node {
         self.note_loss();
         self.outbox.resume();
         self.sweep_shared(gone);
-        // What the feed would have told of claims may be lost with the rest.
+        // Claim events may have been missed, and snapshots do not include claims.
         self.doubt_claims();
         self.session.state = State::Live;
         self.session.is_displaced = false;
@@ -189,8 +189,8 @@ impl Node {
     fn on_evicted(&mut self) {
         self.session.state = State::Evicted;
         self.begin_eviction();
-        // Others count from now on for how long a quorum child may run here, and one whose feed is late
-        // does not hear in time that this member is back (R17).
+        // Stop quorum children too. Other members now begin their takeover wait, and one with a
+        // lagging feed would not see this member return in time (R17).
         let is_over = |spec: &ChildSpec| match self.exclusivity_of(spec) {
             Exclusivity::Available => false,
             Exclusivity::Quorum { .. } => self.session.is_evicted_by_store,
@@ -205,14 +205,15 @@ impl Node {
         for id in over {
             self.lose_ownership(&id);
         }
-        // After those, whose claims are gone with their starts.
+        // This must come second: cancelling a start first would leave its lost claim marked as
+        // held.
         if self.session.is_evicted_by_store {
             self.undo_decided_starts();
         }
         self.rejoin_when_clear();
     }
 
-    /// Joins again once no strict run is left (R15).
+    /// Rejoins once all strict runs have ended (R15).
     pub(in crate::node) fn rejoin_when_clear(&mut self) {
         if self.session.state != State::Evicted {
             return;
@@ -230,8 +231,8 @@ impl Node {
         }
     }
 
-    /// Another start has this member's name. To the others it is this member, and what placement
-    /// gives to the name runs there: nobody would ever compare it with what runs here (R8).
+    /// Stops the local children because another process has this member's name. That process now
+    /// owns them, and duplicate resolution cannot see the instances here (R8).
     pub(in crate::node) fn on_name_taken(&mut self) {
         if self.session.state != State::Rejoining {
             return;
@@ -241,8 +242,8 @@ impl Node {
         for id in self.children.local_ids() {
             self.children.revisit(&id);
         }
-        let reason = "another member has this one's name, so no children run here: give one of \
-                      the two another `name`";
+        let reason = "another member has this one's name, so no children run here: set a \
+                      different `name` on one of them";
         self.on_health(Health::Degraded { reason: reason.to_owned() });
         self.give_up_requests();
     }

@@ -1,4 +1,4 @@
-//! What the node tells its backend, and what it asks of it.
+//! The node's side of the backend session: incoming events and outgoing requests.
 
 mod feed;
 mod outbox;

@@ -1,4 +1,4 @@
-//! Requests to the session: batching, bookkeeping of open ones, and repeating what failed.
+//! Batches, tracks and retries requests to the backend.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,41 +18,42 @@ use crate::{
     record::{Key, Record, Stamp},
 };
 
-/// The records in one request, among a few members: others work on them while the next are sent.
+/// The batch size in a small cluster. Other members process one batch while the next is sent.
 const BATCH: usize = 256;
-/// The same among many.
+/// The batch size in a large cluster.
 const LARGEST_BATCH: usize = 1_000;
-/// What a batch has for each member between these. Each tells all others what it starts of one, so the messages for a
-/// batch grow with the square of the members, however small it is.
-const BATCH_A_MEMBER: usize = 64;
+/// The batch size per member, between these limits. Every member reports its starts to every other,
+/// so each batch costs a quadratic number of messages regardless of its size.
+const BATCH_PER_MEMBER: usize = 64;
 
-/// What a put is for.
+/// The reason for a write, which determines how its result is handled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) enum Purpose {
-    /// A change of a child that a user asked for.
+    /// A client's change to a child.
     Change(ChangeId),
-    /// The one start of a temporary child is taken (R5).
+    /// The marker that reserves a temporary child's single start (R5).
     Spent(ChildId),
-    /// A completion (R4).
+    /// The marker that a child has completed (R4).
     Done(ChildId),
-    /// State handed over (R7).
+    /// The state that an exiting instance hands over (R7).
     Export(ChildId),
-    /// The mark that a state was used (R9).
+    /// The deletion of handed-over state that a successor has consumed (R9).
     Used(ChildId),
-    /// State that follows the instance for which it was left (R9).
+    /// A superseded instance's state, forwarded because the survivor has moved (R9).
     Follow(ChildId),
-    /// State that a run leaves while it goes on (R9), and the number by which it asks.
+    /// A checkpoint of a running child, with its sequence number (R9).
     Keep(ChildId, RunId, u64),
-    /// Deaths while it started (R11).
+    /// The member crashes attributed to a starting child (R11).
     Strikes(ChildId),
-    /// A change of a member that a user asked for.
+    /// A client's cordon, uncordon or drain request.
     MemberChange(RequestId),
-    /// Nobody waits for it, but it must be written.
+    /// A background write that is retried until it succeeds.
     Fact,
 }
 
 impl Purpose {
-    /// Whether it records what has happened, and so has to be written some day.
+    /// Returns whether the write records a past event, and must therefore be retried even if it is
+    /// rejected.
     const fn is_mark(&self) -> bool {
         matches!(
             self,
@@ -60,7 +61,7 @@ impl Purpose {
         )
     }
 
-    /// The user's request that waits for it.
+    /// Returns the client request that waits for this write.
     const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(ChangeId { request, .. }) | Self::MemberChange(request) => Some(*request),
@@ -76,7 +77,7 @@ impl Purpose {
     }
 }
 
-/// What a get is for.
+/// The reason for a read, which determines how its result is handled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) enum Lookup {
     /// A change of a child that needs a fresh read.
@@ -86,7 +87,7 @@ pub(in crate::node) enum Lookup {
 }
 
 impl Lookup {
-    /// The user's request that waits for it.
+    /// Returns the client request that waits for this read.
     const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(id) => Some(id.request),
@@ -95,26 +96,26 @@ impl Lookup {
     }
 }
 
-/// A request without its answer yet.
+/// A backend request in flight.
 #[derive(Debug, Clone)]
 pub(in crate::node) enum Open {
     Status(MemberStatus),
     Publish(Vec<OwnedKey>),
     Put(Vec<(Put, Purpose)>),
     Get(Vec<(Key, Lookup)>),
-    /// In the order of the ids.
+    /// The ids are sorted, for binary search.
     Acquire(Vec<ChildId>),
     Release(Vec<ChildId>),
     Leave,
 }
 
-/// What is to be asked of the session, and what has been.
+/// The backend requests that are queued, in flight or waiting for a retry.
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Outbox {
     ready: Batch,
     failed: Batch,
     open: BTreeMap<RequestId, Open>,
-    /// The open ones that write a change of which the user was told that nobody knows what became of it.
+    /// Writes in flight whose client has already received "outcome unknown".
     given_up: BTreeSet<RequestId>,
     last: RequestId,
     backoff: Backoff,
@@ -155,7 +156,7 @@ impl Outbox {
         self.ready.puts.push((put, purpose));
     }
 
-    /// Writes a record that nobody waits for, unless a newer one stands there.
+    /// Queues a background write. It has no effect if a newer record is stored.
     pub(in crate::node) fn put_fact(&mut self, key: Key, record: Record) {
         self.put(Put { key, record, expect: Expect::Newer }, Purpose::Fact);
     }
@@ -168,19 +169,20 @@ impl Outbox {
         self.ready.acquires.insert(id);
     }
 
-    /// Whether a claim is to be asked for once more: what is answered before that is out of date.
+    /// Returns whether another acquire is queued for the claim, which makes earlier responses
+    /// stale.
     pub(in crate::node) fn will_acquire(&self, id: &ChildId) -> bool {
         self.ready.acquires.contains(id)
     }
 
-    /// What was to be asked about the claim before is void: it would take back what is given.
+    /// Queues the release of a claim. Cancels its queued acquires, which would undo the release.
     pub(in crate::node) fn release(&mut self, id: ChildId) {
         self.ready.acquires.remove(&id);
         self.failed.acquires.remove(&id);
         self.ready.releases.insert(id);
     }
 
-    /// Takes up again what failed.
+    /// Queues all failed operations again.
     pub(in crate::node) fn retry(&mut self) {
         let failed = std::mem::take(&mut self.failed);
         self.ready.puts.extend(failed.puts);
@@ -189,13 +191,14 @@ impl Outbox {
         self.ready.releases.extend(failed.releases);
     }
 
-    /// A session is live: what failed under the last one does not wait for its back-off.
+    /// Resets the backoff and retries immediately, because the session is live again.
     pub(super) fn resume(&mut self) {
         self.backoff.reset();
         self.retry();
     }
 
-    /// What a former session was told in order is told anew; late answers to it are void.
+    /// Forgets the previous session's publish and status requests, so that late responses are
+    /// ignored. Their content is published again.
     pub(super) fn begin_session(&mut self) {
         self.open.retain(|_, open| !matches!(open, Open::Publish(_) | Open::Status(_)));
     }
@@ -217,13 +220,14 @@ impl Outbox {
         in_flight
     }
 
-    /// Whether a change may stand in this member's own part of the backend that the node has not heard of,
-    /// and that later changes do not wait for.
+    /// Returns whether a timed-out write is still in flight. The local replica may have applied it
+    /// without the node knowing, and later changes do not wait for it.
     pub(in crate::node) fn has_given_up_writes(&self) -> bool {
         !self.given_up.is_empty()
     }
 
-    /// What a child wanted to keep and is not sent gives way to what it keeps now: an outage may be long.
+    /// Drops a child's unsent checkpoints in favour of a newer one, so that they do not pile up
+    /// during an outage.
     pub(in crate::node) fn forget_keeps(&mut self, child: &ChildId) {
         let is_old = |purpose: &Purpose| matches!(purpose, Purpose::Keep(id, ..) if id == child);
         for batch in [&mut self.ready, &mut self.failed] {
@@ -231,42 +235,45 @@ impl Outbox {
         }
     }
 
-    /// What is to be written, and is not known to be.
+    /// Iterates over all unacknowledged writes.
     fn unwritten(&self) -> impl Iterator<Item = &(Put, Purpose)> {
         let open = self.open.values();
         let open = open.filter_map(|it| if let Open::Put(puts) = it { Some(puts) } else { None });
         open.chain([&self.ready.puts, &self.failed.puts]).flatten()
     }
 
-    /// The unwritten records for which nobody waits.
+    /// Returns the keys of unacknowledged background writes.
     pub(in crate::node) fn facts(&self) -> BTreeSet<Key> {
         let facts = self.unwritten().filter(|(_, purpose)| *purpose == Purpose::Fact);
         facts.map(|(put, _)| put.key.clone()).collect()
     }
 
-    /// The children whose unwritten state follows an instance (R9).
+    /// Iterates over the children whose forwarded state is not acknowledged yet (R9).
     pub(in crate::node) fn followed(&self) -> impl Iterator<Item = &ChildId> {
         let purposes = self.unwritten().map(|(_, purpose)| purpose);
         purposes.filter_map(|it| if let Purpose::Follow(id) = it { Some(id) } else { None })
     }
 
-    /// Whether a record is still to be written.
+    /// Returns whether any write is unacknowledged.
     pub(in crate::node) fn has_puts(&self) -> bool {
         self.unwritten().next().is_some()
     }
 }
 
-/// The claims that may be asked for or given back now. One that is being asked for waits for the answer:
-/// requests may overtake each other, and so may their answers (R25).
-fn take_unasked(claims: &mut BTreeSet<ChildId>, open: &BTreeMap<RequestId, Open>) -> Vec<ChildId> {
+/// Removes and returns the claims that have no acquire in flight. The others must wait, because
+/// requests and responses can be reordered (R25).
+fn take_idle_claims(
+    claims: &mut BTreeSet<ChildId>,
+    open: &BTreeMap<RequestId, Open>,
+) -> Vec<ChildId> {
     if claims.is_empty() {
         return Vec::new();
     }
-    let is_asked_for = |id: &ChildId| {
+    let is_in_flight = |id: &ChildId| {
         open.values().any(|it| matches!(it, Open::Acquire(ids) if ids.binary_search(id).is_ok()))
     };
     let (waiting, free): (Vec<_>, Vec<_>) =
-        std::mem::take(claims).into_iter().partition(is_asked_for);
+        std::mem::take(claims).into_iter().partition(is_in_flight);
     claims.extend(waiting);
     free
 }
@@ -284,22 +291,23 @@ impl Node {
         self.emit(Output::Membership(id, request));
     }
 
-    /// The most records in one request.
+    /// Returns the maximum number of records per request.
     pub(in crate::node) fn batch_size(&self) -> usize {
-        (BATCH_A_MEMBER * self.members.len()).clamp(BATCH, LARGEST_BATCH)
+        (BATCH_PER_MEMBER * self.members.len()).clamp(BATCH, LARGEST_BATCH)
     }
 
-    /// Sends what has gathered while an input was handled.
+    /// Sends the operations that were queued while handling an input.
     pub(in crate::node) fn flush(&mut self) {
         if !self.session.is_live() {
             return;
         }
         let size = self.batch_size();
-        // Without compare-and-set the mark of a start waits for more members, and nothing is to wait with it (R5).
-        let is_apart = !self.session.has_compare_and_set();
+        // Without compare-and-set, a temporary child's start marker waits for every member. Send it
+        // separately so that it delays no other write (R5).
+        let is_separate = !self.session.has_compare_and_set();
         let is_mark = |(_, purpose): &mut (Put, Purpose)| matches!(purpose, Purpose::Spent(_));
         let puts = &mut self.outbox.ready.puts;
-        let mut marks = puts.extract_if(.., |put| is_apart && is_mark(put)).collect();
+        let mut marks = puts.extract_if(.., |put| is_separate && is_mark(put)).collect();
         for batch in take_batches(puts, size).chain(take_batches(&mut marks, size)) {
             let puts = batch.iter().map(|(put, _)| put.clone()).collect();
             self.ask(Open::Put(batch), MembershipRequest::Put(puts));
@@ -308,12 +316,12 @@ impl Node {
             let keys = batch.iter().map(|(key, _)| key.clone()).collect();
             self.ask(Open::Get(batch), MembershipRequest::Get(keys));
         }
-        let releases = take_unasked(&mut self.outbox.ready.releases, &self.outbox.open);
+        let releases = take_idle_claims(&mut self.outbox.ready.releases, &self.outbox.open);
         if !releases.is_empty() {
             let keys = releases.iter().map(claim_key).collect();
             self.ask(Open::Release(releases), MembershipRequest::Release(keys));
         }
-        let acquires = take_unasked(&mut self.outbox.ready.acquires, &self.outbox.open);
+        let acquires = take_idle_claims(&mut self.outbox.ready.acquires, &self.outbox.open);
         if !acquires.is_empty() {
             let keys = acquires.iter().map(claim_key).collect();
             self.ask(Open::Acquire(acquires), MembershipRequest::Acquire(keys));
@@ -322,17 +330,18 @@ impl Node {
     }
 
     pub(in crate::node) fn on_answer(&mut self, request: RequestId, answer: Answer) {
-        // A late answer of a former session, or a driver's mistake: either way nobody waits.
+        // Ignore responses to unknown requests, such as those of an earlier session.
         let Some(open) = self.outbox.open.remove(&request) else { return };
         self.outbox.given_up.remove(&request);
-        // A member may write nothing but reports for days: failures that are over must not add up.
+        // Reset the backoff after any success. A member may publish only reports for days, and old
+        // failures must not accumulate.
         let is_all_done = self.outbox.open.is_empty() && self.outbox.failed.is_empty();
         if is_all_done && !self.publisher.has_failed() && !matches!(answer, Answer::Failed(_)) {
             self.outbox.backoff.reset();
         }
         match (open, answer) {
             (open, Answer::Failed(error)) => self.on_request_failed(open, &error),
-            (Open::Status(_), Answer::Done) => self.on_status_told(),
+            (Open::Status(_), Answer::Done) => self.on_status_published(),
             (Open::Publish(keys), Answer::Done) => self.on_published(keys),
             (Open::Release(ids), Answer::Done) => self.on_claims_released(&ids),
             (Open::Leave, _) => self.on_left(),
@@ -360,7 +369,7 @@ impl Node {
                 | Open::Get(_)
                 | Open::Acquire(_),
                 _,
-            ) => self.bug("an answer of another form than its request"),
+            ) => self.bug("a backend response does not match its request type"),
         }
     }
 
@@ -378,7 +387,7 @@ impl Node {
                 self.merge_answered(&key, record.clone());
                 self.on_written(purpose, &record);
             }
-            // An earlier try has come through, and the child has begun or is complete by now (R3).
+            // An earlier attempt was applied, and the child has since started or completed (R3).
             PutOutcome::Stale { current: Some(record) }
                 if matches!(purpose, Purpose::Change(_))
                     && record.stamp.version == put.record.stamp.version =>
@@ -388,7 +397,7 @@ impl Node {
                     self.on_put_outcome(put, purpose, PutOutcome::Applied);
                 } else {
                     self.note_change_failure(&purpose, None);
-                    // It may stand in this member alone.
+                    // Only the local replica may have the record, so replicate it again.
                     self.outbox.put(put, purpose);
                 }
             }
@@ -402,7 +411,7 @@ impl Node {
         }
     }
 
-    /// Takes a record from an answer; no snapshot that is being read takes it away again (R15).
+    /// Merges a record from a response, and keeps it even if a snapshot in progress lacks it (R15).
     fn merge_answered(&mut self, key: &Key, record: Record) {
         self.session.diff.observe_answered(key);
         self.merge_shared(key, record);
@@ -421,11 +430,11 @@ impl Node {
         }
     }
 
-    /// Something else stands there: it has been merged, and decides.
+    /// Handles a write that lost to the stored record, which has already been merged.
     fn on_stale(&mut self, purpose: Purpose, put: Put, found: Option<Stamp>) {
         match purpose {
             Purpose::Change(id) => self.on_change_read(&id, found),
-            // The record that was to be marked is gone or newer: there is nothing left to mark.
+            // The completed version was deleted or replaced, so it needs no marker.
             Purpose::Done(id) => self.on_done_told(&id),
             Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
             Purpose::Export(id) => self.export_again(&id, put),
@@ -450,11 +459,12 @@ impl Node {
                     if !retryable && let Purpose::Used(id) = &purpose {
                         self.on_mark_refused(id);
                     }
-                    // Whatever refuses a mark may be put right.
-                    // Of a user's change that may have run nobody can say that it was refused.
-                    let must_go_on = purpose.is_mark() || self.may_have_run(&purpose);
+                    // Markers are retried because an operator may fix the cause. A client's change
+                    // is retried if an earlier attempt may have been applied, because it cannot be
+                    // reported as refused.
+                    let must_retry = purpose.is_mark() || self.may_have_run(&purpose);
                     let too_large = matches!(error, MembershipError::TooLarge { .. });
-                    if retryable || (must_go_on && !too_large) {
+                    if retryable || (must_retry && !too_large) {
                         self.note_change_failure(&purpose, Some(error));
                         self.outbox.failed.puts.push((put, purpose));
                     } else {
@@ -487,7 +497,7 @@ impl Node {
         self.retry_later();
     }
 
-    /// The backend will never take it.
+    /// Handles a write that the backend rejected permanently.
     fn on_put_refused(&mut self, purpose: Purpose, error: &MembershipError) {
         match purpose {
             Purpose::Change(id) => self.on_change_refused(&id, error),
@@ -502,7 +512,9 @@ impl Node {
             | Purpose::Used(_)
             | Purpose::Strikes(_)
             | Purpose::Fact => {
-                self.tell(Event::Bug { what: format!("a mark was refused: {error}") });
+                self.tell(Event::Bug {
+                    what: format!("the backend rejected an internal record: {error}"),
+                });
             }
         }
     }

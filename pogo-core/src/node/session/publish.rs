@@ -1,7 +1,7 @@
-//! Publishing owned records: batches in order, one at a time.
+//! Publishes this member's owned records in ordered batches.
 //!
-//! With one batch open at a time the order of publishing is the order of happening, whatever the
-//! backend repeats, and everything that changes meanwhile travels together in the next.
+//! Only one batch is in flight at a time, so retries cannot reorder updates. Changes made meanwhile
+//! are combined into the next batch.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -19,20 +19,20 @@ use crate::{
     },
 };
 
-/// The most records in one batch.
+/// The maximum number of records per batch.
 const BATCH: usize = 1_000;
 
-/// What of this member's own records the backend has yet to take.
+/// Tracks the owned records that the backend has not acknowledged.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Publisher {
     dirty: BTreeSet<OwnedKey>,
-    /// A status to tell once all that came before it is told: others stop counting on this
-    /// member only after they know its last start (R6).
+    /// A member status to publish after all earlier reports. Other members must see this member's
+    /// last start before they reassign its children (R6).
     status: Option<MemberStatus>,
     open: bool,
-    /// Nothing is sent until the back-off is over.
+    /// Whether sending is paused for a retry backoff.
     waiting: bool,
-    /// Nor while more inputs are at hand.
+    /// Whether sending is paused while the driver processes queued inputs.
     is_held: bool,
 }
 
@@ -53,14 +53,14 @@ impl Publisher {
         self.status = Some(status);
     }
 
-    /// A new session knows nothing yet.
+    /// Resets the publisher for a new session.
     pub(super) fn begin_session(&mut self) {
         self.dirty.clear();
         self.open = false;
         self.waiting = false;
     }
 
-    /// Everything is told anew.
+    /// Marks all owned records for publishing.
     pub(super) fn republish<'a>(
         &mut self,
         local: &[ChildId],
@@ -75,29 +75,30 @@ impl Publisher {
         self.waiting = false;
     }
 
-    /// Whether a batch waits for its next try.
+    /// Returns whether a failed batch is waiting for its retry.
     pub(super) const fn has_failed(&self) -> bool {
         self.waiting
     }
 
-    /// Whether the others have been told everything.
+    /// Returns whether everything has been published and acknowledged.
     pub(in crate::node) fn is_idle(&self) -> bool {
         !self.open && self.dirty.is_empty() && self.status.is_none()
     }
 
-    fn is_told(&self, id: &ChildId) -> bool {
+    fn is_published(&self, id: &ChildId) -> bool {
         !self.dirty.contains(&OwnedKey::Report(id.clone()))
     }
 }
 
 impl Node {
-    /// While this holds, reports gather as they do behind a batch that is not answered. The first input after it sends them.
+    /// Pauses or resumes publishing, so that reports accumulate into one batch. The first input
+    /// after resuming sends them.
     #[cfg(feature = "runtime")]
     pub(crate) const fn hold_reports(&mut self, is_held: bool) {
         self.publisher.is_held = is_held;
     }
 
-    /// Sends the next batch, or the status once there is none.
+    /// Sends the next batch of records, or the member status if no records are pending.
     pub(super) fn publish(&mut self) {
         let Publisher { open, waiting, is_held, .. } = self.publisher;
         if !self.session.is_live() || open || waiting || is_held {
@@ -146,14 +147,14 @@ impl Node {
         self.publisher.open = false;
         for key in keys {
             if let OwnedKey::Report(id) = key
-                && self.publisher.is_told(&id)
+                && self.publisher.is_published(&id)
             {
-                self.on_report_told(&id);
+                self.on_report_published(&id);
             }
         }
     }
 
-    fn on_report_told(&mut self, id: &ChildId) {
+    fn on_report_published(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         let Some(local) = child.local_mut() else { return };
         if let Phase::Preparing(needs) = &mut local.phase
@@ -166,11 +167,11 @@ impl Node {
         }
     }
 
-    pub(super) const fn on_status_told(&mut self) {
+    pub(super) const fn on_status_published(&mut self) {
         self.publisher.open = false;
     }
 
-    /// What was not taken is told again with whatever changed since.
+    /// Queues a failed batch again, to be sent with any newer changes.
     pub(super) fn on_publish_failed(&mut self, keys: Vec<OwnedKey>, status: Option<MemberStatus>) {
         self.publisher.open = false;
         self.publisher.waiting = true;
@@ -180,7 +181,7 @@ impl Node {
         }
     }
 
-    /// Takes a change of this member's own status, first for itself, then for the others.
+    /// Changes this member's status locally and queues it for publishing.
     pub(in crate::node) fn set_my_status(&mut self, status: MemberStatus) {
         let Some(me) = self.session.me.clone() else { return };
         let info = MemberInfo { id: me, status, metadata: Arc::new(self.config.metadata.clone()) };

@@ -1,4 +1,4 @@
-//! Shared records as this member writes them: new ones, later stages, and what a store has lost (R2, R15).
+//! Creates shared records, and writes back those that a store has lost (R2, R15).
 
 use bytes::Bytes;
 
@@ -15,26 +15,26 @@ use crate::{
 };
 
 impl Node {
-    /// A new write of `value`, above all that was seen.
+    /// Creates a record whose stamp is higher than any that this member has seen.
     pub(in crate::node) fn new_record(&mut self, value: Option<Bytes>) -> Record {
         let hlc = self.hlc.tick(self.now.wall);
         let version = Version::of(hlc, self.boot, value.as_deref());
         Record { stamp: Stamp { version, stage: Stage::Live }, value }
     }
 
-    /// A later stage of the write that is known.
+    /// Returns a child's known spec record at a later stage.
     pub(in crate::node) fn staged_record(&self, id: &ChildId, stage: Stage) -> Option<Record> {
         let Record { stamp, value } = self.known_record(id)?;
         Some(Record { stamp: Stamp { stage, ..stamp }, value })
     }
 
-    /// Writes `value` whatever stands there, unless that is newer.
+    /// Writes `value` in the background. It has no effect if a newer record is stored.
     pub(in crate::node) fn put_fact(&mut self, key: Key, value: Option<Bytes>) {
         let record = self.new_record(value);
         self.outbox.put_fact(key, record);
     }
 
-    /// Writes the strikes known here (R11).
+    /// Writes the member crashes that are attributed to a child (R11).
     pub(in crate::node) fn put_strikes(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
         let bytes = child.detail().strikes.to_record().and_then(|value| to_json(&value).ok());
@@ -43,7 +43,7 @@ impl Node {
         self.outbox.put(put, Purpose::Strikes(id.clone()));
     }
 
-    /// Puts a spec record back where the store lost it (R15).
+    /// Writes back a spec record that the store may have lost (R15).
     pub(in crate::node) fn restore_spec(&mut self, id: &ChildId) {
         if planted("lost record is not restored") {
             return;
@@ -53,13 +53,13 @@ impl Node {
         }
     }
 
-    /// A spec record as it is known here.
+    /// Returns the local copy of a child's spec record.
     pub(in crate::node) fn known_record(&self, id: &ChildId) -> Option<Record> {
         self.children.get(id)?.desired()?.to_record()
     }
 
-    /// Puts back what was asked of members, where the store lost it (R15): a cordon holds until it is
-    /// taken back.
+    /// Writes back the cordon and drain records after a store lost data, so that cordons persist
+    /// (R15).
     pub(in crate::node) fn restore_members(&mut self) {
         for (name, (stamp, record)) in &self.session.member_records {
             let Ok(value) = to_json(record) else { continue };

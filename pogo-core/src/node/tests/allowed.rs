@@ -1,8 +1,8 @@
-//! Members that run only some children of a kind (R28), also beside a release that does not know that.
+//! Placement with allow-lists (R28), including clusters with an older release that ignores them.
 
 use super::*;
 
-/// A member that runs these programs, as it tells the others; all, where there are none.
+/// Returns a member that allows `programs`, or every program if the list is empty.
 fn offering(name: &str, programs: &[&str]) -> MemberInfo {
     let mut info = info(name, MemberStatus::Active);
     let mut metadata = metadata();
@@ -23,7 +23,7 @@ fn owner(solo: &Solo, child: &str) -> Option<String> {
     solo.node.inspect().owner(&id(child)).map(|owner| owner.name.to_string())
 }
 
-/// Nine of twelve went where their program was refused.
+/// Covers children started both before and after the members joined.
 #[test]
 fn children_go_only_where_their_program_is_allowed() {
     let mut solo = Solo::new();
@@ -52,7 +52,7 @@ fn children_go_only_where_their_program_is_allowed() {
 }
 
 #[test]
-fn child_whose_program_nobody_allows_says_so() {
+fn disallowed_program_is_the_pending_reason() {
     let mut solo = Solo::joining(&Config::default());
     solo.node.config.metadata = offering("a", &["/bin/a"]).metadata.as_ref().clone();
     solo.event(membership::Event::Reset { rolled_back: false });
@@ -66,15 +66,15 @@ fn child_whose_program_nobody_allows_says_so() {
     let refusal = Exclusion::NotAllowed { field, value };
     assert_eq!(explained.excluded, [(MemberName::new("a").unwrap(), refusal)]);
     assert_eq!(solo.node.inspect().members()[0].kinds, metadata().kinds, "for people");
-    // The next member that comes allows it.
+    // A new member allows the program.
     solo.event(membership::Event::MemberUp(offering("b", &["/bin/x"])));
     assert_eq!(owner(&solo, "x").as_deref(), Some("b"));
 }
 
-/// The same three members, as a release sees them that does not read what they allow, and as this one
-/// does: `a` and `b` say it, `o` is of the former release and does not.
+/// Compares placement by the old and new releases. `a` and `b` publish allow-lists, and `o` runs
+/// the old release.
 #[test]
-fn beside_a_former_release_nothing_is_doubled_and_nothing_lost_that_ran_there() {
+fn mixed_releases_neither_duplicate_nor_lose_children() {
     let (mut new, mut old) = (Solo::new(), Solo::new());
     let allowed = [("a", "/bin/a"), ("b", "/bin/b")];
     for (name, program) in allowed {
@@ -97,7 +97,8 @@ fn beside_a_former_release_nothing_is_doubled_and_nothing_lost_that_ran_there() 
         if runs_there {
             assert_eq!(by_new, by_old, "it stays where it ran, and nobody else starts it");
         } else {
-            // It was refused there. The former release starts nothing that it takes for another's.
+            // The old owner rejects the program. An old member starts only children that it
+            // believes it owns.
             assert_ne!(by_new, by_old);
             waits += u32::from(by_new == "o");
         }

@@ -1,4 +1,4 @@
-//! Claims, and the instances that rest on them (R18, R25).
+//! Claims (locks) and the strict instances that depend on them (R18, R25).
 
 use super::*;
 use crate::{id::FencingToken, spec::Exclusivity};
@@ -12,7 +12,7 @@ fn claim(child: &str) -> Key {
 }
 
 impl Solo {
-    /// The child is to run as one of this exclusivity from now on, whatever it was.
+    /// Replaces the child's spec to change its exclusivity mode.
     fn replace(&mut self, child: &str, exclusivity: Exclusivity) {
         let specs = vec![spec(child).exclusivity(exclusivity)];
         let mode = StartMode::StartOrReplace;
@@ -30,9 +30,8 @@ impl Solo {
     }
 }
 
-/// It went on with the token of its claim, and the claim was never given back.
 #[test]
-fn child_that_is_strict_no_more_starts_without_a_token_and_its_claim_is_given_back() {
+fn leaving_strict_mode_drops_the_token_and_releases_the_claim() {
     let mut solo = Solo::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
@@ -91,9 +90,9 @@ fn claim_that_was_granted_anew_stops_the_instance_that_holds_the_former_token() 
     assert_eq!(solo.tokens(), [7, 9].map(|token| Some(FencingToken::new(token))));
 }
 
-/// It was forgotten, and nobody else was granted it while this member lived.
+/// A leaked claim would block other members for as long as this one lives.
 #[test]
-fn claim_of_a_child_that_waits_for_its_next_attempt_is_given_back_also_after_a_gap() {
+fn claim_held_during_backoff_is_released_after_a_feed_gap() {
     let mut solo = Solo::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
@@ -109,7 +108,7 @@ fn claim_of_a_child_that_waits_for_its_next_attempt_is_given_back_also_after_a_g
     assert_eq!(solo.released, [claim("x")]);
 }
 
-/// A claim is in no snapshot, and that it was deleted is lost with the rest of the gap.
+/// Snapshots do not include claims, so a deletion during the gap would go unnoticed.
 #[test]
 fn claim_is_asked_for_again_after_a_gap_in_the_feed() {
     let mut solo = Solo::new();
@@ -145,7 +144,7 @@ fn child_that_gets_no_claim_says_why_until_it_has_one() {
 }
 
 #[test]
-fn death_of_a_member_strikes_no_child_that_it_got_no_claim_for() {
+fn crash_is_not_attributed_to_a_child_without_a_claim() {
     for (waits_for, strikes) in [(None, 1), (Some("the store's epoch is unknown"), 0)] {
         let mut solo = Solo::new();
         solo.running("x");
@@ -164,7 +163,7 @@ fn death_of_a_member_strikes_no_child_that_it_got_no_claim_for() {
 }
 
 #[test]
-fn child_that_got_no_claim_begins_once_the_backend_has_that_it_waits_no_more() {
+fn strict_start_waits_until_its_claim_error_is_withdrawn() {
     let mut solo = Solo::new();
     solo.answers_claims = false;
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();

@@ -1,5 +1,5 @@
-//! Runs that end of themselves while their member leaves (R4): whoever ends it may have told its
-//! children, too, as a service manager does that signals every process of a service.
+//! Runs that exit on their own while their member leaves (R4). This happens if a service manager
+//! signals an agent and its programs together.
 
 use super::*;
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     spec::Restart,
 };
 
-/// A member `a` beside `b`, with a child that runs here.
+/// Creates a cluster of `a` and `b`, with one child running on `a`.
 fn with(restart: Restart) -> (Solo, String) {
     let mut solo = Solo::new();
     solo.join("b");
@@ -32,7 +32,7 @@ fn completed(solo: &Solo) -> Vec<bool> {
 }
 
 #[test]
-fn child_that_ends_well_while_its_member_drains_goes_on_elsewhere_with_its_state() {
+fn clean_exit_during_a_drain_moves_the_child_with_its_state() {
     for restart in [Restart::Transient, Restart::Permanent] {
         let (mut solo, child) = with(restart);
         solo.drain_me();
@@ -47,9 +47,9 @@ fn child_that_ends_well_while_its_member_drains_goes_on_elsewhere_with_its_state
     }
 }
 
-/// Nine of nine were taken for complete: their programs had ended before the agent had heard.
+/// A program can exit before its agent sees the same signal. That must not complete the child.
 #[test]
-fn child_that_ended_well_just_before_its_member_leaves_goes_on_elsewhere() {
+fn clean_exit_just_before_a_leave_moves_the_child() {
     for shutdown in [false, true] {
         let (mut solo, child) = with(Restart::Transient);
         solo.leaves(&child, b"41");
@@ -67,7 +67,7 @@ fn child_that_ended_well_just_before_its_member_leaves_goes_on_elsewhere() {
 }
 
 #[test]
-fn child_that_ended_well_is_complete_once_its_member_has_stayed() {
+fn clean_exit_completes_the_child_if_its_member_stays() {
     let (mut solo, child) = with(Restart::Transient);
     solo.exit(&child, ExitReason::Normal);
     assert!(!is_done(&solo) && completed(&solo).is_empty());
@@ -79,7 +79,7 @@ fn child_that_ended_well_is_complete_once_its_member_has_stayed() {
 }
 
 #[test]
-fn last_word_of_a_child_completes_it_while_its_member_leaves() {
+fn finished_or_temporary_child_completes_during_a_drain() {
     for (restart, finished) in [(Restart::Permanent, true), (Restart::Temporary, false)] {
         let (mut solo, child) = with(restart);
         solo.drain_me();
@@ -102,7 +102,7 @@ fn failure_while_its_member_leaves_counts_for_nothing() {
 }
 
 #[test]
-fn what_ended_well_is_replaced_restarted_and_terminated_as_if_it_ran() {
+fn child_can_be_restarted_or_terminated_before_its_completion_is_recorded() {
     let (mut solo, child) = with(Restart::Transient);
     solo.exit(&child, ExitReason::Normal);
     solo.request(Request::Restart(id(&child)));
@@ -130,10 +130,9 @@ fn children_of_a_cordoned_member_are_asked_for_as_soon_as_it_drains() {
     assert!(solo.wants(&child));
 }
 
-/// A drain that began while the cordon was being taken off the only other member listed its children as stopped and
-/// as moved.
+/// The drain's result must not list the child as both stopped and moved.
 #[test]
-fn child_that_somebody_may_run_by_the_time_it_has_stopped_moves_and_is_told_once() {
+fn child_moves_if_a_member_becomes_eligible_while_it_stops() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.drain_me();
@@ -148,7 +147,7 @@ fn child_that_somebody_may_run_by_the_time_it_has_stopped_moves_and_is_told_once
     assert!(drained.stopped.is_empty() && drained.left_behind.is_empty(), "{drained:?}");
 }
 
-/// Agents that were all told to end waited ten seconds for each other.
+/// Members that drain together must not wait for each other until the handover timeout.
 #[test]
 fn child_that_was_released_to_a_member_which_then_leaves_too_is_not_waited_for() {
     let (mut solo, child) = with(Restart::Permanent);

@@ -1,11 +1,11 @@
-//! A member whose store has ended its stay, perhaps with that of all others (R15, R22).
+//! Eviction by a store, of one member or of all (R15, R22).
 
 use super::*;
 
 /// The detection window of the test's backend.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// A node over a store, with two others that it agrees with; a child that `b` runs.
+/// Creates a three-member cluster on a store, with one child running on `b`.
 fn three_over_a_store() -> (Solo, String) {
     let mut solo = Solo::joining(&Config::default());
     solo.input(Input::Joined { me: member_id("a"), capabilities: store() });
@@ -30,7 +30,7 @@ fn store() -> Capabilities {
     store
 }
 
-/// A child that is not this member's.
+/// Starts a child that another member owns, and returns its id.
 fn of_another(solo: &mut Solo) -> String {
     (0..100)
         .map(|n| format!("p{n}"))
@@ -46,7 +46,7 @@ fn degraded() -> membership::Health {
 }
 
 impl Solo {
-    /// Joins again, and sees these besides itself.
+    /// Rejoins with a snapshot that lists `others`.
     fn rejoin(&mut self, others: &[&str]) {
         let me = MemberId { incarnation: Incarnation::new(2), ..member_id("a") };
         self.input(Input::Joined { me: me.clone(), capabilities: store() });
@@ -65,7 +65,7 @@ impl Solo {
         self.started.iter().any(|start| start.child == id(child))
     }
 
-    fn waits_for_the_many(&self, child: &str) -> bool {
+    fn waits_after_mass_loss(&self, child: &str) -> bool {
         self.status(child) == Some(Status::Pending { why: PendingReason::MassLoss })
     }
 }
@@ -79,19 +79,19 @@ fn evicted_member_that_sees_nobody_waits_a_window_before_it_takes_what_others_ra
             solo.advance(WINDOW * 20);
         }
         solo.event(membership::Event::Evicted);
-        // However long it takes to join again.
+        // The wait counts from the rejoin, however long that takes.
         solo.advance(WINDOW * 20);
         solo.rejoin(&[]);
         solo.advance(WINDOW.mul_f64(0.99));
         assert!(!solo.has_started(&child));
-        assert!(solo.waits_for_the_many(&child), "{:?}", solo.status(&child));
+        assert!(solo.waits_after_mass_loss(&child), "{:?}", solo.status(&child));
         solo.advance(WINDOW.mul_f64(0.01));
         assert!(solo.has_started(&child));
     }
 }
 
 #[test]
-fn members_that_went_before_the_eviction_count_as_gone_in_it() {
+fn failures_before_an_eviction_count_towards_mass_loss() {
     let (mut solo, child) = three_over_a_store();
     solo.event(membership::Event::Health(degraded()));
     solo.down("b", DownReason::Failed);
@@ -100,18 +100,17 @@ fn members_that_went_before_the_eviction_count_as_gone_in_it() {
     solo.advance(WINDOW * 20);
     solo.rejoin(&[]);
     solo.advance(WINDOW / 2);
-    assert!(solo.waits_for_the_many(&child), "{:?}", solo.status(&child));
+    assert!(solo.waits_after_mass_loss(&child), "{:?}", solo.status(&child));
 }
 
-/// It was about to take a child over, and did so although it saw nobody (random clusters on the hub, seed
-/// 20002432).
+/// A prepared start must not bypass the wait that follows the loss of most members.
 #[test]
 fn start_that_was_decided_before_an_eviction_is_decided_anew_after_it() {
     start_waits_after_an_eviction(None);
 }
 
 #[test]
-fn state_that_lies_ready_does_not_let_a_start_outlast_an_eviction() {
+fn prepared_start_with_state_also_waits_after_an_eviction() {
     start_waits_after_an_eviction(Some(moving::state_of(1, "7")));
 }
 
@@ -146,12 +145,12 @@ fn member_that_was_evicted_alone_waits_for_nobody() {
     for name in ["b", "c"] {
         solo.agree(name);
     }
-    assert!(!solo.waits_for_the_many(&child));
+    assert!(!solo.waits_after_mass_loss(&child));
     assert!(!solo.node.session.mass_loss);
 }
 
 #[test]
-fn spell_that_soon_follows_another_forgets_nobody() {
+fn consecutive_degradations_count_as_one() {
     let (mut solo, child) = three_over_a_store();
     solo.event(membership::Event::Health(degraded()));
     solo.event(membership::Event::Health(membership::Health::Healthy));
@@ -160,7 +159,7 @@ fn spell_that_soon_follows_another_forgets_nobody() {
     solo.event(membership::Event::Health(degraded()));
     solo.down("b", DownReason::Failed);
     solo.advance(WINDOW / 2);
-    assert!(solo.waits_for_the_many(&child), "{:?}", solo.status(&child));
+    assert!(solo.waits_after_mass_loss(&child), "{:?}", solo.status(&child));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Delays, quarantine, and what of them goes with a child (R11).
+//! Backoff and quarantine, and how they move with a child (R11).
 
 use super::*;
 use crate::time::Timestamp;
@@ -9,7 +9,7 @@ fn counting() -> Solo {
     Solo::with(&Config { restart: RestartPolicy::counting(5, MINUTE), ..Config::default() })
 }
 
-/// Every attempt fails at once until then.
+/// Fails every attempt immediately until `end`.
 fn fail_until(solo: &mut Solo, child: &str, reason: &ExitReason, end: Timestamp) {
     while solo.now.mono < end {
         let begun = solo.started.len();
@@ -57,9 +57,9 @@ fn quarantined_child_is_retried_slowly() {
     assert_eq!(solo.started.len(), 7);
 }
 
-/// It was quarantined within 3 s, and tried again after 144 s.
+/// An early quarantine would turn a short outage of a dependency into a long one.
 #[test]
-fn child_whose_database_was_away_runs_again_within_as_long_as_that_was() {
+fn restart_delay_is_bounded_by_the_length_of_the_outage() {
     for away in [1, 5, 20, 60, 500] {
         let mut solo = Solo::new();
         solo.start(spec("x")).unwrap();
@@ -80,7 +80,7 @@ fn child_that_fails_for_ten_minutes_is_quarantined_until_it_is_healthy() {
     assert!(matches!(solo.status("x"), Some(Status::Starting | Status::Backoff { .. })));
     fail_until(&mut solo, "x", &no(), Timestamp::ZERO + MINUTE * 11);
     assert_eq!(solo.status("x"), Some(Status::Quarantined { last: "failed: no".into() }));
-    // One try in two minutes and a half, and no burst of them.
+    // Attempts are two to two and a half minutes apart.
     let before = solo.started.len();
     fail_until(&mut solo, "x", &no(), Timestamp::ZERO + MINUTE * 31);
     assert!((8..=10).contains(&(solo.started.len() - before)), "{}", solo.started.len() - before);
@@ -105,7 +105,7 @@ fn minute_of_health_clears_failures() {
     }
 }
 
-/// Lets `child` fail for long, then gives it to `b`; answers what `b` reads.
+/// Fails a child until it is quarantined, releases it to `b`, and returns the release report.
 fn released_after(reason: &ExitReason) -> Report {
     let mut solo = Solo::new();
     let child = Solo::child_of("b");
@@ -119,13 +119,13 @@ fn released_after(reason: &ExitReason) -> Report {
     report
 }
 
-/// The same, where this member is to have it.
+/// Returns the report of a quarantined child that is released to `a`.
 fn released_to_a(reason: &ExitReason) -> Report {
     let phase = ReportPhase::Released { to: boot("a"), lineage: None };
     Report { phase, ..released_after(reason) }
 }
 
-/// A member whose child `b` has, and reports like this.
+/// Creates a node that owns a child for which `b` has published `report`.
 fn taker(mut report: Report, config: &Config) -> Solo {
     let mut solo = Solo::with(config);
     solo.join("b");
@@ -152,7 +152,7 @@ fn quarantine_goes_with_a_child_and_says_why() {
 }
 
 #[test]
-fn quarantine_for_what_one_member_refuses_stays_there() {
+fn quarantine_of_an_unstartable_child_does_not_move() {
     let report = released_to_a(&ExitReason::Unstartable("not here".into()));
     for restart in [RestartPolicy::default(), RestartPolicy::counting(0, MINUTE)] {
         let solo = taker(report.clone(), &Config { restart, ..Config::default() });
@@ -160,8 +160,7 @@ fn quarantine_for_what_one_member_refuses_stays_there() {
     }
 }
 
-/// A drain that had no time left it behind, and the next member tried it at once (random clusters on the
-/// hub, seed 22001480).
+/// If a drain times out before the release, the next owner must still observe the quarantine.
 #[test]
 fn quarantine_goes_with_a_child_whose_member_leaves_before_it_has_released_it() {
     let moving = ReportPhase::Moving { to: MemberName::new("a").unwrap() };

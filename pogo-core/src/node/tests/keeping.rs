@@ -1,10 +1,10 @@
-//! State that a run leaves while it goes on (R9).
+//! Checkpoints (R9).
 
 use super::*;
 use crate::node::wire::{StateRecord, state_key};
 
-/// What a newcomer is given that reads what `left` left in the store.
-fn given_after(left: &Solo, child: &str) -> Option<bytes::Bytes> {
+/// Returns the state that the child inherits on a new node that reads the store of `left`.
+fn inherited_after(left: &Solo, child: &str) -> Option<bytes::Bytes> {
     let mut next = Solo::new();
     next.store.clone_from(&left.store);
     next.event(membership::Event::Shared(left.store.clone().into_iter().collect()));
@@ -13,24 +13,24 @@ fn given_after(left: &Solo, child: &str) -> Option<bytes::Bytes> {
 }
 
 #[test]
-fn what_a_child_kept_last_is_given_to_the_next_start_wherever_that_is() {
+fn next_start_inherits_the_latest_checkpoint() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.keeps("x", 1, b"1");
     solo.keeps("x", 2, b"2");
     assert_eq!(solo.kept, [(1, None), (2, None)]);
-    // Its member dies: nobody was told to stop, and nothing was handed over.
-    assert_eq!(given_after(&solo, "x").as_deref(), Some(&b"2"[..]));
+    // Simulate a crash, in which nothing is handed over.
+    assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"2"[..]));
     solo.exit("x", ExitReason::Failed("no".to_owned()));
     solo.advance(Duration::from_secs(1));
     assert_eq!(solo.started.last().unwrap().inherited.as_deref(), Some(&b"2"[..]));
-    // Unlike what is handed over, it stays when the next one is ready.
+    // Unlike handed-over state, a checkpoint remains after the successor is ready.
     solo.ready("x");
-    assert_eq!(given_after(&solo, "x").as_deref(), Some(&b"2"[..]));
+    assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"2"[..]));
 }
 
 #[test]
-fn what_a_child_hands_over_takes_the_place_of_what_it_kept_and_stays_too() {
+fn handover_replaces_the_checkpoint_and_persists() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.keeps("x", 1, b"1");
@@ -38,16 +38,16 @@ fn what_a_child_hands_over_takes_the_place_of_what_it_kept_and_stays_too() {
     solo.leaves("x", b"2");
     assert_eq!(solo.started.last().unwrap().inherited.as_deref(), Some(&b"2"[..]));
     solo.ready("x");
-    assert_eq!(given_after(&solo, "x").as_deref(), Some(&b"2"[..]));
+    assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"2"[..]));
 }
 
 #[test]
-fn end_of_a_child_is_the_end_of_what_it_kept() {
+fn termination_deletes_the_checkpoint() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.keeps("x", 1, b"1");
     solo.terminate("x");
-    // Its last word may come after the end was asked for.
+    // A final checkpoint may arrive after the termination.
     solo.keeps("x", 2, b"2");
     solo.exit("x", ExitReason::Normal);
     assert_eq!(solo.store.get(&state_key(&id("x"))).unwrap().value, None);
@@ -55,7 +55,8 @@ fn end_of_a_child_is_the_end_of_what_it_kept() {
     assert_eq!(solo.started.last().unwrap().inherited, None, "a new life");
 }
 
-/// What another instance left just now, for the next start or for that process.
+/// Returns a newer state record from member `b`, addressed to `absorb_by` or else to the next
+/// start.
 fn left_elsewhere(solo: &Solo, absorb_by: Option<BootId>) -> Record {
     let kind = Kind::new("k").unwrap();
     let (lineage, state) = (crate::id::Lineage::new(9), bytes::Bytes::from_static(b"other"));
@@ -74,18 +75,18 @@ fn state_that_another_instance_left_meanwhile_gives_way_to_that_of_the_run_here(
     solo.overtaken = Some(left_elsewhere(&solo, None));
     solo.keeps("x", 1, b"mine");
     assert_eq!(solo.kept, [(1, None)]);
-    assert_eq!(given_after(&solo, "x").as_deref(), Some(&b"mine"[..]));
+    assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"mine"[..]));
 }
 
 #[test]
-fn state_that_is_handed_to_the_run_here_does_not_replace_what_it_keeps() {
+fn absorbed_state_does_not_replace_the_checkpoint() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.keeps("x", 1, b"mine");
     let (key, theirs) = (state_key(&id("x")), left_elsewhere(&solo, Some(boot("a"))));
     solo.store.insert(key.clone(), theirs.clone());
     solo.event(membership::Event::Shared(vec![(key, theirs)]));
-    assert_eq!(given_after(&solo, "x").as_deref(), Some(&b"mine"[..]));
+    assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"mine"[..]));
 }
 
 #[test]
@@ -98,12 +99,12 @@ fn state_that_is_too_large_for_the_backend_is_refused_with_both_numbers() {
     solo.keeps("x", 2, b"abcd");
     let (number, refusal) = solo.kept.pop().unwrap();
     assert_eq!((number, refusal.unwrap().contains("4 bytes")), (2, true));
-    assert_eq!(given_after(&solo, "x").as_deref(), Some(&b"abc"[..]));
+    assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"abc"[..]));
 }
 
-/// A backup that was put back knows less than the members.
+/// A restored backup lacks the latest checkpoint.
 #[test]
-fn what_was_kept_is_written_again_where_the_store_went_back() {
+fn checkpoint_is_rewritten_after_a_store_rollback() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.keeps("x", 1, b"1");
@@ -111,11 +112,11 @@ fn what_was_kept_is_written_again_where_the_store_went_back() {
     solo.event(membership::Event::Reset { rolled_back: true });
     solo.event(membership::Event::MemberUp(info("a", MemberStatus::Active)));
     solo.event(membership::Event::Synced);
-    assert_eq!(given_after(&solo, "x").as_deref(), Some(&b"1"[..]));
+    assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"1"[..]));
 }
 
-/// What another instance leaves for the one here comes when that has moved on to `b`, which runs it or
-/// not; answers the record that stands then.
+/// Moves a child to `b`, then delivers a superseded instance's state to this node. Returns the
+/// stored record.
 fn left_after_a_move(solo: &mut Solo, b_runs_it: bool) -> StateRecord {
     let child = Solo::child_of("b");
     solo.running(&child);
@@ -137,19 +138,18 @@ fn losses(solo: &Solo) -> usize {
     solo.events.iter().filter(|event| matches!(event, Event::HandoverLost { .. })).count()
 }
 
-/// It reached an instance that was none any more, and nobody said a word (random clusters on the hub,
-/// seed 352).
+/// State addressed to an instance that has moved must not be dropped silently.
 #[test]
-fn state_that_was_left_for_an_instance_follows_it_where_it_has_gone() {
+fn state_is_forwarded_to_a_survivor_that_moved() {
     let mut solo = Solo::new();
     let passed_on = left_after_a_move(&mut solo, true);
     assert_eq!((passed_on.absorb_by, &passed_on.state[..]), (Some(boot("b")), &b"other"[..]));
     assert_eq!(losses(&solo), 0);
 }
 
-/// The feed was seconds behind, and the next start had no state at all.
+/// With a lagging feed, forwarding could overwrite the state that the next start needs.
 #[test]
-fn state_that_follows_an_instance_does_not_replace_what_that_has_handed_over_since() {
+fn forwarded_state_does_not_replace_a_later_handover() {
     let mut solo = Solo::new();
     left_after_a_move(&mut solo, true);
     let mut theirs = left_elsewhere(&solo, Some(boot("a")));
@@ -170,7 +170,7 @@ fn state_that_follows_an_instance_does_not_replace_what_that_has_handed_over_sin
 }
 
 #[test]
-fn state_that_follows_an_instance_replaces_the_mark_of_its_start() {
+fn forwarded_state_replaces_a_tombstone() {
     let mut solo = Solo::new();
     let mut mark = solo.node.new_record(None);
     mark.stamp.version = Version::of(mark.stamp.version.hlc + 100, boot("b"), None);
@@ -185,7 +185,7 @@ fn state_that_follows_an_instance_replaces_the_mark_of_its_start() {
 }
 
 #[test]
-fn state_that_follows_an_instance_is_told_to_be_lost_where_its_member_stops_before_it_is_written() {
+fn unwritten_forwarded_state_is_reported_lost_at_shutdown() {
     let mut solo = Solo::new();
     left_after_a_move(&mut solo, true);
     let mut theirs = left_elsewhere(&solo, Some(boot("a")));
@@ -199,16 +199,15 @@ fn state_that_follows_an_instance_is_told_to_be_lost_where_its_member_stops_befo
 }
 
 #[test]
-fn state_that_was_left_for_an_instance_which_nobody_runs_now_is_told_to_be_lost() {
+fn state_for_a_child_that_is_not_running_is_reported_lost() {
     let mut solo = Solo::new();
     left_after_a_move(&mut solo, false);
     assert_eq!(losses(&solo), 1);
 }
 
-/// It stood above the other one's, which nobody had been given, and neither member said a word (random
-/// clusters on the hub, seed 904).
+/// One record overwrites the other before any instance has received it.
 #[test]
-fn of_two_states_that_are_handed_over_at_one_moment_the_loss_of_one_is_told() {
+fn concurrent_handovers_report_one_loss() {
     let mut solo = Solo::new();
     let child = Solo::child_of("b");
     solo.running(&child);

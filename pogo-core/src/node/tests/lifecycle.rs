@@ -1,4 +1,4 @@
-//! What follows the end of a run, and terminations (R4, R10).
+//! Exits, restarts and terminations (R4, R10).
 
 use super::*;
 use crate::{record::Stage, spec::Restart};
@@ -89,7 +89,7 @@ fn child_that_ended_while_something_of_it_blocks_is_stuck_and_then_restarts() {
 }
 
 #[test]
-fn late_words_of_a_former_run_change_nothing() {
+fn late_inputs_from_an_earlier_run_are_ignored() {
     let mut solo = Solo::new();
     solo.running("x");
     let former = solo.run_of("x");
@@ -113,8 +113,7 @@ fn shutdown_stops_every_child_and_leaves() {
     assert_eq!(solo.leaves, 1);
 }
 
-/// It left, and the next owner started a second instance beside the one that still ran (simulation,
-/// random clusters, seed 1138).
+/// A graceful leave would let the next owner start a duplicate of the stuck instance.
 #[test]
 fn member_with_a_stuck_child_ends_without_leaving() {
     let mut solo = Solo::new();
@@ -126,10 +125,9 @@ fn member_with_a_stuck_child_ends_without_leaving() {
     assert_eq!(solo.leaves, 0, "its report stands until the session ends");
 }
 
-/// Its report was taken back, and the next owner saw that before the state (simulation, random
-/// clusters over gossip, seed 106).
+/// Without the release, the next owner could start the child before its state arrives.
 #[test]
-fn who_takes_over_from_a_shutdown_is_told_what_to_read() {
+fn shutdown_publishes_a_release_that_names_the_state() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.input(Input::Shutdown);
@@ -146,9 +144,9 @@ fn who_takes_over_from_a_shutdown_is_told_what_to_read() {
     assert_eq!(solo.leaves, 1, "it waits for nobody");
 }
 
-/// It never returned from its first input.
+/// A zero interval must not cause an endless timer loop.
 #[test]
-fn node_without_a_pause_between_its_passes_lets_time_go_on() {
+fn zero_sync_interval_does_not_loop() {
     let solo = Solo::with(&Config { sync_interval: Duration::ZERO, ..Config::default() });
     assert!(solo.node.poll_timeout() > Some(solo.now.mono));
 }

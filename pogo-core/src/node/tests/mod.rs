@@ -1,4 +1,4 @@
-//! One node alone: the test plays its session, its runs and its clock.
+//! Unit tests of a single node, with a fake backend, children and clock.
 
 mod allowed;
 mod claims;
@@ -36,7 +36,7 @@ use crate::{
     time::{Timestamp, WallTime},
 };
 
-/// A node whose session takes everything at once, unless told otherwise.
+/// A node with a fake backend that acknowledges every request immediately by default.
 #[expect(clippy::struct_excessive_bools, reason = "each switches one thing")]
 struct Solo {
     node: Node,
@@ -47,34 +47,34 @@ struct Solo {
     answers_publish: bool,
     /// Whether puts are answered.
     answers_put: bool,
-    /// Whether what is asked about claims is answered: releases never are, acquires fail.
+    /// Whether claim requests succeed. If not, releases hang and acquires fail.
     answers_claims: bool,
-    /// Why reads fail, if they do.
+    /// The error that reads fail with, if any.
     get_error: Option<membership::MembershipError>,
-    /// What stands in the way of the next put.
+    /// A record that makes the next put fail as stale.
     overtaken: Option<Record>,
-    /// Whether puts that expect something else than what stands are refused.
-    judges: bool,
+    /// Whether puts enforce compare-and-set.
+    enforces_cas: bool,
     unanswered: Option<RequestId>,
     claims: Option<ClaimOutcome>,
-    /// The claims that it gave back.
+    /// The claims that the node released.
     released: Vec<Key>,
     contact: Contact,
-    /// How often lease and contacts were read.
-    looks: usize,
+    /// How often the node read the lease and probe results.
+    contact_reads: usize,
     started: Vec<StartChild>,
     stopped: Vec<(ChildId, RunId, StopReason)>,
-    /// How the last one was told to stop.
+    /// The shutdown mode of the last stop.
     shutdown: Option<Shutdown>,
-    /// What runs were told of state that they left.
+    /// The result of each checkpoint.
     kept: Vec<(u64, Option<String>)>,
     replies: Vec<(RequestId, Reply)>,
     events: Vec<Event>,
     puts: Vec<membership::Put>,
     next_request: u64,
-    /// How often it asked to leave.
+    /// The number of leave requests.
     leaves: usize,
-    /// How often it said that it has stopped.
+    /// The number of `Output::Stopped` effects.
     stops: usize,
 }
 
@@ -127,7 +127,7 @@ fn capabilities() -> Capabilities {
 }
 
 impl Solo {
-    /// A node called `a` that has not read its snapshot.
+    /// Creates node `a`, which has joined but not read its snapshot.
     fn joining(config: &Config) -> Self {
         let now = Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_000) };
         let config = Config { metadata: metadata(), ..config.clone() };
@@ -141,12 +141,12 @@ impl Solo {
             answers_claims: true,
             get_error: None,
             overtaken: None,
-            judges: false,
+            enforces_cas: false,
             unanswered: None,
             claims: None,
             released: Vec::new(),
             contact: Contact::default(),
-            looks: 0,
+            contact_reads: 0,
             started: Vec::new(),
             stopped: Vec::new(),
             shutdown: None,
@@ -162,7 +162,7 @@ impl Solo {
         solo
     }
 
-    /// A node called `a`, live and alone.
+    /// Creates node `a` as the only active member.
     fn new() -> Self {
         Self::with(&Config::default())
     }
@@ -216,7 +216,7 @@ impl Solo {
                 Output::Event(event) => self.events.push(event),
                 Output::Stopped => self.stops += 1,
                 Output::ReadContact => {
-                    self.looks += 1;
+                    self.contact_reads += 1;
                     self.node.handle(self.now, Input::Contact(self.contact.clone()));
                 }
                 Output::Rejoin | Output::ProbeAll(_) | Output::Absorb { .. } => {}
@@ -252,7 +252,7 @@ impl Solo {
                         membership::Expect::Absent => found.is_none(),
                         membership::Expect::Newer => true,
                     };
-                    if self.judges && !is_expected {
+                    if self.enforces_cas && !is_expected {
                         outcomes.push(PutOutcome::Stale { current });
                         continue;
                     }
@@ -326,14 +326,14 @@ impl Solo {
         self.input(Input::ChildExited { child: id(child), run, end });
     }
 
-    /// The run of `child` ends well and leaves this state.
+    /// Ends the child's run successfully, handing over `state`.
     fn leaves(&mut self, child: &str, state: &'static [u8]) {
         let (run, state) = (self.run_of(child), Some(bytes::Bytes::from_static(state)));
         let end = RunEnd { reason: ExitReason::Normal, finished: false, state };
         self.input(Input::ChildExited { child: id(child), run, end });
     }
 
-    /// The run of `child` leaves this state and goes on.
+    /// Writes a checkpoint from the child's run.
     fn keeps(&mut self, child: &str, number: u64, state: &'static [u8]) {
         let (run, state) = (self.run_of(child), bytes::Bytes::from_static(state));
         self.input(Input::ChildKeeps { child: id(child), run, number, state });
@@ -355,7 +355,7 @@ impl Solo {
         self.node.inspect().child(&id(child)).map(|info| info.status)
     }
 
-    /// Another member joins, its view naming both.
+    /// Adds an active member whose view agrees with this node's.
     fn join(&mut self, name: &str) {
         self.event(membership::Event::MemberUp(info(name, MemberStatus::Active)));
         self.agree(name);
@@ -382,7 +382,7 @@ impl Solo {
         self.report_of(name, child, version, phase);
     }
 
-    /// What `name` says of an instance of this version.
+    /// Delivers a report from member `name` about an instance of `version`.
     fn report_of(&mut self, name: &str, child: &str, version: Version, phase: ReportPhase) {
         self.owned(name, &OwnedKey::Report(id(child)), Some(report(version, phase)));
     }
@@ -405,7 +405,7 @@ impl Solo {
         matches!(self.published.get(&OwnedKey::Want(id(child)).to_key()), Some(Some(_)))
     }
 
-    /// The first `c<n>` that placement gives to `name`, `a` and `name` being the members.
+    /// Returns a child id that `name` owns in a cluster of `a` and `b`.
     fn child_of(name: &str) -> String {
         use crate::placement::{Candidate, ChildKey, owner};
         let names = [MemberName::new("a").unwrap(), MemberName::new("b").unwrap()];

@@ -1,4 +1,4 @@
-//! Moves, survivors and drains (R7, R8, R23).
+//! Planned moves, duplicate resolution and drains (R7, R8, R23).
 
 use super::*;
 use crate::{
@@ -39,9 +39,9 @@ fn child_stays_with_its_state_where_its_taker_was_cordoned_while_it_stopped() {
     assert_eq!(solo.started.last().unwrap().inherited.as_deref(), Some(&b"7"[..]));
 }
 
-/// It was cordoned meanwhile, and began the child beside its owner (random clusters on a store, seed 396).
+/// The recipient starts the child even if it was cordoned meanwhile, so the new owner must not.
 #[test]
-fn release_stands_for_a_newer_version_while_its_taker_lives() {
+fn release_covers_a_newer_version_while_its_recipient_is_alive() {
     let mut solo = Solo::new();
     let child = Solo::child_of("b");
     solo.running(&child);
@@ -59,7 +59,7 @@ fn release_stands_for_a_newer_version_while_its_taker_lives() {
 }
 
 #[test]
-fn want_for_a_child_that_is_not_the_others_is_ignored() {
+fn handover_request_from_a_non_owner_is_ignored() {
     let mut solo = Solo::new();
     let child = Solo::child_of("a");
     solo.running(&child);
@@ -113,7 +113,7 @@ fn owner_asks_the_holder_and_starts_with_its_state() {
     let child = Solo::child_of("a");
     solo.event(membership::Event::MemberUp(info("c", MemberStatus::Joining)));
     solo.event(membership::Event::MemberDown(member_id("c"), DownReason::Left));
-    // It runs on `b` before this member has it.
+    // The child already runs on `b` when this member receives its spec.
     let donor = {
         let mut donor = Solo::new();
         donor.running(&child);
@@ -147,7 +147,7 @@ fn owner_asks_the_holder_and_starts_with_its_state() {
 }
 
 #[test]
-fn running_best_never_stops_and_the_other_does() {
+fn only_the_lower_ranked_duplicate_stops() {
     let mut solo = Solo::new();
     let mine = Solo::child_of("a");
     let theirs = Solo::child_of("b");
@@ -189,7 +189,8 @@ fn crash_of_the_holder_is_taken_over_without_waiting() {
     assert_eq!(solo.started.len(), 1);
 }
 
-/// A child of `b` on a member that sees it released to `c`, and will own it once `b` is gone.
+/// Creates a node that sees `b` release a child to `c`. The node becomes the owner once `b` is
+/// gone.
 fn released_past_the_heir() -> (Solo, String) {
     use crate::placement::{Candidate, ChildKey, owner};
     let names = ["a", "b", "c"].map(|name| MemberName::new(name).unwrap());
@@ -209,9 +210,9 @@ fn released_past_the_heir() -> (Solo, String) {
     (solo, child)
 }
 
-/// Two started it: the taker, and who saw that its releaser had left (swarm on the hub, seed 442).
+/// The owner must wait for the recipient's report, or both would start the child.
 #[test]
-fn child_whose_release_is_gone_was_taken_up_as_far_as_anybody_knows() {
+fn owner_waits_for_the_recipient_after_a_release_disappears() {
     let (mut solo, child) = released_past_the_heir();
     solo.down("b", DownReason::Left);
     assert!(solo.started.is_empty(), "its report may be on the way");
@@ -312,7 +313,7 @@ fn restart_asked_for_stays_on_a_cordoned_member() {
 }
 
 #[test]
-fn member_that_is_back_died_of_no_child() {
+fn returning_member_is_removed_from_the_crash_count() {
     use crate::node::wire::{StrikesRecord, strikes_key, to_json};
     let mut solo = Solo::new();
     let child = Solo::child_of("a");
@@ -336,7 +337,7 @@ fn deaths_that_the_first_member_has_not_written_are_written_at_the_next() {
     let child = "x".to_owned();
     let mut solo = Solo::new();
     solo.join(&first);
-    // Its report keeps this member from starting the child, which would write them, too.
+    // The report keeps this member from starting the child, which would also record the crashes.
     solo.report_of(&first, &child, Version::of(1, boot(&first), None), ReportPhase::Stopping);
     solo.start(spec(&child)).unwrap();
     for (killed, written) in [("b", None), ("c", Some([boot("b"), boot("c")].into()))] {
@@ -366,7 +367,7 @@ fn state_ends_with_its_child() {
     assert_eq!(solo.started.last().unwrap().inherited, None, "a new life");
 }
 
-/// The state `text` of this lineage, as it was handed over.
+/// Returns a handed-over state record with the sequence number `lineage`.
 pub(super) fn state_of(lineage: u64, text: &'static str) -> Record {
     use crate::record::{Stage, Stamp};
     let value = StateRecord {
@@ -416,7 +417,7 @@ fn used_state_that_an_older_copy_of_the_store_shows_is_removed_again() {
 }
 
 #[test]
-fn start_that_is_decided_waits_for_what_ends_elsewhere_and_not_beside_what_does_not() {
+fn prepared_start_waits_for_a_stopping_or_stuck_instance() {
     for phase in [ReportPhase::Stopping, ReportPhase::Stuck] {
         let mut solo = Solo::new();
         let child = Solo::child_of("a");
@@ -495,7 +496,7 @@ fn time_of_a_release_counts_from_when_the_backend_has_it() {
     assert_eq!(solo.published(&child), None);
 }
 
-/// The state that the next start of `x` is given, where a read is answered like this while that is prepared.
+/// Restarts `x` while a late read returns `found`. Returns the state that the new run inherits.
 fn restarted_beside_a_late_read(solo: &mut Solo, found: Option<Record>) -> Option<bytes::Bytes> {
     solo.answers_publish = false;
     solo.exit("x", ExitReason::Failed("no".into()));
@@ -508,7 +509,7 @@ fn restarted_beside_a_late_read(solo: &mut Solo, found: Option<Record>) -> Optio
     solo.started[begun].inherited.clone()
 }
 
-/// Its child `x` has begun with a state.
+/// Creates a node whose child `x` has started with inherited state.
 fn heir() -> Solo {
     let mut solo = Solo::new();
     let key = state_key(&id("x"));
@@ -519,13 +520,13 @@ fn heir() -> Solo {
 }
 
 #[test]
-fn read_that_is_older_than_a_ready_brings_the_used_state_to_no_later_start() {
+fn stale_read_does_not_restore_consumed_state() {
     for is_removed in [false, true] {
         let mut solo = heir();
         solo.answers_put = is_removed;
         solo.ready("x");
         solo.answers_put = true;
-        // Another version has not been ready yet.
+        // The restart creates a version that has never been ready.
         solo.request(Request::Restart(id("x")));
         solo.exit("x", ExitReason::Normal);
         assert_eq!(restarted_beside_a_late_read(&mut solo, Some(state_of(1, "old"))), None);

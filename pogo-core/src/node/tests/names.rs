@@ -1,9 +1,9 @@
-//! A member whose name another start has by now (R13), and one that leaves as the last.
+//! Member name conflicts (R13), and the departure of the last member.
 
 use super::*;
 use crate::membership::{Durability, Health, MembershipError};
 
-/// A node with a running child `x` whose session has ended, and whose name is another's.
+/// Creates a node that runs `x`, is evicted, and then finds its name taken.
 fn displaced() -> Solo {
     let mut solo = Solo::new();
     solo.running("x");
@@ -53,7 +53,7 @@ fn failed_child_is_not_tried_again_while_the_name_is_taken() {
     assert_eq!(solo.started.len(), 2);
 }
 
-/// The attempt that was due began with the join, before the snapshot that had the tombstone.
+/// The overdue restart must wait for the snapshot, which contains the tombstone.
 #[test]
 fn failed_child_that_was_terminated_while_the_name_was_taken_is_not_tried_again() {
     let mut solo = Solo::new();
@@ -70,7 +70,7 @@ fn failed_child_that_was_terminated_while_the_name_was_taken_is_not_tried_again(
 }
 
 #[test]
-fn state_that_nobody_can_be_given_is_lost_and_told_so() {
+fn state_is_reported_lost_during_a_name_conflict() {
     let mut solo = displaced();
     let (run, state) = (solo.run_of("x"), Some(bytes::Bytes::from_static(b"7")));
     let end = RunEnd { reason: ExitReason::Normal, finished: false, state };
@@ -82,10 +82,10 @@ fn state_that_nobody_can_be_given_is_lost_and_told_so() {
     assert!(!solo.store.contains_key(&Key::new("state/x")), "it is older than what others have");
 }
 
-/// Clocks had gone back meanwhile, and both owned the same children (random clusters over gossip, seed
-/// 722).
+/// The new process has a lower incarnation because its clock went back. Both must not own the same
+/// children.
 #[test]
-fn later_start_under_a_name_takes_the_place_of_one_that_a_new_snapshot_does_not_name() {
+fn new_snapshot_replaces_a_member_despite_a_lower_incarnation() {
     let mut solo = Solo::new();
     let mut former = info("b", MemberStatus::Active);
     former.id.incarnation = Incarnation::new(9);
@@ -138,7 +138,7 @@ fn member_whose_name_is_taken_drains_as_soon_as_its_children_have_stopped() {
 }
 
 #[test]
-fn late_word_that_the_name_is_taken_changes_nothing() {
+fn late_name_conflict_notice_is_ignored() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.input(Input::NameTaken);

@@ -1,6 +1,6 @@
 //! A change is reported as refused only if nothing was written (R3).
 
-use super::{requests::between_members, *};
+use super::{requests::without_cas, *};
 use crate::membership::MembershipError;
 
 fn start(specs: Vec<ChildSpec>, mode: StartMode) -> Request {
@@ -113,12 +113,12 @@ fn retry_that_finds_the_child_stopped_is_unknown() {
 
 #[test]
 fn all_or_nothing_batch_with_a_conflict_writes_nothing() {
-    let mut gossip = between_members();
+    let mut gossip = without_cas();
     gossip.running("x");
     gossip.puts.clear();
     // The store has the conflicting child, but this member's feed has not delivered it yet.
     let mut lagging = Solo::new();
-    (lagging.store, lagging.judges) = (gossip.store.clone(), true);
+    (lagging.store, lagging.enforces_cas) = (gossip.store.clone(), true);
     for mut solo in [gossip, lagging] {
         solo.request(start(vec![spec("y"), spec("x").label("v", "2")], StartMode::Start));
         assert!(!may_have_applied(&mut solo));

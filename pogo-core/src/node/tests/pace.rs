@@ -1,8 +1,8 @@
-//! How many children are asked for at once (R7).
+//! The limit on concurrent handover requests (R7).
 
 use super::*;
 
-/// `b` leaves, and has so many children that nobody else may run.
+/// Creates a node that must take over `children` children from the draining member `b`.
 fn heir_to(children: usize) -> Solo {
     let config = Config { min_members: 2.try_into().unwrap(), ..Config::default() };
     let mut solo = Solo::with(&config);
@@ -48,8 +48,8 @@ fn slow_moves_hold_others_back_only_at_the_limit() {
 }
 
 #[test]
-fn many_that_wait_are_asked_for_in_larger_numbers() {
-    // Around a number at which one more may begin.
+fn large_backlog_raises_the_move_limit() {
+    // These sizes straddle a point at which the limit increases.
     for children in 1_695..1_705 {
         assert!((99..=101).contains(&wanted(&heir_to(children)).len()));
     }

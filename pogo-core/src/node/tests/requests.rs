@@ -1,4 +1,4 @@
-//! Users' requests (R3, R20, R26, L6).
+//! Client requests (R3, R20, R26, L6).
 
 use super::*;
 use crate::{
@@ -63,7 +63,7 @@ fn initial_child_does_not_override_a_tombstone() {
 }
 
 #[test]
-fn initial_child_leaves_what_is_present_and_says_where_that_differs() {
+fn initial_child_keeps_the_existing_spec_and_reports_a_difference() {
     let mut solo = Solo::new();
     solo.running("x");
     let puts = solo.puts.len();
@@ -123,7 +123,7 @@ fn strict_child_without_claims_is_refused() {
 }
 
 #[test]
-fn request_without_an_answer_is_unknown_after_its_time() {
+fn request_before_the_first_snapshot_times_out_as_unavailable() {
     let mut solo = Solo::joining(&Config::default());
     let specs = vec![spec("x")];
     solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
@@ -147,7 +147,7 @@ fn requests_are_refused_while_the_member_leaves() {
 }
 
 #[test]
-fn garbage_in_records_is_dropped_and_told() {
+fn undecodable_records_are_dropped_and_reported() {
     let mut solo = Solo::new();
     solo.join("b");
     solo.owned("b", &OwnedKey::Report(id("x")), Some(bytes::Bytes::from_static(&[1, 2, 3])));
@@ -165,22 +165,22 @@ fn garbage_in_records_is_dropped_and_told() {
     assert_eq!(solo.status("x"), None);
 }
 
-/// A node whose backend keeps records between its members.
-pub(super) fn between_members() -> Solo {
+/// Creates a node on a backend without compare-and-set, such as gossip.
+pub(super) fn without_cas() -> Solo {
     let mut solo = Solo::joining(&Config::default());
-    let between_members = Capabilities { compare_and_set: Guarantee::None, ..capabilities() };
-    solo.input(Input::Joined { me: member_id("a"), capabilities: between_members });
+    let without_cas = Capabilities { compare_and_set: Guarantee::None, ..capabilities() };
+    solo.input(Input::Joined { me: member_id("a"), capabilities: without_cas });
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::MemberUp(info("a", MemberStatus::Joining)));
     solo.event(membership::Event::Synced);
     solo
 }
 
-/// A first try had no certain answer, and the second was told that the child was present, which nobody
-/// else had heard of (simulation, random clusters over gossip, seed 1000749).
+/// After an unknown outcome, a retry must not get "already present" for a record that no other
+/// member has.
 #[test]
-fn what_the_members_keep_is_given_to_the_others_before_it_is_called_present_or_gone() {
-    let mut solo = between_members();
+fn record_is_replicated_before_already_present_or_not_found() {
+    let mut solo = without_cas();
     solo.running("x");
     let key = Key::new("spec/x");
     let present = solo.store[&key].clone();
@@ -195,7 +195,7 @@ fn what_the_members_keep_is_given_to_the_others_before_it_is_called_present_or_g
     assert_eq!(solo.puts.pop().map(|put| put.record), Some(gone));
 }
 
-/// The same record as another member would have written it a moment later.
+/// Returns the record as if member `b` had written it one millisecond later.
 fn written_by_b(record: &Record) -> Record {
     let version = Version::of(record.stamp.version.hlc + 1, boot("b"), record.value.as_deref());
     let stamp = crate::record::Stamp { version, stage: crate::record::Stage::Live };
@@ -203,8 +203,8 @@ fn written_by_b(record: &Record) -> Record {
 }
 
 #[test]
-fn what_another_member_here_wrote_is_called_present_without_a_write() {
-    let mut solo = between_members();
+fn record_from_a_live_member_is_not_replicated_again() {
+    let mut solo = without_cas();
     solo.running("x");
     let key = Key::new("spec/x");
     let theirs = written_by_b(&solo.store[&key]);
@@ -219,9 +219,9 @@ fn what_another_member_here_wrote_is_called_present_without_a_write() {
 }
 
 #[test]
-fn repeated_write_that_is_refused_is_called_present_only_where_another_member_wrote_it() {
+fn rejected_replication_fails_only_for_a_locally_written_record() {
     for is_own in [false, true] {
-        let mut solo = between_members();
+        let mut solo = without_cas();
         solo.running("x");
         if !is_own {
             let key = Key::new("spec/x");
@@ -243,8 +243,8 @@ fn repeated_write_that_is_refused_is_called_present_only_where_another_member_wr
 }
 
 #[test]
-fn repeated_write_that_meets_what_cannot_be_read_here_is_not_tried_for_ever() {
-    let mut solo = between_members();
+fn replication_stops_at_an_undecodable_newer_record() {
+    let mut solo = without_cas();
     solo.running("x");
     let newer = Record {
         value: Some(bytes::Bytes::from_static(b"?")),
@@ -255,10 +255,10 @@ fn repeated_write_that_meets_what_cannot_be_read_here_is_not_tried_for_ever() {
     assert!(solo.overtaken.is_none(), "it was met");
 }
 
-/// The later write was taken for a restart that somebody had asked for.
+/// The second write must not be mistaken for a restart request.
 #[test]
 fn child_that_two_members_ask_for_at_one_moment_runs_once() {
-    let mut solo = between_members();
+    let mut solo = without_cas();
     solo.running("x");
     let key = Key::new("spec/x");
     let theirs = written_by_b(&solo.store[&key]);
@@ -271,7 +271,7 @@ fn child_that_two_members_ask_for_at_one_moment_runs_once() {
 #[test]
 fn temporary_child_that_two_members_ask_for_at_one_moment_runs_once_and_is_complete() {
     use crate::{record::Stage, spec::Restart};
-    let mut solo = between_members();
+    let mut solo = without_cas();
     solo.start(spec("x").restart(Restart::Temporary)).unwrap();
     solo.ready("x");
     let key = Key::new("spec/x");
@@ -288,7 +288,7 @@ fn temporary_child_that_two_members_ask_for_at_one_moment_runs_once_and_is_compl
 
 #[test]
 fn termination_of_an_unknown_id_writes_a_tombstone_where_a_member_cannot_be_asked() {
-    let mut solo = between_members();
+    let mut solo = without_cas();
     let reason = "a member does not answer".to_owned();
     solo.get_error = Some(MembershipError::Unavailable { backend: "test", reason });
     solo.request(Request::Terminate(id("x")));
@@ -312,9 +312,9 @@ fn cordon_is_put_back_where_the_store_lost_it() {
     assert_eq!(solo.store.get(&cordon.key), Some(&cordon.record));
 }
 
-/// It was told that it was refused, and there it was (simulation, strict on the store, seed 1340).
+/// The first attempt may have been applied, even though the retry is denied.
 #[test]
-fn write_that_may_have_run_is_not_told_to_be_refused() {
+fn possibly_applied_write_is_not_reported_as_refused() {
     let mut solo = Solo::new();
     solo.answers_put = false;
     let mode = StartMode::Start;
@@ -333,10 +333,9 @@ fn write_that_may_have_run_is_not_told_to_be_refused() {
     assert!(matches!(error, RequestError::Unknown { .. }), "{error:?}");
 }
 
-/// The session in which a store was found to have lost it ended before it was put back (random clusters
-/// on a store, seed 1587; R15).
+/// The session that detects the data loss ends before the record is written back (R15).
 #[test]
-fn child_that_is_still_to_be_put_back_is_not_taken_for_terminated() {
+fn child_awaiting_write_back_is_not_treated_as_terminated() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.answers_put = false;
@@ -350,8 +349,7 @@ fn child_that_is_still_to_be_put_back_is_not_taken_for_terminated() {
     assert!(solo.stopped.is_empty());
 }
 
-/// It waited for the back-off of an outage that was over (a start waited for its strike's record, and
-/// began beside one that others had begun meanwhile; `failed-write-meets-a-new-session.plan`).
+/// Waiting for the old backoff could delay a start until another member has started the child too.
 #[test]
 fn write_that_failed_is_repeated_as_soon_as_a_session_is_live_again() {
     let mut solo = Solo::new();
@@ -370,7 +368,7 @@ fn write_that_failed_is_repeated_as_soon_as_a_session_is_live_again() {
     assert_eq!(solo.puts.len(), 1);
 }
 
-/// What stood there is a memory of this member; another one may remember that it was ended (R3, R15).
+/// The local copy is not authoritative: another member may restore a tombstone (R3, R15).
 #[test]
 fn start_of_a_child_that_the_store_has_lost_is_written_anew() {
     let mut solo = Solo::new();
@@ -382,18 +380,18 @@ fn start_of_a_child_that_the_store_has_lost_is_written_anew() {
     assert_eq!(solo.puts.last().unwrap().expect, membership::Expect::Absent);
 }
 
-/// It was asked again and again for what nobody would bring back (R3, R15).
+/// A compare-and-set that expects the lost record would be retried forever (R3, R15).
 #[test]
-fn termination_of_a_child_that_the_store_has_lost_is_written_where_nothing_stands() {
+fn termination_succeeds_if_the_store_lost_the_record() {
     let mut solo = Solo::new();
     solo.running("x");
     solo.store.clear();
-    solo.judges = true;
+    solo.enforces_cas = true;
     assert_eq!(solo.terminate("x"), Terminated::Accepted);
     assert_eq!(solo.puts.last().unwrap().expect, membership::Expect::Absent);
 }
 
-/// It was written anew, and the job ran twice for one request (R3, R5).
+/// Writing the start again would run the job twice for one request (R3, R5).
 #[test]
 fn start_whose_answer_was_lost_is_not_written_again_over_its_own_completion() {
     let mut solo = Solo::new();
@@ -417,10 +415,10 @@ fn start_whose_answer_was_lost_is_not_written_again_over_its_own_completion() {
     assert!(solo.puts.is_empty() && solo.started.is_empty());
 }
 
-/// Between members the mark waits for a silent one, and a request is answered whole (R5).
+/// On gossip, the marker waits for unresponsive members, which would delay its whole batch (R5).
 #[test]
-fn mark_of_a_temporary_start_holds_no_other_write_up() {
-    for (mut solo, sizes) in [(between_members(), vec![1, 1]), (Solo::new(), vec![2])] {
+fn temporary_start_marker_delays_no_other_write() {
+    for (mut solo, sizes) in [(without_cas(), vec![1, 1]), (Solo::new(), vec![2])] {
         for purpose in [session::Purpose::Spent(id("x")), session::Purpose::Fact] {
             let (key, record) = (Key::new("spec/x"), solo.node.new_record(None));
             let put = membership::Put { key, record, expect: membership::Expect::Newer };

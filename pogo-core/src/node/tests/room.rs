@@ -1,4 +1,4 @@
-//! What a node holds of children, and what it does without.
+//! A node's memory use per child.
 
 use super::*;
 use crate::node::picture::{Child, Desired};
@@ -10,12 +10,12 @@ fn has_detail(solo: &mut Solo, child: &str) -> bool {
 #[test]
 #[cfg(target_pointer_width = "64")]
 fn child_takes_32_bytes_in_place_beside_its_record() {
-    // With its columns and the index that is 58, where 64 are allowed.
+    // With its columns and index entry, a child takes 58 bytes of a 64-byte budget.
     assert_eq!(size_of::<Child>() - size_of::<Desired>(), 32);
 }
 
 #[test]
-fn child_of_another_member_takes_no_more_room_once_it_is_calm_again() {
+fn remote_child_needs_no_extra_memory_in_steady_state() {
     let mut solo = Solo::new();
     solo.join("b");
     let child = Solo::child_of("b");
@@ -33,7 +33,7 @@ fn child_of_another_member_takes_no_more_room_once_it_is_calm_again() {
 }
 
 #[test]
-fn room_for_the_outputs_of_a_burst_is_given_back() {
+fn output_queue_shrinks_after_a_burst() {
     let mut solo = Solo::new();
     let specs = (0..1_000).map(|number| spec(&format!("child/{number}"))).collect();
     solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
@@ -41,7 +41,7 @@ fn room_for_the_outputs_of_a_burst_is_given_back() {
 }
 
 #[test]
-fn room_for_strikes_is_given_back_when_their_record_is_collected() {
+fn crash_counts_are_freed_when_their_record_is_collected() {
     let mut solo = Solo::new();
     solo.join("b");
     let child = Solo::child_of("b");
@@ -71,7 +71,7 @@ fn one_pass_finds_each_report_of_each_member_in_the_order_of_ids() {
 }
 
 #[test]
-fn new_owner_is_told_to_observers_only_of_a_child_that_waits_for_it() {
+fn owner_change_emits_an_event_only_for_pending_children() {
     let mut solo = Solo::new();
     solo.join("b");
     let children: Vec<_> = (0..60).map(|number| format!("child/{number}")).collect();
@@ -96,7 +96,7 @@ fn new_owner_is_told_to_observers_only_of_a_child_that_waits_for_it() {
 }
 
 #[test]
-fn change_that_was_not_asked_for_before_the_next_input_is_told_as_it_was() {
+fn unpolled_event_keeps_its_value_across_the_next_input() {
     let mut solo = Solo::new();
     solo.start(spec("a")).unwrap();
     solo.events.clear();

@@ -1,4 +1,4 @@
-//! When a member starts what nobody runs (R5, R6, R11, R12).
+//! The conditions for starting a child that has no instance (R5, R6, R11, R12).
 
 use super::*;
 use crate::{
@@ -42,8 +42,7 @@ fn start_waits_until_views_agree_after_a_join() {
     assert_eq!(solo.started.len(), 1);
 }
 
-/// Another member that reads only now of the cordon takes itself for the owner meanwhile (random
-/// clusters on a store, seed 1045; R6).
+/// A member that sees the cordon late briefly considers itself the owner (R6).
 #[test]
 fn view_from_before_a_cordon_that_was_taken_back_is_no_agreement() {
     let mut solo = Solo::new();
@@ -201,8 +200,7 @@ fn newcomer_starts_nothing_while_another_is_still_joining() {
     assert_eq!(solo.started.len(), 1);
 }
 
-/// Its next process may be the next to start the child, and no other has to be (simulation, random
-/// clusters, seeds 1388 and 1553).
+/// The crashed member's next process may start the child, and it does not know of the crash.
 #[test]
 fn death_of_a_member_is_recorded_at_once_whoever_starts_its_child_next() {
     for failover_delay in [Duration::ZERO, Duration::from_secs(3)] {
@@ -220,8 +218,8 @@ fn death_of_a_member_is_recorded_at_once_whoever_starts_its_child_next() {
 }
 
 #[test]
-fn two_starts_of_one_name_have_the_same_first_whichever_comes_last() {
-    // Each input is followed by the node's check of itself: an owner is first in its order.
+fn placement_is_consistent_when_a_member_name_is_reused() {
+    // After each input, the node's invariant check verifies that the owner ranks first.
     for (old, new) in [("x", "y"), ("y", "x")] {
         let mut solo = Solo::new();
         solo.start(spec(&Solo::child_of("b"))).unwrap();
@@ -234,8 +232,8 @@ fn two_starts_of_one_name_have_the_same_first_whichever_comes_last() {
     }
 }
 
-/// Only a write of a shared record ended the back-off, so that in the end each lost answer held reports, and the
-/// starts that wait for them, for two seconds.
+/// A successful publish must reset the backoff. Otherwise each failure would eventually delay
+/// starts by two seconds.
 #[test]
 fn report_that_failed_is_soon_sent_again_however_many_failed_long_before() {
     let mut solo = Solo::new();

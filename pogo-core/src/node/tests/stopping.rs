@@ -1,6 +1,6 @@
 //! Only an explicit start revives a stopped child (R2, R20).
 
-use super::{requests::between_members, *};
+use super::{requests::without_cas, *};
 
 fn write(solo: &mut Solo, mode: StartMode, version: &str) {
     let specs = vec![spec("x").label("v", version)];
@@ -28,7 +28,7 @@ fn wanted(solo: &Solo) -> Option<String> {
 
 /// Returns both sides of a partition. Both know the child, and the right side's clock is later.
 fn partitioned(mode: StartMode) -> (Solo, Solo) {
-    let (mut left, mut right) = (between_members(), between_members());
+    let (mut left, mut right) = (without_cas(), without_cas());
     write(&mut left, mode, "first");
     deliver(&left, &mut right);
     right.advance(Duration::from_secs(10));
@@ -88,7 +88,7 @@ fn start_that_follows_a_replace_wins_despite_a_slow_clock() {
 
 #[test]
 fn member_that_starts_in_isolation_does_not_revive_an_initial_child() {
-    let (mut left, mut right) = (between_members(), between_members());
+    let (mut left, mut right) = (without_cas(), without_cas());
     write(&mut left, StartMode::Initial, "first");
     left.terminate("x");
     right.advance(Duration::from_secs(10));

@@ -1,4 +1,4 @@
-//! States that nothing led out of, and work that outlived whoever asked for it.
+//! Regression tests for stalled drains and starts, and for writes that outlive their request.
 
 use super::*;
 use crate::{
@@ -84,7 +84,7 @@ fn claim_that_was_denied_before_the_child_went_elsewhere_is_asked_for_again() {
 }
 
 #[test]
-fn change_that_its_user_was_told_had_failed_is_not_made_later() {
+fn timed_out_change_is_not_retried() {
     let mut solo = Solo::new();
     solo.answers_put = false;
     let (specs, mode) = (vec![spec("x")], StartMode::Start);

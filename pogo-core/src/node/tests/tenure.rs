@@ -1,4 +1,4 @@
-//! Strict and quorum runs in time (R16, R17): the test plays the lease and the contacts.
+//! Deadlines of strict and quorum runs, with simulated leases and probes (R16, R17).
 
 use std::num::NonZeroU32;
 
@@ -9,7 +9,7 @@ const TTL: Duration = Duration::from_secs(10);
 const WINDOW: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_millis(500);
 
-/// A node whose backend has leases, or tells contacts.
+/// Creates a node whose backend provides either leases or probe results.
 fn solo(leases: bool) -> Solo {
     let mut solo = Solo::joining(&Config::default());
     let mut told = capabilities();
@@ -33,12 +33,12 @@ fn quorum(child: &str, size: u32) -> ChildSpec {
 }
 
 impl Solo {
-    /// The last renewal that was acknowledged was sent now.
+    /// Renews the lease now.
     fn renew(&mut self) {
         self.contact.lease = Some(self.now.mono + TTL);
     }
 
-    /// These have answered a probe that was sent now.
+    /// Records that the named members answered a probe sent now.
     fn hear(&mut self, names: &[&str]) {
         let now = self.now.mono;
         for name in names {
@@ -47,7 +47,7 @@ impl Solo {
         }
     }
 
-    /// As time goes by, these answer.
+    /// Advances the clock while the named members keep answering probes.
     fn hear_for(&mut self, time: Duration, names: &[&str]) {
         for _ in 0..(time.as_millis() / 100) {
             self.hear(names);
@@ -55,7 +55,7 @@ impl Solo {
         }
     }
 
-    /// Names the members that `name` sees.
+    /// Publishes a view of member `name` that contains `seen`.
     fn sees(&mut self, name: &str, seen: &[&str]) {
         let mut members: Vec<_> = seen.iter().map(|name| boot(name)).collect();
         members.sort_unstable();
@@ -70,7 +70,7 @@ impl Solo {
         }
     }
 
-    /// A quorum of three of five, all of which see each other; a child that belongs to `e`.
+    /// Creates five connected members and starts `child` with a quorum of three.
     fn five(child: &str) -> Self {
         let mut solo = solo(false);
         for name in ["b", "c", "d", "e"] {
@@ -85,7 +85,7 @@ impl Solo {
         solo
     }
 
-    /// The first `c<n>` that placement gives to `first`, and to `a` when that one is gone.
+    /// Returns a child id that `first` owns among five members, and `a` owns without `e`.
     fn child_of_then_a(first: &str) -> String {
         use crate::placement::{Candidate, ChildKey, owner};
         let owner_of = |id: &str, names: &[&str]| {
@@ -116,7 +116,7 @@ fn strict_run_stops_before_its_lease_ends_and_not_while_it_is_renewed() {
         solo.renew();
     }
     assert!(solo.stopped.is_empty());
-    // The margin is 1 s, the time to stop in 600 ms.
+    // The margin is 1 s, and the stop budget is 600 ms.
     solo.advance(Duration::from_millis(8_399));
     assert!(solo.stopped.is_empty());
     solo.advance(Duration::from_millis(1));
@@ -162,12 +162,16 @@ fn renewals_wake_nobody() {
     solo.start(strict("x")).unwrap();
     solo.advance(Duration::ZERO);
     solo.ready("x");
-    let looks = solo.looks;
+    let contact_reads = solo.contact_reads;
     for _ in 0..40 {
         solo.advance(TTL / 4);
         solo.renew();
     }
-    assert!(solo.looks - looks <= 20, "{} looks", solo.looks - looks);
+    assert!(
+        solo.contact_reads - contact_reads <= 20,
+        "{} looks",
+        solo.contact_reads - contact_reads
+    );
 }
 
 #[test]
@@ -196,8 +200,7 @@ fn prepared_start_whose_quorum_is_gone_is_listed_with_that_reason() {
     assert_eq!((solo.started.len(), solo.pending(&child)), (1, Some(why)));
 }
 
-/// The answers of those who stayed had been read and were too old by then, and nobody read them again: the
-/// run went on for ever (simulation, random clusters over gossip, seed 746).
+/// A departure must trigger a new read of the probe results, or the run would never stop.
 #[test]
 fn quorum_run_stops_in_time_whenever_a_member_leaves() {
     let child = Solo::child_of_then_a("a");
@@ -212,7 +215,7 @@ fn quorum_run_stops_in_time_whenever_a_member_leaves() {
     }
 }
 
-/// It went on until the next look at the lease (simulation, 23 members, seed 27).
+/// The run must stop immediately, not at the next lease check.
 #[test]
 fn quorum_run_stops_when_the_store_names_too_few() {
     let child = Solo::child_of("a");
@@ -244,7 +247,7 @@ fn child_of_a_lost_member_waits_until_that_one_must_have_stopped_it() {
     assert!(matches!(solo.pending(&child), Some(PendingReason::HolderMayRun { .. })));
     solo.sees("b", &left);
     solo.sees("c", &left);
-    // From now on: the window, the grace, and one percent.
+    // The takeover wait starts now: detection window + grace period + 1 %.
     solo.hear_for(Duration::from_millis(1_500), &left);
     assert!(solo.started.is_empty());
     assert_eq!(solo.pending(&child), Some(PendingReason::HolderStops));
@@ -252,8 +255,8 @@ fn child_of_a_lost_member_waits_until_that_one_must_have_stopped_it() {
     assert_eq!(solo.started.len(), 1);
 }
 
-/// To the one that is back the others' views agree at once, so it may start its children before they hear that it is
-/// active.
+/// The returning member sees agreeing views immediately, so it may start children before others see
+/// it as active.
 #[test]
 fn lost_member_that_is_back_is_waited_for_while_it_joins() {
     let child = Solo::child_of_then_a("e");
@@ -269,7 +272,7 @@ fn lost_member_that_is_back_is_waited_for_while_it_joins() {
     assert_eq!(solo.started.len(), 1, "it owns nothing, and runs nothing");
 }
 
-/// Over gossip the end of one stay and the beginning of the next may come as one change.
+/// Gossip may deliver a member's eviction and rejoin as one update.
 #[test]
 fn member_that_joins_again_is_waited_for_though_its_end_was_never_heard() {
     let child = Solo::child_of_then_a("e");
@@ -308,7 +311,7 @@ fn child_of_a_member_that_left_is_started_at_once() {
     for name in ["b", "c", "d"] {
         solo.agree(name);
     }
-    // One that left is no member: four are, and there may be a stranger.
+    // Only four members remain, so the node waits in case an unknown fifth exists.
     solo.hear_for(WINDOW * 2, &["b", "c", "d"]);
     assert_eq!(solo.started.len(), 1);
 }
@@ -351,8 +354,7 @@ fn newcomer_waits_for_those_whom_it_cannot_see() {
     assert!(!solo.started.is_empty());
 }
 
-/// All whom the cluster can have were there, and one of them was only about to say what it ran (random
-/// clusters on a store, seed 21004748).
+/// The cluster is at its maximum size, but the joining member has not published its reports yet.
 #[test]
 fn newcomer_waits_for_one_that_joins_with_it_and_may_run_something() {
     let mut solo = solo(false);
@@ -378,7 +380,7 @@ fn session_that_ends_lets_a_quorum_run_go_on_for_the_window_only() {
 }
 
 #[test]
-fn unbounded_shutdown_and_a_backend_that_cannot_tell_are_refused() {
+fn quorum_requires_a_bounded_shutdown_and_backend_support() {
     let mut solo = solo(false);
     let endless = quorum("x", 2).shutdown(Shutdown::Unbounded);
     assert!(matches!(solo.start(endless), Err(StartChildError::Spec(_))));
@@ -394,7 +396,7 @@ fn claim_is_asked_for_again_where_the_lease_may_have_been_over() {
     solo.advance(Duration::ZERO);
     solo.ready("x");
     solo.exit("x", ExitReason::Failed("no".to_owned()));
-    // In back-off nobody looks at the lease; it is over, and renewed since.
+    // The lease expires and is renewed during the backoff, while the node does not check it.
     solo.now.mono = solo.now.mono + TTL * 2;
     solo.renew();
     let owner = member_id("b");
@@ -423,7 +425,7 @@ fn member_that_is_seen_again_may_still_run_what_it_ran_until_it_says_what_it_run
 }
 
 #[test]
-fn what_was_read_before_the_lease_seemed_over_stops_nothing() {
+fn stale_lease_reading_stops_no_child() {
     let mut solo = solo(true);
     solo.renew();
     solo.start(strict("x")).unwrap();
@@ -431,7 +433,7 @@ fn what_was_read_before_the_lease_seemed_over_stops_nothing() {
     solo.ready("x");
     solo.now.mono = solo.now.mono + TTL / 2;
     solo.renew();
-    // Late, and something else comes first.
+    // Another input arrives before the overdue timer fires.
     solo.now.mono = solo.now.mono + TTL / 2;
     solo.join("b");
     assert!(solo.stopped.is_empty());
@@ -445,7 +447,7 @@ fn claim_that_is_being_given_back_is_asked_for_only_after_that() {
     solo.advance(Duration::ZERO);
     solo.ready("x");
     solo.answers_claims = false;
-    // The member wakes after its lease, doubts its claims, and stops what rests on it.
+    // The member resumes after its lease has expired, and stops its strict children.
     solo.now.mono = solo.now.mono + TTL * 2;
     solo.input(Input::Timeout);
     assert_eq!(solo.stopped.len(), 1);
@@ -472,7 +474,7 @@ fn run_that_ends_long_after_its_lease_leaves_no_token_to_the_next_one() {
     solo.advance(TTL);
     assert_eq!(solo.stopped.len(), 1);
     solo.input(Input::ChildStuck { child: id("x"), run });
-    // Meanwhile another had the claim, and gave it back.
+    // Meanwhile, another member acquired and released the claim.
     solo.claims = Some(ClaimOutcome::Held { token: FencingToken::new(9) });
     solo.renew();
     solo.advance(WINDOW);
@@ -497,7 +499,7 @@ fn failing_child_stays_in_quarantine_when_its_member_comes_back_into_its_quorum(
         solo.node.children.get(&id(&child)).unwrap().local().map(|it| it.failures.restarts())
     };
     assert_eq!(restarts(&solo), Some(6));
-    // Out of the quorum and in again: others may have taken it meanwhile.
+    // The member loses and regains quorum. Others may have taken over the child meanwhile.
     solo.now.mono = solo.now.mono + WINDOW * 2;
     solo.hear_for(WINDOW * 10, &others);
     assert_eq!(solo.started.len(), 6);
@@ -505,9 +507,9 @@ fn failing_child_stays_in_quarantine_when_its_member_comes_back_into_its_quorum(
     assert_eq!(restarts(&solo), Some(6));
 }
 
-/// The larger side had taken the child for lost meanwhile, and ran it (random clusters, seed 3197).
+/// The majority side may have started the child in the meantime.
 #[test]
-fn what_was_released_to_a_member_that_lost_its_quorum_since_is_waited_for_like_an_orphan() {
+fn release_does_not_skip_the_takeover_wait_after_quorum_loss() {
     let child = Solo::child_of_then_a("e");
     let mut solo = Solo::five(&child);
     solo.report("b", &child, ReportPhase::Running);
@@ -529,7 +531,7 @@ fn what_was_released_to_a_member_that_lost_its_quorum_since_is_waited_for_like_a
     assert_eq!(solo.started.len(), 1);
 }
 
-/// What it was about to start was undone first, and with it what told that the claim was gone.
+/// Cancelling the prepared start must also invalidate its claim.
 #[test]
 fn claim_of_a_start_that_an_eviction_undid_is_relied_on_no_more() {
     let mut solo = solo(true);
@@ -553,7 +555,7 @@ fn release_is_taken_up_only_in_the_first_half_of_its_time() {
         let mut solo = Solo::five(&child);
         let others = ["b", "c", "d", "e"];
         solo.hear_for(WINDOW, &others);
-        // Another's report holds it up.
+        // Another member's report delays the start.
         solo.report("c", &child, ReportPhase::Stopping);
         solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
         solo.hear_for(Duration::from_secs(waited), &others);

@@ -1,10 +1,11 @@
-//! Requests that are larger than what is asked of the backend at once (R3).
+//! Backpressure for requests that exceed the window of changes in flight (R3).
 
 use super::*;
 
 const MANY: usize = 10_000;
 
-/// A node that waits for other members, so that it only writes; the test answers each write.
+/// A node whose writes the test acknowledges one by one. It starts no child, because `min_members`
+/// is not reached.
 struct Slow {
     solo: Solo,
     open: VecDeque<(RequestId, Vec<membership::Put>)>,
@@ -34,7 +35,7 @@ impl Slow {
         }
     }
 
-    /// Answers the oldest write after that time; whether there was one.
+    /// Acknowledges the oldest write after `seconds`. Returns `false` if none is pending.
     fn writes(&mut self, seconds: u64) -> bool {
         let Some((request, puts)) = self.open.pop_front() else { return false };
         let answer = Answer::Put(vec![PutOutcome::Applied; puts.len()]);
@@ -42,7 +43,7 @@ impl Slow {
         true
     }
 
-    fn under_way(&self) -> usize {
+    fn in_flight(&self) -> usize {
         self.open.iter().map(|(_, puts)| puts.len()).sum()
     }
 
@@ -62,7 +63,7 @@ fn many() -> Vec<ChildSpec> {
 fn request_that_makes_progress_outlasts_its_time_and_fills_no_queue() {
     let mut slow = Slow::asked_for(many(), true);
     while slow.writes(4) {
-        assert!(slow.under_way() <= 1_024);
+        assert!(slow.in_flight() <= 1_024);
     }
     assert!(slow.solo.now.mono >= Timestamp::ZERO + Duration::from_secs(40));
     assert_eq!(slow.results().iter().filter(|it| it.is_ok()).count(), MANY);
@@ -72,7 +73,7 @@ fn request_that_makes_progress_outlasts_its_time_and_fills_no_queue() {
 fn large_specs_go_few_at_a_time() {
     let args = Args::new(&"x".repeat(65_534)).unwrap();
     let large = many().into_iter().map(|spec| ChildSpec { args: args.clone(), ..spec });
-    assert_eq!(Slow::asked_for(large.collect(), false).under_way(), 32);
+    assert_eq!(Slow::asked_for(large.collect(), false).in_flight(), 32);
 }
 
 #[test]
@@ -90,10 +91,10 @@ fn later_request_waits_its_turn_for_as_long_as_the_line_moves() {
 }
 
 #[test]
-fn request_that_stalls_tells_what_is_done_what_may_be_and_what_is_not() {
+fn stalled_request_separates_applied_unknown_and_unsent_changes() {
     let mut slow = Slow::asked_for(many(), false);
     slow.writes(3);
-    let unknown = slow.under_way();
+    let unknown = slow.in_flight();
     slow.after(4, Input::Timeout);
     assert!(slow.solo.replies.is_empty());
     slow.after(1, Input::Timeout);
@@ -110,12 +111,12 @@ fn request_that_stalls_tells_what_is_done_what_may_be_and_what_is_not() {
             Err(StartChildError::Request(RequestError::Unavailable { .. }))
         ))
     );
-    assert_eq!(slow.under_way(), unknown, "what was refused is never sent");
+    assert_eq!(slow.in_flight(), unknown, "what was refused is never sent");
     assert!(slow.solo.start(spec("next")).is_ok(), "the window is free again");
 }
 
 #[test]
-fn member_that_stops_answers_what_waits_in_line() {
+fn shutdown_fails_queued_changes() {
     let mut slow = Slow::asked_for(many(), false);
     slow.after(0, Input::Membership(membership::Event::Evicted));
     slow.after(0, Input::Shutdown);
@@ -131,25 +132,25 @@ fn large_request_for_all_or_nothing_leaves_nothing_where_its_last_is_refused() {
 }
 
 #[test]
-fn time_out_does_not_push_the_line_into_a_backend_that_hangs() {
+fn timeout_does_not_send_queued_changes_to_a_hung_backend() {
     let mut slow = Slow::asked_for(many(), false);
-    let sent = slow.under_way();
+    let sent = slow.in_flight();
     let start =
         Request::Start { specs: vec![spec("late")], mode: StartMode::Start, all_or_nothing: false };
     slow.after(1, Input::Client(RequestId::new(2), start));
     slow.after(4, Input::Timeout);
-    assert_eq!((slow.solo.replies.len(), slow.under_way()), (2, sent));
+    assert_eq!((slow.solo.replies.len(), slow.in_flight()), (2, sent));
 }
 
 #[test]
-fn all_that_is_undone_is_sent_though_the_backend_hangs() {
+fn whole_rollback_is_sent_even_if_the_backend_hangs() {
     let mut slow = Slow::asked_for(many(), true);
     while slow.solo.node.inspect().count() < 6_000 {
         assert!(slow.writes(0));
     }
     slow.open.clear();
     slow.after(5, Input::Timeout);
-    assert_eq!(slow.under_way(), slow.solo.node.inspect().count());
+    assert_eq!(slow.in_flight(), slow.solo.node.inspect().count());
 }
 
 #[test]
@@ -165,7 +166,7 @@ fn request_that_has_filled_the_window_keeps_its_whole_time() {
     slow.open.drain(..2);
     slow.after(2, Input::Timeout);
     assert_eq!(slow.solo.replies.len(), 1, "the first has made room for the third");
-    // A time-out makes room again, when more than half of the third's time is over.
+    // Another timeout frees capacity after more than half of the third request's time has passed.
     slow.open.drain(..2);
     slow.after(2, Input::Timeout);
     while slow.writes(0) {}
@@ -197,6 +198,6 @@ fn more_members_get_fewer_and_larger_batches() {
         }
         let start = Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: false };
         slow.after(0, Input::Client(RequestId::new(1), start));
-        assert_eq!((slow.open[0].1.len(), slow.under_way()), (size, window), "{members} members");
+        assert_eq!((slow.open[0].1.len(), slow.in_flight()), (size, window), "{members} members");
     }
 }

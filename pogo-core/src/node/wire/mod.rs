@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub(super) use self::spec_record::{SpecRecord, Spelling};
+pub(super) use self::spec_record::{Encoding, SpecRecord};
 use crate::{
     id::{BootId, ChildId, FencingToken, IdError, Kind, Lineage, MemberName},
     record::{Key, Version},

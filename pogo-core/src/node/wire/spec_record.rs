@@ -1,7 +1,8 @@
-//! The record of what is desired of a child.
+//! The JSON encoding of spec records.
 //!
-//! Every member reads and holds every one, so what has its default is left out. Of most, only id, kind and arguments
-//! differ: the rest is compared as bytes, not read and written as JSON.
+//! Every member decodes and stores every spec, so default values are omitted. Most records differ
+//! only in id, kind and arguments. A fast path matches the rest as fixed byte strings instead of
+//! parsing it.
 
 use std::{str::FromStr, sync::Arc, time::Duration};
 
@@ -15,26 +16,26 @@ use crate::{
     spec::{ChildSpec, may_be_misread},
 };
 
-/// What stands before the id, the kind and the arguments of a spec.
+/// The fixed JSON before a spec's id, kind and arguments.
 const ID: &str = r#"{"id":""#;
 const KIND: &str = r#"","kind":""#;
 const ARGS: &str = r#"","args":"#;
-/// Up to so many bytes of arguments are read as quickly as the rest of a spec.
+/// The maximum argument size in bytes for which the fast path is tried on the short encoding.
 const SHORT_ARGS: usize = 64;
 
-/// The ways in which releases write a record. Each reads both.
+/// The two encodings of a spec record. Every release can read both.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) enum Spelling {
-    /// Without what has its default, as this one writes. So the defaults are part of the format.
+pub(in crate::node) enum Encoding {
+    /// Omits default values, which makes the defaults part of the format. This release writes it.
     Short,
-    /// As 617b2b3 writes.
+    /// Includes default values, as early 0.1.0 does.
     Full,
 }
 
-impl Spelling {
+impl Encoding {
     const ALL: [Self; 2] = [Self::Short, Self::Full];
 
-    /// How the record of a new child begins.
+    /// Returns the fixed prefix of a new child's record.
     const fn head(self) -> &'static str {
         match self {
             Self::Short => r#"{"generation":1,"restarts-asked":0,"spec":"#,
@@ -42,7 +43,7 @@ impl Spelling {
         }
     }
 
-    /// How a spec ends that sets nothing after its arguments.
+    /// Returns the fixed suffix of a spec whose other settings are all defaults.
     const fn tail(self) -> &'static str {
         match self {
             Self::Short => "}",
@@ -57,16 +58,17 @@ impl Spelling {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(in crate::node) struct SpecRecord {
-    /// Counts changes, for people.
+    /// The number of changes to the spec. It is only displayed, never compared.
     pub(in crate::node) generation: Generation,
-    /// Counts the restarts asked for: a change of nothing else restarts the child in place.
+    /// The number of restart requests. If the spec is unchanged, an increase restarts the child in
+    /// place.
     pub(in crate::node) restarts_asked: u64,
-    /// The write that this one replaced: a winner that had not seen the loser overwrote it (R3).
+    /// The version that the writer replaced, used to detect concurrent writes (R3).
     pub(in crate::node) over: Option<Version>,
     /// The longest grace period of an earlier quorum version that may still be running, if this version's is shorter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) prior_grace: Option<Duration>,
-    /// What to run.
+    /// The child's spec.
     pub(in crate::node) spec: Arc<ChildSpec>,
 }
 
@@ -77,42 +79,42 @@ impl SpecRecord {
         Self { generation: Self::FIRST, restarts_asked: 0, over: None, prior_grace: None, spec }
     }
 
-    /// Whether it is as [`SpecRecord::of_a_new_child`] makes them.
+    /// Returns whether the metadata equals that of [`SpecRecord::of_a_new_child`].
     pub(in crate::node) fn is_new(&self) -> bool {
         let Self { generation, restarts_asked, over, prior_grace, spec: _ } = *self;
         (generation, restarts_asked, over, prior_grace) == (Self::FIRST, 0, None, None)
     }
 
-    /// Whether it is the same once it was written and read.
-    pub(in crate::node) fn is_read_as_it_is(&self) -> bool {
+    /// Returns whether encoding and decoding yields an equal record.
+    pub(in crate::node) fn round_trips(&self) -> bool {
         !may_be_misread(self.spec.args.as_json())
     }
 
-    /// Its JSON.
-    pub(in crate::node) fn write(&self, spelling: Spelling) -> Result<Bytes, Garbage> {
-        let parts = self.plain_parts(spelling);
-        parts.map_or_else(|| self.write_whole(spelling), |parts| Ok(parts.concat().into()))
+    /// Encodes the record as JSON.
+    pub(in crate::node) fn write(&self, encoding: Encoding) -> Result<Bytes, Garbage> {
+        let parts = self.plain_parts(encoding);
+        parts.map_or_else(|| self.write_whole(encoding), |parts| Ok(parts.concat().into()))
     }
 
-    fn write_whole(&self, spelling: Spelling) -> Result<Bytes, Garbage> {
+    fn write_whole(&self, encoding: Encoding) -> Result<Bytes, Garbage> {
         let Self { generation, restarts_asked, over, prior_grace, ref spec } = *self;
-        match spelling {
-            Spelling::Short => to_json(&Short {
+        match encoding {
+            Encoding::Short => to_json(&Short {
                 generation,
                 restarts_asked,
                 over,
                 prior_grace,
                 spec: spec.without_defaults(),
             }),
-            Spelling::Full => to_json(self),
+            Encoding::Full => to_json(self),
         }
     }
 
-    /// The spelling in which that is these bytes.
-    pub(in crate::node) fn spelling_of(&self, bytes: &[u8]) -> Option<Spelling> {
-        Spelling::ALL.into_iter().find(|spelling| {
-            let Some(parts) = self.plain_parts(*spelling) else {
-                return self.write_whole(*spelling).is_ok_and(|json| json == bytes);
+    /// Returns the encoding that reproduces `bytes` exactly, if any.
+    pub(in crate::node) fn encoding_of(&self, bytes: &[u8]) -> Option<Encoding> {
+        Encoding::ALL.into_iter().find(|encoding| {
+            let Some(parts) = self.plain_parts(*encoding) else {
+                return self.write_whole(*encoding).is_ok_and(|json| json == bytes);
             };
             let rest =
                 parts.iter().try_fold(bytes, |rest, part| rest.strip_prefix(part.as_bytes()));
@@ -120,26 +122,26 @@ impl SpecRecord {
         })
     }
 
-    /// Its JSON, where that can be put together of texts that are at hand.
-    fn plain_parts(&self, spelling: Spelling) -> Option<[&str; 9]> {
+    /// Returns the JSON as string fragments if the fast path applies.
+    fn plain_parts(&self, encoding: Encoding) -> Option<[&str; 9]> {
         let ChildSpec { id, kind, args, .. } = &*self.spec;
         let is_plain = self.is_new()
             && *self.spec == ChildSpec::of_kind(id.clone(), kind.clone(), args.clone())
             && is_verbatim(id.as_str())
             && is_verbatim(kind.as_str())
-            && self.is_read_as_it_is();
-        let (head, tail) = (spelling.head(), spelling.tail());
+            && self.round_trips();
+        let (head, tail) = (encoding.head(), encoding.tail());
         is_plain
             .then(|| [head, ID, id.as_str(), KIND, kind.as_str(), ARGS, args.as_json(), tail, "}"])
     }
 
     pub(in crate::node) fn read(bytes: &[u8]) -> Result<Self, Garbage> {
-        let new = Spelling::ALL.into_iter().find_map(|it| spec_of_a_new_child(bytes, it));
+        let new = Encoding::ALL.into_iter().find_map(|it| spec_of_a_new_child(bytes, it));
         new.map_or_else(|| from_json(bytes), |spec| Ok(Self::of_a_new_child(spec.into())))
     }
 }
 
-/// A record in its short spelling.
+/// The serialized form that omits default values.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct Short<S> {
@@ -152,31 +154,33 @@ struct Short<S> {
     spec: S,
 }
 
-/// None where the record has to be read whole, be it only to say what is wrong with it.
-fn spec_of_a_new_child(record: &[u8], spelling: Spelling) -> Option<ChildSpec> {
-    let spec = record.strip_prefix(spelling.head().as_bytes())?.strip_suffix(b"}")?;
+/// Decodes a new child's record on the fast path. Returns `None` if a full parse is needed,
+/// including for invalid input.
+fn spec_of_a_new_child(record: &[u8], encoding: Encoding) -> Option<ChildSpec> {
+    let spec = record.strip_prefix(encoding.head().as_bytes())?.strip_suffix(b"}")?;
     let spec = str::from_utf8(spec).ok()?;
-    let spec = plain_spec(spec, spelling).or_else(|| serde_json::from_str(spec).ok())?;
-    // Without the level around it more can be read than other releases read.
+    let spec = plain_spec(spec, encoding).or_else(|| serde_json::from_str(spec).ok())?;
+    // Skipping the outer object allows one more nesting level than other releases can read.
     spec.args.excessive_depth().is_none().then_some(spec)
 }
 
-fn plain_spec(json: &str, spelling: Spelling) -> Option<ChildSpec> {
-    let (id, rest) = name(json.strip_suffix(spelling.tail())?.strip_prefix(ID)?)?;
+fn plain_spec(json: &str, encoding: Encoding) -> Option<ChildSpec> {
+    let (id, rest) = name(json.strip_suffix(encoding.tail())?.strip_prefix(ID)?)?;
     let (kind, rest) = name(rest.strip_prefix(KIND)?)?;
-    // Without a tail other fields may follow them, and then they are read again: worth a try where they are few.
-    let is_worth_it = |args: &&str| spelling == Spelling::Full || args.len() <= SHORT_ARGS;
+    // In the short encoding, other fields may follow the arguments, which forces a second parse.
+    // Risk that only for small arguments.
+    let is_worth_it = |args: &&str| encoding == Encoding::Full || args.len() <= SHORT_ARGS;
     let args = rest.strip_prefix(ARGS).filter(is_worth_it)?;
     Some(ChildSpec::of_kind(id, kind, serde_json::from_str(args).ok()?))
 }
 
-/// The name that ends at the next quotation mark, and the rest from there.
+/// Parses a name up to the next quotation mark. Returns it with the remaining input.
 fn name<T: FromStr>(json: &str) -> Option<(T, &str)> {
     let (name, rest) = json.split_at_checked(json.bytes().position(|byte| byte == b'"')?)?;
     Some((name.parse().ok().filter(|_| is_verbatim(name))?, rest))
 }
 
-/// Whether JSON has a name as it is. None has a control character.
+/// Returns whether a name needs no JSON escaping. Names never contain control characters.
 fn is_verbatim(name: &str) -> bool {
     !name.bytes().any(|byte| matches!(byte, b'"' | b'\\'))
 }
@@ -220,37 +224,37 @@ mod tests {
         records.collect()
     }
 
-    fn in_each_spelling() -> impl Iterator<Item = (SpecRecord, Spelling)> {
-        spec_records().into_iter().flat_map(|record| Spelling::ALL.map(|it| (record.clone(), it)))
+    fn in_each_encoding() -> impl Iterator<Item = (SpecRecord, Encoding)> {
+        spec_records().into_iter().flat_map(|record| Encoding::ALL.map(|it| (record.clone(), it)))
     }
 
     #[test]
-    fn spec_records_are_written_as_a_plain_writer_of_json_writes_them() {
-        for (record, spelling) in in_each_spelling() {
-            assert_eq!(record.write(spelling), record.write_whole(spelling));
+    fn fast_encoder_matches_serde_json() {
+        for (record, encoding) in in_each_encoding() {
+            assert_eq!(record.write(encoding), record.write_whole(encoding));
         }
-        for (usual, spelling) in in_each_spelling().take(Spelling::ALL.len()) {
-            let [_, spec @ .., _] = usual.plain_parts(spelling).unwrap();
-            assert_eq!(plain_spec(&spec.concat(), spelling).as_ref(), Some(&*usual.spec));
+        for (usual, encoding) in in_each_encoding().take(Encoding::ALL.len()) {
+            let [_, spec @ .., _] = usual.plain_parts(encoding).unwrap();
+            assert_eq!(plain_spec(&spec.concat(), encoding).as_ref(), Some(&*usual.spec));
         }
     }
 
-    /// With other defaults, members of two releases would read one record differently.
+    /// If the defaults changed, two releases would interpret the same record differently.
     #[test]
-    fn what_is_left_out_means_what_it_does_to_617b2b3() {
+    fn omitted_fields_have_the_defaults_of_the_first_release() {
         let short = r#"{"generation":1,"restarts-asked":0,"spec":{"id":"a","kind":"k","args":1}}"#;
         let full = r#"{"generation":1,"restarts-asked":0,"over":null,"spec":{"id":"a","kind":"k","args":1,"restart":"permanent","shutdown":{"grace":{"secs":5,"nanos":0}},"handover":"stop-first","placement":{}}}"#;
         let record: SpecRecord = from_json(full.as_bytes()).unwrap();
-        assert_eq!(record.write(Spelling::Short).unwrap(), short);
+        assert_eq!(record.write(Encoding::Short).unwrap(), short);
         assert_eq!(from_json(short.as_bytes()), Ok(record));
     }
 
     #[test]
-    fn spec_records_whole_or_damaged_are_read_as_a_plain_reader_of_json_reads_them() {
+    fn fast_decoder_matches_serde_json_on_valid_and_corrupt_input() {
         let more =
             [r#""restart":"transient","#, r#""later":1,"#, r#"},"later":{"#, "\"", " ", "\\", "\n"];
-        for (record, spelling) in in_each_spelling() {
-            let bytes = record.write_whole(spelling).unwrap();
+        for (record, encoding) in in_each_encoding() {
+            let bytes = record.write_whole(encoding).unwrap();
             assert_eq!(SpecRecord::read(&bytes), Ok(record));
             for at in 0..bytes.len() {
                 let (before, after) = bytes.split_at(at);
@@ -259,8 +263,8 @@ mod tests {
                     let read = SpecRecord::read(&bytes);
                     assert_eq!(read, from_json(&bytes));
                     if let Ok(read) = read {
-                        let is_it = |it: &Spelling| read.write_whole(*it).unwrap() == bytes;
-                        assert_eq!(read.spelling_of(&bytes), Spelling::ALL.into_iter().find(is_it));
+                        let is_it = |it: &Encoding| read.write_whole(*it).unwrap() == bytes;
+                        assert_eq!(read.encoding_of(&bytes), Encoding::ALL.into_iter().find(is_it));
                     }
                 }
             }
@@ -280,7 +284,7 @@ mod tests {
                 prior_grace: None,
                 spec: spec.into(),
             };
-            let read = SpecRecord::read(&record.write(Spelling::Short).unwrap());
+            let read = SpecRecord::read(&record.write(Encoding::Short).unwrap());
             assert_eq!(record.spec.validate().is_ok(), read.is_ok(), "{depth}");
             assert_eq!(read.is_ok(), depth == limits::ARGS_DEPTH);
         }
