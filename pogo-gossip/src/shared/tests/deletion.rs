@@ -147,7 +147,7 @@ fn permanent_tombstone_is_never_collected() {
     let mut store = filled(3);
     delete(&mut store, "spec/1", 2000);
     let mut permanent = record(2000, 9, None);
-    permanent.stamp.stage = pogo_core::record::Stage::Done;
+    permanent.stamp.stage = Stage::Done;
     for text in ["spec/0", "spec/1", "spec/new"] {
         store.merge(key(text), permanent.clone());
     }
