@@ -161,7 +161,8 @@ impl RestartIntensity {
             .hosts
             .get(&started.host)
             .is_some_and(|it| !it.sees.is_empty() && !it.sees_member(before.boot));
-        let is_troubled = !self.knowledge.is_connected_since(before.since, picture);
+        let is_troubled = picture.disturbed > Timestamp::ZERO
+            && !self.knowledge.is_connected_since(before.since, picture);
         // So does a member that joined after the holder left, because it never saw the release.
         let came_later = !stays
             && picture
