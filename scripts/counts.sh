@@ -47,5 +47,5 @@ for row in "${BOUNDS[@]}"; do
         if ((cost > bounds[at + 1])); then above=$((above + 1)); fi
     done
 done
-echo "figures: $above of $((${#BOUNDS[@]} * ${#UNITS[@]})) counts above their bounds"
+echo "summary: $above of $((${#BOUNDS[@]} * ${#UNITS[@]})) counts above their bounds"
 ((above == 0))

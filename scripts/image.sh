@@ -10,7 +10,8 @@ fi
 
 tag=pogo:local
 context="${CARGO_TARGET_DIR:-target}/image"
-program=$(scripts/program.sh)
+# POGO_PROGRAM names a statically linked program that is already built.
+program=${POGO_PROGRAM:-$(scripts/program.sh)}
 mkdir -p "$context"
 cp "$program" "$context/pogo"
 

@@ -1,0 +1,110 @@
+# shellcheck shell=bash
+# The stages that check source files without running them. Sourced by scripts/test.sh.
+
+stage_fmt() {
+    cargo fmt --all --check
+    echo "summary: $(source_files | wc -l) files"
+}
+
+# Prints the files that match the git path patterns, including new files and excluding deleted ones.
+project_files() {
+    local file
+    while IFS= read -r file; do
+        if [[ -f $file ]]; then echo "$file"; fi
+    done < <(git ls-files --cached --others --exclude-standard -- "$@")
+}
+
+source_files() {
+    project_files '*.rs'
+}
+
+# Prints the matching scripts, except those that are older than the linters.
+linted_files() {
+    project_files "$@" ':!docker/prepare.sh' ':!packaging/debian.sh' ':!scripts/figures.py' \
+        ':!scripts/'{counts,image,mutants,program,stores,tuned}.sh \
+        ':!pogo-http/assets/'{actions,child,children,feed,main,members,model,placement,words}.js
+}
+
+# Runs the command $2... on the scripts that match the pattern $1, if there are any.
+lint() {
+    local files=() file
+    while IFS= read -r file; do files+=("$file"); done < <(linted_files "$1")
+    if [[ ${#files[@]} -gt 0 ]]; then "${@:2}" "${files[@]}"; fi
+}
+
+stage_scripts() {
+    lint '*.sh' shellcheck --external-sources
+    lint '*.py' python_tool ruff check --no-cache
+    lint '*.py' python_tool mypy --strict --cache-dir "$TARGET/mypy"
+    lint '*.js' python_tool deno lint
+    echo "summary: $(linted_files '*.sh' '*.py' '*.js' | wc -l) files"
+}
+
+# Reports the rule $1 as broken if the pattern $2 matches a line of the files $3... (git path patterns).
+none_match() {
+    local rule=$1 pattern=$2 status=0
+    shift 2
+    git grep --untracked -nIE -e "$pattern" -- "$@" || status=$?
+    case $status in
+        0) break_rule "$rule" ;;
+        1) ;;
+        *) break_rule "$rule (the search itself failed)" ;;
+    esac
+}
+
+break_rule() {
+    echo "^ rule broken: $1"
+    broken=$((broken + 1))
+}
+
+# Prints the test code of the files named on standard input: whole test files, and what follows `#[cfg(test)] mod`.
+test_code() {
+    local file
+    while IFS= read -r file; do
+        awk -v file="$file" '
+            BEGIN { inside = file ~ /(^|\/)(tests|benches)\/|(^|\/)tests\.rs$/ }
+            previous ~ /^#\[cfg\(test\)\]/ && /^(pub(\([a-z]+\))? )?mod [a-z_]+ \{/ { inside = 1 }
+            inside { print file ":" FNR ": " $0 }
+            { previous = $0 }' "$file"
+    done
+}
+
+stage_rules() {
+    broken=0
+    none_match 'every code block in the docs is compiled' '```.*\bignore\b' '*.rs' '*.md'
+    none_match 'no test is switched off' '#\[ignore' '*.rs'
+    none_match 'nothing is left for later in code' '\b(todo|unimplemented)!|//.*\b(TODO|FIXME|XXX)\b' '*.rs'
+    none_match 'no machine-specific path' '(^|[^[:alnum:]_.~/-])/(root|work|home)(/|[^[:alnum:]_/-]|$)' . ':!Cargo.lock'
+    none_match 'a module is named after its idea' \
+        '^[[:space:]]*(pub(\([a-z]+\))? )?mod (utils?|managers?|helpers?|common|misc)\b' '*.rs'
+    none_match 'the system may reassign a released port: use pogo_conformance::free_address' \
+        '::bind\(.*\.local_addr\(' '*.rs' ':!pogo/benches/ractor'
+
+    # The excluded files sleep in virtual time.
+    if source_files | grep -vE '/(paused|fencing)\.rs$' | test_code | grep -E '(thread|time)::sleep|[^_[:alnum:]]sleep(_until)?\('; then
+        break_rule 'a test waits for its condition, it does not sleep'
+    fi
+
+    local files
+    files=$(source_files | wc -l)
+    echo "summary: $files source files, $broken rules broken"
+    [[ $files -gt 0 && $broken -eq 0 ]]
+}
+
+stage_clippy() {
+    cargo clippy --locked --quiet --workspace --all-targets -- -D warnings
+    # --all-targets omits targets with `test = false`.
+    cargo clippy --locked --quiet --workspace --test '*' -- -D warnings
+    echo "summary: no warnings"
+}
+
+# tests/tests/dependency_direction.rs checks that this build does not depend on tokio, a clock or randomness.
+stage_pure() {
+    cargo clippy --locked --quiet -p pogo-core --no-default-features -- -D warnings
+    echo "summary: pogo-core builds without its runtime"
+}
+
+stage_doc() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --locked --quiet --no-deps --workspace --document-private-items
+    echo "summary: no warnings"
+}

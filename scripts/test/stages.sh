@@ -1,0 +1,206 @@
+# shellcheck shell=bash
+# The stages that build and run code. Sourced by scripts/test.sh, which runs each stage in a subshell.
+
+# Every build selects the whole workspace and a test or example. Any other selection would resolve different features,
+# and cargo would compile the dependencies again.
+WORKSPACE=(--locked --workspace)
+# For the two builds that need other features anyway. Their programs do little work.
+UNOPTIMIZED=(--config profile.dev.opt-level=0)
+
+is_soak() {
+    [[ ${POGO_SOAK:-} == 1 ]]
+}
+
+# Prints $1 in the default tier and $2 in the soak tier.
+by_tier() {
+    if is_soak; then echo "$2"; else echo "$1"; fi
+}
+
+# Prints the integer under key $2 of the JSON object $1.
+number_in() {
+    sed -nE "s/.*\"$2\": ?([0-9]+)[,}].*/\1/p" <<<"$1"
+}
+
+# Builds the examples and the pogo program with all backends.
+build_programs() {
+    cargo build "${WORKSPACE[@]}" --quiet --examples --bin pogo
+}
+
+# Builds the pogo program with its default features, statically linked on Linux, and prints its path.
+default_program() {
+    if is_soak; then
+        scripts/program.sh
+    else
+        # The next workspace build replaces debug/pogo.
+        cp "$(scripts/program.sh --dev "${UNOPTIMIZED[@]}")" "$TARGET/debug/pogo-default" &&
+            echo "$TARGET/debug/pogo-default"
+    fi
+}
+
+# Followed by the name of a profile in .config/nextest.toml, which selects and schedules the tests.
+NEXTEST=(cargo nextest run "${WORKSPACE[@]}" --cargo-quiet --profile)
+
+stage_test() {
+    "${NEXTEST[@]}" in-process --lib --tests
+}
+
+stage_agent() {
+    build_programs
+    "${NEXTEST[@]}" agent --test main
+}
+
+stage_doctest() {
+    cargo test "${WORKSPACE[@]}" --quiet --no-fail-fast --doc |
+        awk '{ print } /^test result:/ { passed += $4 } END { print "summary: " passed " passed"; exit !passed }'
+}
+
+stage_package() {
+    local directory=$TARGET/test-package crate name
+    rm -rf "$directory" "$TARGET"/package/*.crate
+    mkdir -p "$directory/user/src"
+    cargo fetch --locked --quiet
+    # Verification would build each package from scratch. The program below builds the ones that users depend on.
+    cargo package "${WORKSPACE[@]}" --offline --quiet --no-verify --allow-dirty --no-metadata
+
+    # With the workspace's versions and profile, cargo reuses the dependencies that other stages have built.
+    cp Cargo.lock "$directory/user/"
+    cp examples/hello.rs "$directory/user/src/main.rs"
+    {
+        printf '[package]\nname = "user"\nedition = "2024"\n[workspace]\n'
+        printf '[dependencies]\npogo = "*"\ntokio = { version = "1", features = ["full"] }\n'
+        sed -n '/^\[profile\.dev/,/^$/p' Cargo.toml
+        printf '\n[patch.crates-io]\n'
+        for crate in "$TARGET"/package/*.crate; do
+            # -m sets the modification time to now, so that cargo notices changed files.
+            tar -xzmf "$crate" -C "$directory"
+            name=$(basename "$crate" .crate)
+            printf '%s = { path = "../%s" }\n' "${name%-[0-9]*}" "$name"
+        done
+    } >"$directory/user/Cargo.toml"
+    cargo run --offline --quiet --manifest-path "$directory/user/Cargo.toml" --target-dir "$TARGET" |
+        tee "$LOGS/package.hello"
+    grep -q 'hello, world' "$LOGS/package.hello"
+    echo "summary: $(find "$TARGET/package" -maxdepth 1 -name '*.crate' | wc -l) packages; a program built from them runs"
+}
+
+stage_demo() {
+    local program failovers summary children running lost duplicates
+    program=$(default_program)
+    "$program" demo --nodes 3 --children 300 --kill-every 4s --for "$(by_tier 14s 20s)" --json | tee "$LOGS/demo.json"
+
+    failovers=$(grep -c '"event":"failover"' "$LOGS/demo.json")
+    summary=$(grep '"event":"summary"' "$LOGS/demo.json")
+    children=$(number_in "$summary" children)
+    running=$(number_in "$summary" running)
+    lost=$(number_in "$summary" lost)
+    duplicates=$(number_in "$summary" duplicates)
+    echo "summary: $running of $children children running, $lost lost, $duplicates duplicates, $failovers failovers"
+    [[ $children == 300 && $running == 300 && $lost == 0 && $duplicates == 0 && $failovers -ge 2 ]]
+}
+
+stage_sim() {
+    # The CPU limit catches plans that never end. `cargo bench -p pogo-sim` measures the simulator's speed.
+    local program=$TARGET/debug/pogo log=$LOGS/sim.json max_cpu_seconds=600 count scenario
+    if is_soak; then program=$(default_program); else build_programs; fi
+    count=$(by_tier 400 2000)
+    "$program" sim --seeds "0..$count" --nodes 5 --children 20 --seconds 60 --no-shrink --coverage --json \
+        --save "$LOGS/failing-plans" >"$log" || [[ $? -eq 1 ]]
+    # Omit the plans, which are long and have been saved to files.
+    sed -E 's/"plan":"([^"\\]|\\.)*",?//' "$log"
+
+    # The tests of these scenarios use seeds below 100.
+    for scenario in chaos netsplit; do
+        "$program" sim --scenario "$scenario" --backend hub --seeds "100..$(by_tier 120 400)"
+    done
+
+    local summary seeds violations cpu unreached
+    unreached=$(grep '"event":"coverage"' "$log" | sed -nE 's/.*"never_reached":\[([^]]*)\].*/\1/p')
+    # The entries of "kinds" repeat the keys of the totals.
+    summary=$(grep '"event":"summary"' "$log" | sed -E 's/"kinds":\[[^]]*\],//')
+    seeds=$(number_in "$summary" seeds)
+    violations=$(number_in "$summary" violations)
+    cpu=$(number_in "$summary" cpu_seconds)
+    echo "summary: $seeds seeds, $violations violations, $cpu s of CPU, states never reached: ${unreached:-none}"
+    [[ $seeds == "$count" && $violations == 0 && -z $unreached && $cpu -le $max_cpu_seconds ]]
+}
+
+stage_counts() {
+    scripts/counts.sh
+}
+
+stage_network() {
+    build_programs
+    with_network_privileges "${NEXTEST[@]}" network --test network
+}
+
+# Exports the names of the etcd and Redis images, so that each test does not have to look for them.
+export_store_images() {
+    local images image
+    if stores_are_processes; then return; fi
+    images=$(scripts/stores.sh)
+    echo "$images"
+    while IFS= read -r image; do export "${image?}"; done <<<"$images"
+}
+
+stage_stores() {
+    local filter='all()'
+    if stores_are_processes; then
+        echo "POGO_ETCD is 'process': omitting the tests of partitions between servers, which need containers"
+        filter='not test(/^divisions::/)'
+    fi
+    export_store_images
+    build_programs
+    "${NEXTEST[@]}" stores --test stores --filterset "$filter"
+}
+
+stage_containers() {
+    local directory=$TARGET/test-debian package
+    POGO_PROGRAM=$(default_program)
+    export POGO_PROGRAM
+    scripts/image.sh
+
+    rm -rf "$directory"
+    mkdir "$directory"
+    package=$(packaging/debian.sh "$POGO_PROGRAM" "$directory")
+    dpkg-deb --extract "$package" "$directory/unpacked"
+    "$directory/unpacked/usr/bin/pogo" --version
+
+    "${NEXTEST[@]}" containers --test network
+}
+
+stage_browser() {
+    "${NEXTEST[@]}" browser --test browser
+}
+
+# Sends generated requests to an agent, which must keep running and never return a server error.
+stage_api() {
+    local program=$TARGET/debug/pogo log=$LOGS/api-agent.log line address process input status=0
+    build_programs
+    coproc AGENT {
+        exec "$program" agent --json --until-stdin-closes --name shop-1 --backend memory://api --http 127.0.0.1:0 2>"$log"
+    }
+    process=$! input=${AGENT[1]}
+    read -r line <&"${AGENT[0]}"
+    address=$(sed -E 's/.*"http":"([^"]*)".*/\1/' <<<"$line")
+    # With 10 or more examples, Hypothesis searches for slow requests and sometimes fails internally.
+    local checks=status_code_conformance,content_type_conformance,response_schema_conformance
+    local run=(python_tool schemathesis run pogo-http/assets/openapi.json --url "http://$address" --seed 3
+        --continue-on-failure --phases 'examples,coverage,fuzzing' --max-examples 9)
+    # Streaming routes never finish, and a drain would stop the agent.
+    "${run[@]}" --checks "not_a_server_error,$checks" \
+        --exclude-path-regex '^/v1/(events|live)$|/(logs|drain|call)$' || status=$?
+    # A call correctly returns a server error if the child does not reply in time.
+    "${run[@]}" --checks "$checks" --include-path-regex '/call$' || status=$?
+    "$program" members --http "$address"
+    exec {input}>&-
+    wait "$process"
+    if grep -a panicked "$log"; then status=1; fi
+    echo "summary: $(grep -c operationId pogo-http/assets/openapi.json) operations"
+    return "$status"
+}
+
+stage_latency() {
+    export_store_images
+    export POGO_LATENCY=1
+    with_network_privileges "${NEXTEST[@]}" latency --test '*'
+}
