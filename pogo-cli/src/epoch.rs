@@ -19,7 +19,7 @@ use serde_json::json;
 #[derive(Debug, Clone, Args)]
 pub struct EpochArgs {
     /// etcd or Redis backend URL that the members use
-    #[arg(long, value_name = "URL", env = "POGO_BACKEND")]
+    #[arg(long, value_name = "URL", env = "POGO_BACKEND", hide_env_values = true)]
     pub backend: String,
     /// Increment the epoch
     #[arg(long)]
