@@ -13,6 +13,7 @@ use std::{
 
 use pogo::{Child, ChildContext, ChildKinds, ChildSpec, Exclusivity, Exit, FencingToken};
 use pogo_sim::kit::{KitError, SimCluster};
+use pogo_test_support::by_tier;
 use tokio::time::sleep;
 
 /// A fake database that stores one number and the highest fencing token seen.
@@ -108,7 +109,7 @@ fn child_that_writes_without_its_token_is_found_within_ten_seeds() {
 
 #[test]
 fn child_that_gives_its_token_loses_nothing_under_a_thousand_seeds() {
-    for seed in 0..1000 {
+    for seed in 0..by_tier(100, 1000) {
         assert_eq!(losses(seed, true).expect("no invariant is violated"), 0, "seed {seed}");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::process::Output;
 
+use pogo_test_support::by_tier;
 use serde_json::Value;
 
 use crate::{agent::process::pogo, one_cluster};
@@ -67,7 +68,9 @@ fn idle_needs_no_children() {
 
 #[test]
 fn no_child_is_lost_or_doubled_when_one_of_three_processes_is_killed() {
-    for trial in trials(&["--scenario", "failover", "--children", "1000", "--trials", "3"]) {
+    for trial in
+        trials(&["--scenario", "failover", "--children", "1000", "--trials", by_tier("1", "3")])
+    {
         let (detected, all_running) =
             (figure(&trial, "detected_ms"), figure(&trial, "all_running_ms"));
         assert!(0.0 < detected && detected <= all_running, "{trial}");
@@ -78,14 +81,18 @@ fn no_child_is_lost_or_doubled_when_one_of_three_processes_is_killed() {
 
 #[test]
 fn acknowledged_starts_outlive_the_process_that_took_them() {
-    for trial in trials(&["--scenario", "acknowledged", "--children", "1000", "--trials", "3"]) {
+    for trial in
+        trials(&["--scenario", "acknowledged", "--children", "1000", "--trials", by_tier("1", "3")])
+    {
         assert!(figure(&trial, "all_running_ms") > 0.0, "{trial}");
     }
 }
 
 #[test]
 fn only_the_newcomer_gains_by_a_join() {
-    for trial in trials(&["--scenario", "join", "--children", "1000", "--trials", "5"]) {
+    for trial in
+        trials(&["--scenario", "join", "--children", "1000", "--trials", by_tier("1", "5")])
+    {
         assert_eq!(trial["moved"], trial["moved_minimum"], "{trial}");
         assert!(figure(&trial, "moved") > 200.0, "{trial}");
     }

@@ -1,7 +1,7 @@
 //! Allocates loopback addresses for tests that must know an address before binding it.
 
 use std::{
-    io,
+    env, io,
     net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
     ops::Range,
     process,
@@ -11,6 +11,8 @@ use std::{
 /// A range below the default ephemeral ports of Linux, macOS and Windows, and below the ports of
 /// `pogo demo` and `pogo bench`.
 const PORTS: Range<u16> = 12_000..20_000;
+/// The distance between the first ports of tests that run at the same time.
+const PORTS_PER_SLOT: usize = 250;
 
 /// Returns a loopback address whose TCP and UDP ports are both free. Use it to bind later, or as an
 /// address with no listener.
@@ -23,7 +25,12 @@ const PORTS: Range<u16> = 12_000..20_000;
 /// Returns the last bind error if no port is free.
 pub fn free_address() -> io::Result<SocketAddr> {
     static TRIED: AtomicUsize = AtomicUsize::new(0);
-    let first = process::id() as usize % PORTS.len() * 3_057;
+    // cargo-nextest runs each test in its own process, and numbers the processes that run at once.
+    let slot = env::var("NEXTEST_TEST_GLOBAL_SLOT").ok().and_then(|it| it.parse::<u8>().ok());
+    let first = match slot {
+        Some(slot) => usize::from(slot) * PORTS_PER_SLOT,
+        None => process::id() as usize % PORTS.len() * 3_057,
+    };
     let next = |_try| {
         let tried = TRIED.fetch_add(1, Ordering::Relaxed);
         PORTS.clone().nth(first.wrapping_add(tried) % PORTS.len())

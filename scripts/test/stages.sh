@@ -146,7 +146,7 @@ stage_stores() {
     local filter='all()'
     if stores_are_processes; then
         echo "POGO_ETCD is 'process': omitting the tests of partitions between servers, which need containers"
-        filter='not test(/^divisions::/)'
+        filter='not test(/^partitions::/)'
     fi
     export_store_images
     build_programs

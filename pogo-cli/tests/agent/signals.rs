@@ -8,6 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use pogo_test_support::record_latency;
 use serde_json::json;
 
 use super::process::{Agent, log_without_audit, pogo, wait_for};
@@ -41,7 +42,7 @@ fn sigterm_ends_an_agent_that_waits_for_its_settings() {
     assert!(Command::new("kill").arg(process.id().to_string()).status().unwrap().success());
     let status = wait_for("its end", || process.try_wait().unwrap());
     assert_eq!(status.code(), Some(0));
-    assert!(since.elapsed() < Duration::from_secs(5), "{:?}", since.elapsed());
+    record_latency("exit on SIGTERM during startup", since.elapsed(), Duration::from_secs(5));
 }
 
 #[test]

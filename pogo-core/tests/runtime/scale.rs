@@ -6,6 +6,7 @@ use pogo_core::{
     node::{Listing, Status},
     runtime::{Batch, ChildContext},
 };
+use pogo_test_support::record_latency;
 use tokio::time::{Instant, interval};
 
 use crate::cluster::{alone, child, ready};
@@ -48,8 +49,7 @@ async fn ten_thousand_starting_children_leave_the_driver_responsive() {
     println!("a list of {} in {:?}", all.len(), asked.elapsed());
     let stopping = Instant::now();
     supervisor.shutdown().await;
-    println!("stopped in {:?}", stopping.elapsed());
     // This takes about 0.1 s if shutdown is linear in the number of children, and 15 s if it is
     // quadratic.
-    assert!(stopping.elapsed() < Duration::from_secs(10));
+    record_latency("shutdown of 10,000 children", stopping.elapsed(), Duration::from_secs(10));
 }

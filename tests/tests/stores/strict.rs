@@ -184,6 +184,11 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
         let acts = line.contains("polled") || (has_written && line.contains("wrote entry"));
         acts && token(line) == stale
     });
+    // If the process froze between reading its lease and printing it, it finishes that poll on waking.
+    // Such an attempt shows nothing about new polls, so the caller tries again.
+    if acted.as_ref().is_some_and(|(_, it)| it.contains("polled") && !valid_for(it).is_zero()) {
+        return None;
+    }
     assert_eq!(acted, None, "it goes on with its old token");
     if !is_refused {
         return None;
