@@ -185,16 +185,16 @@ fn interrupt_ends_it_with_the_summary_so_far() {
 fn bad_input_is_refused_with_what_is_wrong() {
     let (_folder, file) = in_folder("no.plan", "seed 1\n5 fly m0\n");
     for (args, words) in [
-        (&["--seeds", "5..5"][..], "it is empty"),
-        (&["--seeds", "many"], "A..B (without B)"),
-        (&["--nodes", "1"], "--nodes must be within 2 and 200"),
-        (&["--children", "0..=4"], "--children must be within 1"),
+        (&["--seeds", "5..5"][..], "the range is empty"),
+        (&["--seeds", "many"], "A..B (excluding B)"),
+        (&["--nodes", "1"], "--nodes must be between 2 and 200"),
+        (&["--children", "0..=4"], "--children must be between 1"),
         (&["--seconds", "0"], "--seconds"),
         (&["--minutes", "-1"], "--minutes"),
         (&["--mode", "loose"], "available, quorum, strict"),
-        (&["--mode", "strict", "--backend", "gossip"], "no strict children on gossip"),
+        (&["--mode", "strict", "--backend", "gossip"], "gossip does not support strict mode"),
         (&["--backend", "pigeon"], "hub, store, gossip"),
-        (&["--scenario", "doom"], "there are chaos,"),
+        (&["--scenario", "doom"], "choose one of chaos,"),
         (&["--scenario", "chaos", "--nodes", "3"], "cannot be used with"),
         (&["--plan", "not-there.plan"], "cannot read not-there.plan"),
         (&["--plan", path(&file)], "line 2: cannot read \"fly\""),

@@ -1,10 +1,9 @@
-//! How fast the simulator is, and what a change costs in small and in large clusters.
+//! Measures simulator throughput and the cost of a spec change at different cluster sizes.
 //!
-//! `cargo bench -p pogo-sim`, with `-- --json` for one object a line. Times are those of the thread on
-//! its processor. The first table is of random clusters with all their faults, every law checked. The
-//! second is of calm ones: the same hour with changes and without, so that what is left is what the
-//! changes cost, the simulator's own checks included.
-#![expect(clippy::print_stdout, reason = "a table is what it is for")]
+//! Run `cargo bench -p pogo-sim`; add `-- --json` for JSON lines. Times are thread CPU time. The
+//! first table uses random clusters with all faults and invariants. The second subtracts an idle
+//! run from the same fault-free run with spec changes. It includes the simulator's own checks.
+#![expect(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 use std::{num::NonZeroUsize, time::Duration};
 
@@ -15,13 +14,13 @@ use pogo_sim::{
 };
 use serde_json::json;
 
-/// Seeds of each row of the first table.
+/// The number of seeds per backend in the throughput table.
 const SEEDS: u64 = 30;
-/// Members and children of the second: 1, 10 and 100 times as many pairs.
+/// The member and child counts to compare. Their product grows tenfold at each step.
 const SIZES: [(u64, u64); 3] = [(3, 100), (10, 300), (30, 1_000)];
-/// Changes in each of its runs.
+/// The number of spec changes per run.
 const CHANGES: u64 = 1_000;
-/// Runs of which the middle one counts.
+/// The number of runs from which the median is taken.
 const SAMPLES: usize = 5;
 
 fn main() -> Result<(), PlanError> {
@@ -43,13 +42,13 @@ fn main() -> Result<(), PlanError> {
             );
         } else {
             println!(
-                "{:<8} {rate:>8}  ({violations} of {SEEDS} seeds break a law)",
+                "{:<8} {rate:>8}  ({violations} of {SEEDS} seeds violate an invariant)",
                 backend.to_string()
             );
         }
     }
     if !json {
-        println!("\none change of a child, everything else calm");
+        println!("\ncost of one spec change in an otherwise idle cluster");
         println!(
             "{:<8} {:<20} {:>16} {:>16}",
             "backend", "members x children", "inputs / member", "ns / member"
@@ -78,7 +77,7 @@ fn main() -> Result<(), PlanError> {
     Ok(())
 }
 
-/// Random clusters of one size on one backend.
+/// Measures throughput with random clusters of a fixed size.
 fn speed(backend: BackendKind) -> Tally {
     let cases = Cases {
         source: Source::Cluster,
@@ -99,7 +98,7 @@ fn speed(backend: BackendKind) -> Tally {
     batch.whole()
 }
 
-/// What one change costs each member: inputs, and nanoseconds.
+/// Returns the node inputs and nanoseconds that one spec change costs each member.
 fn change(backend: BackendKind, members: u64, children: u64) -> Result<(f64, f64), PlanError> {
     let (busy, busy_time) = middle(&plan(backend, members, children, CHANGES)?);
     let (calm, calm_time) = middle(&plan(backend, members, children, 0)?);
@@ -109,7 +108,7 @@ fn change(backend: BackendKind, members: u64, children: u64) -> Result<(f64, f64
     Ok((each(inputs), each(u64::try_from(nanos).unwrap_or(u64::MAX))))
 }
 
-/// A cluster that starts its children, and then one change after the other, through members in turn.
+/// Builds a plan that starts all children, then replaces them through each member in turn.
 fn plan(
     backend: BackendKind,
     members: u64,
@@ -136,7 +135,7 @@ fn middle(plan: &Plan) -> (Stats, Duration) {
         .map(|_| {
             let began = cpu();
             let outcome = run_plan(plan);
-            assert_eq!(outcome.violation, None, "a calm cluster keeps every law");
+            assert_eq!(outcome.violation, None, "a fault-free run violated an invariant");
             (cpu().saturating_sub(began), outcome.stats)
         })
         .collect();
@@ -149,7 +148,7 @@ fn float(count: u64) -> f64 {
     u32::try_from(count).map_or(f64::INFINITY, f64::from)
 }
 
-/// How long this thread was on a processor so far.
+/// Returns the CPU time used by this thread.
 #[cfg(unix)]
 fn cpu() -> Duration {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
@@ -158,7 +157,7 @@ fn cpu() -> Duration {
     Duration::new(seconds, nanos)
 }
 
-/// The time that passes, where the system does not tell the other.
+/// Returns elapsed time, as a fallback on platforms without thread CPU time.
 #[cfg(not(unix))]
 fn cpu() -> Duration {
     static BEGAN: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();

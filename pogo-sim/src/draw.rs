@@ -1,29 +1,28 @@
-//! Keyed randomness: a draw depends on the seed and on what it is for, never on what was drawn
-//! before.
+//! Keyed randomness: each value depends only on the seed and a key, not on earlier draws.
 //!
-//! Removing one operation from a plan therefore changes no other draw, which keeps a failing plan
-//! failing while it is made smaller, and makes a run repeatable (law S19).
+//! Removing an operation from a plan therefore changes no other draw. This keeps a failing plan
+//! failing while it is shrunk, and makes runs reproducible (invariant S19).
 
 use std::{cell::RefCell, time::Duration};
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// What the keys of nearly all draws have room in.
+/// The size of the stack buffer for a key, in bytes. Longer keys allocate.
 const KEY: usize = 64;
 
-/// The draws of one run.
+/// A stateless random number generator for one run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Draws {
     seed: u64,
 }
 
 impl Draws {
-    /// The draws that belong to `seed`.
+    /// Creates a generator for `seed`.
     pub const fn new(seed: u64) -> Self {
         Self { seed }
     }
 
-    /// 64 random bits for the `counter`-th use of `purpose` by `entity`.
+    /// Returns 64 random bits determined by `purpose`, `entity` and `counter`.
     #[inline]
     pub fn bits(&self, purpose: &str, entity: &str, counter: u64) -> u64 {
         let parts = [purpose.as_bytes(), &[0], entity.as_bytes(), &[0], &counter.to_le_bytes()];
@@ -40,7 +39,7 @@ impl Draws {
         bits
     }
 
-    /// A number below `bound`; 0 where the bound is 0.
+    /// Returns a random number below `bound`, or 0 if `bound` is 0.
     #[inline]
     pub fn below(&self, purpose: &str, entity: &str, counter: u64, bound: u64) -> u64 {
         if bound == 0 {
@@ -50,13 +49,13 @@ impl Draws {
         u64::try_from(wide >> 64).unwrap_or(0)
     }
 
-    /// True in `per_mille` of 1,000 cases.
+    /// Returns `true` with probability `per_mille / 1000`.
     #[inline]
     pub fn chance(&self, purpose: &str, entity: &str, counter: u64, per_mille: u32) -> bool {
         per_mille > 0 && self.below(purpose, entity, counter, 1000) < u64::from(per_mille)
     }
 
-    /// An exponentially distributed time, at most ten times its mean.
+    /// Returns an exponentially distributed duration, capped at ten times `mean`.
     #[inline]
     pub fn exponential(
         &self,
@@ -72,7 +71,7 @@ impl Draws {
     }
 }
 
-/// Puts parts behind each other, where there is room.
+/// Concatenates `parts` into `space`. Returns `None` if they do not fit.
 fn join<'a>(space: &'a mut [u8; KEY], parts: [&[u8]; 5]) -> Option<&'a [u8]> {
     let mut end = 0;
     for part in parts {
@@ -83,18 +82,17 @@ fn join<'a>(space: &'a mut [u8; KEY], parts: [&[u8]; 5]) -> Option<&'a [u8]> {
 }
 
 thread_local! {
-    /// The draws of this thread, while two runs are compared.
+    /// Records this thread's random draws while two runs are compared.
     ///
-    /// Not an argument like the seed: it decides nothing, and every function that draws would have
-    /// to pass it on.
+    /// The log never affects a run. It is thread-local so that callers need not pass it around.
     static LOG: RefCell<Option<Log>> = const { RefCell::new(None) };
 }
 
-/// The draws of one run, and the first draw of another that differs.
+/// The random values of a first run, and the first mismatch in a second run.
 #[derive(Debug, Default)]
 struct Log {
     drawn: Vec<u64>,
-    /// Where in `drawn` the other run is, once it runs.
+    /// The second run's position in `drawn`, or `None` during the first run.
     at: Option<usize>,
     differs: Option<String>,
 }
@@ -112,8 +110,7 @@ impl Log {
     }
 }
 
-/// Lets `run` run twice on this thread, and names the first draw that it makes the second time and
-/// not the first time.
+/// Calls `run` twice and describes the first random draw that differs, if any.
 pub fn first_difference(mut run: impl FnMut()) -> Option<String> {
     LOG.set(Some(Log::default()));
     run();
@@ -122,9 +119,10 @@ pub fn first_difference(mut run: impl FnMut()) -> Option<String> {
     LOG.take().and_then(|log| log.differs)
 }
 
-/// `-ln(bits / 2^64)` in 1/65536, by integers only so that every machine draws the same.
+/// Approximates `-ln(bits / 2^64)` in units of 1/65536.
 ///
-/// Between powers of two it is interpolated in a straight line, which is near enough for delays.
+/// Integer arithmetic gives the same result on every platform. Linear interpolation between powers
+/// of two is accurate enough for delays.
 fn minus_ln(bits: u64) -> u64 {
     let zeros = bits.leading_zeros();
     let mantissa = bits.checked_shl(zeros).unwrap_or(1 << 63) << 1;

@@ -1,4 +1,4 @@
-//! What is seen of a run: the facts that laws judge, the trace prints, and the trace hash covers.
+//! Trace events. Invariants check them, reports print them, and the trace hash covers them.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -12,338 +12,340 @@ use pogo_core::{
 
 use crate::plan::ChildPlan;
 
-/// One thing seen.
+/// An event observed during a simulation.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[expect(clippy::large_enum_variant, reason = "laws and scenarios match on the fields of a start")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "invariants and scenarios match on the fields of a start"
+)]
 pub enum Fact {
     /// The harness begins a phase of the run.
     Phase(&'static str),
     /// A process started.
     Booted {
-        /// The member.
+        /// The affected member.
         host: MemberName,
-        /// Its process start.
+        /// The unique ID of the process.
         boot: BootId,
     },
-    /// A session began.
+    /// A member joined the cluster and began a session.
     Joined {
-        /// The member.
+        /// The affected member.
         host: MemberName,
     },
     /// The backend refused a session.
     Refused {
-        /// The member.
+        /// The affected member.
         host: MemberName,
-        /// Why.
+        /// The error message.
         why: String,
     },
     /// A process ended without leaving.
     Crashed {
-        /// The member.
+        /// The affected member.
         host: MemberName,
-        /// Whether the others have to find out.
+        /// Whether peers get no notification and must detect the crash by timeout.
         silent: bool,
     },
     /// A process ended after it had left.
     Stopped {
-        /// The member.
+        /// The affected member.
         host: MemberName,
     },
-    /// A member was asked to drain or to stop, and knows it.
+    /// A member began to drain or shut down.
     Leaving {
-        /// The member.
+        /// The affected member.
         host: MemberName,
-        /// How long its drain may take; one that stops at once has none.
+        /// The time allowed for the drain, or `None` for an immediate shutdown.
         deadline: Option<Duration>,
     },
-    /// A member said how its drain ended.
+    /// A member reported the result of its drain.
     Drained {
-        /// The member.
+        /// The affected member.
         host: MemberName,
-        /// Children that another one took up, as it says.
+        /// Children that another member took over.
         moved: Vec<ChildId>,
-        /// Children that nobody else may run, as it says.
+        /// Children that stopped because no other member is eligible to run them.
         stopped: Vec<ChildId>,
-        /// Children that nobody took up in time, as it says.
+        /// Children that no member took over before the deadline.
         left_behind: Vec<ChildId>,
     },
     /// The backend ended a member's session.
     Evicted {
-        /// The member.
+        /// The affected member.
         host: MemberName,
     },
-    /// The cluster was divided.
+    /// The network was partitioned into these groups.
     Cut(Vec<BTreeSet<MemberName>>),
-    /// The division ended.
+    /// The partition healed.
     Healed,
-    /// Nothing reaches any of `to` from any of `from` from now on, or no stream does.
+    /// The links from `from` to `to` began to block all traffic, or only streams.
     Unlinked {
-        /// From whom.
+        /// The sending members.
         from: BTreeSet<MemberName>,
-        /// To whom.
+        /// The receiving members.
         to: BTreeSet<MemberName>,
-        /// What is in the way.
+        /// A description of the link failure.
         how: &'static str,
     },
-    /// That ended for these.
+    /// The links from `from` to `to` were restored.
     Linked {
-        /// From whom.
+        /// The sending members.
         from: BTreeSet<MemberName>,
-        /// To whom.
+        /// The receiving members.
         to: BTreeSet<MemberName>,
     },
-    /// The streams between any of `from` and any of `to` carry nothing any more.
+    /// Existing streams between `from` and `to` began to drop all data silently.
     Forgotten {
-        /// Some members.
+        /// The members at one end of the streams.
         from: BTreeSet<MemberName>,
-        /// Some others.
+        /// The members at the other end of the streams.
         to: BTreeSet<MemberName>,
-        /// When they have noticed and made new ones, at the latest.
+        /// The deadline by which the members must have reconnected.
         until: Timestamp,
     },
-    /// Who had such streams must have new ones by now.
+    /// The reconnection deadline of a [`Fact::Forgotten`] event has passed.
     Noticed,
-    /// Everything takes so much longer from any of `from` to any of `to` from now on.
+    /// The extra latency on the links from `from` to `to` changed.
     Clogged {
-        /// From whom.
+        /// The sending members.
         from: BTreeSet<MemberName>,
-        /// To whom.
+        /// The receiving members.
         to: BTreeSet<MemberName>,
-        /// How much longer; nothing is the end of it.
+        /// The extra latency. Zero ends the fault.
         by: Duration,
     },
-    /// A process stands still from now on.
+    /// A process was paused.
     Paused {
-        /// The member.
+        /// The affected member.
         host: MemberName,
     },
-    /// A process goes on, what has fallen due meanwhile first.
+    /// A paused process resumed. It handles its backlog first.
     Resumed {
-        /// The member.
+        /// The affected member.
         host: MemberName,
     },
-    /// A process handles everything so much later from now on.
+    /// The delay with which a process handles each input changed.
     Slowed {
-        /// The member.
+        /// The affected member.
         host: MemberName,
-        /// How much later; nothing is the end of it.
+        /// The processing delay. Zero ends the fault.
         by: Duration,
     },
     /// A member's monotonic clock jumped forward.
     Jumped {
-        /// The member.
+        /// The affected member.
         host: MemberName,
-        /// How far.
+        /// The size of the clock jump.
         by: Duration,
     },
-    /// Wall clocks were set, all at once.
+    /// The wall clocks of several members were stepped together.
     Stepped {
-        /// The members.
+        /// The members whose clocks changed.
         hosts: BTreeSet<MemberName>,
-        /// How much later they show, in milliseconds.
+        /// The step in milliseconds. Positive values move the clocks forward.
         millis: i64,
     },
-    /// A second process was started under a name that may live.
+    /// A second process started with a member name that may still be in use.
     Twin {
-        /// Its machine; not a member.
+        /// The machine on which the second process runs.
         host: MemberName,
-        /// The name.
+        /// The member name that the process requests.
         name: MemberName,
     },
-    /// A member is not healed: nobody expects anything of it any more, and nothing more is seen of
-    /// it.
+    /// A member is left faulty for the rest of the run. The trace and the invariants ignore it.
     Abandoned {
-        /// The member.
+        /// The affected member.
         host: MemberName,
-        /// How it is left.
+        /// The member's final condition, such as "dead" or "paused".
         how: &'static str,
     },
-    /// Events of the feed take so long at most from now on.
+    /// The maximum delivery delay of backend events changed.
     Delayed(Duration),
     /// The backend lost data.
     DataLost {
         /// The records of children that live processes hold.
         held: Vec<(ChildId, BootId, Stamp)>,
     },
-    /// A copy of the store serves under its old id.
+    /// The store was restored from a backup under its old cluster ID.
     CopyOpened,
-    /// Something else began or ended going wrong.
+    /// A fault without a dedicated event began or ended.
     Disturbed(&'static str),
-    /// A member's cordon was asked for or taken back, or is in force or gone by now.
+    /// A request to cordon or uncordon this member was sent or answered.
     Cordon(MemberName),
-    /// A member's feed began a snapshot.
+    /// A member began to read a snapshot from the backend.
     SnapshotBegan {
-        /// The reader.
+        /// The member that received the backend event.
         host: MemberName,
     },
-    /// A member's feed ended a snapshot.
+    /// A member finished reading a snapshot from the backend.
     Synced {
-        /// The reader.
+        /// The member that received the backend event.
         host: MemberName,
     },
-    /// A member's feed told of a member; without a status it is gone.
+    /// A member received a membership update from the backend.
     Sees {
-        /// The reader.
+        /// The member that received the backend event.
         host: MemberName,
-        /// Who it was told of.
+        /// The process that the update describes.
         boot: BootId,
-        /// Order among the starts under that member's name.
+        /// The incarnation number, which orders sessions with the same member name.
         incarnation: Incarnation,
-        /// What it was told.
+        /// The new status, or `None` if the process is no longer a member.
         status: Option<MemberStatus>,
     },
     /// A member's view changed: the members that may own children (R6).
     Views {
-        /// Whose view.
+        /// The member whose view changed.
         host: MemberName,
-        /// The members.
+        /// The processes in the new view.
         members: Vec<BootId>,
     },
-    /// An instance began.
+    /// A child instance started.
     Started(Started),
     /// An instance called `ready`.
     Ready {
-        /// Where.
+        /// The member that runs the instance.
         host: MemberName,
-        /// Of which child.
+        /// The child's ID.
         child: ChildId,
-        /// Which run.
+        /// The instance's ID on its member.
         run: RunId,
     },
     /// An instance was told to stop.
     StopAsked {
-        /// Where.
+        /// The member that runs the instance.
         host: MemberName,
-        /// Of which child.
+        /// The child's ID.
         child: ChildId,
-        /// Which run.
+        /// The instance's ID on its member.
         run: RunId,
-        /// Why.
+        /// The stop reason.
         reason: &'static str,
     },
     /// An instance was aborted and does not end.
     Stuck {
-        /// Where.
+        /// The member that runs the instance.
         host: MemberName,
-        /// Of which child.
+        /// The child's ID.
         child: ChildId,
-        /// Which run.
+        /// The instance's ID on its member.
         run: RunId,
     },
     /// An instance ended.
     Exited {
-        /// Where.
+        /// The member that runs the instance.
         host: MemberName,
-        /// Of which child.
+        /// The child's ID.
         child: ChildId,
-        /// Which run.
+        /// The instance's ID on its member.
         run: RunId,
-        /// How.
+        /// The exit reason.
         how: String,
-        /// The number of the state that it handed over, if any.
+        /// The ID of the state that the instance handed over, if any.
         exported: Option<u64>,
     },
-    /// An instance took over the state of one that gave way to it.
+    /// An instance received the state of a duplicate that it superseded.
     Absorbed {
-        /// Where.
+        /// The member that runs the instance.
         host: MemberName,
-        /// Of which child.
+        /// The child's ID.
         child: ChildId,
-        /// Which run.
+        /// The instance's ID on its member.
         run: RunId,
-        /// The number of the state.
+        /// The ID of the received state.
         state: u64,
     },
-    /// A member said that state to be handed over is lost.
+    /// A member reported that handover state was lost.
     HandoverLost {
-        /// Who.
+        /// The member that reported the loss.
         host: MemberName,
-        /// Whose state.
+        /// The child whose state was lost.
         child: ChildId,
     },
-    /// A strict instance sends a write to what it guards, with its token.
+    /// A strict instance sent a write with its fencing token to an external resource.
     Writes {
-        /// Where.
+        /// The member that runs the instance.
         host: MemberName,
-        /// Of which child.
+        /// The child's ID.
         child: ChildId,
-        /// Which run.
+        /// The instance's ID on its member.
         run: RunId,
     },
-    /// A write with this token arrived, whether or not its sender still runs.
+    /// A write reached the external resource, possibly after its sender exited.
     Wrote {
-        /// Of which child.
+        /// The child's ID.
         child: ChildId,
-        /// Its token.
+        /// The fencing token sent with the write.
         token: FencingToken,
     },
-    /// A client asked something of a member.
+    /// A client sent a request to a member.
     Asked {
-        /// Whom.
+        /// The member that receives the request.
         host: MemberName,
-        /// Its number.
+        /// The request ID.
         request: RequestId,
-        /// What.
+        /// A description of the request.
         what: String,
-        /// The children that it changes, as wanted; `None` terminates.
+        /// The requested spec of each affected child. `None` terminates the child.
         changes: Vec<(ChildId, Option<ChildPlan>)>,
     },
     /// A member answered a client.
     Replied {
-        /// Who.
+        /// The member that replied.
         host: MemberName,
-        /// To which.
+        /// The ID of the answered request.
         request: RequestId,
-        /// What.
+        /// A description of the reply.
         what: String,
     },
-    /// A node took an input.
+    /// A node processed an input.
     Handled {
-        /// Whose.
+        /// The member that runs the node.
         host: MemberName,
-        /// Which kind.
+        /// The kind of input.
         input: &'static str,
-        /// Effects that it had.
+        /// The number of outputs that the node produced.
         outputs: usize,
-        /// Its deadline afterwards, in the simulation's time.
+        /// The node's next timer deadline, in simulation time.
         next: Option<Timestamp>,
     },
-    /// A node found one of its own laws broken.
+    /// A node's internal consistency check failed.
     NodeBroke {
-        /// Whose.
+        /// The member that runs the node.
         host: MemberName,
-        /// What.
+        /// A description of the inconsistency.
         what: String,
     },
-    /// The backend did to a member what is against its own contract.
+    /// The backend violated its contract.
     BackendBroke {
-        /// To whom.
+        /// The affected member.
         host: MemberName,
-        /// What.
+        /// A description of the violation.
         what: String,
     },
 }
 
-/// An instance that began.
+/// The details of a child instance's start.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Started {
-    /// Where.
+    /// The member that runs the instance.
     pub host: MemberName,
-    /// That member's process start.
+    /// The ID of the member's process.
     pub boot: BootId,
-    /// Which child.
+    /// The child's ID.
     pub child: ChildId,
-    /// Which run.
+    /// The instance's ID on its member.
     pub run: RunId,
-    /// How it behaves.
+    /// The child's simulated behaviour.
     pub plan: ChildPlan,
-    /// How many instances there may be, its own word or its scope's.
+    /// The exclusivity mode from the spec, or the scope's default.
     pub exclusivity: Exclusivity,
-    /// Whether the spec is to the letter what that behaviour was asked for with.
+    /// Whether the spec is identical to the one generated from `plan`.
     pub exact: bool,
-    /// The number of the state that it was given, if any.
+    /// The ID of the state that the instance inherited, if any.
     pub inherited: Option<u64>,
-    /// Its fencing token, where it has one (R18).
+    /// The instance's fencing token, if any (R18).
     pub token: Option<FencingToken>,
     /// The child's record at that member, and whether it is a live, uncompleted spec.
     pub record: Option<(Stamp, bool)>,
@@ -354,7 +356,7 @@ pub struct Started {
 }
 
 impl Fact {
-    /// The member that it is about, if it is about one.
+    /// Returns the member that this event concerns, if there is exactly one.
     pub const fn host(&self) -> Option<&MemberName> {
         match self {
             Self::Started(Started { host, .. })
@@ -406,7 +408,7 @@ impl Fact {
         }
     }
 
-    /// The child that it is about, if it is about one.
+    /// Returns the child that this event concerns, if there is exactly one.
     pub const fn child(&self) -> Option<&ChildId> {
         match self {
             Self::Started(started) => Some(&started.child),
@@ -422,7 +424,7 @@ impl Fact {
         }
     }
 
-    /// Whether members begin or end being apart.
+    /// Returns whether this event changes the connectivity between members.
     pub const fn is_about_links(&self) -> bool {
         matches!(
             self,
@@ -437,7 +439,7 @@ impl Fact {
         )
     }
 
-    /// Whether something goes wrong with it, or ends going wrong.
+    /// Returns whether this event begins or ends a fault.
     pub const fn is_trouble(&self) -> bool {
         matches!(
             self,
@@ -464,7 +466,7 @@ impl Fact {
         )
     }
 
-    /// Whether it is a change of the cluster that tells in every child's history.
+    /// Returns whether this is a cluster-level event that belongs in every child's history.
     pub const fn is_about_members(&self) -> bool {
         matches!(
             self,

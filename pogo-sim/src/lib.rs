@@ -1,13 +1,27 @@
-//! A whole Pogo cluster in one thread of virtual time, under a seed.
+//! A deterministic simulator that runs a whole Pogo cluster on one thread in virtual time.
 //!
-//! [`plan::Plan`] says what happens, [`world`] lets it happen to real nodes over the in-process
-//! backend, [`invariant`] holds the laws that must hold meanwhile and at the end, and [`runner`]
-//! does that for thousands of seeds. [`scenario`] has plans by name. [`coverage`] counts the states
-//! that they reached, and [`shrink`] makes a plan that broke a law small.
+//! To test your own children, use `kit::SimCluster`. The other modules test Pogo itself:
+//!
+//! * [`plan::Plan`] is a schedule of client requests and faults. [`scenario`] generates plans.
+//! * [`world`] runs a plan against real nodes and a simulated backend.
+//! * [`invariant`] checks safety during the run and liveness at its end.
+//! * [`runner`] runs many seeds in parallel, and [`coverage`] counts the states that they reach.
+//! * [`shrink`] minimizes a failing plan.
+//!
+//! Comments cite invariants as S1, L1 and so on, and the rules of `docs/algorithm.md` as R1 and so
+//! on.
+//!
+//! ```
+//! use pogo_sim::{plan::Plan, world::run_plan};
+//!
+//! let plan: Plan = "seed 1\n0 boot m0\n3000 start m0 c0\n".parse()?;
+//! assert_eq!(run_plan(&plan).violation, None);
+//! # Ok::<(), pogo_sim::plan::PlanError>(())
+//! ```
 
 #![expect(
     clippy::wildcard_enum_match_arm,
-    reason = "a reader of facts, operations or effects names those that it reads"
+    reason = "most matches need only a few kinds of event, operation or output"
 )]
 
 pub mod coverage;
@@ -29,6 +43,6 @@ pub mod shrink;
 pub mod store;
 #[cfg_attr(
     not(feature = "kit"),
-    expect(dead_code, unused_imports, reason = "the test kit alone has real children")
+    expect(dead_code, unused_imports, reason = "only the test kit runs real children")
 )]
 pub mod world;

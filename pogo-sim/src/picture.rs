@@ -1,5 +1,4 @@
-//! The state of a cluster as the facts tell it: what laws look at, and what a test of a law makes
-//! by hand.
+//! The cluster state reconstructed from trace events, which the invariants inspect.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,13 +18,13 @@ use crate::{
     plan::{ChildPlan, Stop},
 };
 
-/// What a request wants of a child; `None` terminates it.
+/// A requested change to a child. `None` terminates the child.
 type Change = (ChildId, Option<ChildPlan>);
 
-/// The state of a cluster as the facts tell it.
+/// The cluster state reconstructed from trace events.
 #[derive(Debug, Clone, Default)]
 pub struct Picture {
-    /// The processes that run.
+    /// The running processes, by member name.
     pub hosts: BTreeMap<MemberName, Host>,
     /// The instances that have started and not exited, by child, oldest first.
     pub instances: BTreeMap<ChildId, Vec<Instance>>,
@@ -33,71 +32,71 @@ pub struct Picture {
     pub last: BTreeMap<ChildId, Instance>,
     /// How the last instance of a child on a process ended.
     pub ended: BTreeMap<(ChildId, BootId), Ended>,
-    /// How long after it became ready a child may be to blame for the crash of its member (R11).
+    /// How long after becoming ready a child can be blamed for its member's crash (R11).
     pub strike_within: Duration,
-    /// How often each child failed or was restarted, as it was not ready in time.
+    /// The number of failures and restarts of each child, including start timeouts.
     pub failures: BTreeMap<ChildId, u32>,
-    /// When each child was first given up as it was not ready in time, and when last.
+    /// The times of each child's first and last start timeout.
     pub late: BTreeMap<ChildId, (Timestamp, Timestamp)>,
-    /// How far clocks have jumped since the first of those.
+    /// The total of all clock jumps since each child's first start timeout.
     pub jumped_since_late: BTreeMap<ChildId, Duration>,
-    /// For how long a child may fail before it is quarantined, where that is limited (R11).
+    /// How long a child may keep failing before it is quarantined, if limited (R11).
     pub patience: Option<Duration>,
-    /// The processes that ended, or may seem to have, while a child started or shortly after (R11).
+    /// For each child, the processes that crashed, or appeared to, during or just after its start.
     pub strikes: BTreeMap<ChildId, BTreeSet<BootId>>,
-    /// Young instances of processes that others hold to be dead, until they are back.
+    /// Recently started instances whose process may have been declared failed and has not rejoined.
     pub doubtful: BTreeSet<(ChildId, BootId)>,
-    /// Whether the cluster is divided, or anybody's way to anybody else is cut or clogged, or their
-    /// streams carry nothing.
+    /// Whether there is a partition, or any link is blocked, congested or silently dropping data.
     pub divided: bool,
-    /// Whether the division is one into groups.
+    /// Whether the network is partitioned into groups.
     pub cut: bool,
-    /// The ways on which nothing arrives.
+    /// The blocked links, as (sender, receiver).
     pub unlinked: BTreeSet<(MemberName, MemberName)>,
-    /// The ways on which everything is late.
+    /// The links with extra latency, as (sender, receiver).
     pub clogged: BTreeSet<(MemberName, MemberName)>,
-    /// Who has streams to whom that carry nothing, and when they must have noticed.
+    /// The links whose streams silently drop data, with the deadline for reconnecting.
     pub forgotten: BTreeMap<(MemberName, MemberName), Timestamp>,
-    /// How long events of the feed take at most, those that are on their way among them.
+    /// The maximum delivery delay of backend events, including those in flight.
     pub delay: Duration,
-    /// When what was sent at that delay has arrived and is answered, and the shorter one that holds then.
+    /// A pending reduction of `delay`: when slower round trips will have finished, and the new
+    /// value.
     pub next_delay: Option<(Timestamp, Duration)>,
     /// When the cordon of each member last changed.
     pub cordoned: BTreeMap<MemberName, Timestamp>,
-    /// When something last went wrong or ended going wrong.
+    /// When a fault last began or ended.
     pub disturbed: Timestamp,
-    /// What the requests change that have no answer yet.
+    /// The changes requested by each unanswered client request.
     pub open: BTreeMap<(MemberName, RequestId), Vec<Change>>,
 }
 
-/// A process.
+/// The observed state of a member's process.
 #[derive(Debug, Clone)]
 pub struct Host {
-    /// Its start.
+    /// The unique ID of the process.
     pub boot: BootId,
-    /// Whether it has a session.
+    /// Whether the process has a backend session.
     pub joined: bool,
-    /// Whether it has read a snapshot.
+    /// Whether the process has read a snapshot from the backend.
     pub synced: bool,
-    /// Whether it drains or stops, and knows it.
+    /// Whether the process has begun to drain or shut down.
     pub leaving: bool,
-    /// What its feed told it of members.
+    /// The member statuses that the process has received from the backend.
     pub sees: BTreeMap<BootId, MemberStatus>,
-    /// The snapshot that its feed is telling.
+    /// The member statuses in a partially read snapshot.
     pub reading: Option<BTreeMap<BootId, MemberStatus>>,
-    /// Its view, each member with the time since when it is there.
+    /// The members in the process's placement view, with the time each was added.
     pub view: BTreeMap<BootId, Timestamp>,
-    /// When its feed last told it of a member that it had not seen.
+    /// When the process last learned of a new member.
     pub gained: Timestamp,
-    /// Since when it stands still, if it does.
+    /// When the current pause began, if the process is paused.
     pub paused: Option<Timestamp>,
-    /// When it last went on after it had stood still.
+    /// When the process last resumed from a pause.
     pub resumed: Option<Timestamp>,
-    /// How much later it handles everything.
+    /// The delay with which the process handles each input.
     pub slow: Duration,
-    /// When it last became faster.
+    /// When the processing delay last decreased.
     pub sped_up: Option<Timestamp>,
-    /// How slow it was until then. What it had put off by then is still done that late.
+    /// The processing delay before `sped_up`. It still applies to inputs queued earlier.
     pub was_slow: Duration,
     /// When its monotonic clock last jumped ahead.
     pub jumped: Option<Timestamp>,
@@ -106,78 +105,78 @@ pub struct Host {
 /// How a process' last instance of a child ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ended {
-    /// Why it was told to stop, if it was.
+    /// The stop reason, if the instance was asked to stop.
     pub stopping: Option<&'static str>,
-    /// Since when its process had the child.
+    /// When the process began to hold the child.
     pub held: Timestamp,
 }
 
 /// An execution of a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Instance {
-    /// Where.
+    /// The member that runs the instance.
     pub host: MemberName,
-    /// That member's process start.
+    /// The ID of the member's process.
     pub boot: BootId,
-    /// Its number there.
+    /// The instance's ID on its member.
     pub run: RunId,
-    /// How it behaves.
+    /// The child's simulated behaviour.
     pub plan: ChildPlan,
-    /// How many instances there may be.
+    /// The child's exclusivity mode.
     pub exclusivity: Exclusivity,
-    /// Its fencing token, where it has one.
+    /// The instance's fencing token, if any.
     pub token: Option<FencingToken>,
-    /// The record that it was started from.
+    /// The version of the spec record from which the instance started.
     pub stamp: Option<Stamp>,
-    /// When it started.
+    /// When the instance started.
     pub since: Timestamp,
-    /// Since when its process has had the child: from its decision on, restarts in place included.
+    /// When the process decided to run the child. Local restarts do not reset this.
     pub held: Timestamp,
-    /// When it became ready.
+    /// When the instance became ready.
     pub ready: Option<Timestamp>,
-    /// Why it was told to stop, once it was.
+    /// The stop reason, if the instance was asked to stop.
     pub stopping: Option<&'static str>,
-    /// When that was.
+    /// When the instance was asked to stop.
     pub told: Option<Timestamp>,
-    /// Whether it was aborted and does not end.
+    /// Whether the instance was aborted but has not exited.
     pub stuck: bool,
 }
 
 impl Instance {
-    /// Whether it blocks its thread though it was told to stop: only the end of its process is sure to
-    /// end it.
+    /// Returns whether the instance blocks its thread after a stop request. Only ending its process
+    /// is certain to stop such an instance.
     pub const fn is_blocked(&self) -> bool {
         self.stuck || (self.stopping.is_some() && matches!(self.plan.stop, Stop::Blocks(_)))
     }
 
-    /// Whether it is ready and was not told to stop.
+    /// Returns whether the instance is ready and has not been asked to stop.
     pub const fn is_running(&self) -> bool {
         self.ready.is_some() && self.stopping.is_none()
     }
 }
 
 impl Picture {
-    /// The instances of a child.
+    /// Returns the current instances of a child.
     pub fn of(&self, child: &ChildId) -> &[Instance] {
         self.instances.get(child).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether somebody stands still or is slow, so that nobody can rely on an answer in time.
+    /// Returns whether any process is paused or slow, so that responses may be late.
     pub fn has_stalled(&self) -> bool {
         self.hosts.values().any(|host| host.paused.is_some() || !host.slow.is_zero())
     }
 
-    /// Whether a start of the child by this process is a restart in place: its last instance there
-    /// ended by itself, or was stopped to be started again.
+    /// Returns whether starting the child in this process is a local restart: the previous instance
+    /// there exited by itself, or was stopped for a restart or replacement.
     pub fn is_restart(&self, child: &ChildId, boot: BootId) -> bool {
         self.ended
             .get(&(child.clone(), boot))
             .is_some_and(|it| matches!(it.stopping, None | Some("restarted" | "replaced")))
     }
 
-    /// Whether an instance is excused for what leases and quorums promise: its process stands still, or
-    /// went on less than `kill` ago. One that does everything late stands still in between: its end may be
-    /// late by twice that, once for the stop and once for what follows from it.
+    /// Returns whether an instance is exempt from lease and quorum deadlines, because its process
+    /// is paused or resumed less than `kill` ago. A slow process gets twice its processing delay in
+    /// addition: once to issue the stop and once to handle the exit.
     pub fn is_excused(&self, one: &Instance, now: Timestamp, kill: Duration) -> bool {
         let host = self.hosts.get(&one.host).filter(|host| host.boot == one.boot);
         host.is_some_and(|host| {
@@ -189,7 +188,7 @@ impl Picture {
         })
     }
 
-    /// Whether a process stands still or is slow, or did so less than `lately` ago.
+    /// Returns whether a process is paused or slow, or was within the last `lately`.
     pub fn is_stalled(&self, host: &MemberName, now: Timestamp, lately: Duration) -> bool {
         self.hosts.get(host).is_some_and(|host| {
             host.paused.is_some()
@@ -198,8 +197,9 @@ impl Picture {
         })
     }
 
-    /// Whether a child was late for so long that it may be quarantined, however seldom it was tried: an
-    /// outage may lie between two attempts. A member's clock may be 1 % fast, or jump.
+    /// Returns whether a child's start timeouts span enough time for quarantine. The number of
+    /// attempts is irrelevant, because an outage may separate them. Allows for clock jumps and 1%
+    /// drift.
     pub fn has_outlasted_patience(&self, child: &ChildId) -> bool {
         let both = self.late.get(child).zip(self.patience);
         let jumped = self.jumped_since_late.get(child).copied().unwrap_or_default();
@@ -208,7 +208,8 @@ impl Picture {
         })
     }
 
-    /// The changes that may take effect with a fact: as they are asked for, or, held up, only as they are answered.
+    /// Returns the changes that may take effect at this event. A change can take effect as early as
+    /// its request or as late as its reply.
     pub(crate) fn changes_by<'a>(&'a self, fact: &'a Fact) -> &'a [Change] {
         match fact {
             Fact::Asked { changes, .. } => changes,
@@ -219,7 +220,7 @@ impl Picture {
         }
     }
 
-    /// The children that have more than one instance.
+    /// Returns the children that have more than one instance.
     pub fn doubled(&self) -> impl Iterator<Item = (&ChildId, &[Instance])> {
         self.instances
             .iter()
@@ -227,7 +228,7 @@ impl Picture {
             .map(|(child, instances)| (child, instances.as_slice()))
     }
 
-    /// Takes a fact in.
+    /// Updates the state with a trace event.
     pub fn apply(&mut self, now: Timestamp, fact: &Fact) {
         if matches!(fact, Fact::Handled { .. }) {
             return;
@@ -264,7 +265,7 @@ impl Picture {
                 self.hosts.insert(host.clone(), Host::new(*boot));
             }
             Fact::Joined { host } => {
-                // Who is back puts back what it knows of cordons, where the store has lost that (R15).
+                // A rejoining member restores any cordons that the store has lost (R15).
                 if self.hosts.get(host).is_some_and(|host| host.synced) {
                     self.renew_cordons(now);
                 }
@@ -277,7 +278,7 @@ impl Picture {
                 self.end_host(host);
             }
             Fact::Stopped { host } => {
-                // With a stuck child it ends as one that crashed (R7).
+                // A process that exits with a stuck child looks like a crash to its peers (R7).
                 if self.instances.values().flatten().any(|one| one.host == *host && one.stuck) {
                     self.disturbed = now;
                 }
@@ -341,13 +342,13 @@ impl Picture {
         } else {
             self.doubtful.clear();
         }
-        // Sides that are drawn anew bring news to whoever has changed over.
+        // When the partition changes, a member that switches sides learns of new cordons.
         if was_divided || !self.divided {
             self.renew_cordons(now);
         }
     }
 
-    /// What was said of a cordon while somebody could not hear it may take effect only now.
+    /// Marks all cordons as just changed, because an unreachable member may learn of them only now.
     fn renew_cordons(&mut self, now: Timestamp) {
         self.cordoned.values_mut().for_each(|changed| *changed = now);
     }
@@ -455,7 +456,7 @@ impl Picture {
     fn count_restart(&mut self, now: Timestamp, host: &MemberName, child: &ChildId, run: RunId) {
         let mut all = self.of(child).iter().filter(|one| one.host == *host && one.run == run);
         let is_late = all.any(|one| one.ready.is_none());
-        // One that is given up before it is ready has failed for all that time.
+        // A start timeout counts twice, because the instance was failing for the whole wait.
         *self.failures.entry(child.clone()).or_default() += if is_late { 2 } else { 1 };
         if is_late {
             self.late.entry(child.clone()).or_insert((now, now)).1 = now;
@@ -503,7 +504,8 @@ impl Picture {
         }
     }
 
-    /// Others may come to hold this member, or any, to be dead.
+    /// Records the recently started instances of a member that may be declared failed. `None`
+    /// selects all members.
     fn doubt(&mut self, now: Timestamp, name: Option<&MemberName>) {
         let young = |one: &&Instance| {
             name.is_none_or(|name| one.host == *name)
@@ -527,7 +529,7 @@ impl Picture {
     }
 }
 
-/// Whether an end counts against the child: nobody had told it to end like this.
+/// Returns whether an exit counts as a failure: an error, a panic or an unrequested abort.
 fn is_failure(instances: &[Instance], run: RunId, how: &str) -> bool {
     let told = instances.iter().any(|one| one.run == run && one.stopping.is_some());
     how.starts_with("failed") || how.starts_with("panicked") || (how == "aborted" && !told)
@@ -575,21 +577,21 @@ impl Host {
         }
     }
 
-    /// How much later than another's a start of its own may be: it handles the news, the answer to its report
-    /// and the start itself late, also where it has just become faster.
+    /// Returns how much slowness can delay a child's start on this process. The delay applies three
+    /// times: to the triggering event, the status acknowledgement and the start itself.
     pub fn starts_late_by(&self, now: Timestamp) -> Duration {
         let is_behind = self.sped_up.is_some_and(|at| now <= at + self.was_slow * 3);
         3 * if is_behind { self.slow.max(self.was_slow) } else { self.slow }
     }
 
-    /// Whether its feed told it that this process takes part.
+    /// Returns whether this process sees the process `boot` as active or draining.
     pub fn sees_member(&self, boot: BootId) -> bool {
         matches!(self.sees.get(&boot), Some(MemberStatus::Active | MemberStatus::Draining))
     }
 }
 
 impl Instance {
-    /// The instance that begins.
+    /// Creates an instance from its start event.
     pub(crate) fn new(now: Timestamp, started: &Started) -> Self {
         Self {
             host: started.host.clone(),

@@ -1,14 +1,14 @@
-//! What will happen, by time and then in the order in which it was decided.
+//! The event queue of the discrete-event simulation.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use pogo_core::time::Timestamp;
 use slab::Slab;
 
-/// All that will happen.
+/// A queue of scheduled events, ordered by time and then by insertion order.
 #[derive(Debug, Clone)]
 pub(crate) struct Queue<T> {
-    /// When, as which decision, and what: entries are moved about, and what happens is large.
+    /// A heap of (time, sequence number, slab key). Events are large, so they stay in the slab.
     order: BinaryHeap<Reverse<(Timestamp, u64, usize)>>,
     waiting: Slab<T>,
     decided: u64,
@@ -26,12 +26,12 @@ impl<T> Queue<T> {
         self.decided += 1;
     }
 
-    /// When the first comes due.
+    /// Returns the time of the earliest event.
     pub(crate) fn next_at(&self) -> Option<Timestamp> {
         self.order.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// Takes the first out.
+    /// Removes and returns the earliest event.
     pub(crate) fn take_next(&mut self) -> Option<(Timestamp, T)> {
         let Reverse((at, _, place)) = self.order.pop()?;
         Some((at, self.waiting.try_remove(place)?))

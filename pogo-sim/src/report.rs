@@ -1,4 +1,4 @@
-//! What is said of a plan that broke a law.
+//! Failure reports for plans that violate an invariant.
 
 use std::fmt;
 
@@ -10,41 +10,41 @@ use crate::{
     plan::{CLUSTER, Mode, Plan},
 };
 
-/// Facts in a report.
+/// The maximum number of trace events in a report.
 const HISTORY: usize = 50;
 
-/// A plan that broke a law.
+/// A plan that violated an invariant, with its trace.
 #[derive(Debug, Clone)]
 pub struct Failure {
     /// The scenario that made the plan.
     pub scenario: &'static str,
-    /// The mode of its children.
+    /// The exclusivity mode of the children.
     pub mode: Mode,
-    /// The plan.
+    /// The failing plan.
     pub plan: Plan,
-    /// When, in virtual time.
+    /// The virtual time of the violation.
     pub at: Timestamp,
-    /// What was broken.
+    /// The violated invariant and its details.
     pub violation: Violation,
-    /// What was seen.
+    /// The events recorded during the run.
     pub trace: Vec<(Timestamp, Fact)>,
 }
 
 impl Failure {
-    /// The name of a file for its plan: the law and the seed.
+    /// Returns a file name for the plan, built from the invariant, backend and seed.
     pub fn file_name(&self) -> String {
         let id = self.violation.law.split_whitespace().next().unwrap_or_default();
         let id: String = id.chars().filter(char::is_ascii_alphanumeric).collect();
         format!("{}-{}-{}.plan", id.to_lowercase(), self.plan.options.backend, self.plan.seed)
     }
 
-    /// The plan as a file holds it: first what it shows, for people.
+    /// Returns the plan's text, preceded by a comment that describes the violation.
     pub fn file_text(&self) -> String {
         let Self { scenario, plan, violation, .. } = self;
         format!("# {}\n# {scenario}, seed {}\n{plan}", one_line(&violation.to_string()), plan.seed)
     }
 
-    /// The last of what was seen of the child that the law was broken for, and of the members.
+    /// Returns the most recent events that concern the affected child or the members.
     pub fn history(&self) -> Vec<&(Timestamp, Fact)> {
         let Self { violation, trace, .. } = self;
         let told: Vec<_> = trace
@@ -59,8 +59,8 @@ impl Failure {
         told.into_iter().skip(from).collect()
     }
 
-    /// What makes the plan again, on the command line of `pogo sim`: with the next draw that is added
-    /// to its scenario it is another one.
+    /// Returns the `pogo sim` arguments that regenerate the plan. They are valid only until the
+    /// scenario's generator changes.
     pub fn seed_args(&self) -> String {
         let Self { scenario, mode, plan, .. } = self;
         let (seed, backend) = (plan.seed, plan.options.backend);
@@ -71,7 +71,7 @@ impl Failure {
         format!("{kind} --backend {backend} --seeds {seed}..{}", seed + 1)
     }
 
-    /// What was broken, for whom, when, and in which plan.
+    /// Returns a summary of the violation, the affected child, the time and the seed.
     pub fn headline(&self) -> String {
         let Self { scenario, mode, plan, at, violation, .. } = self;
         let child = violation.child.as_ref().map(|child| format!("child {child}, "));
@@ -80,7 +80,7 @@ impl Failure {
     }
 }
 
-/// The report of a test: with the plan as it was, and the command that makes it again.
+/// Formats the full report, including the plan and a replay command.
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plan = &self.plan;
@@ -97,7 +97,7 @@ fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Whether a client's request is about the child that a law was broken for.
+/// Returns whether a client request or reply is relevant to the violation.
 fn mentions(fact: &Fact, violation: &Violation) -> bool {
     match (fact, &violation.child) {
         (Fact::Asked { what, .. }, Some(child)) => what.contains(&format!("\"{child}\"")),

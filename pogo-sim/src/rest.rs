@@ -1,5 +1,4 @@
-//! What every node shows once the cluster is at rest: plain data, so that a test of a law can make
-//! it by hand.
+//! A snapshot of all nodes in steady state. It is plain data so that tests can construct it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,44 +13,44 @@ use crate::{
     picture::Picture,
 };
 
-/// So many crashes of its members, or failures of its own, may put a child into quarantine. Three
-/// crashes do, but one may have come before the start that had been announced, which is not seen.
+/// The number of observed member crashes after which a child may be quarantined. The real limit is
+/// three, but a crash between announcing a start and starting is not observed.
 pub(crate) const STRIKES: usize = 2;
 const FAILURES: u32 = 5;
 
-/// The cluster at rest.
+/// A snapshot of the cluster for checking steady-state invariants.
 #[derive(Debug)]
 pub struct Rest<'a> {
     /// The state of the cluster.
     pub picture: &'a Picture,
-    /// What clients were promised.
+    /// The expected state, derived from client requests and replies.
     pub oracle: &'a Oracle,
-    /// What the node of each live member shows.
+    /// The state reported by each running member.
     pub nodes: BTreeMap<MemberName, NodeView>,
-    /// Who holds the claim of each child, where a store says so.
+    /// The process that holds each child's lock, if the backend is a store.
     pub claims: Option<BTreeMap<ChildId, (BootId, FencingToken)>>,
 }
 
-/// What a node shows.
+/// The cluster state as one node reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeView {
-    /// The members that it lists and that take part.
+    /// The members that the node lists as active.
     pub members: BTreeSet<BootId>,
-    /// Those of them that get no new children.
+    /// The active members that are cordoned and get no new children.
     pub cordoned: BTreeSet<BootId>,
-    /// The digest of its view (R6).
+    /// The hash of the node's placement view (R6).
     pub view: u64,
-    /// The digest over its specs.
+    /// The hash of the node's child specs.
     pub specs: u64,
-    /// The children that it lists for the whole cluster.
+    /// The node's cluster-wide list of children.
     pub children: BTreeMap<ChildId, Listed>,
-    /// What it knows of each child that was ever asked for.
+    /// The node's record and owner for every child ever requested.
     pub known: BTreeMap<ChildId, Known>,
-    /// How that differs from what it told its observers, where it does.
+    /// Any mismatch between the node's listings and the events that it emitted.
     pub told_else: Option<String>,
 }
 
-/// What a node knows of a child.
+/// One node's record and computed owner of a child.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Known {
     /// The record, and whether it is a live, uncompleted spec.
@@ -63,9 +62,9 @@ pub struct Known {
 /// A child as a node lists it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listed {
-    /// The member that is said to run it.
+    /// The member listed as running the child.
     pub member: Option<MemberName>,
-    /// What it is said to do.
+    /// The child's listed status.
     pub status: Status,
 }
 
@@ -80,7 +79,7 @@ impl Rest<'_> {
         says.all(|other| other == first).then_some(first)
     }
 
-    /// Whether every node knows that the one start of a temporary child was taken (R5).
+    /// Returns whether every node knows that a temporary child has used its only start (R5).
     pub fn is_spent(&self, child: &ChildId) -> bool {
         self.nodes.values().all(|node| {
             let record = node.known.get(child).and_then(|known| known.record);
@@ -88,7 +87,8 @@ impl Rest<'_> {
         })
     }
 
-    /// Whether every node says that the child has no owner, as all members are cordoned.
+    /// Returns whether all nodes agree that the child has no owner because all members are
+    /// cordoned.
     pub fn nobody_may_run(&self, child: &ChildId) -> bool {
         self.nodes.values().all(|node| {
             let known = node.known.get(child);
@@ -96,8 +96,8 @@ impl Rest<'_> {
         })
     }
 
-    /// Whether its owner says that the child waits for more members than there are: a quorum child runs
-    /// nowhere with fewer than its quorum (R17), and none does before the least number was seen (R12).
+    /// Returns whether the child waits for more members than exist, either for its quorum (R17) or
+    /// for the minimum cluster size (R12).
     pub fn is_short_of_members(&self, child: &ChildId) -> bool {
         let asks_for = |node: &NodeView| match &node.children.get(child)?.status {
             Status::Pending { why: PendingReason::NoQuorum { size } } => Some(size.get()),
@@ -114,9 +114,8 @@ impl Rest<'_> {
     }
 }
 
-/// Whether a child can be expected to run and stay running: its spec lets it (every one that it may
-/// have, where that is open), and neither it nor crashes of its members may have put it into
-/// quarantine (R11).
+/// Returns whether a child is expected to keep running. Every spec that it might have must be
+/// healthy, and it must have too few failures and member crashes to be quarantined (R11).
 pub fn is_healthy(child: &ChildId, picture: &Picture, oracle: &Oracle) -> bool {
     let struck = picture.strikes.get(child).is_some_and(|boots| boots.len() >= STRIKES);
     let failed = picture.failures.get(child).is_some_and(|count| *count >= FAILURES)

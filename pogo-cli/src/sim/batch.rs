@@ -1,4 +1,4 @@
-//! Many seeds.
+//! Runs a range of seeds and reports the results.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use pogo_sim::runner::{self, Cases, Failure, Run, Settings, Source, run_cases};
 use super::{Failing, SimError, Teller, failing::make_small};
 use crate::{clock::thread_cpu, verdict::Verdict};
 
-/// What is run, and what is done with what comes out.
+/// The seeds to simulate and the settings for reporting their results.
 #[derive(Debug)]
 pub(super) struct Batch {
     pub(super) cases: Cases,
@@ -24,18 +24,18 @@ pub(super) struct Batch {
     pub(super) jobs: NonZeroUsize,
     pub(super) repeat_every: NonZeroU64,
     pub(super) until: Option<Instant>,
-    /// Set from outside: somebody wants an end.
+    /// Set on Ctrl-C to stop the batch early.
     pub(super) ends: Arc<AtomicBool>,
     pub(super) coverage: bool,
     pub(super) failing: Failing,
     pub(super) teller: Teller,
 }
 
-/// What came out so far.
+/// The results accumulated so far.
 #[derive(Debug, Default)]
 struct Outcome {
     sum: runner::Batch,
-    /// The laws of which one breach was told in full.
+    /// The invariants for which one violation has already been printed in full.
     told: BTreeSet<String>,
 }
 
@@ -56,7 +56,7 @@ impl Batch {
                 None => Ok(()),
             };
             let shown = taken.and_then(|()| Ok(self.teller.progress(&outcome.sum, &self.seeds)?));
-            // Whoever reads this is gone: nobody needs the rest.
+            // Output failed, for example on a closed pipe, so skip the remaining seeds.
             if let Err(error) = shown {
                 trouble.get_or_insert(error);
             }
@@ -82,7 +82,7 @@ impl Batch {
         Ok(self.teller.violation(&report)?)
     }
 
-    /// The first failing plan of each law is made smaller.
+    /// Shrinks the plan if shrinking is enabled and it is the first to violate its invariant.
     fn make_small(&mut self, failure: &Failure, is_new: bool) -> Result<Option<Failure>, SimError> {
         if !is_new || !self.failing.shrinks {
             return Ok(None);
@@ -122,7 +122,7 @@ mod tests {
         *,
     };
 
-    /// Its plans cannot come to rest in the time that they give themselves.
+    /// A scenario that always fails because its settle timeout is too short.
     static RESTLESS: Scenario = Scenario { name: "restless", plan: restless, check: None };
 
     fn restless(seed: u64) -> Plan {

@@ -1,4 +1,4 @@
-//! What becomes of a plan that broke a law: it is made smaller, saved, and reported.
+//! Shrinks and saves plans that violate an invariant.
 
 use std::{
     env, fs, io, panic,
@@ -13,35 +13,35 @@ use pogo_sim::{
 
 use super::Build;
 
-/// How failing plans are dealt with.
+/// Settings for shrinking and saving failing plans.
 #[derive(Debug)]
 pub(super) struct Failing {
     pub(super) folder: PathBuf,
     pub(super) shrinks: bool,
-    /// What is to be added to a command line to have clusters of the same sizes.
+    /// The cluster size flags to append to a replay command.
     pub(super) sizes: String,
     pub(super) build: Build,
 }
 
-/// A violation as it is told.
+/// An invariant violation, ready to print.
 #[derive(Debug)]
 pub(super) struct Report {
-    /// The failure of the plan that is shown.
+    /// The failure to print, after any shrinking.
     pub(super) shown: Failure,
-    /// Whether it is told in full.
+    /// Whether to print the full report instead of one line.
     pub(super) is_full: bool,
-    /// Operations before and after it was made smaller.
+    /// The number of operations before and after shrinking.
     pub(super) shrunk: Option<(usize, usize)>,
-    /// Where its plan is, or why it is nowhere.
+    /// The path of the saved plan, or the error from saving it.
     pub(super) saved: Result<PathBuf, (PathBuf, io::Error)>,
-    /// The one command that repeats it.
+    /// The shell command that reproduces the failure.
     pub(super) replay: String,
-    /// Which Pogo it is.
+    /// The Pogo version that ran the plan.
     pub(super) build: Build,
 }
 
 impl Failing {
-    /// Saves the plan and says how to repeat it.
+    /// Saves the plan and returns a report with a replay command.
     pub(super) fn keep(&self, failure: &Failure, small: Option<Failure>, is_full: bool) -> Report {
         let shrunk = small.as_ref().map(|small| (failure.plan.ops.len(), small.plan.ops.len()));
         let shown = small.unwrap_or_else(|| failure.clone());
@@ -54,18 +54,18 @@ impl Failing {
         Report { shown, is_full, shrunk, saved, replay: command(&args), build: self.build }
     }
 
-    /// A plan that is in a file.
+    /// Returns the report for a plan that is already saved in `file`.
     pub(super) fn known(&self, shown: Failure, file: PathBuf) -> Report {
         let replay = command(&plan_args(&file));
         Report { shown, is_full: true, shrunk: None, saved: Ok(file), replay, build: self.build }
     }
 }
 
-/// A smaller plan with the same fault, found in the time that is allowed for it.
+/// Searches for a smaller plan with the same failure, within the time budget.
 pub(super) fn make_small(failure: &Failure, ends: &mut dyn FnMut() -> bool) -> Option<Failure> {
     let until = Instant::now() + shrink::BUDGET;
     let silence = failure.violation.law == PANIC;
-    // Else the same panic is told for each plan that is tried.
+    // Silence the panic hook, or every candidate plan would print the same panic.
     let hook = silence.then(|| {
         let hook = panic::take_hook();
         panic::set_hook(Box::new(|_| {}));
@@ -82,7 +82,7 @@ fn plan_args(file: &Path) -> String {
     format!("--plan {}", quoted(file))
 }
 
-/// This very program, with other arguments.
+/// Returns a command line that runs this executable's `sim` command with `args`.
 fn command(args: &str) -> String {
     let program = env::args().next().unwrap_or_else(|| "pogo".to_owned());
     format!("{} sim {args}", quoted(Path::new(&program)))
@@ -97,7 +97,7 @@ fn save(folder: &Path, failure: &Failure) -> Result<PathBuf, (PathBuf, io::Error
     }
 }
 
-/// As a shell reads it as one word.
+/// Quotes a path so that a shell reads it as one word.
 fn quoted(path: &Path) -> String {
     let text = path.display().to_string();
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+:=@%".contains(c);

@@ -1,4 +1,4 @@
-//! `pogo sim`: whole clusters in virtual time, judged by laws.
+//! `pogo sim`: simulates clusters in virtual time and checks invariants.
 
 mod batch;
 mod failing;
@@ -28,87 +28,87 @@ pub use self::options::{Mode, SimArgs, Span, SpanError};
 use self::{batch::Batch, failing::Failing, tell::Teller};
 use crate::{interrupts::Interrupts, verdict::Verdict};
 
-/// Sizes of clusters where nobody says otherwise.
+/// The default cluster size.
 const NODES: Span = Span { first: 2, last: 7 };
 const CHILDREN: Span = Span { first: 5, last: 40 };
 const SECONDS: u64 = 60;
-/// Seeds where nobody says otherwise.
+/// The default range of seeds.
 const SEEDS: Span = Span { first: 0, last: 999 };
-/// What one cluster can have.
+/// The maximum cluster size.
 const MOST_NODES: u64 = 200;
 const MOST_CHILDREN: u64 = 100_000;
 
-/// Why nothing was simulated to its end.
+/// An error that prevented the simulation from starting or finishing.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SimError {
-    /// There is no such scenario.
-    #[error("no scenario {name:?}; there are {}", names.join(", "))]
+    /// The scenario name is unknown.
+    #[error("unknown scenario {name:?}: choose one of {}", names.join(", "))]
     Scenario {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// What there is.
+        /// The valid scenario names.
         names: Vec<&'static str>,
     },
-    /// No backend that was asked for offers the mode.
-    #[error("no {mode} children on {backend}: it has no claims")]
+    /// The selected backend does not support the exclusivity mode.
+    #[error("{backend} does not support {mode} mode: it has no locks; use --backend hub or store")]
     Mode {
-        /// The mode.
+        /// The requested exclusivity mode.
         mode: plan::Mode,
-        /// The backend.
+        /// The selected backend.
         backend: BackendKind,
     },
-    /// A cluster cannot be so small or so large.
-    #[error("--{flag} must be within {least} and {most}")]
+    /// The number of members or children is out of range.
+    #[error("--{flag} must be between {least} and {most}")]
     Size {
-        /// Which flag.
+        /// The name of the flag.
         flag: &'static str,
-        /// The fewest.
+        /// The minimum allowed value.
         least: u64,
-        /// The most.
+        /// The maximum allowed value.
         most: u64,
     },
-    /// A file cannot be read.
+    /// The plan file cannot be read.
     #[error("cannot read {}", path.display())]
     Read {
-        /// Which.
+        /// The path of the plan file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
-    /// A file holds no plan.
-    #[error("{} is no plan", path.display())]
+    /// The file is not a valid plan.
+    #[error("{} is not a valid simulation plan", path.display())]
     Plan {
-        /// Which.
+        /// The path of the plan file.
         path: PathBuf,
-        /// Why.
+        /// The parse error.
         source: PlanError,
     },
-    /// The system refused something.
+    /// An operating system call failed.
     #[error(transparent)]
     System(#[from] io::Error),
 }
 
 impl SimError {
-    /// Whether the command itself is at fault, and nothing was run.
+    /// Returns whether the arguments were invalid, in which case nothing was simulated.
     pub const fn is_usage(&self) -> bool {
         !matches!(self, Self::System(_))
     }
 }
 
-/// Which Pogo this is.
+/// Version information included in reports.
 #[derive(Debug, Clone, Copy)]
 pub struct Build {
-    /// Its version.
+    /// The Pogo version.
     pub version: &'static str,
-    /// Its commit, where whoever built it said so.
+    /// The commit hash, if it was supplied at build time.
     pub commit: Option<&'static str>,
 }
 
-/// Does what the flags say and prints what comes out.
+/// Runs `pogo sim` and prints the results.
 ///
 /// # Errors
-/// [`SimError`].
+/// Returns [`SimError`] if the arguments or the plan file are invalid, or if output fails.
 pub async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError> {
     let failing =
         Failing { folder: args.save.clone(), shrinks: !args.no_shrink, sizes: sizes(&args), build };
@@ -137,7 +137,7 @@ pub async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError> {
         failing,
         teller: Teller::new(args.json),
     };
-    // Nothing in it waits for anything but itself.
+    // Simulation is CPU-bound, so keep it off the async runtime.
     let mut batch = tokio::task::spawn_blocking(|| batch.run());
     let done = loop {
         tokio::select! {
@@ -148,7 +148,7 @@ pub async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError> {
     done.map_err(|error| SimError::System(io::Error::other(error)))?
 }
 
-/// The flags from which a seed of a random cluster draws its sizes.
+/// Returns the size and duration flags needed to regenerate a random plan from its seed.
 fn sizes(args: &SimArgs) -> String {
     if args.scenario.is_some() {
         return String::new();
@@ -167,7 +167,7 @@ fn cases(args: &SimArgs) -> Result<Cases, SimError> {
             names: scenario::ALL.iter().map(|scenario| scenario.name).collect(),
         })?),
     };
-    // A scenario says itself what its children promise.
+    // A scenario sets the exclusivity of its own children, so one mode is enough.
     let mode = args.scenario.as_ref().map(|_| plan::Mode::Available);
     let mode = args.mode.map(plan::Mode::from).or(mode);
     let kinds = Cases::kinds(mode, args.backend);

@@ -10,98 +10,99 @@ use pogo_sim::{
     runner,
 };
 
-/// Runs whole clusters in virtual time, under seeds, and judges them by laws.
+/// Simulates clusters in virtual time with injected faults and checks invariants.
 ///
-/// A seed makes a plan: what happens to a cluster of real nodes, which faults and which work. The
-/// plan is run in one thread of virtual time, the faults are healed, and the cluster has to come to
-/// rest as its clients were promised. The same seed always gives the same run.
+/// Each seed generates a plan: a schedule of client requests and faults. The plan runs against the
+/// real supervisor logic on one thread. All faults are then removed, and the cluster must converge
+/// to the state that clients requested. The same seed always produces the same run.
 ///
-/// Without --mode and --backend the seeds take turns over all modes and backends; without --nodes and
-/// --children each draws its own sizes. A plan that breaks a law is made smaller, printed with what was
-/// seen of its child, and saved, with the one command that repeats it. Of the next plans that break the
-/// same law only a line is told; they are saved as they are.
+/// Without --mode and --backend, the seeds cycle through all modes and backends. Without --nodes
+/// and --children, each seed picks its own cluster size. The first plan that violates an invariant
+/// is shrunk, saved, and printed with the affected child's history and a replay command. Later
+/// violations of that invariant print one line, and their plans are saved without shrinking.
 ///
-/// Some commands:
-///   pogo sim                                    1,000 seeds of everything
-///   pogo sim --minutes 60 --nodes 3..=50        an hour over sizes from 3 to 50
-///   pogo sim --scenario chaos --seeds 0..1000   one scenario; an unknown NAME lists them
-///   pogo sim --plan FILE --trace c7             one plan, and what happened to the child c7
-///   pogo sim --seeds 7 --print                  the plan of a seed
+/// Examples:
+///   pogo sim                                    run 1,000 seeds over all modes and backends
+///   pogo sim --minutes 60 --nodes 3..=50        run for an hour with 3 to 50 members
+///   pogo sim --scenario chaos --seeds 0..1000   run one scenario; an unknown name lists them all
+///   pogo sim --plan FILE --trace c7             replay a plan and print the events of child c7
+///   pogo sim --seeds 7 --print                  print the plan for seed 7
 ///
-/// The exit code is 1 where a law was broken or, with --coverage, a state was never reached; 2 where
-/// the command itself is at fault. Ctrl-C ends it with the summary so far.
+/// Exits with 1 if an invariant was violated or, with --coverage, a tracked state was never
+/// reached. Exits with 2 on invalid arguments. Ctrl-C stops early and prints the summary.
 #[derive(Debug, Clone, Args)]
 #[command(verbatim_doc_comment)]
-#[expect(clippy::struct_excessive_bools, reason = "they are flags, each on its own")]
+#[expect(clippy::struct_excessive_bools, reason = "these are independent flags")]
 pub struct SimArgs {
-    /// Which seeds: A..B without B, A..=B, or one [default: 0..1000, with --minutes all]
+    /// Seeds to run: N, A..B (excluding B) or A..=B [default: 0..1000; unlimited with --minutes]
     #[arg(long, value_name = "A..B")]
     pub seeds: Option<Span>,
-    /// Stop after so many minutes
+    /// Stop after this many minutes of real time
     #[arg(long, value_name = "M", value_parser = minutes, allow_hyphen_values = true)]
     pub minutes: Option<Duration>,
-    /// Members of a cluster: a number, or a span from which each seed draws [default: 2..=7]
+    /// Members per cluster: a number, or a range to pick from at random [default: 2..=7]
     #[arg(long, value_name = "N|A..B")]
     pub nodes: Option<Span>,
-    /// Children of a cluster: a number, or a span from which each seed draws [default: 5..=40]
+    /// Children per cluster: a number, or a range to pick from at random [default: 5..=40]
     #[arg(long, value_name = "N|A..B")]
     pub children: Option<Span>,
-    /// How long faults and work go on in virtual time; healing and coming to rest take more
+    /// Virtual seconds of faults and client requests per run, excluding recovery
     #[arg(long, value_name = "S", default_value_t = super::SECONDS, value_parser = value_parser!(u64).range(1..=86_400))]
     pub seconds: u64,
-    /// What the children promise; all modes take turns if absent
+    /// Exclusivity mode of the children [default: cycle through all modes]
     #[arg(long, value_enum, ignore_case = true)]
     pub mode: Option<Mode>,
-    /// What the members share; all take turns if absent
+    /// Backend to simulate: hub (in-memory), store (a model of etcd or Redis) or gossip [default:
+    /// cycle through all backends]
     #[arg(long, value_name = "BACKEND", value_parser = backend)]
     pub backend: Option<BackendKind>,
-    /// Run a scenario in place of random clusters
+    /// Run a named scenario instead of random clusters
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "children", "mode"])]
     pub scenario: Option<String>,
-    /// Threads [default: one for each processor]
+    /// Number of worker threads [default: one per CPU]
     #[arg(long, value_name = "N")]
     pub jobs: Option<NonZeroUsize>,
-    /// Run each seed twice and compare; otherwise one in a hundred
+    /// Run every seed twice and compare the traces [default: one seed in 100]
     #[arg(long)]
     pub check_determinism: bool,
-    /// Tell which states were reached; of 2,000 seeds or more, each state has to be
+    /// Report which tracked states were reached; with 2,000 seeds or more, fail if any was missed
     #[arg(long)]
     pub coverage: bool,
-    /// Leave failing plans as they are
+    /// Save failing plans without shrinking them
     #[arg(long)]
     pub no_shrink: bool,
-    /// Make failing plans smaller, the default
+    /// Shrink failing plans to a minimal reproduction (the default, except with --plan)
     #[arg(long, overrides_with = "no_shrink")]
     pub shrink: bool,
-    /// Where failing plans are written; made when there is one
+    /// Directory for failing plans; created on the first failure
     #[arg(long, value_name = "DIR", default_value = "failing-plans")]
     pub save: PathBuf,
-    /// Print the plan of the first seed and run nothing
+    /// Print the plan for the first seed without running it
     #[arg(long, conflicts_with_all = ["minutes", "json", "coverage"])]
     pub print: bool,
-    /// Run the plan in a file
+    /// Replay the plan in this file
     #[arg(
         long,
         value_name = "FILE",
         conflicts_with_all = ["seeds", "minutes", "nodes", "children", "mode", "backend", "scenario", "jobs", "print", "coverage"]
     )]
     pub plan: Option<PathBuf>,
-    /// With --plan: print what happened, to one child or to all
+    /// With --plan, print the event trace of one child, or of all children if none is given
     #[arg(long, value_name = "CHILD", num_args = 0..=1, requires = "plan", conflicts_with = "json")]
     pub trace: Option<Option<String>>,
-    /// Print one JSON object for each violation and one at the end
+    /// Print JSON lines: one object per violation, then a summary
     #[arg(long)]
     pub json: bool,
 }
 
-/// What the children promise.
+/// The exclusivity mode of the simulated children.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
-    /// Rather twice than not at all
+    /// Prefer availability: a child may run twice during a partition
     Available,
-    /// Where enough members see each other
+    /// Run a child only while a quorum of members is reachable
     Quorum,
-    /// At most once
+    /// Run at most one instance of a child at a time
     Strict,
 }
 
@@ -115,28 +116,28 @@ impl From<Mode> for plan::Mode {
     }
 }
 
-/// A number, or a span of numbers that is not empty.
+/// A non-empty inclusive range, parsed from `N`, `A..B` or `A..=B`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
-    /// The first.
+    /// The lower bound, inclusive.
     pub first: u64,
-    /// The last, which is in it.
+    /// The upper bound, inclusive.
     pub last: u64,
 }
 
-/// A text that is no span.
+/// An error from parsing a [`Span`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SpanError {
-    /// It is something else.
-    #[error("a number, A..B (without B) or A..=B is needed")]
+    /// The string is neither a number nor a range.
+    #[error("expected a number, A..B (excluding B) or A..=B")]
     Form,
-    /// There is nothing in it.
-    #[error("it is empty")]
+    /// The range contains no numbers.
+    #[error("the range is empty: increase its upper bound")]
     Empty,
 }
 
 impl Span {
-    /// The same as a range.
+    /// Converts the span to a standard range.
     pub const fn range(self) -> RangeInclusive<u64> {
         self.first..=self.last
     }
@@ -177,13 +178,13 @@ fn backend(text: &str) -> Result<BackendKind, String> {
         .to_ascii_lowercase()
         .parse()
         .ok()
-        .ok_or_else(|| format!("there are {}", names.join(", ")))
+        .ok_or_else(|| format!("expected one of {}", names.join(", ")))
 }
 
 fn minutes(text: &str) -> Result<Duration, &'static str> {
-    let minutes: f64 = text.trim().parse().ok().ok_or("a number of minutes is needed")?;
+    let minutes: f64 = text.trim().parse().ok().ok_or("expected a number of minutes")?;
     let seconds = Duration::try_from_secs_f64(minutes * 60.0);
-    seconds.ok().filter(|it| !it.is_zero()).ok_or("it must be above 0")
+    seconds.ok().filter(|it| !it.is_zero()).ok_or("must be finite and greater than 0")
 }
 
 #[cfg(test)]

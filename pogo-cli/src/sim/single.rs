@@ -1,4 +1,4 @@
-//! One plan: printed, or run from a file.
+//! Prints or replays a single plan.
 
 use std::{
     fs,
@@ -20,7 +20,7 @@ pub(super) fn print(plan: &Plan) -> io::Result<()> {
     io::stdout().lock().write_all(plan.to_string().as_bytes())
 }
 
-/// Runs the plan in a file.
+/// Replays the plan stored at `path`.
 pub(super) fn run(path: &Path, args: &SimArgs, failing: &Failing) -> Result<Verdict, SimError> {
     let text = fs::read_to_string(path)
         .map_err(|source| SimError::Read { path: path.to_owned(), source })?;
@@ -37,7 +37,7 @@ pub(super) fn run(path: &Path, args: &SimArgs, failing: &Failing) -> Result<Verd
         teller.single(outcome)?;
     }
     let Some(failure) = Failure::of(case, ran) else { return Ok(Verdict::Kept) };
-    // It is in a file already, and nobody waits for a smaller one who does not say so.
+    // The plan is already saved, so spend time shrinking it only on request.
     let report = if args.shrink {
         let small = make_small(&failure, &mut || false);
         failing.keep(&failure, small, true)
@@ -48,7 +48,7 @@ pub(super) fn run(path: &Path, args: &SimArgs, failing: &Failing) -> Result<Verd
     Ok(Verdict::Broken)
 }
 
-/// What was seen, of all children or of one and the members.
+/// Prints the trace. If `child` is given, omits the events of other children.
 fn trace(facts: &[(Timestamp, Fact)], child: Option<&str>) -> io::Result<()> {
     let mut out = io::stdout().lock();
     let is_about =

@@ -1,4 +1,4 @@
-//! What is printed, for people or for programs.
+//! Text and JSON output of `pogo sim`.
 
 use std::{
     io::{self, IsTerminal, Write},
@@ -15,18 +15,18 @@ use serde_json::{Map, Value, json};
 
 use super::{Build, failing::Report};
 
-/// How often the line of progress is written anew.
+/// The interval between redraws of the progress bar.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// How often a line is added where standard error is no terminal.
+/// The interval between progress lines if stderr is not a terminal.
 const LOGGED_AFTER: Duration = Duration::from_secs(60);
-/// Marks of a bar that is full.
+/// The width of the progress bar, in characters.
 const BAR: u64 = 24;
 
-/// Prints what comes out, and how far it is.
+/// Prints results and progress.
 #[derive(Debug)]
 pub(super) struct Teller {
     json: bool,
-    /// Whether there is a line of progress, on standard error.
+    /// Whether to draw a progress bar on stderr.
     shows_progress: bool,
     began: Instant,
     told_at: Option<Instant>,
@@ -38,7 +38,7 @@ impl Teller {
         Self { json, shows_progress, began: Instant::now(), told_at: None }
     }
 
-    /// Writes the line of progress, at most twice a second; into a log, one each minute.
+    /// Prints progress at most twice a second on a terminal, and once a minute otherwise.
     pub(super) fn progress(&mut self, sum: &Batch, seeds: &Range<u64>) -> io::Result<()> {
         let is_due = if self.shows_progress {
             self.told_at.is_none_or(|at| at.elapsed() >= AGAIN_AFTER)
@@ -63,13 +63,13 @@ impl Teller {
         if self.shows_progress { self.line(&text) } else { writeln!(io::stderr(), "{text}") }
     }
 
-    /// Says that something takes a while.
+    /// Shows that a failing plan is being shrunk, which can take seconds.
     pub(super) fn shrinking(&self, failure: &Failure) -> io::Result<()> {
         let Failure { plan, violation, .. } = failure;
-        self.line(&format!("seed {} breaks {}: making its plan smaller", plan.seed, violation.law))
+        self.line(&format!("seed {} violates {}: shrinking its plan", plan.seed, violation.law))
     }
 
-    /// Takes the line of progress away.
+    /// Erases the progress line.
     pub(super) fn clear(&mut self) -> io::Result<()> {
         self.told_at = None;
         self.line("")
@@ -89,7 +89,7 @@ impl Teller {
         writeln!(io::stdout().lock(), "{text}")
     }
 
-    /// What one plan was like.
+    /// Prints the trace hash and statistics of a single run.
     pub(super) fn single(&self, outcome: &Outcome) -> io::Result<()> {
         let (hash, stats) = (outcome.trace_hash, outcome.stats);
         let text = if self.json {
@@ -160,10 +160,10 @@ impl Teller {
             sum.starts, sum.inputs
         )?;
         for (law, seeds) in &sum.laws {
-            writeln!(out, "{law}: broken by {seeds}")?;
+            writeln!(out, "{law}: violated by {seeds} seed(s)")?;
         }
         if !is_whole {
-            writeln!(out, "ended before the last seed")?;
+            writeln!(out, "stopped before all seeds had run")?;
         }
         Ok(())
     }
@@ -192,17 +192,20 @@ fn violation_text(report: &Report) -> String {
     if !report.is_full {
         let child = shown.violation.child.as_ref().map(|child| format!(" for {child}"));
         let (seed, law) = (shown.plan.seed, shown.violation.law);
-        return format!("seed {seed} breaks {law}{}; repeat: {replay}", child.unwrap_or_default());
+        return format!(
+            "seed {seed} violates {law}{}; repeat: {replay}",
+            child.unwrap_or_default()
+        );
     }
     let commit = build.commit.map(|commit| format!(", commit {commit}")).unwrap_or_default();
     let history: Vec<String> =
         shown.history().iter().map(|(at, fact)| format!("{at:?} {fact:?}")).collect();
     let size = match report.shrunk {
-        Some((before, after)) => format!("made smaller: {after} of {before} operations are left"),
+        Some((before, after)) => format!("shrunk from {before} to {after} operations"),
         None => format!("{} operations", shown.plan.ops.len()),
     };
     let saved = match &report.saved {
-        Ok(file) => format!("the plan is in {}", file.display()),
+        Ok(file) => format!("the plan is saved in {}", file.display()),
         Err((file, error)) => {
             format!("the plan could not be written to {}: {error}", file.display())
         }

@@ -1,6 +1,6 @@
-//! The way from one simulated member to another for what their children are asked.
+//! A simulated transport for calls to children on other members.
 //!
-//! It takes as long as every other message, and breaks where the cluster is cut.
+//! Calls have the same delay as other messages, and connections break during a partition.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,36 +22,36 @@ use tokio::{
     time::sleep,
 };
 
-/// Streams that wait for a process to take them.
+/// The maximum number of connections waiting to be accepted.
 const WAITING: usize = 64;
-/// What may be under way in each direction, in bytes.
+/// The buffer size in each direction, in bytes.
 const UNDER_WAY: usize = 64 * 1024;
 
-/// All members, and who of them reaches whom; a cheap handle.
+/// A cheaply cloned handle to the simulated network.
 #[derive(Debug, Clone)]
 pub(super) struct Net(Arc<Mutex<Shared>>, Handle, Duration);
 
 #[derive(Debug, Default)]
 struct Shared {
     seats: BTreeMap<MemberName, Seat>,
-    /// Members of two groups do not reach each other; those in none are one more.
+    /// The sides of the current partition. Unlisted members form one more side.
     groups: Vec<BTreeSet<MemberName>>,
     processes: u64,
     /// The processes that have left gracefully. Data on their connections still arrives.
     left: BTreeSet<u64>,
 }
 
-/// Which process of a member.
+/// A member name and the sequence number of its process.
 type Process = (MemberName, u64);
 
-/// A member's process.
+/// The network state of one member's process.
 #[derive(Debug)]
 struct Seat {
     asker: Asker,
     streams: mpsc::Sender<Incoming>,
-    /// Of all processes in their order.
+    /// The process's sequence number, unique across all members.
     number: u64,
-    /// The children that it follows.
+    /// A status channel for each child that this process watches.
     sights: BTreeMap<ChildId, watch::Sender<Option<ChildInfo>>>,
 }
 
@@ -72,12 +72,12 @@ impl Endpoint {
 }
 
 impl Net {
-    /// A network whose messages take so long.
+    /// Creates a network that delays each message by `delay`.
     pub(super) fn new(runtime: Handle, delay: Duration) -> Self {
         Self(Arc::default(), runtime, delay)
     }
 
-    /// A process begins.
+    /// Attaches a new process to the network.
     pub(super) fn join(&self, member: &MemberName, runner: &mut ChildRunner) -> Endpoint {
         let (streams, incoming) = mpsc::channel(WAITING);
         runner.listen(incoming);
@@ -90,14 +90,14 @@ impl Net {
         Endpoint { asker, net: self.clone(), number }
     }
 
-    /// Who asks children as this member does.
+    /// Returns the member's client for calling children, or `None` if the member is down.
     pub(super) fn asker(&self, member: &MemberName) -> Option<Asker> {
         let shared = self.lock();
         let seat = shared.seats.get(member).filter(|seat| !seat.streams.is_closed());
         seat.map(|seat| seat.asker.clone())
     }
 
-    /// Every process ends; they know each other through this.
+    /// Drops all processes, which breaks their reference cycles with the network.
     pub(super) fn end(&self) {
         let seats = std::mem::take(&mut self.lock().seats);
         drop(seats);
@@ -107,7 +107,7 @@ impl Net {
         self.lock().groups = groups;
     }
 
-    /// Tells what the members see by now of the children that they follow.
+    /// Updates each member's watch channels with the child status that `see` returns.
     pub(super) fn look(&self, see: impl Fn(&MemberName, &ChildId) -> Option<ChildInfo>) {
         for (member, seat) in &self.lock().seats {
             for (child, sight) in &seat.sights {
@@ -121,12 +121,12 @@ impl Net {
         }
     }
 
-    /// Whether somebody follows children here.
+    /// Returns whether any member is watching a child.
     pub(super) fn is_used(&self) -> bool {
         self.lock().seats.values().any(|seat| !seat.sights.is_empty())
     }
 
-    /// Whether both live, and are not cut off from each other.
+    /// Returns whether both processes are running and can reach each other.
     fn connects(&self, pair: &[Process; 2]) -> bool {
         let shared = self.lock();
         let lives = |(name, number): &Process| {
@@ -138,7 +138,7 @@ impl Net {
         pair.iter().all(lives) && group(&one.0) == group(&other.0)
     }
 
-    /// Carries what one end says to the other, until they are cut off from each other.
+    /// Forwards bytes in one direction until the stream closes or connectivity is lost.
     async fn carry(
         self,
         mut from: ReadHalf<DuplexStream>,
@@ -157,13 +157,13 @@ impl Net {
         }
     }
 
-    /// What a panic left behind is still whole: all is changed in single steps.
+    /// Locks the state. Poisoning is ignored because no update can be left half done.
     fn lock(&self) -> MutexGuard<'_, Shared> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What one member knows of the others.
+/// Lets one process locate children and connect to their members.
 struct Eyes {
     net: Net,
     process: Process,
@@ -173,7 +173,7 @@ impl Lookout for Eyes {
     fn watch(&self, child: &ChildId) -> watch::Receiver<Option<ChildInfo>> {
         let mut shared = self.net.lock();
         let sight = shared.seats.get_mut(&self.process.0).map(|seat| {
-            // What it is the world tells before time goes on.
+            // The simulation fills in the real status before time advances.
             seat.sights.entry(child.clone()).or_insert_with(|| watch::Sender::new(None)).subscribe()
         });
         sight.unwrap_or_else(|| watch::Sender::new(None).subscribe())
@@ -184,7 +184,7 @@ impl Lookout for Eyes {
         Box::pin(async move {
             let unavailable = || MembershipError::Unavailable {
                 backend: "the simulated cluster",
-                reason: "nobody answers".to_owned(),
+                reason: "the member is down or unreachable".to_owned(),
             };
             sleep(net.2).await;
             let there = net.lock().seats.get(&to).map(|seat| (seat.streams.clone(), seat.number));
@@ -198,7 +198,7 @@ impl Lookout for Eyes {
             let take_up = Box::new(move || Ok(Box::new(theirs) as Stream));
             there.try_send(take_up).map_err(|_gone| unavailable())?;
             let ((near_in, near_out), (far_in, far_out)) = (split(near), split(far));
-            // Each ends the other: what breaks breaks in both directions.
+            // A failure in either direction closes the whole connection.
             let (forth, back) = (
                 net.clone().carry(near_in, far_out, pair.clone()),
                 net.clone().carry(far_in, near_out, pair.clone()),

@@ -1,4 +1,4 @@
-//! What ends a test.
+//! The error type of the test kit.
 
 use std::{io, time::Duration};
 
@@ -11,41 +11,41 @@ use pogo_core::{
 
 use crate::invariant::Violation;
 
-/// Why a simulated cluster does not go on.
+/// An error from an operation on a simulated cluster.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KitError {
-    /// A law of the simulator was broken: a fault in Pogo, or in how a child behaves.
+    /// An invariant was violated, because of a bug in Pogo or in a child.
     #[error("at {at:?}: {violation}")]
     Broken {
-        /// When, in virtual time.
+        /// The virtual time of the violation.
         at: Timestamp,
-        /// What.
+        /// The violated invariant and its details.
         violation: Violation,
     },
-    /// A permanent child does not get to run; it fails, or nobody may run it.
-    #[error("{0} does not come to run")]
+    /// A permanent child is not running, because it keeps failing or no member may run it.
+    #[error("child {0} is not running: it keeps failing or no member may run it; check `last_end`")]
     NotRunning(ChildId),
     /// A request was refused; nothing was changed.
-    #[error("refused: {0}")]
+    #[error("request refused: {0}")]
     Refused(String),
-    /// Nobody answered a request.
+    /// A request timed out.
     #[error("no answer within {0:?} of virtual time")]
     NoAnswer(Duration),
-    /// No process of the member runs.
-    #[error("{0} is down")]
+    /// The member's process is not running.
+    #[error("member {0} is down: start it with `boot` or use another member")]
     Down(MemberName),
-    /// A call has no reply.
-    #[error("a call has no reply")]
+    /// A call to a child failed.
+    #[error("the call to the child failed")]
     Call(#[from] CallError),
-    /// A text is no name or id.
+    /// A member name or child ID is invalid.
     #[error(transparent)]
     Name(#[from] IdError),
-    /// A spec breaks a limit.
+    /// A child spec exceeds a limit.
     #[error(transparent)]
     Spec(#[from] SpecError),
-    /// The system gave no runtime.
-    #[error("no runtime for the children")]
+    /// The tokio runtime could not be created.
+    #[error("cannot create the tokio runtime for the children")]
     Runtime(#[source] io::Error),
 }
 

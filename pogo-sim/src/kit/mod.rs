@@ -1,5 +1,5 @@
-//! Tests of your own children in a simulated cluster: real [`Child`](pogo_core::runtime::Child)
-//! types, real nodes, virtual time, and every law of the simulator.
+//! Tests your own children in a simulated cluster: real [`Child`](pogo_core::runtime::Child)
+//! types, real nodes, virtual time, and all of the simulator's invariants.
 //!
 //! ```
 //! use pogo_core::{runtime::{Child, ChildContext, ChildKinds, Exit}, spec::ChildSpec};
@@ -27,15 +27,15 @@
 //! cluster.run_for(std::time::Duration::from_secs(5))?;
 //! cluster.heal();
 //! cluster.crash("m1")?;
-//! cluster.settle()?; // all run once, on the right members, and everybody lists them so
+//! cluster.settle()?; // wait until each child runs exactly once, on its owner
 //! assert_eq!(cluster.holders("poller/3")?.len(), 1);
 //! # Ok(())
 //! # }
 //! ```
 //!
 //! Children run on tokio with its clock paused: `tokio::time` in them is virtual, and an hour
-//! takes milliseconds. What they do outside of it (sockets, files, threads, `std::time`) is real
-//! and not under the seed; give them such things as fakes, through the value that offers their kind.
+//! takes milliseconds. Sockets, files, threads and `std::time` are real and not controlled by the
+//! seed. Inject fakes for them through the fields of your `Child` type.
 //! A `tokio::select!` that is not `biased` draws from tokio's own randomness.
 
 mod calls;
@@ -78,19 +78,19 @@ use crate::{
     world::{Executor, Want, Workshop, World},
 };
 
-/// How often a cluster is looked at while it comes to rest.
+/// The interval between convergence checks.
 const LOOK: Duration = Duration::from_millis(250);
-/// How long a request may take.
+/// The request timeout, in virtual time.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
 /// A simulated cluster whose members `m0`, `m1`, ... run your own children.
 ///
-/// Every method that lets time pass judges all laws on the way; the first that is broken ends the
-/// test as [`KitError::Broken`].
+/// Every method that advances time also checks all invariants, and returns the first violation as
+/// [`KitError::Broken`]. See the [module documentation](self) for an example.
 #[derive(Debug)]
 pub struct SimCluster {
     world: World,
-    // After the world: its runs end on it.
+    // Declared after `world`, so that the children are dropped before their runtime.
     runtime: Runtime,
     net: Net,
     began: Instant,
@@ -99,7 +99,7 @@ pub struct SimCluster {
     seed: u64,
 }
 
-/// The virtual time, as a process reads it.
+/// A clock that reads tokio's virtual time.
 #[derive(Debug)]
 struct Virtual(Instant);
 
@@ -112,11 +112,11 @@ impl Clock for Virtual {
 }
 
 impl SimCluster {
-    /// So many members over the in-process backend, all of which offer these kinds. All that the
-    /// simulation draws depends on the seed.
+    /// Starts a cluster on the in-memory backend. Each member registers the child types that
+    /// `kinds` returns. `seed` determines all random choices of the simulation.
     ///
     /// # Errors
-    /// [`KitError`]; nothing is left running.
+    /// Fails if `kinds` fails or the cluster cannot form. Nothing is left running.
     pub fn new(
         members: usize,
         seed: u64,
@@ -125,10 +125,10 @@ impl SimCluster {
         Self::over(BackendKind::Hub, members, seed, kinds)
     }
 
-    /// The same over another backend, `BackendKind::Gossip` for example.
+    /// Starts a cluster like [`new`](Self::new), but on the given backend.
     ///
     /// # Errors
-    /// [`KitError`]; nothing is left running.
+    /// Fails if `kinds` fails or the cluster cannot form. Nothing is left running.
     pub fn over(
         backend: BackendKind,
         members: usize,
@@ -152,7 +152,7 @@ impl SimCluster {
         let began = runtime.block_on(async { Instant::now() });
         let (clock, ttl) = (Arc::new(Virtual(began)), plan.options.lease_ttl);
         let make = Box::new(move |member: &MemberName| {
-            // They were made once without a fault.
+            // `kinds` already succeeded once above, so it is not expected to fail here.
             let runner = ChildRunner::new(kinds().unwrap_or_default(), handle.clone());
             let mut runner = runner.with_leases(Arc::<Virtual>::clone(&clock), ttl);
             let endpoint = joins.join(member, &mut runner);
@@ -166,15 +166,15 @@ impl SimCluster {
         Ok(cluster)
     }
 
-    /// How long the cluster has run, in virtual time.
+    /// Returns the virtual time elapsed since the cluster started.
     pub fn now(&self) -> Duration {
         self.world.time().since(Timestamp::ZERO)
     }
 
-    /// Lets so much time pass.
+    /// Advances virtual time by `time`.
     ///
     /// # Errors
-    /// [`KitError::Broken`] with the first law that is.
+    /// [`KitError::Broken`] if an invariant is violated.
     pub fn run_for(&mut self, time: Duration) -> Result<(), KitError> {
         let until = self.world.time() + time;
         let (world, began) = (&mut self.world, self.began);
@@ -182,12 +182,12 @@ impl SimCluster {
         self.judge()
     }
 
-    /// Lets time pass until everything is where it belongs: each child that is wanted runs once, is
-    /// ready, on the member that placement names, and all members list it so.
+    /// Advances time until the cluster converges: each desired child has exactly one ready
+    /// instance, on its owner, and all members list it there.
     ///
     /// # Errors
-    /// [`KitError::Broken`] where a law is, or that never comes about; [`KitError::NotRunning`] where
-    /// a permanent child does not get to run, because it fails for example.
+    /// [`KitError::Broken`] if an invariant is violated or the cluster does not converge.
+    /// [`KitError::NotRunning`] if a permanent child does not run, for example because it fails.
     pub fn settle(&mut self) -> Result<(), KitError> {
         let deadline = self.world.time() + self.world.settles_within();
         loop {
@@ -214,7 +214,7 @@ impl SimCluster {
     /// Starts a child, or replaces it, through any live member; returns once that is accepted.
     ///
     /// # Errors
-    /// [`KitError::Refused`] where it is; else as [`run_for`](Self::run_for).
+    /// [`KitError::Refused`] if the request is rejected. See also [`run_for`](Self::run_for).
     pub fn start_child(&mut self, spec: ChildSpec) -> Result<(), KitError> {
         spec.validate()?;
         let (id, restart) = (spec.id.clone(), spec.restart);
@@ -237,29 +237,30 @@ impl SimCluster {
         Ok(())
     }
 
-    /// Has a member's process stand still for so long, as a suspended machine does: none of its children is polled
-    /// meanwhile, and others take its place where that outlasts its lease or the [`detection`](Self::detection).
+    /// Pauses a member's process for `lasts`, like a suspended machine. Its children are not
+    /// polled. Other members take over if the pause outlasts its lease or
+    /// [`detection`](Self::detection).
     ///
     /// # Errors
-    /// [`KitError::Name`] where no member can have this name.
+    /// [`KitError::Name`] if the member name is invalid.
     pub fn pause(&mut self, member: &str, lasts: Duration) -> Result<(), KitError> {
         self.happen(Op::Pause { member: MemberName::new(member)?, lasts })
     }
 
-    /// How long it takes until the others notice that a member is gone.
+    /// Returns the time that members need to detect a failed peer.
     pub const fn detection(&self) -> Duration {
         self.world.detection()
     }
 
-    /// The members whose processes run now, in the order of their names.
+    /// Returns the running members, sorted by name.
     pub fn members(&self) -> Vec<MemberName> {
         self.world.live().cloned().collect()
     }
 
-    /// What the last run of a child ended with, if one has ended.
+    /// Returns the child's most recent exit reason, if it has exited.
     ///
     /// # Errors
-    /// [`KitError::Name`] where no child can have this id.
+    /// [`KitError::Name`] if the child ID is invalid.
     pub fn last_end(&self, id: &str) -> Result<Option<&str>, KitError> {
         Ok(last_error(&ChildId::new(id)?, self.trace()))
     }
@@ -267,7 +268,7 @@ impl SimCluster {
     /// Ends a member's process at once, as `kill -9` does.
     ///
     /// # Errors
-    /// [`KitError::Name`] where no member can have this name.
+    /// [`KitError::Name`] if the member name is invalid.
     pub fn crash(&mut self, member: &str) -> Result<(), KitError> {
         self.happen(Op::Crash { member: MemberName::new(member)?, silent: false })
     }
@@ -275,23 +276,24 @@ impl SimCluster {
     /// Starts the process of a member that is down.
     ///
     /// # Errors
-    /// [`KitError::Name`] where no member can have this name.
+    /// [`KitError::Name`] if the member name is invalid.
     pub fn boot(&mut self, member: &str) -> Result<(), KitError> {
         self.happen(Op::Boot(MemberName::new(member)?))
     }
 
-    /// Has a member hand its children to the others and leave.
+    /// Starts draining a member: it hands its children over to other members, then leaves.
     ///
     /// # Errors
-    /// [`KitError::Name`] where no member can have this name.
+    /// [`KitError::Name`] if the member name is invalid.
     pub fn drain(&mut self, member: &str, deadline: Duration) -> Result<(), KitError> {
         self.happen(Op::Drain { member: MemberName::new(member)?, deadline })
     }
 
-    /// Cuts the members into groups that do not reach each other.
+    /// Partitions the network into groups that cannot reach each other.
     ///
     /// # Errors
-    /// [`KitError::Name`] where no member can have such a name.
+    /// [`KitError::Name`] if a member name is invalid.
+    #[doc(alias = "partition")]
     pub fn cut(&mut self, groups: &[&[&str]]) -> Result<(), KitError> {
         let group = |names: &&[&str]| names.iter().map(|name| MemberName::new(*name)).collect();
         let groups: Result<Vec<BTreeSet<MemberName>>, IdError> = groups.iter().map(group).collect();
@@ -300,25 +302,25 @@ impl SimCluster {
         self.happen(Op::Cut(groups))
     }
 
-    /// Ends the division.
+    /// Heals the network partition.
     pub fn heal(&mut self) {
         self.net.cut(Vec::new());
         self.world.operate(Op::Heal);
     }
 
-    /// Lets anything happen that a plan can say.
+    /// Applies any plan operation immediately.
     ///
     /// # Errors
-    /// [`KitError::Broken`] where that breaks a law.
+    /// [`KitError::Broken`] if an invariant is violated.
     pub fn happen(&mut self, op: Op) -> Result<(), KitError> {
         self.world.operate(op);
         self.judge()
     }
 
-    /// Asks a child through a live member, and lets time pass until it has replied.
+    /// Calls a child through the member `via` and advances time until it replies.
     ///
     /// # Errors
-    /// [`KitError::Call`] where it does not; else as [`run_for`](Self::run_for).
+    /// [`KitError::Call`] if the call fails. See also [`run_for`](Self::run_for).
     pub fn call<C: Callable>(
         &mut self,
         via: &str,
@@ -335,17 +337,17 @@ impl SimCluster {
         Ok(replied?)
     }
 
-    /// Who asks children as a live member does, for callers of your own; [`spawn`](Self::spawn) runs
-    /// them.
+    /// Returns a member's client for calling children. Use it in a task started with
+    /// [`spawn`](Self::spawn).
     ///
     /// # Errors
-    /// [`KitError::Down`] where no process of the member runs.
+    /// [`KitError::Down`] if the member is not running.
     pub fn asker(&self, member: &str) -> Result<Asker, KitError> {
         let name = MemberName::new(member)?;
         self.net.asker(&name).ok_or(KitError::Down(name))
     }
 
-    /// Runs something beside the cluster, as its time passes.
+    /// Spawns a background task that runs whenever the cluster's time advances.
     pub fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -353,7 +355,8 @@ impl SimCluster {
         Beside(self.runtime.spawn(task))
     }
 
-    /// What came of it; `None`, and it is ended, where it has not finished.
+    /// Returns a background task's result. If the task has not finished, aborts it and returns
+    /// `None`.
     pub fn finished<T>(&self, task: Beside<T>) -> Option<T> {
         if task.0.is_finished() {
             return self.runtime.block_on(task.0).ok();
@@ -362,16 +365,16 @@ impl SimCluster {
         None
     }
 
-    /// The members that run a child now.
+    /// Returns the members that currently run the child.
     ///
     /// # Errors
-    /// [`KitError::Name`] where no child can have this id.
+    /// [`KitError::Name`] if the child ID is invalid.
     pub fn holders(&self, id: &str) -> Result<Vec<MemberName>, KitError> {
         let id = ChildId::new(id)?;
         Ok(self.world.picture().of(&id).iter().map(|one| one.host.clone()).collect())
     }
 
-    /// All that was seen so far, with the time of each.
+    /// Returns all recorded events with their timestamps.
     pub fn trace(&self) -> &[(Timestamp, Fact)] {
         self.world.trace()
     }
@@ -399,8 +402,8 @@ impl SimCluster {
         }
     }
 
-    /// Shows what led to an error, which ends the test.
-    #[expect(clippy::print_stderr, reason = "a test shows it where it fails")]
+    /// Prints the events that led to `error` to stderr, then returns the error.
+    #[expect(clippy::print_stderr, reason = "the test harness shows stderr on failure")]
     fn tell(&self, error: KitError) -> KitError {
         eprintln!("{}", story(self.seed, &error, self.trace()));
         error
@@ -413,14 +416,14 @@ impl Drop for SimCluster {
     }
 }
 
-/// Something that runs beside a cluster.
+/// A handle to a background task started with [`SimCluster::spawn`].
 #[derive(Debug)]
 pub struct Beside<T>(JoinHandle<T>);
 
-/// Between two looks of members at children that they ask.
+/// The interval at which callers receive updated child locations.
 const GLANCE: Duration = Duration::from_millis(1);
 
-/// Lets the world and its children run, each by the same virtual time.
+/// Runs the simulation and the real child tasks in lockstep until `until`.
 async fn run(world: &mut World, calls: &Net, began: Instant, until: Timestamp) {
     loop {
         let now = Timestamp::from_start(Instant::now() - began);
@@ -444,7 +447,7 @@ async fn run(world: &mut World, calls: &Net, began: Instant, until: Timestamp) {
     }
 }
 
-/// The real runs of one process.
+/// Runs the real child tasks of one simulated process.
 #[derive(Debug)]
 struct Real(ChildRunner, Endpoint);
 

@@ -1,4 +1,4 @@
-//! What happened before a test of the kit failed, for who reads its output.
+//! Formats the events that preceded a test kit failure.
 
 use std::{fmt::Write as _, thread};
 
@@ -7,10 +7,10 @@ use pogo_core::{id::ChildId, time::Timestamp};
 use super::KitError;
 use crate::fact::Fact;
 
-/// How much of it is told.
+/// The maximum number of events to print.
 const LINES: usize = 20;
 
-/// The seed, what happened to the child and around it, and the command that runs the test again.
+/// Formats the error, the seed, the child's recent events and a command that reruns the test.
 pub(super) fn story(seed: u64, error: &KitError, trace: &[(Timestamp, Fact)]) -> String {
     let child = match error {
         KitError::Broken { violation, .. } => violation.child.as_ref(),
@@ -35,20 +35,20 @@ pub(super) fn story(seed: u64, error: &KitError, trace: &[(Timestamp, Fact)]) ->
     let mut story = format!("{error}\nwith seed {seed}");
     if let Some(child) = child {
         // Formatting into a string does not fail.
-        let _written = write!(story, "; the last of {child} and its members:");
+        let _written = write!(story, "; recent events of {child} and the members:");
     }
     for line in lines {
         story.push_str("\n  ");
         story.push_str(&line);
     }
-    // The test harness calls a test's thread after it.
+    // The test harness names each thread after its test.
     if let Some(test) = thread::current().name().filter(|it| *it != "main") {
-        let _written = write!(story, "\nthe same again: cargo test {test} -- --exact --nocapture");
+        let _written = write!(story, "\nto reproduce: cargo test {test} -- --exact --nocapture");
     }
     story
 }
 
-/// What the last run of a child ended with, its own error for example.
+/// Returns the child's most recent exit reason in the trace.
 pub(super) fn last_error<'a>(child: &ChildId, trace: &'a [(Timestamp, Fact)]) -> Option<&'a str> {
     trace.iter().rev().find_map(|(_, fact)| match fact {
         Fact::Exited { child: it, how, .. } if it == child => Some(how.as_str()),
@@ -62,20 +62,20 @@ fn seconds(at: Timestamp) -> f64 {
 
 fn line(fact: &Fact) -> Option<String> {
     Some(match fact {
-        Fact::Started(it) => format!("{} starts it, run {:?}", it.host, it.run),
-        Fact::Ready { host, .. } => format!("it is ready on {host}"),
-        Fact::StopAsked { host, reason, .. } => format!("{host} tells it to stop: {reason}"),
-        Fact::Exited { host, how, .. } => format!("it ends on {host}: {how}"),
-        Fact::Stuck { host, .. } => format!("it does not end on {host}"),
+        Fact::Started(it) => format!("{} starts the child, run {:?}", it.host, it.run),
+        Fact::Ready { host, .. } => format!("the child is ready on {host}"),
+        Fact::StopAsked { host, reason, .. } => format!("{host} asks the child to stop: {reason}"),
+        Fact::Exited { host, how, .. } => format!("the child exits on {host}: {how}"),
+        Fact::Stuck { host, .. } => format!("the aborted child is stuck on {host}"),
         Fact::Booted { host, .. } => format!("{host} starts"),
         Fact::Crashed { host, .. } => format!("{host} is killed"),
-        Fact::Leaving { host, .. } => format!("{host} is to leave"),
+        Fact::Leaving { host, .. } => format!("{host} begins to leave"),
         Fact::Stopped { host } => format!("{host} has left"),
-        Fact::Evicted { host } => format!("{host} is held to be dead"),
-        Fact::Paused { host } => format!("{host} stands still"),
-        Fact::Resumed { host } => format!("{host} goes on"),
-        Fact::Cut(_) => "the cluster is divided".to_owned(),
-        Fact::Healed => "the division is over".to_owned(),
+        Fact::Evicted { host } => format!("{host} is declared failed"),
+        Fact::Paused { host } => format!("{host} is paused"),
+        Fact::Resumed { host } => format!("{host} resumes"),
+        Fact::Cut(_) => "the network is partitioned".to_owned(),
+        Fact::Healed => "the partition heals".to_owned(),
         _ => return None,
     })
 }

@@ -1,4 +1,4 @@
-//! Which plan each seed of a batch stands for.
+//! Maps each seed of a batch to a plan.
 
 use std::ops::RangeInclusive;
 
@@ -12,39 +12,39 @@ use crate::{
     },
 };
 
-/// What a plan from a file is called.
+/// The scenario name reported for a plan loaded from a file.
 pub const FILE: &str = "file";
 
-/// Plans for seeds: modes and backends take turns, sizes are drawn.
+/// Generates a plan per seed, cycling through modes and backends and picking random sizes.
 #[derive(Debug, Clone)]
 pub struct Cases {
-    /// Who makes the plans.
+    /// The plan generator.
     pub source: Source,
-    /// The modes and backends that take turns, seed by seed.
+    /// The combinations of mode and backend to cycle through.
     pub kinds: Vec<(Mode, BackendKind)>,
-    /// How many members (not of scenarios, which have their own numbers).
+    /// The range of member counts. Named scenarios ignore it.
     pub nodes: RangeInclusive<u64>,
-    /// How many children (not of scenarios).
+    /// The range of child counts. Named scenarios ignore it.
     pub children: RangeInclusive<u64>,
-    /// How long faults and work go on, in seconds (not of scenarios).
+    /// The duration of faults and requests, in seconds. Named scenarios ignore it.
     pub seconds: u64,
 }
 
-/// Who makes the plans.
+/// The generator of a batch's plans.
 #[derive(Debug, Clone, Copy)]
 pub enum Source {
     /// Random clusters.
     Cluster,
-    /// A scenario by its name.
+    /// A named scenario.
     Scenario(&'static Scenario),
 }
 
 impl Cases {
-    /// The backends that there are.
+    /// All simulated backends.
     pub const BACKENDS: [BackendKind; 3] =
         [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip];
 
-    /// Every mode on every backend that offers it, less what is not asked for.
+    /// Returns the supported combinations of mode and backend that match the given filters.
     pub fn kinds(mode: Option<Mode>, backend: Option<BackendKind>) -> Vec<(Mode, BackendKind)> {
         let modes = Mode::ALL.into_iter().filter(|it| mode.is_none_or(|only| only == *it));
         let kinds = modes.flat_map(|mode| Self::BACKENDS.map(|backend| (mode, backend)));
@@ -53,7 +53,7 @@ impl Cases {
             .collect()
     }
 
-    /// What a seed stands for.
+    /// Generates the test case for `seed`.
     pub fn case(&self, seed: u64) -> Case {
         let turn = usize::try_from(seed % self.kinds.len().max(1) as u64).unwrap_or(0);
         let first = (Mode::Available, BackendKind::Hub);

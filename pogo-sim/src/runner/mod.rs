@@ -1,4 +1,4 @@
-//! Runs plans under many seeds on several threads, and adds up what came out.
+//! Runs many seeds in parallel and aggregates the results.
 
 mod cases;
 
@@ -29,34 +29,34 @@ use crate::{
     world::{Outcome, Stats, run_plan},
 };
 
-/// One seed in so many is run twice and compared (S19), where nobody says otherwise.
+/// By default, one seed in this many runs twice to check determinism (S19).
 pub const REPEAT_EVERY: NonZeroU64 = NonZeroU64::MIN.saturating_add(99);
-/// The law that a panic breaks.
+/// The invariant name under which panics are reported.
 pub const PANIC: &str = "S0 nothing panics";
-/// How long a batch is silent at most towards whoever waits for it.
+/// The maximum interval between progress callbacks.
 const TICK: Duration = Duration::from_millis(250);
 
-/// What a seed stands for in a batch.
+/// The test case generated for one seed.
 #[derive(Debug, Clone)]
 pub struct Case {
-    /// What happens.
+    /// The plan to run.
     pub plan: Plan,
-    /// Who made the plan: a scenario, or whatever a command line says in its place.
+    /// The name of the scenario or other source that produced the plan.
     pub scenario: &'static str,
-    /// The mode that its children are in.
+    /// The exclusivity mode of the children.
     pub mode: Mode,
-    /// What must have come out beside the laws.
+    /// A scenario-specific check of the outcome, in addition to the invariants.
     pub check: Option<Check>,
 }
 
 impl Case {
-    /// A seed of a scenario.
+    /// Generates a scenario's test case for `seed`.
     pub fn of_scenario(scenario: &Scenario, backend: BackendKind, seed: u64) -> Self {
         let plan = scenario.plan_on(backend, seed);
         Self { plan, scenario: scenario.name, mode: Mode::Available, check: scenario.check }
     }
 
-    /// Runs the plan, the check included.
+    /// Runs the plan, then the scenario's check.
     pub fn run(&self) -> Outcome {
         let mut outcome = run_plan(&self.plan);
         if outcome.violation.is_none()
@@ -69,28 +69,28 @@ impl Case {
         outcome
     }
 
-    /// The same, where a node may panic: that breaks a law, too.
+    /// Runs the case and catches panics. If `twice` is set, also checks determinism.
     ///
     /// # Errors
-    /// The breach, where nothing else is known of the run.
+    /// Returns a [`PANIC`] violation if the run panics. No trace is available then.
     pub fn run_caught(&self, twice: bool) -> Result<Outcome, Violation> {
         let run = || if twice { self.run_twice() } else { self.run() };
         panic::catch_unwind(AssertUnwindSafe(run)).map_err(|payload| {
             let text = payload.downcast_ref::<String>().map(String::as_str);
             let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
-            let what = text.unwrap_or("without a text").to_owned();
+            let what = text.unwrap_or("panic without a message").to_owned();
             Violation { law: PANIC, child: None, what }
         })
     }
 
-    /// Runs it twice, and says where the second run differs, if it does (S19).
+    /// Runs the case twice and reports the first difference as a determinism violation (S19).
     fn run_twice(&self) -> Outcome {
         let mut outcome = self.run();
         let again = self.run();
         let one = (outcome.trace_hash, outcome.trace.as_slice());
         if let Err(mut violation) = same_run(one, (again.trace_hash, &again.trace)) {
             let draw = first_difference(|| drop(self.run()));
-            let draw = draw.unwrap_or_else(|| "no draw differs in two more runs".to_owned());
+            let draw = draw.unwrap_or_else(|| "no random draw differs in two more runs".to_owned());
             violation.what = format!("{}; {draw}", violation.what);
             outcome.violation = Some((Timestamp::ZERO, violation));
         }
@@ -98,78 +98,78 @@ impl Case {
     }
 }
 
-/// How a batch is run.
+/// The settings for running a batch of seeds.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Which seeds.
+    /// The seeds to run.
     pub seeds: Range<u64>,
-    /// Threads.
+    /// The number of worker threads.
     pub jobs: NonZeroUsize,
-    /// One seed in so many is run twice and compared (S19).
+    /// One seed in this many runs twice to check determinism (S19).
     pub repeat_every: NonZeroU64,
-    /// How long the present thread was on a processor so far.
+    /// Returns the CPU time used by the calling thread.
     pub cpu: fn() -> Duration,
 }
 
-/// One seed that was run.
+/// The result of running one seed.
 #[derive(Debug)]
 pub struct Run {
     /// The seed.
     pub seed: u64,
-    /// The mode of its children.
+    /// The exclusivity mode of the children.
     pub mode: Mode,
-    /// What its members shared.
+    /// The simulated backend.
     pub backend: BackendKind,
-    /// The run in numbers.
+    /// The run's statistics.
     pub stats: Stats,
-    /// The states that it reached.
+    /// The coverage states that the run reached.
     pub coverage: Coverage,
-    /// Processor time.
+    /// The CPU time used.
     pub cpu: Duration,
-    /// What it broke.
+    /// The invariant violation, if any.
     pub failure: Option<Failure>,
 }
 
-/// What came out of a batch of seeds.
+/// The aggregated results of a batch of seeds.
 #[derive(Debug, Clone, Default)]
 pub struct Batch {
-    /// Seeds that were run.
+    /// The number of seeds run.
     pub seeds: u64,
-    /// Virtual time over all of them.
+    /// The total virtual time simulated.
     pub virtual_time: Duration,
-    /// Inputs of nodes over all of them.
+    /// The total number of inputs that nodes processed.
     pub inputs: u64,
-    /// Instances that began over all of them.
+    /// The total number of child instances started.
     pub starts: u64,
-    /// Processor time over all of them.
+    /// The total CPU time used.
     pub cpu: Duration,
-    /// Seeds that broke a law.
+    /// The number of seeds that violated an invariant.
     pub violations: u64,
-    /// The states that they reached.
+    /// The coverage states that the runs reached.
     pub coverage: Coverage,
-    /// The same by mode and by what the members shared.
+    /// Subtotals by mode and backend.
     pub tallies: BTreeMap<(Mode, String), Tally>,
-    /// How many seeds broke each law.
+    /// The number of seeds that violated each invariant.
     pub laws: BTreeMap<&'static str, u64>,
-    /// What failed, by seed, where it was kept.
+    /// The failures, sorted by seed, if the caller collects them.
     pub failures: Vec<Failure>,
 }
 
-/// A part of a batch.
+/// The totals for a subset of a batch.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Seeds that were run.
+    /// The number of seeds run.
     pub seeds: u64,
-    /// Virtual time over all of them.
+    /// The total virtual time simulated.
     pub virtual_time: Duration,
-    /// Processor time over all of them.
+    /// The total CPU time used.
     pub cpu: Duration,
-    /// Seeds that broke a law.
+    /// The number of seeds that violated an invariant.
     pub violations: u64,
 }
 
 impl Batch {
-    /// Adds a run.
+    /// Adds a run's results to the totals.
     pub fn add(&mut self, run: &Run) {
         let violations = u64::from(run.failure.is_some());
         self.seeds += 1;
@@ -190,7 +190,7 @@ impl Batch {
         tally.violations += violations;
     }
 
-    /// The numbers over all modes and backends.
+    /// Returns the totals over all modes and backends.
     pub fn whole(&self) -> Tally {
         Tally {
             seeds: self.seeds,
@@ -202,7 +202,7 @@ impl Batch {
 }
 
 impl Tally {
-    /// Seconds of a simulated cluster in one second of a processor.
+    /// Returns the number of simulated seconds per second of CPU time.
     pub fn cluster_seconds_per_cpu_second(&self) -> u64 {
         let rate = self.virtual_time.as_micros().checked_div(self.cpu.as_micros());
         u64::try_from(rate.unwrap_or(0)).unwrap_or(u64::MAX)
@@ -233,11 +233,11 @@ pub fn run_seeds(
     batch
 }
 
-/// Runs the case of each seed and tells of each run as it ends.
+/// Runs the case for each seed on worker threads and passes each result to `on_run`.
 ///
-/// `on_run` is called on this thread, with nothing about four times a second while nothing ends. Where
-/// it answers `false`, no other seed is begun: time and interrupts are the caller's. A thread that is
-/// ahead of it waits.
+/// `on_run` runs on the calling thread. While no run finishes, it receives `None` about four times
+/// a second, so that it can check deadlines and interrupts. Once it returns `false`, no new seed
+/// starts. Workers block if it falls behind.
 pub fn run_cases(
     settings: &Settings,
     case: &(dyn Fn(u64) -> Case + Sync),
@@ -304,7 +304,7 @@ fn work(
 }
 
 impl Failure {
-    /// What broke a law in a run, if something did.
+    /// Extracts the failure from a run's result, or returns `None` if the run passed.
     pub fn of(case: Case, ran: Result<Outcome, Violation>) -> Option<Self> {
         let (at, violation, trace) = match ran {
             Ok(outcome) => {
@@ -317,15 +317,15 @@ impl Failure {
         Some(Self { scenario, mode, plan, at, violation, trace })
     }
 
-    /// Whether the plan alone shows it. A scenario's own check counts on the whole plan of the seed,
-    /// and S19 is broken by something that is in no plan.
+    /// Returns whether a plan file is enough to reproduce the failure. It is not for a scenario's
+    /// own check, which needs the original plan, or for nondeterminism (S19).
     pub fn is_in_plan(&self) -> bool {
         self.violation.law != self.scenario && self.violation.law != PURITY
     }
 
-    /// The failure of a smaller plan that breaks the same law for the same kind of subject.
+    /// Shrinks the plan while it violates the same invariant for the same kind of child.
     ///
-    /// None where the plan alone does not show it.
+    /// Returns `None` if the plan alone does not reproduce the failure.
     pub fn shrunk(&self, is_over: &mut dyn FnMut() -> bool) -> Option<Self> {
         if !self.is_in_plan() {
             return None;
@@ -345,7 +345,7 @@ impl Failure {
     }
 }
 
-/// One in so many, wherever the seeds begin; and the first, so that no batch is without one.
+/// Returns whether to run this seed twice. The first seed of a batch is always repeated.
 fn is_repeated(settings: &Settings, seed: u64) -> bool {
     let drawn = Draws::new(seed).below("repeat", "", 0, settings.repeat_every.get());
     seed == settings.seeds.start || drawn == 0

@@ -60,7 +60,7 @@ fn answer_no_ends_a_batch_that_has_no_end() {
     assert!((5..12).contains(&runs), "{runs}");
 }
 
-/// A run that breaks S19 is decided by something that is not its plan; here the plan changes.
+/// Imitates nondeterminism by changing the seed between the two runs.
 #[test]
 fn run_that_differs_from_its_repetition_breaks_s19() {
     static SECOND: AtomicBool = AtomicBool::new(false);

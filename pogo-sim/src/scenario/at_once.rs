@@ -1,5 +1,4 @@
-//! Two things that happen within one round trip of each other: a child is changed, or its member gets
-//! into trouble, while it ends, fails or moves.
+//! Races: a spec change or member fault occurs while a child is exiting, failing or moving.
 
 use std::time::Duration;
 
@@ -21,20 +20,20 @@ const CHILDREN: usize = 12;
 /// How long children take to end by themselves, and to stop.
 const LIFE: Duration = Duration::from_millis(300);
 
-/// What puts children between two states.
+/// The event that starts a state transition of the children.
 #[derive(Debug, Clone, Copy)]
 enum First {
-    /// They end well, or fail, a while after their start.
+    /// The children exit normally shortly after starting.
     Ends,
     Fails,
-    /// They move to a newcomer, and back when it drains.
+    /// The children move to a member that has just joined.
     Joins,
     Drains,
-    /// They are stopped and started where they are.
+    /// The children restart on the same member.
     Restarts,
 }
 
-/// What comes before that is over.
+/// The event that races with the transition.
 #[derive(Debug, Clone, Copy)]
 enum Second {
     Ask(Change),
@@ -45,7 +44,7 @@ enum Second {
     Evict,
 }
 
-/// What a client asks of a child that is between two states.
+/// A client request sent during the transition.
 #[derive(Debug, Clone, Copy)]
 enum Change {
     Replace,
@@ -85,7 +84,7 @@ fn plan(seed: u64) -> Plan {
     script.end()
 }
 
-/// Children that live for a moment, or take one to stop.
+/// Returns a child behaviour that exits soon or stops slowly, to open a race window.
 fn child_plan(first: First) -> ChildPlan {
     let plan = ChildPlan { stop: Stop::After(LIFE), ..ChildPlan::default() };
     match first {
@@ -95,7 +94,7 @@ fn child_plan(first: First) -> ChildPlan {
     }
 }
 
-/// The first thing; the second comes while it goes on.
+/// Schedules the first event of a race.
 fn begin(
     script: &mut Script,
     first: First,
@@ -112,7 +111,7 @@ fn begin(
         First::Joins => {
             script.wait(2_000, 3_000);
             script.op(Op::Boot(guest.clone()));
-            // Its view settles first.
+            // The new member waits for a stable view before it takes children.
             script.wait(0, 1_000);
         }
         First::Drains => {

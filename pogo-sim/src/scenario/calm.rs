@@ -1,4 +1,4 @@
-//! A calm cluster for an hour: nothing moves and nothing is started.
+//! An idle cluster runs for an hour, during which no child may move or restart.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn plan(seed: u64) -> Plan {
     script.end()
 }
 
-/// Members see each other before they are asked, so each child starts once and stays.
+/// Checks that each child started once and never moved, since the cluster had formed beforehand.
 fn check(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
     let served = 5;
     if outcome.stats.moves > 0 || outcome.stats.starts != CHILDREN as u64 + served {

@@ -1,4 +1,4 @@
-//! Children that harm their member, and children that have ended for good.
+//! Scenarios with children that crash their member, are terminated, or complete.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{
     world::Outcome,
 };
 
-/// A child that takes its member down while it starts does so three times, no more (R11).
+/// A child that crashes its member on start is quarantined after three crashes (R11).
 pub(super) const POISON: Scenario =
     Scenario { name: "poison", plan: poison, check: Some(three_crashes) };
 
@@ -41,8 +41,8 @@ fn poison(seed: u64) -> Plan {
     script.end()
 }
 
-/// Over gossip a start counts as announced once one other member has heard of it, after a tenth of
-/// a second (R3). Where a lost packet came later than that, one member may not know of a death yet.
+/// Checks that exactly three members crashed, or up to four with packet loss. Gossip acknowledges a
+/// start after 100 ms if one peer has it (R3), so another peer may miss one crash.
 fn three_crashes(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
     let most = if plan.options.loss == 0 { 3 } else { 4 };
     let crashes =

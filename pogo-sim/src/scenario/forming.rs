@@ -1,5 +1,5 @@
-//! Five members boot within ten seconds in random order, and each asks for the same 100 children:
-//! 100 are there in the end, and strict ones never twice (S1).
+//! Cluster formation: five members boot within ten seconds and each starts the same 100 children.
+//! Exactly 100 must run at the end, and strict children must never overlap (S1).
 
 use pogo_core::spec::Exclusivity;
 

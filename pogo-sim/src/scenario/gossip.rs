@@ -1,4 +1,4 @@
-//! The same plans over the gossip backend.
+//! Adapts scenario plans to the gossip backend.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,17 +7,17 @@ use crate::{
     plan::{BackendKind, Op, Plan},
 };
 
-/// Members that boot later than this cannot be everybody's seeds.
+/// Members that boot later than this are unsuitable as seed nodes.
 const EARLY: Duration = Duration::from_secs(2);
 
-/// A member that is cut off from all others takes so many times longer than they do to hold them to
-/// be dead: when all its helpers are silent, too, it distrusts itself first (Lifeguard).
+/// The number of detection windows that an isolated member needs to declare its peers failed. It
+/// first assumes that it is slow itself (Lifeguard).
 const LONELY: u32 = 2;
 
-/// The plan for a cluster that shares nothing but a network.
+/// Converts a plan to use gossip.
 ///
-/// That network is as good as the preset asks for; what it loses and repeats is drawn anew. There
-/// are no claims, so nothing is strict.
+/// Caps latency to suit the timing preset and picks packet loss and duplication rates. Removes
+/// strict mode, because gossip has no locks.
 pub(super) fn over_gossip(mut plan: Plan) -> Plan {
     let draws = Draws::new(plan.seed);
     let pick = |what: &str, choices: [u32; 4]| {
@@ -30,7 +30,7 @@ pub(super) fn over_gossip(mut plan: Plan) -> Plan {
     options.backend = BackendKind::Gossip;
     options.detection = timing.detection;
     options.view_settle = timing.view_settle;
-    // A quarter of the time that a probe may take, there and back.
+    // Limit a round trip to about a quarter of the probe timeout.
     options.latency = options.latency.min(timing.probe_timeout / 10);
     options.delay = options.delay.min(timing.probe_timeout / 20);
     options.lost_replies = 0;
@@ -52,7 +52,7 @@ pub(super) fn over_gossip(mut plan: Plan) -> Plan {
     plan
 }
 
-/// Whether all members are there from the beginning, so that some of them can be the seeds.
+/// Returns whether all members boot early enough to serve as seed nodes.
 fn boots_early(plan: &Plan) -> bool {
     let mut booted = BTreeSet::new();
     plan.ops.iter().all(|(at, op)| match op {

@@ -1,4 +1,4 @@
-//! Members come and go one at a time.
+//! Scenarios in which one member at a time joins, leaves or crashes.
 
 use std::collections::BTreeSet;
 
@@ -94,7 +94,7 @@ fn only_from_leaver(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
     }
 }
 
-/// The starts of the plan's children after a fact.
+/// Returns the starts of the plan's children after the first event that matches the predicate.
 fn starts_after(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -> Vec<Started> {
     let known: BTreeSet<ChildId> = children(0, CHILDREN).into_iter().collect();
     let after = outcome.trace.iter().skip_while(|(_, fact)| !is_it(fact));

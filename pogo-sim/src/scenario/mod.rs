@@ -1,5 +1,4 @@
-//! Plans by name: each makes, from a seed, a plan of one kind, and says what must have come out
-//! beside the laws.
+//! Named scenarios. Each generates a plan from a seed and may add its own check of the outcome.
 
 mod at_once;
 mod calm;
@@ -22,19 +21,19 @@ use crate::{
     world::Outcome,
 };
 
-/// A kind of plan.
+/// A named plan generator.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
-    /// Its name on the command line.
+    /// The name passed to `pogo sim --scenario`.
     pub name: &'static str,
-    /// Makes the plan of a seed.
+    /// Generates the plan for a seed.
     pub plan: fn(u64) -> Plan,
-    /// What must have come out of a run that kept every law, where that is more.
+    /// An additional check for runs that satisfy all invariants.
     pub check: Option<Check>,
 }
 
 impl Scenario {
-    /// The plan of a seed for a cluster that shares this backend.
+    /// Generates the plan for `seed`, adapted to `backend`.
     pub fn plan_on(&self, backend: BackendKind, seed: u64) -> Plan {
         let plan = (self.plan)(seed);
         match backend {
@@ -45,7 +44,7 @@ impl Scenario {
     }
 }
 
-/// Judges the outcome of a plan.
+/// A function that validates the outcome of a plan.
 pub type Check = fn(&Plan, &Outcome) -> Result<(), String>;
 
 /// Every scenario.
@@ -71,7 +70,7 @@ pub const ALL: &[Scenario] = &[
     stores::STORE_FAULTS,
 ];
 
-/// The scenario of this name.
+/// Looks up a scenario by name.
 pub fn find(name: &str) -> Option<&'static Scenario> {
     ALL.iter().find(|scenario| scenario.name == name)
 }

@@ -1,5 +1,5 @@
-//! Horde's netsplit: 3 members and 10 children are divided; each side runs all of them. After the
-//! division exactly one of each remains, the same one in everybody's eyes (L1, L2).
+//! Horde's netsplit scenario: 3 members with 10 children are partitioned, and each side runs all
+//! children. After healing, all members must agree on one surviving instance of each (L1, L2).
 
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ fn check(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
         Op::Cut(groups) => Some(groups),
         _ => None,
     });
-    // Only the larger side has a store: the other keeps what it has, and starts nothing.
+    // Only the majority reaches the store. The minority keeps its children but starts none.
     let keeps_only = |group: &BTreeSet<MemberName>| {
         plan.options.backend == BackendKind::Store && group.len() == 1
     };
@@ -56,13 +56,13 @@ fn check(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
     runs_exactly(plan, outcome, 10)
 }
 
-/// Members of one side never hold each other to be dead, whatever the other side says when it is back.
+/// Checks that members on the same side never declare each other failed, even after healing.
 fn stays_together(
     side: &BTreeSet<MemberName>,
     divided: &Picture,
     outcome: &Outcome,
 ) -> Result<(), String> {
-    // Before the cut a join whose answer was lost may end a stay.
+    // Skip events before the partition, when a lost join reply can legitimately end a session.
     for (at, fact) in outcome.trace.iter().skip_while(|(_, fact)| !matches!(fact, Fact::Cut(_))) {
         let Fact::Sees { host, boot, status: None, .. } = fact else { continue };
         let lost =

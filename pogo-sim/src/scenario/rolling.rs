@@ -1,4 +1,4 @@
-//! All members are replaced, one after the other, as in a deploy.
+//! Scenarios with rolling restarts, concurrent drains and multiple crashes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,17 +19,17 @@ use crate::{
 pub(super) const ROLLING: Scenario =
     Scenario { name: "rolling", plan: rolling, check: Some(moves_little) };
 
-/// Two members drain at the same time, the others being cordoned one after the other.
+/// Two members drain at the same time while a third is cordoned.
 pub(super) const DRAIN_TWO: Scenario =
     Scenario { name: "drain-two", plan: drain_two, check: Some(all_taken_up) };
 
-/// Two members crash at the same time, then all but one: whoever is left runs everything.
+/// Two members crash together, then two more. The last member must run all children.
 pub(super) const CRASH_MANY: Scenario =
     Scenario { name: "crash-many", plan: crash_many, check: Some(all_run) };
 
 const CHILDREN: usize = 60;
 const MEMBERS: usize = 5;
-/// On average each child moves that often at most: away from its member, and back.
+/// The limit on average moves per child: one away from its member and one back.
 const MOVES_PER_CHILD: f64 = 2.05;
 
 fn begin(seed: u64) -> Script {
@@ -85,8 +85,8 @@ fn drain_two(seed: u64) -> Plan {
     script.end()
 }
 
-/// No start lands on a member that leaves (S13), and nobody leaves with a child on it (S14); that
-/// all run elsewhere is what is left to be seen.
+/// Checks that all children run on the remaining members. Invariants S13 and S14 check the drain
+/// itself.
 fn all_taken_up(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
     let left = ["m0", "m1"];
     match outcome.running.iter().find(|(_, host)| left.contains(&host.as_str())) {

@@ -1,4 +1,4 @@
-//! Writes plans: names, draws, and time that goes on from line to line.
+//! Helpers for building plans and checking their outcomes.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -15,20 +15,20 @@ use crate::{
     world::Outcome,
 };
 
-/// A plan in the making.
+/// A plan builder with a current time and a random stream.
 #[derive(Debug)]
 pub(super) struct Script {
     pub(super) plan: Plan,
-    /// Milliseconds since the start at which the next line happens.
+    /// The time of the next operation, in milliseconds since the start.
     pub(super) now: u64,
     draws: Draws,
-    /// What is drawn for.
+    /// The label of the current random stream.
     purpose: &'static str,
     drawn: u64,
 }
 
 impl Script {
-    /// An empty plan whose cluster is set up as the seed says.
+    /// Creates an empty plan with random cluster settings.
     pub(super) fn new(seed: u64) -> Self {
         let mut script = Self {
             plan: Plan::new(seed, Options::default()),
@@ -54,13 +54,13 @@ impl Script {
         script
     }
 
-    /// A number below `bound`, drawn anew each time.
+    /// Returns the next random number below `bound`.
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         self.drawn += 1;
         self.draws.below(self.purpose, "", self.drawn, bound)
     }
 
-    /// From now on it draws for something else, which no other draw depends on.
+    /// Switches to an independent random stream labelled `purpose`.
     pub(super) const fn draw_aside(&mut self, purpose: &'static str) {
         (self.purpose, self.drawn) = (purpose, 0);
     }
@@ -69,13 +69,13 @@ impl Script {
         self.below(1000) < per_mille
     }
 
-    /// One of `choices`.
+    /// Returns a random element of `choices`.
     pub(super) fn pick<T: Clone>(&mut self, choices: &[T]) -> Option<T> {
         let at = self.below(choices.len() as u64);
         choices.get(usize::try_from(at).ok()?).cloned()
     }
 
-    /// Takes `count` of `from` out, at random.
+    /// Removes and returns `count` random elements of `from`.
     pub(super) fn take<T>(&mut self, from: &mut Vec<T>, count: usize) -> Vec<T> {
         let mut taken = Vec::new();
         while taken.len() < count && !from.is_empty() {
@@ -85,7 +85,7 @@ impl Script {
         taken
     }
 
-    /// A time between these milliseconds, short ones as likely as long ones.
+    /// Returns a roughly log-uniform duration between `least` and `most` milliseconds.
     pub(super) fn duration(&mut self, least: u64, most: u64) -> Duration {
         let least = least.max(1);
         let doublings = u64::from((most / least).max(1).ilog2()) + 1;
@@ -97,12 +97,12 @@ impl Script {
         self.plan.at(self.now, op);
     }
 
-    /// Lets time pass: at least `least` and less than `most` milliseconds.
+    /// Advances the plan's time by a random number of milliseconds in `least..most`.
     pub(super) fn wait(&mut self, least: u64, most: u64) {
         self.now += least + self.below(most.saturating_sub(least).max(1));
     }
 
-    /// Members boot within the first `within` milliseconds of now, then time to see each other.
+    /// Boots the members within `within` milliseconds, then waits for them to discover each other.
     pub(super) fn boot(&mut self, members: &[MemberName], within: u64) {
         let from = self.now;
         for member in members {
@@ -113,7 +113,7 @@ impl Script {
         self.wait(1_000, 2_000);
     }
 
-    /// Children are started, in requests of different sizes through different members.
+    /// Starts the children in batches of random size through random members.
     pub(super) fn start(&mut self, members: &[MemberName], children: &[ChildId], plan: ChildPlan) {
         let mut rest = children;
         while !rest.is_empty() {
@@ -136,7 +136,7 @@ impl Script {
         }
     }
 
-    /// One member goes, in one of the ways in which members go.
+    /// Removes a member by a randomly chosen crash, drain or shutdown.
     pub(super) fn lose(&mut self, member: MemberName) {
         let op = match self.below(4) {
             0 => Op::Crash { member, silent: true },
@@ -147,31 +147,31 @@ impl Script {
         self.op(op);
     }
 
-    /// How long a failover takes at most, in milliseconds.
+    /// Returns the maximum failover time, in milliseconds.
     pub(super) fn failover(&self) -> u64 {
         let options = &self.plan.options;
         let slack = options.latency * 20 + options.delay * 8;
         u64::try_from((options.detection + slack).as_millis()).unwrap_or(u64::MAX) + 1_000
     }
 
-    /// The plan, with time for what was last in it.
+    /// Appends a `heal` operation at the current time and returns the plan.
     pub(super) fn end(mut self) -> Plan {
         self.op(Op::Heal);
         self.plan
     }
 }
 
-/// Members `m0`, `m1`, ... from `first` on.
+/// Returns `count` member names, starting at `m{first}`.
 pub(super) fn members(first: usize, count: usize) -> Vec<MemberName> {
     (first..first + count).filter_map(|n| MemberName::new(format!("m{n}")).ok()).collect()
 }
 
-/// Children `c0`, `c1`, ... from `first` on.
+/// Returns `count` child IDs, starting at `c{first}`.
 pub(super) fn children(first: usize, count: usize) -> Vec<ChildId> {
     (first..first + count).filter_map(|n| ChildId::new(format!("c{n}")).ok()).collect()
 }
 
-/// The children that a plan leaves wanted, where no two changes of one overlap.
+/// Returns the children that should run after the plan, assuming no concurrent changes to a child.
 pub(super) fn wanted(plan: &Plan) -> BTreeSet<ChildId> {
     let mut ops: Vec<_> = plan.ops.iter().collect();
     ops.sort_by_key(|(at, _)| *at);
@@ -188,7 +188,7 @@ pub(super) fn wanted(plan: &Plan) -> BTreeSet<ChildId> {
     wanted
 }
 
-/// What runs is what the plan wants, and it is so many.
+/// Checks that exactly the desired children run, and that there are `count` of them.
 pub(super) fn runs_exactly(plan: &Plan, outcome: &Outcome, count: usize) -> Result<(), String> {
     let running: BTreeSet<ChildId> = outcome.running.keys().cloned().collect();
     let wanted = wanted(plan);
@@ -198,7 +198,7 @@ pub(super) fn runs_exactly(plan: &Plan, outcome: &Outcome, count: usize) -> Resu
     Err(format!("{} run, {} are wanted, {count} expected", running.len(), wanted.len()))
 }
 
-/// The cluster just before the first fact that `is_it`.
+/// Returns the cluster state just before the first event that matches the predicate.
 pub(super) fn picture_before(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -> Picture {
     let mut picture = Picture::default();
     for (at, fact) in outcome.trace.iter().take_while(|(_, fact)| !is_it(fact)) {
@@ -207,7 +207,7 @@ pub(super) fn picture_before(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -
     picture
 }
 
-/// The cluster at a moment.
+/// Returns the cluster state at `moment`.
 pub(super) fn picture_at(outcome: &Outcome, moment: Timestamp) -> Picture {
     let mut picture = Picture::default();
     for (at, fact) in outcome.trace.iter().take_while(|(at, _)| *at <= moment) {

@@ -1,4 +1,4 @@
-//! The same plans over a store.
+//! Adapts scenario plans to the store model.
 
 use std::time::Duration;
 
@@ -10,10 +10,9 @@ use crate::{
     store::Strength,
 };
 
-/// The plan for a cluster that shares a store.
+/// Converts a plan to use a store with a random lease TTL.
 ///
-/// How long its leases last is drawn anew. What needs the others to have noticed that a member is
-/// gone comes so much later.
+/// Postpones the operations after a crash or partition to allow for slower failure detection.
 pub(super) fn over_store(mut plan: Plan) -> Plan {
     let draws = Draws::new(plan.seed);
     let pick = |what: &str, choices: [u64; 4]| {
@@ -31,7 +30,7 @@ pub(super) fn over_store(mut plan: Plan) -> Plan {
     let more = detection.saturating_sub(options.detection);
     options.detection = detection;
     options.view_settle = Duration::from_secs(1);
-    // A best-effort store grants a claim a second time where it has lost the first.
+    // A best-effort store can lose a lock in a failover and grant it again.
     let fails_over = |(_, op): &(Duration, Op)| matches!(op, Op::Store(StoreOp::Failover(_)));
     let forgets_claims = is_weak && plan.ops.iter().any(fails_over);
     let mut later = Duration::ZERO;
@@ -39,7 +38,7 @@ pub(super) fn over_store(mut plan: Plan) -> Plan {
         *at += later;
         match op {
             Op::Crash { .. } | Op::Cut(_) => later += more,
-            // It kills three members, each of which a store notices by its lease only.
+            // This child crashes three members, and each crash is detected only by lease expiry.
             Op::Start { plan, .. } if matches!(plan.start, Start::Kills(_)) => {
                 later += 3 * detection;
             }

@@ -1,5 +1,5 @@
-//! Everything that may go wrong with a store and the ways to it, while children are asked for and
-//! members come and go: nothing that was accepted is lost, and no strict child runs twice.
+//! Injects every kind of store fault during client requests and member crashes. No acknowledged
+//! change may be lost, and no strict child may run twice.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use crate::plan::{ChildPlan, Op, Plan, StoreOp};
 
 pub(super) const STORE_FAULTS: Scenario = Scenario { name: "store-faults", plan, check: None };
 
-/// Operations of a plan, beside those that end them.
+/// The number of operations per plan, excluding those that end a fault.
 const OPS: u64 = 25;
-/// How long a plan runs.
+/// The duration of a plan, in milliseconds.
 const MILLIS: u64 = 60_000;
 
-/// What may happen.
+/// A kind of fault or client request.
 #[derive(Debug, Clone, Copy)]
 enum Family {
     Outage,
@@ -74,7 +74,7 @@ fn plan(seed: u64) -> Plan {
     script.start(&hosts, &ids, child);
     let mut families = vec![Family::Start, Family::Terminate];
     for family in FAULTS {
-        // A lease that ends before its time leaves a strict child to its token.
+        // After an early lease expiry, only fencing tokens protect a strict child.
         let fits = !strict || !matches!(family, Family::Expire);
         if fits && script.chance(400) {
             families.push(*family);

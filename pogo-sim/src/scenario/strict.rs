@@ -1,4 +1,4 @@
-//! Strict children: what must not go wrong when their member does.
+//! Scenarios that test mutual exclusion of strict children when their member fails or drains.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use crate::{
     world::Outcome,
 };
 
-/// A member drains whose strict children do not hear that they are to stop: the next instance
-/// begins only when the old one has ended (S1), with a higher token (S2).
+/// A member drains while its strict children ignore stop requests. Each successor must start only
+/// after the old instance exits (S1), and with a higher fencing token (S2).
 pub(super) const DEAF_DRAIN: Scenario =
     Scenario { name: "deaf-drain", plan: deaf_drain, check: Some(all_run) };
 
-/// A member stands still for three times its lease: others take over, and what it writes when it
-/// wakes is refused (S2); before anything else its runs are dropped (S3).
+/// A member is paused for three lease TTLs and others take over. On resuming, it must drop its
+/// instances first (S3), and its late writes must be rejected (S2).
 pub(super) const LONG_PAUSE: Scenario =
     Scenario { name: "long-pause", plan: long_pause, check: Some(all_run) };
 
-/// A member cannot renew its lease: it stops before its claims are free (S3).
+/// A member cannot renew its lease. It must stop its children before their locks expire (S3).
 pub(super) const CUT_OFF: Scenario =
     Scenario { name: "cut-off", plan: cut_off, check: Some(all_run) };
 

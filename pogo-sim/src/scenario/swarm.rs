@@ -1,5 +1,5 @@
-//! Anything at any time: which faults and which work there are, and how much of each, is drawn from
-//! the seed, since all of them at once would hide what only some of them show.
+//! Swarm testing: each seed enables a random, weighted subset of faults and requests. Enabling all
+//! of them at once would let some faults mask others.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,12 +16,12 @@ use crate::plan::{ChildPlan, Op, Plan, Start, Stop, Then};
 
 pub(super) const SWARM: Scenario = Scenario { name: "swarm", plan, check: None };
 
-/// Operations of a plan.
+/// The number of operations per plan.
 const OPS: u64 = 60;
-/// How long a plan runs.
+/// The duration of a plan, in milliseconds.
 const MILLIS: u64 = 40_000;
 
-/// What may happen.
+/// A kind of fault or client request.
 #[derive(Debug, Clone, Copy)]
 enum Family {
     Crash,
@@ -95,7 +95,7 @@ fn happen(script: &mut Script, family: Family, hosts: &[MemberName], ids: &[Chil
     script.op(op);
 }
 
-/// A member goes and comes back: at once, before anybody noticed, or later.
+/// Stops a member and restarts it after a random delay.
 fn lose_for_a_while(script: &mut Script, family: Family, member: MemberName) {
     let silent = script.chance(500);
     script.op(match family {

@@ -1,24 +1,24 @@
-//! The text of a plan, in pieces that can be left out.
+//! An editable, tokenized form of a plan, used for shrinking.
 
 use std::collections::BTreeSet;
 
 use crate::plan::{Options, Plan};
 
-/// A plan in pieces. What it says may not be a plan any more.
+/// A plan split into options and words. Edits may make it invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Draft {
     seed: u64,
-    /// What belongs to the harness: with less time to come to rest, any plan breaks a law.
+    /// Harness options that are never shrunk: any plan fails if its settle timeout is too short.
     kept: Vec<String>,
-    /// `key=value`, those alone that are not the default ones.
+    /// The non-default options, as `key=value`.
     pub(super) options: Vec<String>,
     pub(super) lines: Vec<Line>,
 }
 
-/// One operation.
+/// One plan operation, split into words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Line {
-    /// When, in milliseconds since the start.
+    /// The time of the operation, in milliseconds since the start.
     pub(super) at: u64,
     pub(super) words: Vec<String>,
 }
@@ -44,7 +44,7 @@ impl Draft {
         draft
     }
 
-    /// The plan that it says, if it says one.
+    /// Parses the draft, or returns `None` if it is not a valid plan.
     pub(super) fn plan(&self) -> Option<Plan> {
         let seed = format!("seed {}", self.seed);
         let options = self.kept.iter().chain(&self.options);
@@ -54,8 +54,7 @@ impl Draft {
         all.join("\n").parse().ok()
     }
 
-    /// What the operations are about: every word, or part of a list, that ends in a number as the
-    /// names of members and children do.
+    /// Returns the member and child names in the operations, recognized by their trailing digit.
     pub(super) fn names(&self) -> BTreeSet<String> {
         let words = self.lines.iter().flat_map(|line| &line.words);
         words
@@ -65,8 +64,7 @@ impl Draft {
             .collect()
     }
 
-    /// Without these names: they leave the lists in which they stand, and an operation that is
-    /// about one of them alone goes.
+    /// Returns a copy without the given names. Operations left without a target are removed.
     pub(super) fn without(&self, gone: &BTreeSet<&str>) -> Self {
         let lines = self.lines.iter().filter_map(|line| {
             let words = line.words.iter().map(|word| drop_from_list(word, gone));
@@ -75,7 +73,7 @@ impl Draft {
         Self { lines: lines.collect(), ..self.clone() }
     }
 
-    /// With `other` wherever `name` is.
+    /// Returns a copy with `name` replaced by `other`.
     pub(super) fn renamed(&self, name: &str, other: &str) -> Self {
         let mut draft = self.clone();
         for word in draft.lines.iter_mut().flat_map(|line| &mut line.words) {
@@ -94,7 +92,7 @@ impl Draft {
         draft
     }
 
-    /// Everything in half the time.
+    /// Returns a copy with all operation times halved.
     pub(super) fn halved(&self) -> Self {
         let mut draft = self.clone();
         for line in &mut draft.lines {
@@ -103,7 +101,7 @@ impl Draft {
         draft
     }
 
-    /// The operation and all that follow come after half the pause before it.
+    /// Returns a copy with the gap before operation `at` halved.
     pub(super) fn sooner(&self, at: usize) -> Self {
         let mut draft = self.clone();
         let before = at.checked_sub(1).and_then(|at| self.lines.get(at)).map_or(0, |it| it.at);
@@ -114,11 +112,11 @@ impl Draft {
         draft
     }
 
-    /// With half of an option that is a number or a time; none where it cannot be halved.
+    /// Returns a copy with the value of option `at` halved, or `None` if it cannot be halved.
     pub(super) fn with_half_option(&self, at: usize) -> Option<Self> {
         let option = self.options.get(at)?;
         let (key, value) = option.split_once('=')?;
-        // Less of these is no simpler a cluster, and at last one that nobody could set up.
+        // Reducing these does not simplify the plan and eventually makes the configuration invalid.
         if key.ends_with("-timeout")
             || ["detection", "lease-ttl", "sync-interval", "mode", "patience"].contains(&key)
         {
@@ -138,10 +136,10 @@ impl Line {
         line
     }
 
-    /// With half of the number or time in a word; none where it cannot be halved.
+    /// Returns a copy with the number in word `at` halved, or `None` if it cannot be halved.
     pub(super) fn halved(&self, at: usize) -> Option<Self> {
         let word = self.words.get(at)?;
-        // `start=fail:20ms`, `20ms`.
+        // The number may follow a prefix, as in `start=fail:20ms`.
         let from = word.rfind(['=', ':']).map_or(0, |at| at + 1);
         let (head, value) = word.split_at_checked(from)?;
         let halved = halve(value)?;
@@ -157,12 +155,12 @@ fn is_name(word: &str) -> bool {
         && !word.contains(['=', ':'])
 }
 
-/// A name without its number: the same for all members, and for all children.
+/// Strips the trailing digits from a name, which tells members from children.
 pub(super) fn stem(name: &str) -> &str {
     name.trim_end_matches(|c: char| c.is_ascii_digit())
 }
 
-/// The word without these names; nothing where no name is left of it, or on one side of a link.
+/// Removes names from a list. Returns `None` if the list, or one side of a link, becomes empty.
 fn drop_from_list(word: &str, gone: &BTreeSet<&str>) -> Option<String> {
     let sides = word.split('>').map(|side| drop_from_groups(side, gone));
     Some(sides.collect::<Option<Vec<_>>>()?.join(">"))
@@ -177,7 +175,7 @@ fn drop_from_groups(word: &str, gone: &BTreeSet<&str>) -> Option<String> {
     if left.is_empty() { None } else { Some(left.join("|")) }
 }
 
-/// Half of a number, with its sign and with or without `ms`; none where nothing is left to halve.
+/// Halves a number, keeping any sign and `ms` suffix. Returns `None` for zero or a non-number.
 fn halve(value: &str) -> Option<String> {
     let digits = value.find(|c: char| c.is_ascii_digit())?;
     let (sign, rest) = value.split_at_checked(digits)?;

@@ -1,9 +1,8 @@
-//! Makes a failing plan smaller while it fails in the same way.
+//! Shrinks a failing plan while preserving its failure.
 //!
-//! First operations go, then children, then members, then times, options and words of behaviour
-//! become plain or short. It works on the text of the plan, so an operation that is new needs
-//! nothing here. What it keeps is the law *and* the kind of subject: a plan that breaks the same
-//! law for another reason is another fault.
+//! The shrinker removes operations, children and members, then simplifies options, behaviours and
+//! times. It edits the plan's text, so new operations need no support here. A candidate must
+//! violate the same invariant for the same kind of child; otherwise it may show a different bug.
 
 mod draft;
 mod sameness;
@@ -13,13 +12,13 @@ use std::{collections::BTreeSet, time::Duration};
 use self::{draft::Draft, sameness::Sameness};
 use crate::{invariant::Violation, plan::Plan};
 
-/// How long making a plan smaller takes at most, where nobody says otherwise.
+/// The default time limit for shrinking a plan.
 pub const BUDGET: Duration = Duration::from_secs(5);
 
-/// Makes `plan`, which broke a law like `violation`, smaller until nothing more can go.
+/// Returns a minimized version of `plan` that still fails like `violation`.
 ///
-/// `run` runs a plan and answers what it breaks; `is_over` ends the work early, for time is the
-/// caller's.
+/// `run` executes a candidate and returns its violation. Shrinking stops early once `is_over`
+/// returns `true`.
 pub fn shrink(
     plan: &Plan,
     violation: &Violation,
@@ -40,7 +39,7 @@ pub fn shrink(
             break;
         }
     }
-    // What cannot be read was never accepted.
+    // Only drafts that parse are accepted, so the fallback is not expected to be used.
     shrinker.draft.plan().unwrap_or_else(|| plan.clone())
 }
 
@@ -52,7 +51,7 @@ struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    /// Goes on with `draft` if it is another one and fails in the same way.
+    /// Adopts `draft` if it differs from the current one and fails in the same way.
     fn accept(&mut self, draft: Draft) -> bool {
         if draft == self.draft || (self.is_over)() {
             return false;
@@ -65,7 +64,7 @@ impl Shrinker<'_> {
         true
     }
 
-    /// Operations, many at once at first and then fewer (ddmin).
+    /// Removes operations in chunks of decreasing size (delta debugging).
     fn drop_lines(&mut self) {
         let mut size = self.draft.lines.len().div_ceil(2);
         while size > 0 {
@@ -82,7 +81,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Members and children, with all that is said of them; many at once at first.
+    /// Removes members and children with their operations, in chunks of decreasing size.
     fn drop_names(&mut self) {
         let mut size = self.draft.names().len().div_ceil(2);
         while size > 0 {
@@ -99,7 +98,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// One member says what another said, and the same with children.
+    /// Tries to replace each member or child with another, to reduce the number of names.
     fn merge_names(&mut self) {
         for name in self.draft.names().into_iter().rev() {
             for other in self.draft.names() {
@@ -111,7 +110,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Options and words that are not needed.
+    /// Removes options and child behaviour settings that the failure does not need.
     fn make_plain(&mut self) {
         let mut at = 0;
         while at < self.draft.options.len() {
@@ -124,7 +123,8 @@ impl Shrinker<'_> {
         for at in 0..self.draft.lines.len() {
             let mut word = 0;
             while let Some(line) = self.draft.lines.get(at).filter(|it| word < it.words.len()) {
-                // The other words are what the operation is about.
+                // Only `key=value` words are optional. The others name the operation and its
+                // targets.
                 let is_behaviour = line.words.get(word).is_some_and(|word| word.contains('='));
                 let plainer = line.without_word(word);
                 if !is_behaviour || !self.accept(self.draft.with_line(at, plainer)) {
@@ -134,7 +134,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Half the time between operations, half of each duration and probability.
+    /// Repeatedly halves the gaps between operations, durations and probabilities.
     fn make_short(&mut self) {
         while self.accept(self.draft.halved()) {}
         for at in 0..self.draft.lines.len() {

@@ -1,4 +1,4 @@
-//! What two failures have in common that are one fault.
+//! Decides whether two failures show the same bug.
 
 use pogo_core::{id::ChildId, spec::Exclusivity};
 
@@ -7,10 +7,10 @@ use crate::{
     plan::{ChildPlan, Op, Plan},
 };
 
-/// Words of a violation that tell one breach of a law from another.
+/// The number of leading words of a violation message to compare.
 const WORDS: usize = 2;
 
-/// What the smaller plan has to keep.
+/// The properties of a failure that shrinking must preserve.
 #[derive(Debug)]
 pub(super) struct Sameness {
     law: &'static str,
@@ -18,13 +18,13 @@ pub(super) struct Sameness {
     subject: Option<Subject>,
 }
 
-/// The child that a law was broken for.
+/// The properties of the child affected by a violation.
 #[derive(Debug, PartialEq, Eq)]
 struct Subject {
-    /// Whether the plan ever asks for it. The harness has children of its own.
+    /// Whether the plan starts this child. The harness also starts children of its own.
     is_asked_for: bool,
     is_strict: bool,
-    /// Whether it is to run and stay running, whenever it is asked for.
+    /// Whether all of the child's specs describe a child that keeps running.
     is_healthy: bool,
 }
 
@@ -34,7 +34,7 @@ impl Sameness {
         Self { law: violation.law, breach: breach(violation), subject }
     }
 
-    /// Whether what `run` finds for `plan` is the same fault.
+    /// Returns whether `run` produces the same failure for `plan`.
     pub(super) fn holds(&self, plan: &Plan, run: impl FnOnce() -> Option<Violation>) -> bool {
         let Some(violation) = run() else { return false };
         let same = Self::new(plan, &violation);
@@ -67,7 +67,7 @@ impl Subject {
     }
 }
 
-/// The first plain words of what was found: names, numbers and how many there are do not matter.
+/// Returns the first words of the violation message, ignoring names and numbers.
 fn breach(violation: &Violation) -> Vec<String> {
     let words = violation.what.split_whitespace();
     let plain = words.map(|word| word.trim_end_matches([',', ':', ';', '.']));

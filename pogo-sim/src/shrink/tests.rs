@@ -19,7 +19,7 @@ fn never() -> impl FnMut() -> bool {
     || false
 }
 
-/// A busy plan in which a crash while `c7` runs is what matters.
+/// Returns a large plan in which only a crash after the start of `c7` is relevant.
 fn busy() -> Plan {
     let mut lines: Vec<String> =
         ["seed 4", "set latency=40ms", "set lost-replies=20", "set settle=90000ms"]
@@ -82,7 +82,7 @@ fn plan_that_breaks_another_law_or_another_subject_is_not_the_same() {
     }
 }
 
-/// A law about removed children is not broken by removing what never was.
+/// Shrinking must keep the affected child's start, or the plan would show a different bug.
 #[test]
 fn subject_that_was_asked_for_stays_asked_for() {
     let plan = busy();

@@ -1,4 +1,4 @@
-//! What goes wrong in a random cluster. A family composes what it needs from few operations.
+//! Fault generators for random clusters. Each combines a few plan operations.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,11 +7,11 @@ use pogo_core::id::MemberName;
 use super::Cluster;
 use crate::plan::{BackendKind, Op};
 
-/// A family of faults.
+/// A generator for one kind of fault.
 pub(super) struct Family {
-    /// Where it means anything.
+    /// Returns whether the fault applies to a backend.
     pub(super) fits: fn(BackendKind) -> bool,
-    /// One event of it.
+    /// Appends one occurrence of the fault to the plan.
     pub(super) events: fn(&mut Cluster),
 }
 
@@ -27,7 +27,7 @@ const fn in_one_place(events: fn(&mut Cluster)) -> Family {
     Family { fits: |backend| !matches!(backend, BackendKind::Gossip), events }
 }
 
-/// The families of faults.
+/// The process, clock and network fault generators.
 pub(super) const FAMILIES: &[Family] = &[
     anywhere(crash),
     anywhere(crash_twice),
@@ -58,7 +58,7 @@ impl Cluster {
         self.script.op(Op::Crash { member: member.clone(), silent });
     }
 
-    /// A member comes back at once, before anybody noticed, or after that.
+    /// Restarts a member immediately, before its failure is detected, or afterwards.
     fn reboot(&mut self, member: MemberName) {
         let detection = self.detection();
         match self.script.below(3) {
@@ -80,7 +80,7 @@ impl Cluster {
         u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Two groups that share no member.
+    /// Splits the members into two random groups.
     pub(super) fn two_groups(&mut self) -> (BTreeSet<MemberName>, BTreeSet<MemberName>) {
         let near = self.some_members();
         let far = self.hosts.iter().filter(|name| !near.contains(name)).cloned().collect();
@@ -94,7 +94,7 @@ fn crash(cluster: &mut Cluster) {
     cluster.reboot(member);
 }
 
-/// A member dies again while it comes back.
+/// Crashes a member, then crashes it again while it rejoins.
 fn crash_twice(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
     cluster.crash(&member);
@@ -118,7 +118,7 @@ fn leave(cluster: &mut Cluster) {
     cluster.script.op(Op::Boot(member));
 }
 
-/// Every member is replaced, one after another, or nearly so.
+/// Performs a rolling restart of all members. Restarts may overlap.
 fn roll(cluster: &mut Cluster) {
     let pause = 500 + cluster.script.below(5_000);
     for member in cluster.hosts.clone() {
@@ -129,7 +129,7 @@ fn roll(cluster: &mut Cluster) {
     }
 }
 
-/// A tenth of a lease to four of them.
+/// Pauses a member for 0.1 to 4 times the lease TTL.
 fn pause(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
     let lease = cluster.lease();
@@ -189,7 +189,7 @@ fn isolate(cluster: &mut Cluster) {
     heal_later(cluster);
 }
 
-/// The same division comes and goes.
+/// Creates and heals the same partition repeatedly.
 fn flap(cluster: &mut Cluster) {
     let (near, far) = cluster.two_groups();
     let period = 200 + cluster.script.below(2_800);
@@ -230,7 +230,7 @@ fn evict(cluster: &mut Cluster) {
     }
 }
 
-/// Nothing goes from some to the others, but everything back.
+/// Blocks traffic between two groups in one direction only.
 fn one_way(cluster: &mut Cluster) {
     let (from, to) = cluster.two_groups();
     cluster.script.op(Op::CutLinks { from: from.clone(), to: to.clone() });
@@ -238,7 +238,7 @@ fn one_way(cluster: &mut Cluster) {
     cluster.script.op(Op::HealLinks { from, to });
 }
 
-/// Two sides that one member sees both of.
+/// Partitions two groups while one member can still reach both.
 fn bridge(cluster: &mut Cluster) {
     let Some(bridge) = cluster.any_member() else { return };
     let (mut one, mut other) = cluster.two_groups();
@@ -257,7 +257,7 @@ fn bridge(cluster: &mut Cluster) {
     }
 }
 
-/// Each member reaches two others only.
+/// Blocks links so that each member reaches only its two neighbours.
 fn ring(cluster: &mut Cluster) {
     let count = cluster.hosts.len();
     let mut cuts = Vec::new();
@@ -280,7 +280,7 @@ fn ring(cluster: &mut Cluster) {
     }
 }
 
-/// Everything takes longer one way.
+/// Adds latency between two groups in one direction.
 fn clog(cluster: &mut Cluster) {
     let (from, to) = cluster.two_groups();
     let by = cluster.script.duration(50, 5_000);
@@ -289,7 +289,7 @@ fn clog(cluster: &mut Cluster) {
     cluster.script.op(Op::Clog { from, to, by: Duration::ZERO });
 }
 
-/// Some members fall silent one by one, and speak again in another order.
+/// Delays the outgoing traffic of several members one by one, then restores it in random order.
 fn swizzle(cluster: &mut Cluster) {
     let mut silenced = cluster.some_members();
     let links = |cluster: &Cluster, member: &MemberName| {

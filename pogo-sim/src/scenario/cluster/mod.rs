@@ -1,8 +1,7 @@
-//! Random clusters: what the members share, how they are set up, which faults and which work there
-//! are, and how much of each, all of it drawn from the seed and printed with the plan.
+//! Generates random plans. The seed determines the settings, faults and workload.
 //!
-//! Each family of faults is on with one half, since all of them at once would hide what only some
-//! of them show. Settings are drawn from what is legal, its extremes included.
+//! Each kind of fault is enabled with probability 1/2 (swarm testing), because faults can mask each
+//! other. Settings cover their valid range, including extremes, and are printed with the plan.
 
 mod faults;
 mod options;
@@ -22,18 +21,18 @@ use crate::{
     plan::{BackendKind, ChildPlan, Op, Plan},
 };
 
-/// How large a cluster is, how long it runs, and what it promises.
+/// The size, mode, backend and duration of a random cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shape {
-    /// Members, at least two.
+    /// The number of members, at least two.
     pub nodes: usize,
-    /// Children.
+    /// The number of children.
     pub children: usize,
-    /// The scope's mode. Over gossip there are no claims, so a strict one becomes quorum there.
+    /// The default exclusivity mode. Gossip has no locks, so strict becomes quorum there.
     pub mode: Exclusivity,
-    /// What the members share.
+    /// The simulated backend.
     pub backend: BackendKind,
-    /// How long faults and work go on, in seconds.
+    /// The duration of faults and client requests, in seconds.
     pub seconds: u64,
 }
 
@@ -49,7 +48,7 @@ impl Default for Shape {
     }
 }
 
-/// The plan of a seed for a cluster of this shape.
+/// Generates the plan for `seed` with the given cluster parameters.
 pub fn plan(shape: Shape, seed: u64) -> Plan {
     let mut script = Script::new(seed);
     script.plan.options = options::draw(Draws::new(seed), shape);
@@ -74,7 +73,7 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
     plan
 }
 
-/// A plan in the making.
+/// A builder for a random cluster's plan.
 struct Cluster {
     script: Script,
     shape: Shape,
@@ -84,7 +83,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Members boot, most of them at once, and are asked for the children.
+    /// Boots the members, some possibly late, and starts the initial children.
     fn form(&mut self) {
         let early =
             if self.script.chance(250) { self.hosts.len().div_ceil(2) } else { self.hosts.len() };
@@ -112,8 +111,7 @@ impl Cluster {
         }
     }
 
-    /// What happens after that: families of faults and of work, each on or off, each with its own
-    /// number of events.
+    /// Enables a random subset of the fault and request generators and schedules their events.
     fn happen(&mut self, from: u64) {
         let seconds = self.shape.seconds;
         for family in faults::FAMILIES.iter().chain(store::FAMILIES) {
@@ -130,7 +128,7 @@ impl Cluster {
         self.script.op(Op::Heal);
     }
 
-    /// Up to `most` events, at any time.
+    /// Calls a generator up to `most` times, each at a random time in the run.
     fn spread(&mut self, from: u64, most: u64, happens: fn(&mut Self)) {
         for _ in 0..=self.script.below(most) {
             self.script.now = from + self.script.below(self.shape.seconds * 1_000 + 1);
@@ -138,7 +136,7 @@ impl Cluster {
         }
     }
 
-    /// On half of the seeds only a majority is healed.
+    /// For half of the seeds, selects a majority to recover and leaves the other members faulty.
     fn choose_core(&mut self) {
         if self.script.chance(500) {
             let mut others = self.hosts.clone();
@@ -155,7 +153,7 @@ impl Cluster {
         self.script.pick(&self.ids)
     }
 
-    /// Some members, not all of them.
+    /// Returns a random non-empty proper subset of the members.
     fn some_members(&mut self) -> Vec<MemberName> {
         let most = self.hosts.len().saturating_sub(1).max(1) as u64;
         let count = usize::try_from(1 + self.script.below(most)).unwrap_or(1);

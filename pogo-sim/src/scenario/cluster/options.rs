@@ -12,7 +12,7 @@ use crate::{
     store::Strength,
 };
 
-/// Draws every setting from what is legal.
+/// Picks a random valid value for every setting.
 pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
     let pick = |what: &str, choices: &[u64]| {
         let at = draws.below("cluster option", what, 0, choices.len() as u64);
@@ -44,7 +44,7 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         let timing = timing.get(at).unwrap_or(&Timing::LAN);
         options.detection = timing.detection;
         options.view_settle = timing.view_settle;
-        // A quarter of the time that a probe may take, there and back.
+        // Limit a round trip to about a quarter of the probe timeout.
         options.latency = millis("latency", &[0, 2, 10, 40]).min(whole(timing.probe_timeout / 10));
         options.delay = millis("delay", &[0, 1, 5, 20]).min(whole(timing.probe_timeout / 20));
         options.loss = small("loss", &[0, 0, 10, 50]);
@@ -64,7 +64,8 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
         options.delay = millis("delay", &[0, 1, 5, 20, 100]);
         options.lost_replies = small("lost replies", &[0, 0, 20, 100]);
         if shape.backend == BackendKind::Store {
-            // Else renewals that go well, each four ways with its proof, come too late for strict children.
+            // A confirmed renewal takes two round trips. A shorter TTL would stop strict children
+            // even without faults.
             options.lease_ttl = options.lease_ttl.max(30 * options.latency);
             options.detection = options.lease_ttl + Duration::from_secs(1);
             if draws.chance("cluster option", "best effort", 0, 250) {
@@ -76,7 +77,7 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
     options
 }
 
-/// Several rounds of whatever takes longest.
+/// Returns a convergence deadline that allows for several rounds of every timeout.
 fn settle(options: &Options) -> Duration {
     let round = options.sync_interval
         + options.detection
@@ -87,12 +88,12 @@ fn settle(options: &Options) -> Duration {
     Duration::from_secs(60) + 4 * round
 }
 
-/// More than half of the members.
+/// Returns the size of the smallest majority.
 pub(super) fn majority(shape: Shape) -> NonZeroU32 {
     count(shape.nodes.max(2) as u64 / 2 + 1)
 }
 
-/// Options have whole milliseconds.
+/// Rounds down to whole milliseconds, the resolution of the plan format.
 fn whole(duration: Duration) -> Duration {
     Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(0))
 }

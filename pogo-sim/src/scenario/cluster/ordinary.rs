@@ -1,8 +1,7 @@
-//! What goes wrong between ordinary hosts: firewalls that refuse or forget, clocks that are set
-//! together, a name that is given away while its owner is out of reach.
+//! Infrastructure faults: firewalls that reject or drop connections, cluster-wide clock steps, and
+//! reuse of an unreachable member's name.
 //!
-//! It is drawn beside everything else, so that a plan in which none of it happens is what it would be
-//! without.
+//! These use a separate random stream, so they do not change the rest of the plan.
 
 use std::time::Duration;
 
@@ -14,10 +13,10 @@ use super::{
 };
 use crate::plan::Op;
 
-/// Whether random clusters have these faults, and whether their states count as missing.
+/// Whether random clusters include infrastructure faults and coverage requires their states.
 pub(crate) const ORDINARY_FAULTS: bool = true;
 
-/// The families of these faults.
+/// The infrastructure fault generators.
 pub(super) const FAMILIES: &[Family] = &[
     between_members(refuse),
     between_members(forget),
@@ -26,7 +25,7 @@ pub(super) const FAMILIES: &[Family] = &[
 ];
 
 impl Cluster {
-    /// Adds these faults, each family on one in four seeds.
+    /// Adds each kind of infrastructure fault with probability 1/4.
     pub(super) fn meet_ordinary_hosts(&mut self, from: u64) {
         self.script.draw_aside("ordinary hosts");
         for family in FAMILIES {
@@ -37,7 +36,7 @@ impl Cluster {
     }
 }
 
-/// A firewall refuses what goes one way, perhaps streams only.
+/// Makes a firewall reject all traffic, or only streams, in one direction.
 fn refuse(cluster: &mut Cluster) {
     let (from, to) = cluster.two_groups();
     let streams = cluster.script.chance(500);
@@ -51,7 +50,7 @@ fn forget(cluster: &mut Cluster) {
     cluster.script.op(Op::Forget { from, to });
 }
 
-/// All clocks are set by one source of time: a little, or by minutes.
+/// Steps all wall clocks by the same amount, up to ten minutes, as a shared time server would.
 fn step_together(cluster: &mut Cluster) {
     let by = cluster.script.duration(1, 600_000);
     let millis = i64::try_from(by.as_millis()).unwrap_or(0);
@@ -60,8 +59,8 @@ fn step_together(cluster: &mut Cluster) {
     cluster.script.op(Op::Step { members, millis });
 }
 
-/// While a member is cut off or stands still, another machine gets its name and keeps it for a while
-/// after the member is back.
+/// Gives an isolated or paused member's name to another machine, which keeps it for a while after
+/// the member returns.
 fn take_over(cluster: &mut Cluster) {
     let (Some(name), Ok(host)) =
         (cluster.any_member(), format!("twin{}", cluster.twins).parse::<MemberName>())

@@ -1,4 +1,4 @@
-//! What goes wrong with a store in a random cluster.
+//! Store faults for random clusters.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const fn on_a_store(events: fn(&mut Cluster)) -> Family {
     Family { fits: |backend| matches!(backend, BackendKind::Store), events }
 }
 
-/// The families of faults of a store.
+/// The store fault generators.
 pub(super) const FAMILIES: &[Family] = &[
     on_a_store(outage),
     on_a_store(slow),
@@ -43,9 +43,8 @@ impl Cluster {
     }
 }
 
-/// Takes out what gives a claim to a second holder where some child rests on its claim: a lease that
-/// ends before its time, and a best-effort store that has lost the first grant. Against those there
-/// is the token only.
+/// Removes faults that can grant a lock twice if the plan has strict children: early lease expiry,
+/// and failover of a best-effort store. Only fencing tokens protect against those faults.
 pub(super) fn spare_claims(plan: &mut Plan) {
     let is_weak = plan.options.strength == Strength::BestEffort;
     let rests_on_claims = plan.options.mode == Exclusivity::Strict
@@ -119,7 +118,7 @@ fn expire(cluster: &mut Cluster) {
     }
 }
 
-/// Some members are connected to the server that hangs.
+/// Hangs the store server to which a random subset of members is connected.
 fn hang(cluster: &mut Cluster) {
     for member in cluster.some_members() {
         cluster.store(StoreOp::Hang(member));

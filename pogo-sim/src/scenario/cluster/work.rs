@@ -1,4 +1,4 @@
-//! What clients ask of a random cluster.
+//! Client workloads for random clusters.
 
 use pogo_core::{
     id::ChildId,
@@ -12,7 +12,7 @@ use crate::{
     scenario::script::Script,
 };
 
-/// The families of work.
+/// The client request generators.
 pub(super) const FAMILIES: &[fn(&mut Cluster)] =
     &[start, replace, terminate, restart, contend, repeat, call_and_crash, call_in_minority];
 
@@ -38,7 +38,7 @@ fn restart(cluster: &mut Cluster) {
     cluster.script.op(Op::Restart { via, child });
 }
 
-/// Several members are asked to start, terminate and replace one child, almost at once.
+/// Sends conflicting requests for one child to several members almost simultaneously.
 fn contend(cluster: &mut Cluster) {
     let Some(child) = cluster.any_child() else { return };
     for _ in 0..2 + cluster.script.below(3) {
@@ -54,7 +54,7 @@ fn contend(cluster: &mut Cluster) {
     }
 }
 
-/// The same request comes twice.
+/// Sends the same request twice.
 fn repeat(cluster: &mut Cluster) {
     let Some(child) = cluster.any_child() else { return };
     let plan = cluster.child_plan(&child);
@@ -71,7 +71,7 @@ fn repeat(cluster: &mut Cluster) {
     }
 }
 
-/// A member is asked and dies before or after it has answered.
+/// Sends a request to a member that crashes just before or after it replies.
 fn call_and_crash(cluster: &mut Cluster) {
     let (Some(via), Some(child)) = (cluster.any_member(), cluster.any_child()) else { return };
     let plan = cluster.child_plan(&child);
@@ -83,7 +83,7 @@ fn call_and_crash(cluster: &mut Cluster) {
     cluster.script.op(Op::Boot(via));
 }
 
-/// A member is asked while it is with the few.
+/// Sends a request to the minority side of a partition.
 fn call_in_minority(cluster: &mut Cluster) {
     let Some(child) = cluster.any_child() else { return };
     let mut all = cluster.hosts.clone();
@@ -104,8 +104,8 @@ fn call_in_minority(cluster: &mut Cluster) {
 }
 
 impl Cluster {
-    /// How a child behaves, its own mode included. That is the same in all its specs: nothing is
-    /// promised of two specs of different modes at once.
+    /// Picks a random child behaviour. The exclusivity mode is fixed per child, because nothing is
+    /// guaranteed between instances with different modes.
     pub(super) fn child_plan(&mut self, child: &ChildId) -> ChildPlan {
         let quorum = Exclusivity::Quorum { size: majority(self.shape) };
         let draws = Draws::new(self.script.plan.seed);
@@ -120,7 +120,7 @@ impl Cluster {
     }
 }
 
-/// How a child behaves: well, or in one way badly.
+/// Picks a child behaviour that is either healthy or faulty in one way.
 fn child_plan(script: &mut Script) -> ChildPlan {
     let mut plan =
         ChildPlan { value: u32::try_from(script.below(3)).unwrap_or(0), ..ChildPlan::default() };
@@ -148,7 +148,7 @@ fn child_plan(script: &mut Script) -> ChildPlan {
         _ if script.chance(200) => plan.start = Start::Kills(some),
         _ => plan.restart = Restart::Temporary,
     }
-    // Whichever way its run ends, a temporary child has no other.
+    // Combine with any behaviour: a temporary child must not restart however it exits.
     if script.chance(50) {
         plan.restart = Restart::Temporary;
     }
