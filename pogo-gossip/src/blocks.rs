@@ -1,7 +1,8 @@
-//! Reading the many records of one message, so that their short values lie side by side in a few blocks.
+//! Deserializes record lists so that short values share a few block allocations.
 //!
-//! They are made on gossip's thread, and read once and dropped on that of a supervisor. An allocation for each would
-//! scatter them, and hand each back to another thread's heap. Replicas copy what is short, so none keeps a block alive.
+//! Values are created on the gossip thread, then read once and dropped on a supervisor's thread.
+//! Allocating each separately would scatter them and cause a cross-thread free per value. Replicas
+//! copy short values, so they never keep a block alive.
 
 use std::{borrow::Cow, fmt, marker::PhantomData};
 
@@ -17,17 +18,17 @@ use crate::{
     shared::{self, ScopedKey},
 };
 
-/// The largest block: what one value keeps alive where a reader of the feed holds on to it.
+/// Maximum block size. Bounds the memory that an event consumer pins by retaining one value.
 const BLOCK_BYTES: usize = 2048;
-/// For so many items room is made before they are read: their number is the sender's word.
+/// Maximum number of items to preallocate, because the sender's length prefix is untrusted.
 const AHEAD: usize = 1024;
 
-/// Reads changes as their own `Deserialize` does.
+/// Deserializes owned-record changes, using the same format as the derived `Deserialize`.
 pub(crate) fn changes<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Change>, D::Error> {
     list::<LentChange<'de>, D>(from)
 }
 
-/// Reads shared records likewise.
+/// Deserializes shared records, using the same format as the derived `Deserialize`.
 pub(crate) fn records<'de, D: Deserializer<'de>>(
     from: D,
 ) -> Result<Vec<(ScopedKey, Record)>, D::Error> {
@@ -37,14 +38,14 @@ pub(crate) fn records<'de, D: Deserializer<'de>>(
 fn list<'de, T: Lent + Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
 ) -> Result<Vec<T::Owned>, D::Error> {
-    // A text has no bytes to lend.
+    // Text formats cannot provide borrowed byte slices.
     if from.is_human_readable() {
         return Vec::deserialize(from);
     }
     from.deserialize_seq(List::<T>(PhantomData))
 }
 
-/// An item whose value still lies in the frame.
+/// An item whose value is borrowed from the input frame.
 trait Lent {
     type Owned: DeserializeOwned;
 
@@ -91,12 +92,12 @@ impl Lent for (ScopedKey, LentRecord<'_>) {
 #[derive(Default)]
 struct Block {
     room: BytesMut,
-    /// How many items are expected after this one.
+    /// Number of items expected after the current one.
     further: usize,
 }
 
 impl Block {
-    /// A copy of a value: by itself where it has more than `short` bytes.
+    /// Copies `value` into the block, or into its own allocation if it exceeds `short` bytes.
     fn hold(&mut self, value: &[u8], short: usize) -> Bytes {
         let fits = value.len() <= self.room.capacity();
         if value.len() > short || (!fits && self.further == 0) {
@@ -148,7 +149,7 @@ mod tests {
         shared::{Merged, SharedStore},
     };
 
-    /// The values as shared records, and as owned ones.
+    /// Wraps the values in one shared-record message and one owned-record message.
     fn messages(values: &[Option<Vec<u8>>]) -> [Message; 2] {
         let (scope, boot) = (Scope::new("s").unwrap(), BootId::from_random(1));
         let stamp = Stamp { version: Version::of(1, boot, None), stage: Stage::Spent(boot) };
@@ -176,7 +177,7 @@ mod tests {
         (records, delta)
     }
 
-    /// Each allocation has one value that is dropped last.
+    /// Counts allocations by dropping values in order: only the last value of a block is unique.
     fn allocations(values: impl Iterator<Item = Option<Bytes>>) -> usize {
         values.flatten().filter(Bytes::is_unique).count()
     }
@@ -212,7 +213,7 @@ mod tests {
             let firsts = [records[0].1.value.clone(), delta.members[0].changes[0].value.clone()];
             let (mut shared, mut owned) =
                 (SharedStore::default(), OwnedStore::new(PeerId::from_random(2)));
-            // Each is given the second alone, so nothing but a block would hold the first.
+            // The stores receive only the second value, so only a shared block could pin the first.
             assert_eq!(shared.merge_copy(&records[1].0, &records[1].1), Merged::Applied);
             drop(records);
             delta.members[0].changes.remove(0);

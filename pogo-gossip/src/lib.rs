@@ -1,16 +1,20 @@
-//! The engine of gossip: who is there, and the records that all of them share.
+//! Pogo's gossip engine: cluster membership and record replication.
 //!
-//! Each process has one [`engine::Engine`] per cluster, whatever number of supervisors it has. The
-//! engine finds the other processes (SWIM with Lifeguard), keeps the shared records of all of them
-//! in step, and passes on the owned records of each. It is sans-IO: messages and time go in,
-//! messages and deadlines come out. So a backend puts a transport around it, and the simulator runs
-//! it as it is.
+//! This crate is the shared implementation of the gossip and libp2p backends. Applications use it
+//! through `pogo::gossip` or `pogo::libp2p`, and need only [`timing::Timing`] from here. The
+//! protocol modules are internal and hidden from the documentation.
 //!
-//! With the feature `runtime` there is also what such a backend needs around an engine, whatever carries
-//! its messages: the thread that drives it, its links, and the records on a disk.
+//! A process runs one engine per cluster, shared by all its supervisors. The engine tracks the
+//! other processes (SWIM with Lifeguard) and replicates records. It is sans-IO: messages and time
+//! go in, and messages and deadlines come out, so the simulator runs it unchanged. The `runtime`
+//! feature adds the driver thread, connection handling and on-disk persistence.
 //!
-//! A *peer* is one engine as the others see it; a *member* is one supervisor, which lives at a
-//! peer. A peer that dies takes its members with it.
+//! # Terms
+//!
+//! * A *peer* is one engine. A *link* is a connection between two peers.
+//! * A *member* is one supervisor, hosted on a peer. If a peer fails, so do its members.
+//! * *Owned records* are written by one peer and disappear with it.
+//! * *Shared records* can be written by any peer and outlive their writer.
 
 mod blocks;
 #[cfg(feature = "runtime")]
@@ -29,5 +33,5 @@ pub mod timing;
 pub use pogo_core::backend::key;
 pub use pogo_core::codec;
 
-/// The `tracing` target of all that gossip logs: the engine, and what carries its messages.
+/// The `tracing` target of the gossip engine and its transports.
 pub const LOG: &str = "pogo::gossip";

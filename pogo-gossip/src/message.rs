@@ -1,4 +1,4 @@
-//! What peers tell each other over links: one message, one frame.
+//! Messages exchanged over peer connections, one per frame.
 
 use std::net::SocketAddr;
 
@@ -12,30 +12,30 @@ use crate::{
     swim::Packet,
 };
 
-/// One message over a link. Links keep order and lose nothing while they stand.
+/// A message on a link. Delivery is ordered and reliable while the link is open.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message<A = SocketAddr> {
     /// The first message of each side.
     Hello(Hello<A>),
-    /// A probe that datagrams failed to deliver, its answer, or news of peers.
+    /// A SWIM packet: a fallback probe, its reply, or peer state updates.
     Swim(Packet<A>),
-    /// What the sender has of peers' owned records; answered by the deltas that it lacks and
-    /// [`Message::InStep`].
+    /// The versions of the sender's owned-record replicas. The receiver replies with the missing
+    /// deltas, followed by [`Message::InStep`].
     Progress {
-        /// How far it is with each.
+        /// The replica version for each owner.
         of: Vec<Progress>,
-        /// Whether it also asks for peers that are not listed.
+        /// Whether to also send the records of owners that are not listed.
         others: bool,
     },
     /// Changes to one peer's owned records.
     Owned(Delta),
-    /// Every delta that the receiver's last `Progress` lacked has been sent before this.
+    /// Marks the end of the deltas sent in reply to a `Progress`.
     InStep,
-    /// The sender has applied the receiver's own records up to this number.
+    /// Acknowledges the receiver's owned records up to this version.
     OwnedAck(u64),
     /// Shared records just written; the last part is answered by [`Message::PutAck`].
     Put {
-        /// Names the batch, at its sender.
+        /// Batch id, assigned by the sender.
         batch: u64,
         /// The records.
         #[serde(deserialize_with = "crate::blocks::records")]
@@ -43,42 +43,42 @@ pub enum Message<A = SocketAddr> {
         /// Another part of the same batch follows.
         more: bool,
     },
-    /// The receiver's batch is merged here, all parts of it.
+    /// Acknowledges that all parts of the given batch have been merged.
     PutAck(u64),
-    /// Keeps shared records in step.
+    /// An anti-entropy message for shared records.
     Sync(SyncMessage),
-    /// Asks for shared records (R3); answered by those that are there and [`Message::Answered`].
+    /// Reads shared records (R3). The receiver sends the ones it has, then [`Message::Answered`].
     Get {
-        /// Names the question, at its sender.
+        /// Request id, assigned by the sender.
         question: u64,
-        /// Which.
+        /// The keys to read.
         keys: Vec<ScopedKey>,
     },
-    /// All that is known here for the receiver's question was sent before this.
+    /// Marks the end of the records sent in reply to the `Get` with this id.
     Answered(u64),
-    /// Asks whether the sender counts as a member there (R17); answered by [`Message::Counted`]
-    /// where it does.
+    /// A quorum probe with its round number (R17). The receiver replies with [`Message::Counted`]
+    /// if the sender is in its membership view.
     Ask(u64),
-    /// The receiver counts here: the answer to its round of this number.
+    /// The reply to the quorum probe of the given round.
     Counted(u64),
 }
 
 impl<A> Message<A> {
-    /// Whether it goes on with a delta that an earlier message began.
+    /// Returns whether this message continues a multipart delta.
     pub const fn is_part(&self) -> bool {
         matches!(self, Self::Owned(delta) if delta.part > 0)
     }
 }
 
-/// Who is at this end of a link, and what it knows of the others.
+/// The first message on a link: the sender's identity and its peer list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello<A = SocketAddr> {
     /// The sender.
     pub peer: PeerId,
-    /// Where it listens.
+    /// The sender's advertised address.
     pub addr: A,
-    /// Its wall clock, so that a clock that is ahead is noticed (R2).
+    /// The sender's wall clock, used to detect clock skew (R2).
     pub wall: WallTime,
-    /// All peers that it knows, itself included, the dead ones too.
+    /// All peers known to the sender, including itself and failed peers.
     pub peers: Vec<Update<A>>,
 }

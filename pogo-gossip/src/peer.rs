@@ -1,4 +1,4 @@
-//! Peers: one engine each, as the others see it.
+//! Peer identities, addresses and liveness states.
 
 use std::{
     fmt::{self, Debug, Display},
@@ -7,18 +7,18 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// One start of an engine: random 128 bits, never used again.
+/// Identifies one run of an engine. It consists of 128 random bits and is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PeerId(u128);
 
 impl PeerId {
-    /// Makes it from random bits given by the caller.
+    /// Creates an id from random bits supplied by the caller.
     pub const fn from_random(bits: u128) -> Self {
         Self(bits)
     }
 
-    /// The bits.
+    /// Returns the raw 128-bit value.
     pub const fn bits(self) -> u128 {
         self.0
     }
@@ -30,14 +30,15 @@ impl Debug for PeerId {
     }
 }
 
-/// Where a peer is reached: what a transport dials, and what peers tell each other.
+/// A network address that peers advertise and transports dial.
 ///
-/// Equal ones are one place, and a place has one peer: whoever had it before is dead. Of a peer whose
-/// datagrams come from another place than its own, a refused dial proves no death.
+/// An address belongs to one peer at a time, so a new peer there implies that the previous one is
+/// dead. If a peer's datagrams come from a different address, a refused dial does not prove that it
+/// failed.
 pub trait Address:
     Clone + Ord + Debug + Display + Serialize + DeserializeOwned + Send + Sync + 'static
 {
-    /// At most so many bytes it takes on the wire; several have to fit into a datagram.
+    /// Returns an upper bound on the encoded size. Several addresses must fit in one datagram.
     fn wire_bytes(&self) -> usize;
 }
 
@@ -50,31 +51,33 @@ impl Address for SocketAddr {
     }
 }
 
-/// What is held of a peer's life. The order is that of strength at one refutation counter.
+/// A peer's liveness state. At the same SWIM incarnation number, later variants override earlier
+/// ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Life {
-    /// It answers.
+    /// The peer responds to probes.
     Alive,
-    /// It did not answer; it is dead soon unless it refutes that.
+    /// The peer missed a probe and will be declared failed unless it refutes the suspicion.
     Suspect,
-    /// It is held to be dead.
+    /// The peer has been declared failed.
     Dead,
-    /// It said that it leaves. Final: a peer that has left never returns under its id.
+    /// The peer left gracefully. It never returns under the same id.
     Left,
 }
 
-/// News of one peer, as it spreads (SWIM, section 4.2).
+/// A gossiped update about one peer (SWIM, section 4.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Update<A = SocketAddr> {
-    /// Of whom.
+    /// The peer that the update describes.
     pub peer: PeerId,
-    /// Where it listens, datagrams and streams alike.
+    /// The peer's advertised address, for both datagrams and streams.
     pub addr: A,
-    /// Its refutation counter: it alone raises that, to contradict its death or suspicion.
+    /// The SWIM incarnation number. Only the peer itself increments it, to refute a suspicion or
+    /// failure.
     pub refutation: u64,
-    /// The number of its own last change to its owned records when it last raised the counter or
-    /// joined: who has less of them does not know yet what it is.
+    /// The version of the peer's owned records when it last joined or refuted. Older replicas are
+    /// stale.
     pub owned: u64,
-    /// What is held of it.
+    /// The peer's liveness state.
     pub life: Life,
 }

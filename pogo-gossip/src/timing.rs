@@ -1,38 +1,53 @@
-//! How fast a cluster notices what happens to it: three presets.
+//! Failure detection and gossip timing, with three presets.
 
 use std::time::Duration;
 
-/// The periods and patiences of an engine.
+/// Intervals and timeouts of the gossip protocol.
+///
+/// # Examples
+///
+/// Start from a preset and override individual settings:
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use pogo_gossip::timing::Timing;
+///
+/// // Rely on probe timeouts only, even if a peer refuses connections.
+/// let timing = Timing { refusal_is_death: false, ..Timing::LAN };
+/// assert_eq!(timing.detection, Duration::from_secs(5));
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timing {
-    /// Pause between two probes by one peer, before Lifeguard stretches it.
+    /// Interval between probes. A peer that appears to be slow itself lengthens it (Lifeguard).
     pub probe_interval: Duration,
-    /// How long a probed peer may take to answer before others are asked to probe it.
+    /// Timeout of a direct probe, after which other peers are asked to probe indirectly.
     pub probe_timeout: Duration,
-    /// How many others are asked.
+    /// Number of peers asked to probe indirectly.
     pub indirect_probes: usize,
-    /// How long a suspicion lasts at least before it is a death.
+    /// Minimum time that a peer is suspected before it is declared failed.
     pub suspicion: Duration,
-    /// Pause between two rounds of gossip while there is news.
+    /// Interval between gossip rounds while updates are pending.
     pub gossip_interval: Duration,
-    /// How many peers hear each round.
+    /// Number of peers contacted in each gossip round.
     pub gossip_fanout: usize,
-    /// The longest time from a peer's silence to its death at the others; a promise.
+    /// The detection window: the maximum time for a connected cluster to declare a silent peer
+    /// failed.
     pub detection: Duration,
-    /// How long a change of the view settles at most (R6).
+    /// Maximum time to wait for members to agree on a membership change (R6).
     pub view_settle: Duration,
-    /// The longest pause between dials of a peer that is down; less than half a detection window,
-    /// since the end of a division is noticed by it (R8).
+    /// Maximum interval between dials of a failed peer. Keep it within half the detection window,
+    /// because these dials discover that a partition has healed (R8).
     pub redial: Duration,
-    /// Pause between two comparisons of shared and owned records with some other peer.
+    /// Interval between anti-entropy rounds, which compare all records with a random peer.
     pub compare_interval: Duration,
-    /// Whether a closed link with a refused fresh dial proves a death.
+    /// Whether a closed connection followed by a refused redial can prove that a peer failed.
     pub refusal_is_death: bool,
 }
 
 impl Timing {
-    /// How long a suspicion lasts at most, in good health: together with the time to the next probe
-    /// and its failure, and some time for the news to spread, it keeps the promise of `detection`.
+    /// Returns the maximum suspicion timeout of a healthy peer. It leaves enough of `detection` for
+    /// probing and for spreading the result.
     pub fn longest_suspicion(&self) -> Duration {
         let noticing = self.probe_interval * 2 + self.detection / 20;
         self.detection.saturating_sub(noticing).max(self.suspicion)

@@ -1,4 +1,4 @@
-//! Engines whose transport knows no sockets: rooms of one house, found by their names.
+//! Tests engines whose addresses are plain names instead of socket addresses.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -40,25 +40,25 @@ fn room(place: usize) -> Room {
     Room(ROOMS[place].to_owned())
 }
 
-/// What arrives after it was bytes on the way.
+/// Serializes and deserializes a value, as a real network would.
 fn carried<T: Serialize + DeserializeOwned>(sent: &T) -> T {
     postcard::from_bytes(&postcard::to_allocvec(sent).unwrap()).unwrap()
 }
 
-/// An engine in each room, and what they shout at each other. Nothing takes time but waiting.
+/// Engines connected by an in-memory network with zero latency.
 struct House {
     now: Timestamp,
     engines: Vec<Engine<Room>>,
     inputs: VecDeque<(usize, Input<Room>)>,
-    /// Where each end of a link is; the two have neighbouring numbers.
+    /// The engine at each link end. The ids of a link's two ends differ in the lowest bit.
     ends: BTreeMap<LinkId, usize>,
     links: u64,
-    /// Whom each session sees.
+    /// The member names visible to each session.
     seen: Vec<BTreeSet<String>>,
 }
 
 impl House {
-    /// One member in each room; all but the first look for others in the first.
+    /// Creates one member per address, with the first as the seed.
     fn new() -> Self {
         let clock = clock(Timestamp::ZERO);
         let engine = |place: usize| {

@@ -1,4 +1,4 @@
-//! The engine of gossip from outside, part by part.
+//! Integration tests of the gossip engine.
 
 #![cfg(test)]
 

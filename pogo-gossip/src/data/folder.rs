@@ -1,4 +1,4 @@
-//! The folder: who may use it, the file with the records, and the one that takes its place.
+//! The data directory: locking, log recovery and atomic log replacement.
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, TryLockError},
@@ -19,48 +19,50 @@ use crate::{
 
 const MAGIC: &[u8; 8] = b"pogodata";
 const VERSION: u32 = 1;
-/// Where the frame with the cluster's name begins.
+/// File offset of the frame that contains the cluster name.
 const NAMED_AT: u64 = 12;
-/// More than the head and the frame with the cluster's name take.
+/// Upper bound on the size of the file header, including the cluster-name frame.
 const HEAD_ROOM: u64 = 4096;
 
-/// Why a folder cannot be used. What it has is unchanged.
+/// Error opening the data directory. The stored records are left unchanged.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FolderError {
-    /// Two processes would overwrite each other's records.
-    #[error("the folder {path} is in use, by another process perhaps: give each one of its own")]
+    /// The directory is locked. Two processes would overwrite each other's records.
+    #[error("data directory {path} is already in use: give each process its own directory")]
     InUse { path: PathBuf },
-    /// Something else has this name.
-    #[error("{file} holds no records of this program: name another folder")]
+    /// The `records` file is not a Pogo log.
+    #[error("{file} is not a Pogo data file: set `data` to another directory")]
     Foreign { file: PathBuf },
-    /// A later version wrote it.
+    /// The log was written in a newer format.
     #[error(
-        "{file} has version {found} of its format, and this program knows {VERSION}: start the \
-         program that wrote it, or name another folder"
+        "{file} has format version {found}, but this build supports version {VERSION}: run the \
+         Pogo release that wrote it, or set `data` to another directory"
     )]
     Version { file: PathBuf, found: u32 },
-    /// Its records are of another cluster.
-    #[error("the folder {path} belongs to cluster {found:?}: name another for {wanted:?}")]
+    /// The log belongs to another cluster.
+    #[error(
+        "data directory {path} belongs to cluster {found:?}: use another directory for {wanted:?}"
+    )]
     Cluster { path: PathBuf, found: ClusterName, wanted: ClusterName },
-    /// The system says no.
-    #[error("the folder {path} cannot be used: {source}")]
+    /// An I/O operation failed.
+    #[error("data directory {path} cannot be used: {source}")]
     System { path: PathBuf, source: io::Error },
 }
 
-/// A folder that this process has for itself.
+/// A data directory that this process has locked exclusively.
 #[derive(Debug)]
 pub(crate) struct Folder {
     path: PathBuf,
     cluster: ClusterName,
     log: File,
-    /// What is to take its place.
+    /// The replacement log, while a compaction is in progress.
     next: Option<File>,
-    /// Others see by it that the folder is in use; the system frees it with the process.
+    /// Exclusive file lock, which the OS releases when the process exits.
     _lock: File,
 }
 
 impl Folder {
-    /// Takes a folder, made where there is none, and the records in it.
+    /// Creates the directory if needed, locks it and loads its records.
     pub(crate) fn open(
         path: &Path,
         cluster: &ClusterName,
@@ -106,8 +108,8 @@ impl Folder {
         Self { path, cluster, log, next: None, _lock: lock }
     }
 
-    /// Cuts off what the last process did not finish. Where something is broken before that, the
-    /// file is put aside and what could be read written anew.
+    /// Truncates a torn final write. If earlier frames are corrupt, backs up the log and rewrites
+    /// it from the readable records.
     fn mend(&mut self, extent: Extent, records: &SharedStore) -> io::Result<()> {
         let Extent { end, damaged, torn } = extent;
         let path = self.path.display();
@@ -120,7 +122,7 @@ impl Folder {
                 damaged,
                 records = records.len(),
                 aside = %aside.display(),
-                "the records on the disk are damaged: some may be lost; the file was put aside"
+                "the data file is damaged and some records may be lost; saved a backup copy"
             );
             return self.write_anew(records);
         }
@@ -129,7 +131,7 @@ impl Folder {
                 target: LOG,
                 %path,
                 torn,
-                "the last write was not finished: its bytes are cut off"
+                "truncating an incomplete write at the end of the data file"
             );
             self.log.set_len(end)?;
             self.log.sync_all()?;
@@ -160,7 +162,7 @@ impl Folder {
         self.replace()
     }
 
-    /// How large the file with the records is.
+    /// Returns the size of the log in bytes.
     pub(crate) fn length(&self) -> io::Result<u64> {
         Ok(self.log.metadata()?.len())
     }
@@ -193,12 +195,12 @@ impl Disk for Folder {
 
     fn abandon(&mut self) {
         self.next = None;
-        // It is in nobody's way: the next one overwrites it.
+        // A leftover file is harmless: the next compaction overwrites it.
         drop(fs::remove_file(self.path.join("records.new")));
     }
 }
 
-/// Makes the folder, for this user alone.
+/// Creates the directory with owner-only permissions.
 fn make(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
@@ -211,14 +213,14 @@ fn make(path: &Path) -> io::Result<()> {
     sync_folder(parent.unwrap_or_else(|| Path::new(".")))
 }
 
-/// Opens a file, made where there is none, for this user alone.
+/// Opens a file, creating it with owner-only permissions if needed.
 fn open(file: &Path, options: &mut OpenOptions) -> io::Result<File> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(options, 0o600);
     options.create(true).open(file)
 }
 
-/// Begins a file that is to take the place of the records.
+/// Creates the replacement log and writes its header.
 fn begin(path: &Path, cluster: &ClusterName) -> io::Result<File> {
     let file = path.join("records.new");
     match fs::remove_file(&file) {
@@ -233,20 +235,21 @@ fn begin(path: &Path, cluster: &ClusterName) -> io::Result<File> {
     Ok(next)
 }
 
-/// Puts it there: whenever the power fails, one of the two is there, whole.
+/// Fsyncs the replacement log and renames it into place. After a power failure, either the old or
+/// the new log is intact.
 fn finish(path: &Path, next: &File) -> io::Result<()> {
     next.sync_all()?;
     fs::rename(path.join("records.new"), path.join("records"))?;
     sync_folder(path)
 }
 
-/// A name is on the disk once its folder is.
+/// Fsyncs a directory to make its entries durable.
 fn sync_folder(path: &Path) -> io::Result<()> {
     if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
 
-/// Whether the file is one of this cluster; where its changes begin, or, where its name is damaged,
-/// that.
+/// Checks the log's format and cluster name, and returns the offset of the first change. If the
+/// name frame is corrupt, returns that frame's offset instead.
 fn check_head(log: &File, path: &Path, wanted: &ClusterName) -> Result<u64, FolderError> {
     let mut head = Vec::new();
     let read = log.take(HEAD_ROOM).read_to_end(&mut head);

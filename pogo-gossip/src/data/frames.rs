@@ -1,12 +1,12 @@
-//! The format of the file: a history of changes in frames, each with a checksum.
+//! Log file format: a sequence of checksummed frames.
 //!
 //! ```text
 //! file    "pogodata"  version  frame  frame ...
-//! frame   mark  length  checksum  payload
+//! frame   marker  length  checksum  payload
 //! ```
 //!
-//! The first payload is the cluster's name, each other one some changes. A frame begins with a mark
-//! so that those after a damaged one are found.
+//! The first payload is the cluster name. Every later payload is a list of changes. The marker lets
+//! the reader resynchronize after a corrupt frame.
 
 use std::io::{self, Read};
 
@@ -19,23 +19,23 @@ use crate::{
 };
 
 const MARK: [u8; 4] = [0xf5, b'p', b'g', 0x1e];
-/// Mark, length and checksum.
+/// Size of a frame header: marker, length and checksum.
 const HEAD: usize = 4 + 4 + 8;
-/// The longest payload: the largest record, and room for its key.
+/// Maximum payload size: the largest value plus space for its key.
 const LONGEST: usize = VALUE_MAX + (64 << 10);
-/// So much is put into one frame, about, unless one change alone is larger.
+/// Approximate payload size. A single large change may exceed it.
 const USUAL: usize = 64 << 10;
-/// So much is read at once.
+/// Number of bytes per read.
 const CHUNK: usize = 256 << 10;
 
-/// What of a file belongs to whole frames.
+/// Result of scanning a log: the sizes of its valid and corrupt regions.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Extent {
-    /// Where the last whole frame ends.
+    /// Offset of the end of the last valid frame.
     pub end: u64,
-    /// So many bytes before that are in none.
+    /// Number of corrupt bytes before `end`.
     pub damaged: u64,
-    /// So many bytes come after it.
+    /// Number of trailing bytes after `end`, left by an incomplete write.
     pub torn: u64,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn frame(payload: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(payload);
 }
 
-/// Appends the frames of some changes.
+/// Encodes `changes` as frames and appends them to `out`.
 pub fn encode(changes: &[Change], out: &mut Vec<u8>) {
     let mut payload = Vec::new();
     for change in changes {
@@ -60,7 +60,7 @@ pub fn encode(changes: &[Change], out: &mut Vec<u8>) {
             payload.clear();
         }
         if let Err(error) = codec::encode(change, &mut payload) {
-            tracing::error!(target: LOG, %error, "a change cannot be written");
+            tracing::error!(target: LOG, %error, "failed to encode a change for the data file");
         }
         if payload.len() > USUAL {
             frame(&payload, out);
@@ -72,7 +72,7 @@ pub fn encode(changes: &[Change], out: &mut Vec<u8>) {
     }
 }
 
-/// The changes of a payload.
+/// Decodes the changes in a frame payload. Returns `None` if it is malformed.
 pub fn decode(mut payload: &[u8]) -> Option<Vec<Change>> {
     let mut changes = Vec::new();
     while !payload.is_empty() {
@@ -83,11 +83,11 @@ pub fn decode(mut payload: &[u8]) -> Option<Vec<Change>> {
     Some(changes)
 }
 
-/// Hands the payload of each whole frame to `take`, which says whether it understands it; one that
-/// it does not counts as damaged.
+/// Calls `take` with the payload of each valid frame. If `take` returns `false`, the frame counts
+/// as corrupt.
 ///
 /// # Errors
-/// Those of the source; what came before has been handed over.
+/// Returns read errors from `source`. Earlier frames may already have been delivered.
 pub fn read(mut source: impl Read, mut take: impl FnMut(&[u8]) -> bool) -> io::Result<Extent> {
     let mut extent = Extent::default();
     let mut buffer = BytesMut::new();
@@ -121,12 +121,12 @@ fn fill(source: &mut impl Read, buffer: &mut BytesMut) -> io::Result<usize> {
     read
 }
 
-/// How long the frame of a payload is.
+/// Returns the size of the frame for `payload`, including its header.
 pub(super) const fn frame_length(payload: &[u8]) -> usize {
     HEAD + payload.len()
 }
 
-/// The payload of the frame that begins here, if one does.
+/// Returns the payload if `bytes` starts with a valid frame.
 pub(super) fn first(bytes: &[u8]) -> Option<&[u8]> {
     let rest = bytes.strip_prefix(&MARK)?;
     let (length, rest) = rest.split_first_chunk()?;
@@ -136,10 +136,10 @@ pub(super) fn first(bytes: &[u8]) -> Option<&[u8]> {
     (checksum(payload) == u64::from_le_bytes(*sum)).then_some(payload)
 }
 
-/// How far it is to where the next frame may begin, 1 at least.
+/// Returns the offset of the next possible frame start, which is at least 1.
 fn next_mark(bytes: &[u8]) -> usize {
     let found = bytes.windows(MARK.len()).skip(1).position(|it| it == MARK);
-    // Of one that is cut off by the end of what is there the first bytes stay.
+    // Keep the last few bytes, which may be the start of a partially read marker.
     found.map_or_else(|| bytes.len().saturating_sub(MARK.len() - 1), |at| at + 1).max(1)
 }
 

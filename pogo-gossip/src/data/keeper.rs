@@ -1,9 +1,9 @@
-//! Between the engine and the disk: who is promised that a record is kept hears so once it is safe.
+//! Delays write acknowledgements until the records are durable on disk.
 //!
-//! A promise is the answer to a session's write, and the acknowledgement of another peer's. All
-//! else goes out at once, so the network and the disk work side by side. A disk that fails, or
-//! takes longer than others would wait for this peer, is not waited for: the health says so, and
-//! everything is written anew as soon as it works.
+//! This applies to responses to local sessions and to acknowledgements sent to peers. All other
+//! outputs go out immediately, so network and disk I/O overlap. If the disk fails or stalls for
+//! longer than peers would wait, acknowledgements stop waiting for it and health is reported as
+//! degraded. The log is rewritten in full when the disk recovers.
 
 use std::{
     collections::BTreeMap,
@@ -29,53 +29,53 @@ use crate::{
     shared::{Change, ScopedKey, SharedStore},
 };
 
-/// Between two tries with a disk that fails.
+/// Interval between attempts to write to a failed disk.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// What the driver has to do when it was the keeper's turn.
+/// Work for the driver after it has polled the persister.
 #[derive(Debug)]
 pub(crate) struct Turn<A> {
-    /// What was held back.
+    /// Delayed acknowledgements that can now be sent.
     pub(crate) outputs: Vec<Output<A>>,
-    /// What sessions are to hear.
+    /// A health change to report to the sessions.
     pub(crate) health: Option<Health>,
 }
 
-/// Everything is being written anew.
+/// Progress of rewriting the log from the in-memory records.
 #[derive(Debug)]
 struct Copying {
     number: u64,
-    /// Up to here it was handed over.
+    /// Last key sent to the writer thread.
     after: Option<ScopedKey>,
 }
 
-/// The disk does not keep what it is told.
+/// State kept while the disk is failing.
 #[derive(Debug)]
 struct Trouble {
     health: Health,
     retry_at: Timestamp,
 }
 
-/// Holds promises back.
+/// Sends record changes to the writer thread and delays acknowledgements until they are durable.
 #[derive(Debug)]
 pub(crate) struct Keeper<A = SocketAddr> {
     folder: PathBuf,
     jobs: blocking::Sender<Job>,
     reports: mpsc::UnboundedReceiver<Report>,
-    /// Reports that have been waited for.
+    /// Writer reports received by `ready` and not yet processed.
     arrived: Vec<Report>,
     gathered: Vec<Change>,
-    /// The number of the changes that were handed over last, and of those that are safe.
+    /// Sequence numbers of the last batch sent to the writer and of the last durable batch.
     sent: u64,
     safe: u64,
-    /// Since when the disk owes an answer, and how long it may.
+    /// When the wait for the writer's next report began, and the timeout for that wait.
     waits_since: Option<Timestamp>,
     patience: Duration,
-    /// It owes one for longer than that: it is told nothing more, for nobody would read it.
+    /// Whether the writer has timed out. It gets no more jobs, because they would pile up.
     is_silent: bool,
-    /// Up to which number changes have to be safe before these may go out.
+    /// Delayed outputs, keyed by the batch that must become durable first.
     held: BTreeMap<u64, Vec<Output<A>>>,
-    /// The same for the answers to writes that are under way.
+    /// For each pending session write, the batch that must be durable before the response.
     writes: BTreeMap<CallId, u64>,
     copying: Option<Copying>,
     copies: u64,
@@ -83,8 +83,8 @@ pub(crate) struct Keeper<A = SocketAddr> {
 }
 
 impl<A: Address> Keeper<A> {
-    /// Takes a folder and the records in it, and starts the thread that writes there. The disk may
-    /// owe an answer for as long as `patience`.
+    /// Opens the data directory, loads its records and starts the writer thread. The disk counts as
+    /// failed if an operation takes longer than `patience`.
     pub(crate) fn open(
         path: &Path,
         cluster: &ClusterName,
@@ -126,8 +126,8 @@ impl<A: Address> Keeper<A> {
         }
     }
 
-    /// Takes what an input changed; to be called before its outputs are held. `write` is the
-    /// session's write that it was.
+    /// Collects the changes caused by one engine input. Call this before `hold` for that input's
+    /// outputs. `write` identifies the input if it was a session write.
     pub(crate) fn gather(&mut self, engine: &mut Engine<A>, write: Option<CallId>) {
         self.gathered.append(&mut engine.take_changes());
         if let Some(call) = write.filter(|call| !engine.has_put_off(*call)) {
@@ -135,16 +135,16 @@ impl<A: Address> Keeper<A> {
         }
     }
 
-    /// The number of the last changes that there are.
+    /// Returns the number of the newest batch, including one that is not yet submitted.
     const fn up_to_now(&self) -> u64 {
         if self.gathered.is_empty() { self.sent } else { self.sent + 1 }
     }
 
-    /// Gives back what may go out at once.
+    /// Returns `output` if it can be sent now. Otherwise queues it until its batch is durable.
     pub(crate) fn hold(&mut self, output: Output<A>) -> Option<Output<A>> {
         let now = self.up_to_now();
         let needs = if let Output::Answer { call, answer } = &output {
-            // What a failing disk was not told is not waited for after that.
+            // A batch discarded during a disk failure was never submitted, so do not wait for it.
             let needs = self.writes.remove(call).unwrap_or(now).min(now);
             matches!(answer, Answer::Put(_)).then_some(needs)
         } else {
@@ -159,7 +159,7 @@ impl<A: Address> Keeper<A> {
         }
     }
 
-    /// Hands over what has gathered, and takes what the disk says.
+    /// Submits the collected changes, then processes writer reports and timeouts.
     pub(crate) fn turn(&mut self, engine: &mut Engine<A>, now: Timestamp) -> Turn<A> {
         let mut turn = Turn { outputs: Vec::new(), health: None };
         self.hand_over(now);
@@ -172,7 +172,7 @@ impl<A: Address> Keeper<A> {
         }
         if self.waits_since.is_some_and(|since| now.since(since) >= self.patience) {
             self.is_silent = true;
-            let reason = format!("it has not answered for {:?}", self.patience);
+            let reason = format!("the disk has not responded for {:?}", self.patience);
             self.fail(engine, now, &reason, &mut turn);
         }
         if self.retry_at().is_some_and(|at| at <= now) {
@@ -182,7 +182,7 @@ impl<A: Address> Keeper<A> {
         turn
     }
 
-    /// When a failing disk gets another chance.
+    /// Returns when to retry a failed disk.
     fn retry_at(&self) -> Option<Timestamp> {
         let trouble = self.trouble.as_ref()?;
         (self.copying.is_none() && !self.is_silent).then_some(trouble.retry_at)
@@ -216,7 +216,7 @@ impl<A: Address> Keeper<A> {
                     tracing::info!(
                         target: LOG,
                         folder = %self.folder.display(),
-                        "records are kept again"
+                        "the disk has recovered; records are persisted again"
                     );
                     turn.health = Some(Health::Healthy);
                 }
@@ -229,19 +229,19 @@ impl<A: Address> Keeper<A> {
                 }
             }
             Report::Failed(reason) => self.fail(engine, now, &reason, turn),
-            // Of a copy that was given up.
+            // The report is obsolete, for example because its compaction was abandoned.
             Report::Long | Report::Next(_) | Report::Replaced { .. } | Report::NotReplaced(_) => {}
         }
     }
 
-    /// Changes up to a number are safe.
+    /// Marks batches up to `number` as durable and releases their acknowledgements.
     fn release(&mut self, number: u64, turn: &mut Turn<A>) {
         self.safe = self.safe.max(number);
         let still_held = self.held.split_off(&(self.safe + 1));
         turn.outputs.extend(mem::replace(&mut self.held, still_held).into_values().flatten());
     }
 
-    /// Nothing waits for the disk until it has everything anew.
+    /// Enters degraded mode: acknowledgements bypass the disk until the log has been rewritten.
     fn fail(&mut self, engine: &mut Engine<A>, now: Timestamp, reason: &str, turn: &mut Turn<A>) {
         let retry_at = now + RETRY;
         self.copying = None;
@@ -254,14 +254,14 @@ impl<A: Address> Keeper<A> {
             return;
         }
         let folder = self.folder.display();
-        tracing::warn!(target: LOG, %folder, reason, "records are not kept on the disk for now");
-        let reason = format!("{folder} keeps no records: {reason}");
+        tracing::warn!(target: LOG, %folder, reason, "cannot persist records; continuing in memory and retrying");
+        let reason = format!("cannot persist records in {folder}: {reason}");
         let health = Health::Degraded { reason };
         turn.health = Some(health.clone());
         self.trouble = Some(Trouble { health, retry_at });
     }
 
-    /// Begins to write everything anew.
+    /// Starts rewriting the log from the in-memory records.
     fn copy(&mut self, engine: &Engine<A>, now: Timestamp) {
         self.copies += 1;
         self.copying = Some(Copying { number: self.copies, after: None });
@@ -283,25 +283,25 @@ impl<A: Address> Keeper<A> {
 
     fn tell(&mut self, now: Timestamp, job: Job) {
         self.waits_since.get_or_insert(now);
-        // Where the thread has ended, nothing more becomes safe, and patience runs out.
+        // If the writer thread has exited, the stall timeout reports the failure.
         drop(self.jobs.send(job));
     }
 
-    /// What a session that begins now has to hear.
+    /// Returns the degraded health to report to a new session, if the disk is failing.
     pub(crate) fn health(&self) -> Option<Health> {
         self.trouble.as_ref().map(|it| it.health.clone())
     }
 
-    /// When it is its turn at the latest.
+    /// Returns the deadline for the next poll.
     pub(crate) fn poll_timeout(&self) -> Option<Timestamp> {
         let patience = self.waits_since.map(|since| since + self.patience);
         patience.into_iter().chain(self.retry_at()).min()
     }
 
-    /// Waits until the disk has said something.
+    /// Waits for a report from the writer thread.
     ///
     /// # Cancel safety
-    /// Dropping the future loses nothing.
+    /// Cancel safe: no report is lost.
     pub(crate) async fn ready(&mut self) {
         match self.reports.recv().await {
             Some(report) => self.arrived.push(report),
@@ -309,12 +309,12 @@ impl<A: Address> Keeper<A> {
         }
     }
 
-    /// Ends the thread; what it was told has so long to become safe.
+    /// Stops the writer thread, waiting up to `within` for pending writes to finish.
     pub(crate) async fn close(self, within: Duration) {
         let Self { jobs, mut reports, .. } = self;
         drop(jobs);
         let ended = async { while reports.recv().await.is_some() {} };
-        // A disk that hangs is not waited for.
+        // A hung disk must not block shutdown.
         drop(timeout(within, ended).await);
     }
 }

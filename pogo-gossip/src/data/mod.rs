@@ -1,10 +1,9 @@
-//! Shared records on a disk, so that they outlive a stop of all members.
+//! Persists shared records so that they survive a restart of the whole cluster.
 //!
-//! The engine holds all records in memory; the disk only has to give them back at the next start.
-//! So it is a history of changes (`frames`) in one file of a folder (`folder`), written by a thread
-//! of its own, as a disk may take its time or hang (`writer`). What promises that a record is kept
-//! waits until it is safe there, everything else does not (`keeper`); where the disk fails, nothing
-//! waits for it, and all records are written anew once it works.
+//! The engine keeps all records in memory and reads the disk only at startup. Changes are appended
+//! to a log (`frames`) in the data directory (`directory`). A dedicated thread (`writer`) does the
+//! I/O, because a disk can be slow or hang. Only write acknowledgements wait for the fsync
+//! (`persister`). If the disk fails, they stop waiting, and the log is rewritten once it recovers.
 
 mod folder;
 mod frames;

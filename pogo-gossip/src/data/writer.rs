@@ -1,4 +1,4 @@
-//! The thread that writes: what has gathered while the disk was busy is made safe at once.
+//! The log writer thread. Changes that queue up during a write share the next fsync (group commit).
 
 use std::{
     io, iter,
@@ -11,30 +11,30 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::frames::encode;
 use crate::{LOG, shared::Change};
 
-/// Where the history is kept. An operation that has returned is safe from a loss of power.
+/// Storage for the log. Data is durable once the operation that wrote it returns.
 pub(super) trait Disk {
-    /// Goes on with the history.
+    /// Appends frames to the current log.
     fn append(&mut self, frames: &[u8]) -> io::Result<()>;
-    /// Begins another history, which is to take the place of the first.
+    /// Creates an empty replacement log.
     fn begin(&mut self) -> io::Result<()>;
-    /// Goes on with that.
+    /// Appends frames to the replacement log.
     fn add(&mut self, frames: &[u8]) -> io::Result<()>;
-    /// Puts it in the place of the first.
+    /// Atomically makes the replacement log current.
     fn replace(&mut self) -> io::Result<()>;
-    /// Gives it up.
+    /// Discards the replacement log.
     fn abandon(&mut self);
 }
 
-/// What the thread is to do.
+/// A job for the writer thread.
 #[derive(Debug)]
 pub(super) enum Job {
-    /// Write changes; the number grows with each.
+    /// Append a batch of changes. Batch numbers increase.
     Changes(u64, Vec<Change>),
-    /// Write a part of everything into a new history, the `copy`th.
+    /// Write one part of a snapshot to the replacement log of compaction number `copy`.
     Part { copy: u64, place: Place, changes: Vec<Change> },
 }
 
-/// Which part of everything it is.
+/// Position of a part within a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     First,
@@ -42,52 +42,52 @@ pub(super) enum Place {
     Last,
 }
 
-/// What the thread has done.
+/// A notification from the writer thread.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Report {
-    /// Changes up to this number are safe.
+    /// All batches up to this number are durable.
     Safe(u64),
-    /// The history is much longer than what it comes to: it is time for a new one.
+    /// The log is much larger than its live data and should be compacted.
     Long,
-    /// A part of this copy is written: where is the next?
+    /// The writer is ready for the next snapshot part of this compaction.
     Next(u64),
-    /// All parts of this copy are, and all changes up to a number: the new history holds.
+    /// Compaction finished. The new log is current and includes all batches up to `safe`.
     Replaced { copy: u64, safe: u64 },
-    /// This copy could not be written. The old history holds.
+    /// This compaction failed. The old log is still valid.
     NotReplaced(u64),
-    /// No history holds any more: what was written since the last report is not safe.
+    /// The log is no longer complete: changes since the last report are not durable.
     Failed(String),
 }
 
-/// A history this many times as long as what it comes to is written anew, and not below this.
+/// The log is compacted when it exceeds this multiple of its live data, plus `LEAST`.
 const WORTH: u64 = 4;
 const LEAST: u64 = 1 << 20;
 
-/// The state of the thread.
+/// State of the writer thread.
 pub(super) struct Writer<D> {
     disk: D,
     reports: UnboundedSender<Report>,
-    /// Whether the history has all changes.
+    /// Whether the current log contains every change.
     holds: bool,
-    /// The copy that is being written.
+    /// Number of the compaction in progress.
     copy: Option<u64>,
-    /// The number of the last changes.
+    /// Number of the last batch received.
     last: u64,
-    /// The length of the history, and of the new one.
+    /// Sizes of the current log and of the replacement log, in bytes.
     length: u64,
     next: u64,
-    /// A history longer than this is worth writing anew.
+    /// Log size that triggers compaction, in bytes.
     limit: u64,
 }
 
 impl<D: Disk + Send + 'static> Writer<D> {
-    /// `length` is that of the history, `bytes` what it comes to.
+    /// Creates a writer for a log of `length` bytes that holds `bytes` of live data.
     pub(super) fn new(disk: D, length: u64, bytes: u64, reports: UnboundedSender<Report>) -> Self {
         let limit = limit(bytes);
         Self { disk, reports, holds: true, copy: None, last: 0, length, next: 0, limit }
     }
 
-    /// Starts the thread. It ends with the sender of jobs, once all are done.
+    /// Starts the thread. It exits once the job channel is closed and drained.
     pub(super) fn start(self, jobs: Receiver<Job>) -> io::Result<JoinHandle<()>> {
         thread::Builder::new().name("pogo-data".to_owned()).spawn(move || self.run(&jobs))
     }
@@ -99,7 +99,7 @@ impl<D: Disk + Send + 'static> Writer<D> {
         }
     }
 
-    /// Does what has gathered.
+    /// Runs the queued jobs, combining consecutive batches into one write.
     pub(super) fn work(&mut self, jobs: Vec<Job>) {
         let mut frames = Vec::new();
         for job in jobs {
@@ -134,7 +134,7 @@ impl<D: Disk + Send + 'static> Writer<D> {
         if let Some(copy) = self.copy {
             self.add(copy, frames);
         } else if self.holds && self.length > self.limit {
-            // Should that come to nothing, the next time is when it has doubled.
+            // If this compaction fails, try again when the log has doubled.
             self.limit = self.length * 2;
             self.report(Report::Long);
         }
@@ -160,12 +160,12 @@ impl<D: Disk + Send + 'static> Writer<D> {
                 (self.length, self.limit) = (self.next, limit(self.next));
                 self.report(Report::Replaced { copy, safe: self.last });
             }
-            // It is not known which of the two is there.
+            // The rename may or may not have happened, so neither log can be trusted.
             Err(error) => self.fail(&error),
         }
     }
 
-    /// Writes into the new history; answers whether it still stands.
+    /// Appends to the replacement log. Returns `false` if that failed and aborted the compaction.
     fn add(&mut self, copy: u64, frames: &[u8]) -> bool {
         self.next += frames.len() as u64;
         let added = self.disk.add(frames);
@@ -175,12 +175,12 @@ impl<D: Disk + Send + 'static> Writer<D> {
         added.is_ok()
     }
 
-    /// There is no new history. Nothing is lost by that where the old one holds.
+    /// Aborts a compaction. No data is lost if the current log is complete.
     fn give_up(&mut self, copy: u64, error: &io::Error) {
         if !self.holds {
             return self.fail(error);
         }
-        tracing::debug!(target: LOG, %error, "the history stays as long as it is");
+        tracing::debug!(target: LOG, %error, "log compaction failed; keeping the current log");
         self.copy = None;
         self.disk.abandon();
         self.report(Report::NotReplaced(copy));
@@ -193,7 +193,7 @@ impl<D: Disk + Send + 'static> Writer<D> {
     }
 
     fn report(&self, report: Report) {
-        // Who has gone needs none.
+        // The receiver may have shut down.
         drop(self.reports.send(report));
     }
 }

@@ -1,19 +1,19 @@
-//! What wakes the thread at a deadline.
+//! The timer that wakes the driver thread at its next deadline.
 //!
-//! A calm peer does little but wake up, and a timer of tokio wakes it up to three times for one deadline: when it is
-//! set, when its wheel turns, and when it is due. Linux has timers that wake it once.
+//! Wake-ups are the main cost of an idle peer. A tokio timer causes up to three per deadline: when
+//! it is set, when the timer wheel cascades and when it fires. A Linux timerfd causes only one.
 
 use pogo_core::time::Timestamp;
 
 #[derive(Debug)]
 pub(super) struct Alarm {
-    /// None where the system gives none, or it has failed.
+    /// `None` if timerfd is unavailable or has failed.
     #[cfg(target_os = "linux")]
     timer: Option<linux::Timer>,
 }
 
 impl Alarm {
-    /// To be called on a runtime.
+    /// Creates the timer. Must be called within a tokio runtime.
     pub(super) fn new() -> Self {
         Self {
             #[cfg(target_os = "linux")]
@@ -21,7 +21,7 @@ impl Alarm {
         }
     }
 
-    /// Ends at `until`, or at once where that is past. Cancel safe.
+    /// Sleeps until `until`, or returns immediately if it has passed. Cancel safe.
     pub(super) async fn ring(&mut self, now: Timestamp, until: Timestamp) {
         #[cfg(target_os = "linux")]
         if let Some(timer) = &mut self.timer {
@@ -47,31 +47,31 @@ mod linux {
 
     #[derive(Debug)]
     pub(super) struct Timer {
-        /// No pipe, but read as one: that is the way to wait for a file that needs no `unsafe`.
+        /// The timerfd, wrapped as a pipe so that it can be awaited without `unsafe`.
         file: Receiver,
-        /// For when it is set, until it was heard.
+        /// The armed deadline. Cleared once the expiry has been read.
         set: Option<Timestamp>,
     }
 
     impl Timer {
         pub(super) fn new() -> io::Result<Self> {
             let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-            // The clock of the deadlines: it goes on while the machine sleeps.
+            // Deadlines use this clock, which keeps running while the machine is suspended.
             let file = timerfd_create(TimerfdClockId::Boottime, flags)?;
             Ok(Self { file: Receiver::from_owned_fd_unchecked(file)?, set: None })
         }
 
         pub(super) async fn ring(&mut self, now: Timestamp, until: Timestamp) -> io::Result<()> {
             if self.set != Some(until) {
-                // Zero would switch it off.
+                // A zero duration would disarm the timer.
                 let after = until.since(now).max(Duration::from_nanos(1));
                 let it_value = Timespec::try_from(after).map_err(io::Error::other)?;
                 let once = Itimerspec { it_interval: Timespec::default(), it_value };
-                // That it has rung for a former deadline is forgotten with this.
+                // Rearming also clears any unread expiry of the previous deadline.
                 timerfd_settime(&self.file, TimerfdTimerFlags::empty(), &once)?;
                 self.set = Some(until);
             }
-            // How often it has rung, in one piece.
+            // Reads the 8-byte expiry count, which arrives in one read.
             self.file.read_u64().await?;
             self.set = None;
             Ok(())
@@ -102,7 +102,7 @@ mod tests {
         timeout(LONG, alarm.ring(now(), sooner)).await.unwrap();
         assert!(now() >= sooner);
 
-        // This one passes while nobody listens.
+        // Let a deadline expire without awaiting it.
         let _ = alarm.ring(now(), now() + SOON).now_or_never();
         timeout(LONG, Alarm::new().ring(now(), now() + SOON * 2)).await.unwrap();
         let later = now() + SOON;

@@ -1,4 +1,4 @@
-//! A session's last round trips, read by its supervisor while the thread writes them.
+//! Latest quorum probe results of a session, written by the driver and read by the supervisor.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use pogo_core::{
     time::{Clock, Timestamp},
 };
 
-/// When each member was asked that answered, in the session's clock.
+/// The send time of the last probe that each member answered, on the session's clock.
 #[derive(Debug)]
 pub(crate) struct ContactBoard {
     clock: Arc<dyn Clock>,
@@ -23,7 +23,7 @@ impl ContactBoard {
         Self { clock, asked: Mutex::default() }
     }
 
-    /// A member has answered what it was asked this long ago.
+    /// Records that `member` answered a probe sent `ago` earlier.
     pub(crate) fn note(&self, member: BootId, ago: Duration) {
         let asked = self.clock.now().mono.earlier_by(ago);
         let mut all = self.all();
@@ -31,7 +31,7 @@ impl ContactBoard {
         *last = asked.max(*last);
     }
 
-    /// A member is gone.
+    /// Removes a member that left or failed.
     pub(crate) fn forget(&self, member: BootId) {
         self.all().remove(&member);
     }
@@ -40,7 +40,7 @@ impl ContactBoard {
         self.all().iter().map(|(member, asked)| (*member, *asked)).collect()
     }
 
-    /// What a panic left behind is still whole: all is changed in single steps.
+    /// Locks the map. Poisoning is ignored, because a panic cannot leave a partial update.
     fn all(&self) -> MutexGuard<'_, BTreeMap<BootId, Timestamp>> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,11 +1,11 @@
-//! Knocking: whether anybody is left where a peer was.
+//! UDP probe that detects a dead process by ICMP port unreachable.
 //!
-//! A firewall or a proxy that is down refuses streams for a process that lives. So a port for datagrams
-//! is tried as well: the system of a killed process says within microseconds that nobody listens there
-//! either. An answer, or silence, says that this may be no death.
+//! A refused TCP connection is not enough: a firewall or a stopped proxy can refuse connections to
+//! a live process. If the process is dead, its host also rejects UDP within microseconds. A reply
+//! or a timeout means that it may be alive.
 //!
-//! A system says that only so often: Linux six times in a row to one machine, then once a second. Each
-//! knock that can prove nothing takes the answer from one that could.
+//! Hosts rate-limit these ICMP errors (Linux allows a burst of six per destination, then one per
+//! second), so probe only when the result can prove a failure.
 
 use std::{
     io,
@@ -14,10 +14,11 @@ use std::{
 
 use tokio::{io::Interest, net::UdpSocket};
 
-/// Whether nobody takes datagrams at an address; silence takes for ever.
+/// Sends `question` to `addr` and returns whether the UDP port is closed. Never completes if
+/// nothing comes back, so use a timeout.
 ///
 /// # Errors
-/// Where this system lets nothing be sent there.
+/// Fails if the datagram cannot be sent.
 ///
 /// # Cancel safety
 /// Dropping the future closes its socket.

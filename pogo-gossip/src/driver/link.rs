@@ -1,8 +1,7 @@
-//! One link: a task that reads, a task that writes, and the bytes between them and the engine.
+//! A link (peer connection): its reader task, writer task and send queue.
 //!
-//! What carries the bytes, and what they look like, is the network's: any stream, and its
-//! [`Encoder`] and [`Decoder`]. Each frame begins with its length, four bytes of which the least comes
-//! first.
+//! The network supplies the byte stream and the wire format, as an [`Encoder`] and a [`Decoder`].
+//! Each frame starts with a four-byte little-endian length.
 
 use std::{
     collections::VecDeque,
@@ -21,104 +20,104 @@ use tokio::{
 use super::Counters;
 use crate::{LOG, codec::Refusal, engine::LinkId};
 
-/// The length of a frame's header, which says how long the rest is.
+/// Size of a frame's length prefix, in bytes.
 pub const FRAME_HEADER: usize = 4;
 
-/// What may wait to be written to one link, beside [parts](Encoder::is_part). More, and the link closes: it does not
-/// keep up.
+/// Send queue limit per link, excluding [multipart messages](Encoder::is_part). A link that exceeds
+/// it is closed as too slow.
 pub const OUTBOUND_BYTES: usize = 16 * 1024 * 1024;
 
-/// What may wait beside that of messages that are only of use together.
+/// Additional send queue allowance for multipart messages.
 const WHOLE_BYTES: usize = crate::owned::DELTA_BYTES;
 
-/// What may wait of what goes ahead of the rest.
+/// Send queue limit for priority frames.
 const URGENT_BYTES: usize = 64 * 1024;
 
-/// What may be read from all links and not yet be taken in.
+/// Limit on received bytes that the engine has not yet processed, across all links.
 const INBOUND_BYTES: usize = 16 * 1024 * 1024;
 
-/// How much is read or written in one go, about.
+/// Approximate size of one read or write.
 const BLOCK_BYTES: usize = 64 * 1024;
 
-/// While a long message comes in, the engine hears after each such time that the link carries
-/// something: far less than any detection window.
+/// Interval between keepalives passed to the engine while a large message is still arriving. Much
+/// shorter than any failure detection window.
 const NOTICE: Duration = Duration::from_millis(200);
 
-/// How long a link that was closed here may take to write what it still has, and then until the
-/// other side closes it too.
+/// Time allowed after a local close to flush the queue, and then again for the peer to close its
+/// end.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Makes frames of messages.
+/// Encodes messages as frames.
 pub trait Encoder {
-    /// What is sent.
+    /// The outgoing message type.
     type Message;
 
-    /// Appends the frame of a message, its header included.
+    /// Appends the frame for `message`, including its header.
     ///
     /// # Errors
-    /// [`Refusal`]; nothing was appended, and the stream may go on.
+    /// Returns a [`Refusal`] if encoding fails. Nothing is appended, and the stream remains usable.
     fn encode(&mut self, message: &Self::Message, out: &mut Vec<u8>) -> Result<(), Refusal>;
 
-    /// Whether a message is a part of a whole that is sent at once, as all reports of a member are to a newcomer. That
-    /// much waits then says nothing of the other side, and over the next link it would be as much.
+    /// Returns whether `message` continues a bulk transfer, such as a member's full state sent to a
+    /// new peer. Such a backlog does not indicate a slow peer, and reconnecting would recreate it.
     fn is_part(_message: &Self::Message) -> bool {
         false
     }
 }
 
-/// Makes messages of frames.
+/// Decodes frames into messages.
 pub trait Decoder: Send + 'static {
-    /// What is received.
+    /// The incoming message type.
     type Message: Send + 'static;
 
-    /// How many bytes follow a header.
+    /// Returns the body length encoded in `header`.
     ///
     /// # Errors
-    /// [`Refusal`]: more than the limit, or too few.
+    /// Returns a [`Refusal`] if the length is too large or too small.
     fn length(&self, header: [u8; FRAME_HEADER]) -> Result<usize, Refusal>;
 
-    /// The message of the next frame, given without its header, whose bytes may change.
+    /// Decodes the next frame body, possibly modifying it in place.
     ///
     /// # Errors
-    /// [`Refusal`]; the link closes.
+    /// Returns a [`Refusal`] if the frame is invalid. The link is then closed.
     fn decode(&mut self, frame: &mut [u8]) -> Result<Self::Message, Refusal>;
 
-    /// What the other side could say at any time, and means nothing but that it is there.
+    /// Returns a no-op message that the reader can deliver at any time as a keepalive.
     fn sign_of_life(&self) -> Self::Message;
 }
 
-/// What the reader of a link tells.
+/// An event from a link's reader task.
 #[derive(Debug)]
 pub enum LinkNews<M> {
-    /// Messages came.
+    /// Messages were received.
     Messages(Delivery<M>),
-    /// The link has ended; its last word.
+    /// The link closed. No more events follow for it.
     Closed(LinkId),
 }
 
-/// Messages of one link, and the room that they take until they are taken in.
+/// A batch of messages received on one link.
 #[derive(Debug)]
 pub struct Delivery<M> {
-    /// Which link.
+    /// The link that received the messages.
     pub link: LinkId,
-    /// In the order in which they were sent.
+    /// The messages, in send order.
     pub messages: Vec<M>,
-    /// Room for others, once this is dropped.
+    /// Backpressure permit. Dropping it frees receive capacity for more messages.
     pub permit: OwnedSemaphorePermit,
 }
 
-/// What all links of a network share. `T` is what the network hears, news of links among it.
+/// State shared by all links of a network. `T` is the network's event type.
 #[derive(Debug)]
 pub struct Shared<T> {
-    /// Where news goes.
+    /// Channel for link events.
     pub arrivals: mpsc::UnboundedSender<T>,
-    /// What is counted.
+    /// Traffic counters.
     pub counters: Arc<Counters>,
     inbound: Arc<Semaphore>,
 }
 
 impl<T> Shared<T> {
-    /// Room for what is read from all links.
+    /// Creates the shared state with the full receive capacity available.
     pub fn new(arrivals: mpsc::UnboundedSender<T>, counters: Arc<Counters>) -> Self {
         Self { arrivals, counters, inbound: Arc::new(Semaphore::new(INBOUND_BYTES)) }
     }
@@ -132,50 +131,50 @@ impl<T> Clone for Shared<T> {
     }
 }
 
-/// The engine's end of a link.
+/// The sending handle of a peer connection.
 #[derive(Debug)]
 pub struct Link<E> {
     encoder: E,
     outbox: Arc<Outbox>,
 }
 
-/// Why a link cannot take a message.
+/// Error queueing a message on a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
-    /// The other side does not keep up.
-    #[error("more than {OUTBOUND_BYTES} bytes wait to be written")]
+    /// The send queue is full because the peer reads too slowly.
+    #[error("send queue exceeds {OUTBOUND_BYTES} bytes: the peer is reading too slowly")]
     Overflow,
-    /// It has no frame.
-    #[error("a message cannot be sent: {0}")]
+    /// The message could not be encoded.
+    #[error("cannot encode a message: {0}")]
     Message(Refusal),
 }
 
-/// Frames on their way out.
+/// The send queue shared with the writer task.
 #[derive(Debug, Default)]
 struct Outbox {
     queue: Mutex<Queue>,
     wake: Notify,
-    /// Nothing more will be written.
+    /// Signalled when the writer task finishes.
     done: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Whole frames that go ahead of the others.
+    /// Priority frames, written before `blocks`.
     urgent: Vec<u8>,
-    /// Whole frames, in blocks.
+    /// Ordinary frames, grouped into blocks at frame boundaries.
     blocks: VecDeque<Vec<u8>>,
-    /// What is in all blocks, and in the one that is being written.
+    /// Total size of `blocks` and of the block being written.
     bytes: usize,
-    /// What is being written of it.
+    /// Size of the block being written.
     writing: usize,
-    /// So much of it at most is parts of wholes.
+    /// Upper bound on the queued bytes that belong to multipart messages.
     parts: usize,
     closing: bool,
 }
 
 impl<E: Encoder> Link<E> {
-    /// The link, and what must run for it: its reader and its writer.
+    /// Returns the link with its reader and writer futures, which the caller must spawn.
     pub fn open<D, R, W, T>(
         id: LinkId,
         (read, write): (R, W),
@@ -199,18 +198,18 @@ impl<E: Encoder> Link<E> {
         (Self { encoder, outbox }, reader, writer)
     }
 
-    /// Queues a message; the writer takes what is queued when it gets its turn.
+    /// Queues a message for the writer task.
     ///
     /// # Errors
-    /// [`SendError`]; the message is not sent, and the link is to be closed.
+    /// On [`SendError`], the message counts as unsent and the caller must close the link.
     pub fn send(&mut self, message: &E::Message) -> Result<(), SendError> {
         self.send_by(message, |encoder, out| encoder.encode(message, out))
     }
 
-    /// Queues what `encode` appends, whole frames or nothing.
+    /// Queues the bytes that `encode` appends, which must be complete frames.
     ///
     /// # Errors
-    /// [`SendError`]; nothing of it is sent, and the link is to be closed.
+    /// On [`SendError`], the frames count as unsent and the caller must close the link.
     pub fn queue(
         &mut self,
         encode: impl FnOnce(&mut E, &mut Vec<u8>) -> Result<(), Refusal>,
@@ -218,10 +217,10 @@ impl<E: Encoder> Link<E> {
         self.append(false, encode)
     }
 
-    /// As [`Link::send`], where `encode` has a quicker way to the frame of `message`.
+    /// Like [`Link::send`], but uses `encode` to build the frame, for example from cached bytes.
     ///
     /// # Errors
-    /// [`SendError`]; the message is not sent, and the link is to be closed.
+    /// On [`SendError`], the message counts as unsent and the caller must close the link.
     pub fn send_by(
         &mut self,
         message: &E::Message,
@@ -254,7 +253,7 @@ impl<E: Encoder> Link<E> {
         Ok(())
     }
 
-    /// Queues a frame ahead of all messages; whether there was room for it.
+    /// Queues a frame ahead of ordinary messages. Returns `false` if the priority queue is full.
     pub fn send_ahead(&self, frame: &[u8]) -> bool {
         let mut queue = self.outbox.lock();
         if queue.urgent.len() + frame.len() > URGENT_BYTES {
@@ -268,7 +267,7 @@ impl<E: Encoder> Link<E> {
 }
 
 impl<E> Link<E> {
-    /// Forgets what is queued.
+    /// Discards the queued messages.
     pub fn forget(&mut self) {
         let mut queue = self.outbox.lock();
         queue.blocks.clear();
@@ -276,7 +275,7 @@ impl<E> Link<E> {
     }
 }
 
-/// The stream closes once what is queued is written; what still comes is of no interest.
+/// Closes the stream after the queue is flushed. Messages received later are not needed.
 impl<E> Drop for Link<E> {
     fn drop(&mut self) {
         self.outbox.lock().closing = true;
@@ -289,7 +288,7 @@ impl Outbox {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What to write next; `None` once all is written and the link closes.
+    /// Waits for the next bytes to write. Returns `None` once the link is closed and flushed.
     async fn next(&self) -> Option<Vec<u8>> {
         loop {
             {
@@ -311,7 +310,7 @@ impl Outbox {
         }
     }
 
-    /// Ends a while after the link was closed.
+    /// Completes `LINGER` after the link is closed.
     async fn given_up(&self) {
         loop {
             if self.lock().closing {
@@ -322,7 +321,7 @@ impl Outbox {
     }
 }
 
-/// Writes what is queued until the link closes or breaks.
+/// Writes queued frames until the link closes or fails.
 async fn write_all(
     mut write: impl AsyncWrite + Unpin,
     outbox: Arc<Outbox>,
@@ -342,7 +341,7 @@ async fn write_all(
         }
         counters.note(|it| it.bytes_sent += bytes.len() as u64);
     }
-    // Whoever does not take our end of the stream has gone.
+    // Shutdown fails only if the peer has already disconnected.
     drop(write.shutdown().await);
     outbox.done.notify_one();
 }
@@ -353,7 +352,7 @@ struct Reader<R, D, T> {
     read: R,
     decoder: D,
     shared: Shared<T>,
-    /// When the engine heard of this link last.
+    /// When this reader last delivered anything to the engine.
     noticed: Option<Instant>,
 }
 
@@ -363,13 +362,14 @@ where
     D: Decoder,
     T: From<LinkNews<D::Message>>,
 {
-    /// Reads also when nothing can be written any more: what the other side said before it went
-    /// must be heard, and to close with bytes unread would take from it what it has not read yet.
+    /// Runs the reader, which outlives the writer. The peer's final messages must be delivered, and
+    /// closing a socket with unread data would reset it and discard data that the peer has not
+    /// read.
     async fn run(mut self, outbox: Arc<Outbox>) {
         let reading = async {
             let ended = self.read_all().await;
             if let Err(Some(refusal)) = ended {
-                tracing::warn!(target: LOG, link = self.id.0, %refusal, "closed a link to a peer");
+                tracing::warn!(target: LOG, link = self.id.0, %refusal, "closed a peer connection after an invalid frame");
                 self.shared.counters.note(|it| it.refused_streams.count(refusal));
             }
         };
@@ -384,13 +384,13 @@ where
         self.tell(LinkNews::Closed(self.id));
     }
 
-    /// Reads until the stream ends, or something comes that must not.
+    /// Reads until the stream ends or an invalid frame arrives.
     async fn read_all(&mut self) -> Result<(), Option<Refusal>> {
         let mut buffer = BytesMut::with_capacity(BLOCK_BYTES);
         loop {
             let missing = self.take_in(&mut buffer).await?;
             if buffer.is_empty() {
-                // From the front again: to go on would touch all its room in turn, of each link.
+                // Reuse the start of the buffer, so that a quiet link touches few memory pages.
                 let _ = buffer.try_reclaim(buffer.capacity() + 1);
             }
             buffer.reserve(missing.clamp(BLOCK_BYTES / 16, BLOCK_BYTES));
@@ -406,7 +406,7 @@ where
         }
     }
 
-    /// Passes on every complete frame, and says how much of the next one is missing.
+    /// Delivers all complete frames and returns the number of bytes missing from the next one.
     async fn take_in(&mut self, buffer: &mut BytesMut) -> Result<usize, Option<Refusal>> {
         let (mut messages, mut bytes, mut refused) = (Vec::new(), 0, None);
         let missing = loop {
@@ -438,7 +438,7 @@ where
         refused.map_or(Ok(missing), |refusal| Err(Some(refusal)))
     }
 
-    /// Waits until there is room for so many bytes.
+    /// Waits for `bytes` of receive capacity, then delivers the messages.
     async fn pass_on(&mut self, messages: Vec<D::Message>, bytes: usize) {
         let room = u32::try_from(bytes.min(INBOUND_BYTES)).unwrap_or(u32::MAX);
         let inbound = Arc::clone(&self.shared.inbound);
@@ -449,7 +449,7 @@ where
     }
 
     fn tell(&self, news: LinkNews<D::Message>) {
-        // Nobody listens any more where that fails.
+        // Sending fails only after the network has shut down.
         drop(self.shared.arrivals.send(news.into()));
     }
 }
@@ -465,7 +465,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(20);
 
-    /// Frames that are what they say.
+    /// A codec that passes payloads through unchanged.
     struct Plain;
 
     impl Encoder for Plain {
@@ -518,7 +518,7 @@ mod tests {
         other.write_all(&[1, 0, 0, 0, 7]).await.unwrap();
         assert_eq!(messages(arrivals.recv().await.unwrap()), [vec![7]]);
 
-        // A frame of a megabyte, of which a byte comes now and then.
+        // Announce a 1 MB frame, then send it one byte at a time.
         other.write_all(&1_000_000_u32.to_le_bytes()).await.unwrap();
         let noticed = async {
             loop {
@@ -532,7 +532,7 @@ mod tests {
         assert_eq!(timeout(LONG, noticed).await.unwrap(), [b"alive".to_vec()]);
     }
 
-    /// Tells where each frame lay.
+    /// A decoder that returns the memory address of each frame.
     struct Places;
 
     impl Decoder for Places {

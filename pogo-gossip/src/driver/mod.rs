@@ -1,4 +1,4 @@
-//! What drives an engine: the sessions, the disk and a network, on a thread of their own.
+//! Runs an engine on a dedicated thread and connects it to sessions, the disk and a network.
 //!
 //! ```text
 //!   sessions --commands--> thread: engine <--inputs--- network
@@ -8,8 +8,8 @@
 //!                                  disk
 //! ```
 //!
-//! The thread has a runtime of its own, whatever number of supervisors share it. What carries the
-//! messages is a [`Network`]: UDP and TCP are one, libp2p is another.
+//! The thread has its own runtime and can serve several supervisors. Messages travel over a
+//! [`Network`], which is implemented for UDP with TCP and for libp2p.
 
 mod alarm;
 mod contacts;
@@ -55,36 +55,36 @@ use crate::{
     timing::Timing,
 };
 
-/// What carries the messages of one peer. Inputs for its engine come out, the engine's outputs go
-/// in, and only what is `async` waits.
+/// The network layer of one peer. It produces engine inputs and executes engine outputs.
+/// Synchronous methods must not block.
 pub trait Network: Debug + Sized + 'static {
     /// The backend's name.
     const NAME: &'static str;
-    /// Where peers are found.
+    /// The type of a peer address.
     type Address: Address;
-    /// How it is set up. Supervisors with the same settings share one.
+    /// Network settings. Supervisors with equal settings share one network.
     type Config: Debug + Clone + PartialEq + Send + Sync + 'static;
-    /// What can be read of it while it runs, from other threads.
+    /// Runtime state that other threads can read, such as counters.
     type Gauges: Debug + Send + Sync + 'static;
 
-    /// Where it listens, if no other of this process can listen there.
+    /// Returns the listen address if it is exclusive, so that conflicting settings can be detected.
     fn listens_on(config: &Self::Config) -> Option<String>;
 
-    /// The folder that keeps the shared records, and how long its disk may owe an answer.
+    /// Returns the data directory and the disk stall timeout, if persistence is enabled.
     fn data(config: &Self::Config) -> Option<(&Path, Duration)>;
 
-    /// The streams between members, beside the links; `None` where it has none.
+    /// Returns the transport for calls between members, or `None` if calls are unsupported.
     fn ways(_gauges: &Self::Gauges) -> Option<&dyn Ways<Self::Address>> {
         None
     }
 
-    /// Opens it for a peer.
+    /// Opens the network for the peer `me`.
     ///
     /// # Errors
-    /// [`MembershipError`]; nothing is left open.
+    /// Returns a [`MembershipError`] if setup fails. Nothing is left open.
     ///
     /// # Cancel safety
-    /// Dropping the future closes what it has opened.
+    /// Dropping the future closes everything that it has opened.
     fn open(
         settings: Settings<Self::Config>,
         me: PeerId,
@@ -96,74 +96,74 @@ pub trait Network: Debug + Sized + 'static {
     /// Dropping the future loses nothing.
     fn ready(&mut self) -> impl Future<Output = ()>;
 
-    /// The next thing that happened, if something has.
+    /// Returns the next pending engine input, if any.
     fn poll(&mut self) -> Option<Input<Self::Address>>;
 
     /// Sends a datagram; it may be lost.
     fn send_datagram(&self, to: Self::Address, packet: &Packet<Self::Address>);
 
-    /// Makes a link, or says why there is none.
+    /// Starts connecting to `target`. The result arrives later as an engine input.
     fn dial(&mut self, target: Target<Self::Address>);
 
-    /// Dials a peer whose death a refusal may prove. A network may spare itself that proof in other
-    /// dials of peers, and then calls none of those refused.
+    /// Dials a peer that may be declared failed if it refuses. A network may skip verifying
+    /// refusals in ordinary peer dials, but must then not report those dials as refused.
     fn check_on(&mut self, peer: Self::Address) {
         self.dial(Target::Peer(peer));
     }
 
-    /// Queues a message; a link that cannot take it closes.
+    /// Queues a message. Closes the link if the message cannot be queued.
     fn send(&mut self, link: LinkId, message: &Message<Self::Address>);
 
-    /// The same for each of `links`. A network may encode the message once for all.
+    /// Queues a message on each of `links`. Implementations may encode it only once.
     fn send_to_all(&mut self, links: &[LinkId], message: &Message<Self::Address>) {
         for link in links {
             self.send(*link, message);
         }
     }
 
-    /// Closes a link once what was sent is out.
+    /// Closes a link after flushing its queue.
     fn close(&mut self, link: LinkId);
 
-    /// Counts a peer that was found dead, and how long it had been doubted.
+    /// Records a peer failure in the metrics. `after` is how long the peer was suspected.
     fn note_death(&self, after: Duration);
 
-    /// Closes everything; what was sent has so long to arrive.
+    /// Closes the network, allowing up to `within` to flush sent messages.
     fn shut_down(self, within: Duration) -> impl Future<Output = ()>;
 }
 
-/// Streams for what members ask each other. They need neither the thread nor its runtime.
+/// Provides streams for calls between members, independently of the driver thread and its runtime.
 pub trait Ways<A>: Debug + Send + Sync {
-    /// Opens one to the peer at an address.
+    /// Opens a stream to the peer at `to`.
     ///
     /// # Errors
-    /// Where nobody is there who belongs here.
+    /// Fails if no peer of this cluster accepts the connection.
     fn open(&self, to: A) -> BoxFuture<'static, io::Result<Stream>>;
 
-    /// Where others find the members of this process.
+    /// Returns the router that delivers incoming streams to members in this process.
     fn switchboard(&self) -> &Switchboard;
 }
 
-/// A network that stands.
+/// The result of opening a network.
 #[derive(Debug)]
 pub struct Opened<N: Network> {
-    /// What carries the messages.
+    /// The open network.
     pub network: N,
-    /// The settings of its engine.
+    /// Settings for the engine that will use it.
     pub engine: Config<N::Address>,
-    /// What can be read of it from other threads.
+    /// Network state that other threads can read.
     pub gauges: N::Gauges,
 }
 
-/// What makes two transports the same one.
+/// Identifies a transport. Supervisors with equal settings share one.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Settings<C> {
-    /// How the network is set up.
+    /// Network settings.
     pub config: C,
-    /// The cluster that it takes part in.
+    /// Name of the cluster to join.
     pub cluster: ClusterName,
 }
 
-/// What a backend with such an engine promises; `data` is where it keeps records, if it does.
+/// Returns the capabilities of a gossip-based backend. `data` is its data directory, if any.
 pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabilities {
     let mut capabilities = Capabilities::least(timing.detection, timing.view_settle);
     capabilities.contacts = true;

@@ -1,4 +1,4 @@
-//! Which transports run in this process, so that supervisors with the same settings share one.
+//! Tracks the transports in this process, so that supervisors with equal settings share one.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -10,20 +10,20 @@ use super::{
     thread::{Transport, start},
 };
 
-/// A transport that runs, with its settings.
+/// A running transport and its settings.
 pub type Standing<N> = (Settings<<N as Network>::Config>, Arc<Transport<N>>);
 
-/// Transports by their settings.
+/// The set of transports, keyed by their settings.
 #[derive(Debug)]
 pub struct Registry<N: Network> {
     places: Mutex<Vec<Arc<Place<N>>>>,
 }
 
-/// Where a transport with certain settings runs, ran, or begins.
+/// The registry entry of a starting, running or stopped transport.
 #[derive(Debug)]
 struct Place<N: Network> {
     settings: Settings<N::Config>,
-    /// Held by the one who starts it.
+    /// Held while starting the transport, to prevent concurrent starts.
     starting: AsyncMutex<()>,
     running: Mutex<Running<N>>,
 }
@@ -31,7 +31,7 @@ struct Place<N: Network> {
 #[derive(Debug)]
 struct Running<N: Network> {
     transport: Weak<Transport<N>>,
-    /// Ends when the network is closed.
+    /// A channel that closes when the network has shut down.
     network: Option<watch::Receiver<()>>,
 }
 
@@ -42,13 +42,13 @@ impl<N: Network> Default for Registry<N> {
 }
 
 impl<N: Network> Registry<N> {
-    /// The transport with these settings, started where none runs.
+    /// Returns the transport for `settings`, starting it if needed.
     ///
     /// # Errors
-    /// [`MembershipError`]; nothing was started.
+    /// Returns a [`MembershipError`] if it cannot start. Nothing is left running.
     ///
     /// # Cancel safety
-    /// Dropping the future ends what it has started.
+    /// Dropping the future stops a transport that it started.
     pub async fn transport(
         &self,
         settings: Settings<N::Config>,
@@ -69,14 +69,14 @@ impl<N: Network> Registry<N> {
         Ok(transport)
     }
 
-    /// All that run, with their settings.
+    /// Returns all running transports with their settings.
     pub fn running(&self) -> Vec<Standing<N>> {
         let places = lock(&self.places);
         let running = places.iter().filter_map(|it| Some((it.settings.clone(), it.transport()?)));
         running.collect()
     }
 
-    /// The place of these settings, and others that listen on the same address.
+    /// Returns the entry for `settings` and any other entries with the same listen address.
     fn place(&self, settings: &Settings<N::Config>) -> (Arc<Place<N>>, Vec<Arc<Place<N>>>) {
         let mut places = lock(&self.places);
         places.retain(|place| Arc::strong_count(place) > 1 || place.is_in_use());
@@ -111,11 +111,11 @@ impl<N: Network> Place<N> {
 
     fn is_in_use(&self) -> bool {
         let running = self.running();
-        // An error tells that the other end has gone.
+        // `has_changed` fails once the driver thread has dropped the sender.
         running.network.as_ref().is_some_and(|network| network.has_changed().is_ok())
     }
 
-    /// Waits until the network of a transport that has ended is closed.
+    /// Waits for a stopped transport to close its network.
     async fn closed(&self) {
         let network = self.running().network.take();
         if let Some(mut network) = network {
@@ -123,7 +123,7 @@ impl<N: Network> Place<N> {
         }
     }
 
-    /// Waits until the address is free for a transport with other settings.
+    /// Waits for this entry to release its address. Fails if its transport is still running.
     async fn make_room(&self, other: &Settings<N::Config>) -> Result<(), MembershipError> {
         let _starting = self.starting.lock().await;
         if self.transport().is_none() {
@@ -138,12 +138,12 @@ impl<N: Network> Place<N> {
             format!("for cluster {theirs:?}: give cluster {cluster:?} another port")
         };
         let there = N::listens_on(config).unwrap_or_default();
-        let reason = format!("this process listens on {there} already {what}");
+        let reason = format!("this process already listens on {there} {what}");
         Err(MembershipError::Misconfigured { backend: N::NAME, reason })
     }
 }
 
-/// What a panic left behind is still whole: all is changed in single steps.
+/// Locks `mutex`. Poisoning is ignored, because a panic cannot leave a partial update.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! The seam: sessions of supervisors over the transport that they share.
+//! Implements membership sessions on top of a shared transport.
 
 use std::sync::Arc;
 
@@ -20,16 +20,16 @@ use super::{Command, ContactBoard, Joining, Network, Registry, Settings, Transpo
 use crate::engine::SessionId;
 
 impl<N: Network> Registry<N> {
-    /// Joins over the transport with these settings, started where none runs.
+    /// Joins the cluster over the transport for `config`, starting the transport if needed.
     ///
     /// # Errors
-    /// [`MembershipError`]; nothing of the attempt stays behind.
+    /// Returns a [`MembershipError`] if the join fails. The attempt is fully cleaned up.
     ///
     /// # Cancel safety
-    /// Dropping the future ends the session that had begun.
+    /// Dropping the future ends the partially joined session.
     pub async fn join(&self, config: &N::Config, join: Join) -> Result<Session, MembershipError> {
         match self.try_join(config, join.clone()).await {
-            // The last session before this one ended meanwhile, and its transport with it.
+            // The transport shut down concurrently because its last session ended. Start a new one.
             Err(MembershipError::SessionEnded) => self.try_join(config, join).await,
             result => result,
         }
@@ -39,7 +39,7 @@ impl<N: Network> Registry<N> {
         let settings = Settings { config: config.clone(), cluster: join.cluster };
         let began = join.clock.now().mono;
         let transport = self.transport(settings).await?;
-        // From here on, giving up ends the session.
+        // From here on, this guard ends the session if the join is cancelled.
         let alive = Arc::new(Alive { session: transport.new_session(), transport });
         let (sender, events) = mpsc::unbounded_channel();
         let (reply, joined) = oneshot::channel();
@@ -49,7 +49,7 @@ impl<N: Network> Registry<N> {
             name: join.name,
             boot: join.boot,
             metadata: join.metadata,
-            // Names may have been looked up meanwhile.
+            // Starting the transport may have used up some of the time, for example on DNS.
             within: join.within.saturating_sub(join.clock.now().mono.since(began)),
         };
         let contacts = Arc::new(ContactBoard::new(join.clock));
@@ -71,7 +71,7 @@ impl<N: Network> Registry<N> {
     }
 }
 
-/// A session; its end without a leave is a crash.
+/// Ends the session when dropped. Without a prior leave, peers treat that as a crash.
 #[derive(Debug)]
 struct Alive<N: Network> {
     session: SessionId,
@@ -80,21 +80,21 @@ struct Alive<N: Network> {
 
 impl<N: Network> Drop for Alive<N> {
     fn drop(&mut self) {
-        // Where the thread has ended, so has the session.
+        // If the driver thread has exited, the session has already ended.
         drop(self.transport.tell(Command::Drop(self.session)));
     }
 }
 
-/// The parts of a session that answer requests.
+/// Forwards a session's presence and record requests to the driver thread.
 #[derive(Debug)]
 struct Parts<N: Network> {
     alive: Arc<Alive<N>>,
     contacts: Arc<ContactBoard>,
-    /// Of this member.
+    /// Boot id of the local member.
     boot: BootId,
 }
 
-/// Where the members are reached that a session sees; empty where the thread has ended.
+/// Returns the addresses of the members visible to `session`, or none if the driver has exited.
 async fn addresses<N: Network>(
     transport: &Transport<N>,
     session: SessionId,
@@ -146,7 +146,7 @@ impl<N: Network> Presence for Parts<N> {
     }
 
     fn probe_all(&self, on: bool) {
-        // Where the thread has ended, so has the session.
+        // If the driver thread has exited, the session has already ended.
         drop(self.alive.transport.tell(Command::ProbeAll { session: self.alive.session, on }));
     }
 
@@ -167,10 +167,11 @@ impl<N: Network> Presence for Parts<N> {
             let found = addresses(&transport, session).await.into_iter();
             let address =
                 found.into_iter().find_map(|(it, address)| (it == boot).then_some(address));
-            let address =
-                address.ok_or_else(|| unavailable("nobody knows where it is".to_owned()))?;
+            let address = address.ok_or_else(|| {
+                unavailable("the member's address is unknown; it may have left".to_owned())
+            })?;
             let opening = ways.open(address);
-            // The port is free as soon as its last session ends.
+            // A pending connection must not keep the listen port open after the last session ends.
             drop(transport);
             let opened = async { ask_for(boot, opening.await?).await };
             opened.await.map_err(|error| unavailable(error.to_string()))

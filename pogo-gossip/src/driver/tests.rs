@@ -1,4 +1,4 @@
-//! A network without sockets: rooms of one house, whose peers speak through the walls.
+//! Tests the driver over an in-memory network whose addresses are plain names.
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +43,7 @@ impl Address for Room {
     }
 }
 
-/// Who listens in which room, and in which room each end of a link is.
+/// The in-memory network: listeners by address, and the owner of each link end.
 #[derive(Debug, Default)]
 struct House {
     rooms: BTreeMap<Room, mpsc::UnboundedSender<Input<Room>>>,
@@ -77,12 +77,12 @@ impl House {
     }
 }
 
-/// The two ends of a link have neighbouring numbers.
+/// Returns the opposite end of a link. The two ids differ in the lowest bit.
 const fn other(link: LinkId) -> LinkId {
     LinkId(link.0 ^ 1)
 }
 
-/// Where a peer lives, and where it looks for others.
+/// A test peer's address and seeds.
 #[derive(Debug, Clone)]
 struct Lease {
     house: Arc<Mutex<House>>,
@@ -182,7 +182,7 @@ impl Network for Walls {
     }
 }
 
-/// A member that has joined.
+/// Joins as `name` and returns the session.
 async fn join(registry: &Registry<Walls>, lease: Settings<Lease>, name: &str) -> Session {
     let join = Join {
         cluster: lease.cluster,
@@ -196,7 +196,7 @@ async fn join(registry: &Registry<Walls>, lease: Settings<Lease>, name: &str) ->
     timeout(LONG, registry.join(&lease.config, join)).await.unwrap().unwrap()
 }
 
-/// Waits until a member is told of another.
+/// Waits until the session receives `MemberUp` for `name`.
 async fn sees(session: &mut Session, name: &str) {
     let seen = async {
         while let Some(event) = session.events.next().await {
@@ -235,6 +235,6 @@ async fn supervisors_with_the_same_settings_share_any_network() {
     let again = registry.transport(lease(&house, "hall", &[])).await.unwrap();
     assert!(Arc::ptr_eq(&hall, &again));
     let refused = registry.transport(lease(&house, "hall", &["attic"])).await.unwrap_err();
-    let said = "this process listens on the hall already with other settings";
+    let said = "this process already listens on the hall with other settings";
     assert!(refused.to_string().contains(said), "{refused}");
 }

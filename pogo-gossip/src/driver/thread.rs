@@ -1,4 +1,4 @@
-//! The thread of a transport: it feeds the engine, carries out what it says, and waits.
+//! The driver thread: an event loop that feeds the engine and executes its outputs.
 
 use std::{
     collections::BTreeMap,
@@ -36,19 +36,19 @@ use crate::{
     shared::SharedStore,
 };
 
-/// How many inputs are taken in before what they led to gets its turn.
+/// Maximum number of inputs to process before yielding to the I/O tasks.
 const INPUTS_IN_A_ROW: usize = 256;
 
-/// So many records are worth a write to each link by themselves.
+/// A write of at least this many records is flushed to the links immediately.
 const BATCH: usize = 128;
 
-/// How long the last words of a transport may take to get out, and to be safe on a disk.
+/// Time allowed at shutdown to flush the network and the disk.
 const FAREWELL: Duration = Duration::from_millis(300);
 
-/// How long whoever has the folder for records may take to let go of it.
+/// How long to wait for a previous owner to unlock the data directory.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
-/// A running transport. It ends when the last of these is dropped.
+/// Handle to a running transport. Dropping it stops the driver thread.
 #[derive(Debug)]
 pub struct Transport<N: Network> {
     commands: mpsc::UnboundedSender<Command<N::Address>>,
@@ -56,36 +56,36 @@ pub struct Transport<N: Network> {
     sessions: AtomicU64,
 }
 
-/// What sessions ask of the thread.
+/// A command from a session to the driver thread.
 #[derive(Debug)]
 pub(crate) enum Command<A> {
-    /// Join, and hear of it and of all that follows.
+    /// Join the cluster and subscribe to events.
     Join {
         join: Box<Joining>,
         events: mpsc::UnboundedSender<Event>,
         contacts: Arc<ContactBoard>,
         reply: JoinReply,
     },
-    /// A request, and who waits for its answer.
+    /// Execute a membership request and send the response to `reply`.
     Ask { session: SessionId, request: MembershipRequest, reply: oneshot::Sender<Answer> },
-    /// Ask all others for round trips, or no more.
+    /// Enable or disable quorum probes of all peers.
     ProbeAll { session: SessionId, on: bool },
     /// Read owned records.
     Owned { session: SessionId, member: MemberId, keys: Vec<Key>, reply: OwnedReply },
-    /// Tell where the members are reached that the session sees.
+    /// List the addresses of the members visible to the session.
     Addresses { session: SessionId, reply: oneshot::Sender<Vec<(BootId, A)>> },
-    /// Nobody is interested in the session any more.
+    /// The session was dropped.
     Drop(SessionId),
 }
 
 impl<A> Command<A> {
-    /// Whether it writes so much that the links should not wait for more.
+    /// Returns whether this is a write large enough to flush immediately.
     const fn is_batch(&self) -> bool {
         matches!(self, Self::Ask { request: MembershipRequest::Put(puts), .. } if puts.len() >= BATCH)
     }
 }
 
-/// What a session brings.
+/// Parameters of a join.
 #[derive(Debug)]
 pub(crate) struct Joining {
     pub(crate) session: SessionId,
@@ -100,37 +100,37 @@ pub(crate) type JoinReply = oneshot::Sender<Result<MemberId, MembershipError>>;
 pub(crate) type OwnedReply = oneshot::Sender<Result<Vec<Option<Bytes>>, MembershipError>>;
 
 impl<N: Network> Transport<N> {
-    /// Hands something to the thread.
+    /// Sends a command to the driver thread.
     ///
     /// # Errors
-    /// [`MembershipError::SessionEnded`] where the thread has ended.
+    /// Returns [`MembershipError::SessionEnded`] if the thread has exited.
     pub(crate) fn tell(&self, command: Command<N::Address>) -> Result<(), MembershipError> {
         self.commands.send(command).map_err(|_command| MembershipError::SessionEnded)
     }
 
-    /// Names a new session.
+    /// Allocates a session id.
     pub(crate) fn new_session(&self) -> SessionId {
         SessionId(self.sessions.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Whether the thread runs.
+    /// Returns whether the driver thread still accepts commands.
     pub fn is_running(&self) -> bool {
         !self.commands.is_closed()
     }
 
-    /// What can be read of its network.
+    /// Returns the network's shared runtime state, such as counters.
     pub const fn gauges(&self) -> &N::Gauges {
         &self.gauges
     }
 }
 
-/// Starts a transport. `ended` tells when its network is closed: all of its senders are gone then.
+/// Starts a transport. `ended` is dropped once its network has closed.
 ///
 /// # Errors
-/// [`MembershipError`]; nothing is left open.
+/// Returns a [`MembershipError`] if startup fails. Nothing is left open.
 ///
 /// # Cancel safety
-/// Dropping the future ends the transport.
+/// Dropping the future stops the transport.
 pub(super) async fn start<N: Network>(
     settings: Settings<N::Config>,
     ended: watch::Sender<()>,
@@ -141,7 +141,10 @@ pub(super) async fn start<N: Network>(
         .spawn(move || run(settings, report, ended))
         .map_err(|error| no_resources::<N>("a thread", &error))?;
     started.await.unwrap_or_else(|_gone| {
-        Err(no_resources::<N>("a thread", &io::Error::other("it panicked as it began")))
+        Err(no_resources::<N>(
+            "a thread",
+            &io::Error::other("the gossip thread panicked at startup"),
+        ))
     })
 }
 
@@ -151,7 +154,7 @@ fn run<N: Network>(settings: Settings<N::Config>, report: Report<N>, ended: watc
     match runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
             runtime.block_on(serve(settings, report));
-            // A name that is being looked up is not waited for.
+            // Do not wait for blocking DNS lookups.
             runtime.shutdown_background();
         }
         Err(error) => drop(report.send(Err(no_resources::<N>("a runtime", &error)))),
@@ -160,7 +163,7 @@ fn run<N: Network>(settings: Settings<N::Config>, report: Report<N>, ended: watc
 }
 
 fn no_resources<N: Network>(what: &str, error: &io::Error) -> MembershipError {
-    misconfigured::<N>(format!("the system gives it no {what}: {error}"))
+    misconfigured::<N>(format!("cannot obtain {what} from the operating system: {error}"))
 }
 
 const fn misconfigured<N: Network>(reason: String) -> MembershipError {
@@ -174,7 +177,7 @@ async fn serve<N: Network>(settings: Settings<N::Config>, mut report: Report<N>)
     };
     match opened {
         Ok((driver, transport)) => {
-            // Where the starter has gone, so has the only sender of commands.
+            // If the caller was cancelled, this drops the only command sender and the driver exits.
             drop(report.send(Ok(transport)));
             driver.run().await;
         }
@@ -182,11 +185,11 @@ async fn serve<N: Network>(settings: Settings<N::Config>, mut report: Report<N>)
     }
 }
 
-/// What the thread owns.
+/// State of the driver thread.
 struct Driver<N: Network> {
     engine: Engine<N::Address>,
     network: N,
-    /// Where records outlive the process.
+    /// Present if a data directory is configured.
     keeper: Option<Keeper<N::Address>>,
     clock: SystemClock,
     alarm: Alarm,
@@ -196,7 +199,7 @@ struct Driver<N: Network> {
     next_call: u64,
 }
 
-/// Where a session listens.
+/// Channels from the driver to one session.
 struct Port {
     events: mpsc::UnboundedSender<Event>,
     contacts: Arc<ContactBoard>,
@@ -206,7 +209,7 @@ struct Port {
 impl<N: Network> Driver<N> {
     async fn open(settings: Settings<N::Config>) -> Result<(Self, Transport<N>), MembershipError> {
         let clock = SystemClock::start_now();
-        // Before others can find it: reading may take a while.
+        // Load the records before listening, because a slow load would leave probes unanswered.
         let kept = bring_back::<N>(&settings, &clock).await?;
         let randomness = |error| no_resources::<N>("randomness", &error);
         let me = PeerId::from_random(u128::from_le_bytes(random().map_err(randomness)?));
@@ -233,15 +236,15 @@ impl<N: Network> Driver<N> {
         Ok((driver, Transport { commands: sender, gauges, sessions: AtomicU64::new(0) }))
     }
 
-    /// Runs until nobody can ask anything any more.
+    /// Runs the event loop until the command channel closes.
     async fn run(mut self) {
-        // Time is up only once all that had come by then is taken in: a loop that lags must not
-        // hold for late what waits before its own door.
+        // Drain pending input before firing a timeout. Otherwise a lagging loop would time out
+        // replies that have already arrived.
         let mut looked = false;
         loop {
             self.keep();
             if self.take_in() {
-                // Readers and writers get their turn.
+                // Let the link tasks run.
                 yield_now().await;
                 continue;
             }
@@ -280,7 +283,7 @@ impl<N: Network> Driver<N> {
         self.clock.now().mono
     }
 
-    /// Hands the disk what has changed, and lets go what has waited for it.
+    /// Submits changes to the disk and sends the acknowledgements that have become durable.
     fn keep(&mut self) {
         let now = self.now();
         let Some(keeper) = &mut self.keeper else { return };
@@ -295,7 +298,7 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// Takes in what is there; whether there was anything.
+    /// Processes pending inputs and commands. Returns whether there were any.
     fn take_in(&mut self) -> bool {
         for taken in 0..INPUTS_IN_A_ROW {
             if let Some(input) = self.network.poll() {
@@ -304,7 +307,7 @@ impl<N: Network> Driver<N> {
                 let is_batch = command.is_batch();
                 self.obey(command);
                 if is_batch {
-                    // Others work on it while the next is taken in.
+                    // Flush now, so that peers process this batch while we handle the next.
                     return true;
                 }
             } else {
@@ -314,7 +317,7 @@ impl<N: Network> Driver<N> {
         true
     }
 
-    /// Waits until there is something to do; `false` when nobody is left.
+    /// Waits for more work. Returns `false` once the command channel is closed.
     async fn wait(&mut self, until: Option<Timestamp>) -> bool {
         let now = self.now();
         let time_is_up = async {
@@ -362,7 +365,7 @@ impl<N: Network> Driver<N> {
             }
             Command::ProbeAll { session, on } => self.feed(Input::ProbeAll { session, on }),
             Command::Owned { session, member, keys, reply } => {
-                // Who asked may have gone.
+                // The caller may have been cancelled.
                 drop(reply.send(self.engine.owned(session, &member, &keys)));
             }
             Command::Addresses { session, reply } => {
@@ -372,14 +375,15 @@ impl<N: Network> Driver<N> {
                 self.sessions.remove(&session);
                 self.feed(Input::Drop(session));
                 if self.engine.has_left() {
-                    // Whoever joins now needs another transport, and is told so.
+                    // An engine cannot rejoin after leaving, so later joins must start a new
+                    // transport.
                     self.commands.close();
                 }
             }
         }
     }
 
-    /// Hands an input to the engine and carries out what follows.
+    /// Passes an input to the engine and executes the resulting outputs.
     fn feed(&mut self, input: Input<N::Address>) {
         let write = if let Input::Request { call, request: MembershipRequest::Put(_), .. } = &input
         {
@@ -393,7 +397,7 @@ impl<N: Network> Driver<N> {
         }
         while let Some(effect) = self.engine.poll_effect() {
             match (effect, &mut self.keeper) {
-                // News alone goes to all, and only acknowledgements wait for the disk.
+                // Broadcasts are never acknowledgements, so they need not wait for the disk.
                 (Effect::ToAll(links, message), _) => self.network.send_to_all(&links, &message),
                 (Effect::One(output), None) => self.carry_out(output),
                 (Effect::One(output), Some(keeper)) => {
@@ -405,7 +409,7 @@ impl<N: Network> Driver<N> {
         }
     }
 
-    /// Whoever waits for an answer or an event may have gone: then nobody is told.
+    /// Executes one engine output. Responses and events for dropped receivers are discarded.
     fn carry_out(&mut self, output: Output<N::Address>) {
         match output {
             Output::Datagram { to, packet } => self.network.send_datagram(to, &packet),
@@ -459,7 +463,7 @@ impl<N: Network> Driver<N> {
     }
 }
 
-/// The records of an earlier life, and who keeps them from now on, where that is wanted.
+/// Loads the stored records and starts the persister, if a data directory is configured.
 async fn bring_back<N: Network>(
     settings: &Settings<N::Config>,
     clock: &SystemClock,
@@ -468,7 +472,7 @@ async fn bring_back<N: Network>(
     let began = clock.now().mono;
     let open = || Keeper::open(folder, &settings.cluster, patience);
     let mut opened = open();
-    // A member of this process that has just left may still write its last words.
+    // A member in this process that just left may still be flushing and holding the lock.
     while matches!(opened, Err(FolderError::InUse { .. }))
         && clock.now().mono.since(began) < LAST_WORDS
     {
@@ -482,7 +486,7 @@ async fn bring_back<N: Network>(
         %folder,
         records = records.len(),
         ?took,
-        "shared records are kept on the disk"
+        "loaded shared records from the data directory"
     );
     Ok(Some((keeper, records)))
 }

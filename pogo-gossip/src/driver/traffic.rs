@@ -1,4 +1,4 @@
-//! What went over a network, and what was turned away.
+//! Counters for network traffic and rejected input.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -6,7 +6,7 @@ use pogo_core::runtime::Histogram;
 
 use crate::codec::Refusal;
 
-/// Counts since the transport began.
+/// Network statistics since the transport started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Traffic {
@@ -16,48 +16,48 @@ pub struct Traffic {
     pub bytes_received: u64,
     /// Datagrams sent.
     pub datagrams_sent: u64,
-    /// Datagrams that the system did not take, or that were too long.
+    /// Datagrams not sent because the OS rejected them or they were too large.
     pub datagrams_unsent: u64,
     /// Datagrams received, refused ones included.
     pub datagrams_received: u64,
-    /// Datagrams that were dropped.
+    /// Received datagrams that were dropped as invalid.
     pub refused_datagrams: Refusals,
-    /// Streams that were closed for what came over them, before or after they were links.
+    /// Connections closed because of invalid input, during or after the handshake.
     pub refused_streams: Refusals,
-    /// Connections that did not prove in time that they belong here.
+    /// Connections that timed out before authenticating.
     pub late_handshakes: u64,
-    /// Connections that made way for newer ones before they proved that they belong here.
+    /// Unauthenticated connections evicted to admit newer ones.
     pub crowded_out: u64,
-    /// Links that were closed because they did not take what was sent.
+    /// Peer connections closed because their send queue overflowed.
     pub overflows: u64,
-    /// Links that stand now.
+    /// Peer connections that are currently open.
     pub links: u64,
-    /// How long peers that were found dead had been doubted; zero where their process was seen to end.
+    /// Time from suspecting a peer to declaring it failed. Zero if its exit was detected directly.
     pub detections: Histogram,
 }
 
-/// How often bytes were refused, by reason.
+/// Counts of rejected input, by reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Refusals {
-    /// Cut short.
+    /// The input was truncated.
     pub truncated: u64,
-    /// Too long.
+    /// The input exceeded the size limit.
     pub oversized: u64,
-    /// Another protocol.
+    /// The input was not in Pogo's protocol.
     pub foreign: u64,
-    /// Another version of the format.
+    /// The sender used an unsupported protocol version.
     pub version: u64,
-    /// Another key.
+    /// The sender used a different key.
     pub key: u64,
-    /// A broken seal: another cluster's, altered, or repeated.
+    /// Authentication failed: the input was altered, replayed or from another cluster.
     pub seal: u64,
-    /// Sealed rightly, and no message that is known here.
+    /// The input was authentic but could not be decoded.
     pub malformed: u64,
 }
 
 impl Refusals {
-    /// Counts one more.
+    /// Increments the counter for `refusal`.
     pub const fn count(&mut self, refusal: Refusal) {
         let count = match refusal {
             Refusal::Truncated => &mut self.truncated,
@@ -71,24 +71,24 @@ impl Refusals {
         *count += 1;
     }
 
-    /// All of them.
+    /// Returns the sum of all counters.
     pub const fn total(&self) -> u64 {
         let Self { truncated, oversized, foreign, version, key, seal, malformed } = *self;
         truncated + oversized + foreign + version + key + seal + malformed
     }
 }
 
-/// The counts, shared by all tasks of a transport.
+/// Traffic counters shared by all tasks of a transport.
 #[derive(Debug, Default)]
 pub struct Counters(Mutex<Traffic>);
 
 impl Counters {
-    /// Changes them.
+    /// Updates the counters under the lock.
     pub fn note(&self, note: impl FnOnce(&mut Traffic)) {
         note(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// The counts now.
+    /// Returns a snapshot of the counters.
     pub fn read(&self) -> Traffic {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

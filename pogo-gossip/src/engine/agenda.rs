@@ -1,38 +1,38 @@
-//! What the engine waits for.
+//! The engine's timers.
 
 use pogo_core::time::Deadlines;
 
 use super::{SessionId, Target};
 use crate::peer::PeerId;
 
-/// What a deadline is for.
+/// The action to take when a deadline expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer<A> {
-    /// Dial.
+    /// Connect to the target.
     Dial(Target<A>),
-    /// Compare records with some other peer.
+    /// Run anti-entropy with a random peer.
     Compare,
-    /// Ask everybody whether this peer counts there.
+    /// Send the next round of quorum probes.
     Contacts,
     /// Collect old tombstones.
     Collect,
-    /// Look at the forming of the cluster again.
+    /// Re-evaluate cluster bootstrap.
     Forming,
-    /// Look at a joining session again.
+    /// Retry name selection for a joining session.
     Naming(SessionId),
-    /// A write has waited for all, or for anybody, long enough.
+    /// Re-evaluate a write that is waiting for acknowledgements.
     Write(u64),
-    /// Who is to leave has waited long enough for others to know what it wrote.
+    /// Leave without waiting any longer for earlier writes to replicate.
     Leave,
-    /// A question has waited long enough.
+    /// Time out a read.
     Question(u64),
-    /// The records of a dead peer are dropped.
+    /// Drop the records of a failed peer.
     Bury(PeerId),
-    /// Look the seeds up again.
+    /// Resolve and dial the seeds again.
     Seeds,
-    /// Others' clocks were asked for long enough.
+    /// Stop waiting for peers to report their clocks.
     Clocks,
-    /// Look for links that have gone quiet.
+    /// Check for unresponsive links.
     Quiet,
 }
 

@@ -1,7 +1,7 @@
-//! Round trips to all other peers, while a session rests on a quorum (R17).
+//! Probes all peers on behalf of sessions in quorum mode (R17).
 //!
-//! Everybody is asked over its link each quarter of the detection window. Who does not show the
-//! asker to its own sessions does not answer, so an answer means: you count here.
+//! Every peer is probed over its link four times per detection window. A peer replies only if the
+//! sender is in its membership view, so a reply proves that it has not declared the sender failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::{
     peer::{Address, PeerId},
 };
 
-/// Who needs round trips, and when the last rounds were sent.
+/// The sessions that need quorum probes, and the send times of recent rounds.
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     wanted_by: BTreeSet<SessionId>,
@@ -25,7 +25,7 @@ pub(super) struct Contacts {
 }
 
 impl Contacts {
-    /// When the next round begins, one after the other.
+    /// Starts a round and returns its number. Forgets rounds sent before `keep`.
     fn begin(&mut self, now: Timestamp, keep: Timestamp) -> u64 {
         self.last += 1;
         self.rounds.retain(|_, asked| *asked >= keep);
@@ -47,7 +47,7 @@ impl<A: Address> Engine<A> {
         self.contacts.wanted_by.remove(&session);
     }
 
-    /// Asks every peer, and comes back for the next round.
+    /// Probes every peer and schedules the next round.
     pub(super) fn ask_all(&mut self) {
         if self.contacts.wanted_by.is_empty() {
             return;
@@ -62,14 +62,14 @@ impl<A: Address> Engine<A> {
         self.agenda.arm(Timer::Contacts, now + window / 4);
     }
 
-    /// Somebody asks whether it counts here.
+    /// Answers a quorum probe if its sender is in the local view.
     pub(super) fn on_ask(&mut self, peer: PeerId, link: LinkId, round: u64) {
         if self.shown.has_peer(peer) {
             self.send(link, Message::Counted(round));
         }
     }
 
-    /// This peer counts there.
+    /// Handles a reply to a quorum probe.
     pub(super) fn on_counted(&mut self, peer: PeerId, round: u64) {
         if let Some(asked) = self.contacts.rounds.get(&round) {
             self.note_contact(peer, *asked);

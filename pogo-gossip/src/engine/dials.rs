@@ -1,4 +1,4 @@
-//! Dials: who should have a link and has none, and how often it is tried.
+//! Chooses which peers to connect to and retries with backoff.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,26 +15,27 @@ use crate::{
     peer::{Address, Life, PeerId, Update},
 };
 
-/// Where not everybody has a link to everybody: how many each dials.
+/// Number of neighbours that each peer dials when the cluster is too large for a full mesh.
 const SPARSE: usize = 4;
-/// Where not everybody has a link to everybody: pause between dials of dead peers.
+/// Average interval between dials of failed peers when the cluster is not a full mesh.
 const SEEK_INTERVAL: Duration = Duration::from_secs(1);
-/// The first pause after a dial that failed. It is short since the system may close the links of a
-/// killed process before it refuses others.
+/// Initial retry delay. It is short because the OS may close a killed process's connections
+/// slightly before it starts refusing new ones.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
-/// Pause between dials of a peer that has been dead for so long that its records are dropped (R12).
+/// Interval between dials of a peer that failed so long ago that its records were dropped (R12).
 const SELDOM: Duration = Duration::from_secs(10);
 
-/// Dials under way and to come.
+/// State of pending and scheduled connection attempts.
 #[derive(Debug)]
 pub(super) struct Dials<A> {
     pub(super) dialling: BTreeSet<Target<A>>,
     backoffs: BTreeMap<Target<A>, Backoff>,
-    /// Peers whose last links hardly stood.
+    /// Backoff for peers whose recent links closed soon after opening.
     flaps: BTreeMap<PeerId, Backoff>,
-    /// Where peers were that have long been dead.
+    /// Addresses of peers that failed long ago.
     long_gone: BTreeSet<A>,
-    /// Peers of whom a link has closed and not stood again: a refused dial may prove their death.
+    /// Peers whose link closed and has not been restored. A refused dial may prove that they
+    /// failed.
     pub(super) parted: BTreeSet<PeerId>,
 }
 
@@ -51,7 +52,7 @@ impl<A> Default for Dials<A> {
 }
 
 impl<A: Address> Engine<A> {
-    /// A dial reached somebody: nobody else has that address.
+    /// Handles a successful dial. Any other peer recorded at the dialled address must be dead.
     pub(super) fn on_answered(&mut self, dialled: Option<&Target<A>>, hello: &Hello<A>) {
         match dialled {
             Some(Target::Seed(seed)) => {
@@ -70,7 +71,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Makes a link to a peer that should have one and has none.
+    /// Dials `peer` if it is a neighbour and has no link.
     pub(super) fn link_to(&mut self, peer: PeerId) {
         if self.links.to(peer).is_some() || !self.is_neighbour(peer) {
             return;
@@ -79,8 +80,8 @@ impl<A: Address> Engine<A> {
         self.dial(Target::Peer(addr));
     }
 
-    /// Makes a new link to a peer whose last one stood for so long: at once, but for a peer whose
-    /// links end again and again as soon as they stand.
+    /// Reconnects to a peer whose last link lasted for `stood`. Backs off if its links keep
+    /// flapping.
     pub(super) fn link_again_to(&mut self, peer: PeerId, stood: Duration) {
         let longest = self.config.timing.redial;
         if stood >= longest {
@@ -99,7 +100,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Makes a link to a peer that has just been heard of; of the two the lower begins.
+    /// Connects to a newly discovered peer. The lower id dials first, to avoid duplicate links.
     pub(super) fn meet(&mut self, peer: PeerId) {
         if self.config.me < peer || !self.is_neighbour(peer) {
             return self.link_to(peer);
@@ -110,8 +111,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A peer is dead, or cut off: its links carry nothing any more, and after a cut they would for
-    /// long not do so. It is dialled anew until it answers.
+    /// Closes the links to a failed peer and redials it until it responds. After a partition, the
+    /// old connections would stay stalled for a long time.
     pub(super) fn look_for(&mut self, peer: PeerId) {
         self.close_links(peer);
         if let Some(update) = self.swim.peer(peer) {
@@ -119,7 +120,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Whether there should be a link to a peer.
+    /// Returns whether this peer should maintain a link to `peer`.
     fn is_neighbour(&self, peer: PeerId) -> bool {
         if self.is_mesh() {
             return true;
@@ -128,7 +129,7 @@ impl<A: Address> Engine<A> {
         self.alive().filter(|other| self.closeness(*other) < mine).count() < SPARSE
     }
 
-    /// The order in which peers are chosen as neighbours; another one for each who chooses.
+    /// Returns a pseudorandom distance to `other`, so that each peer picks different neighbours.
     fn closeness(&self, other: PeerId) -> (u64, PeerId) {
         let (low, high) = (self.config.me.min(other), self.config.me.max(other));
         let mut bytes = [0; 32];
@@ -138,7 +139,7 @@ impl<A: Address> Engine<A> {
         (xxh3_64(&bytes), other)
     }
 
-    /// Makes the links that should stand and do not: others have gone, or there are fewer now.
+    /// Dials any missing neighbours. The neighbour set changes as peers come and go.
     pub(super) fn keep_neighbours(&mut self) {
         let mut all: Vec<_> = self.alive().map(|peer| self.closeness(peer)).collect();
         if !self.is_mesh() {
@@ -147,7 +148,7 @@ impl<A: Address> Engine<A> {
         }
         for (_, peer) in all {
             let addr = self.swim.peer(peer).map(|it| it.addr.clone());
-            // A dial that waits has its reason.
+            // Respect a pending backoff.
             if !addr.is_some_and(|addr| self.agenda.is_armed(Timer::Dial(Target::Peer(addr)))) {
                 self.link_to(peer);
             }
@@ -185,7 +186,7 @@ impl<A: Address> Engine<A> {
         }
         match &target {
             Target::Seed(seed) => {
-                tracing::debug!(target: LOG, seed, %error, "seed does not answer");
+                tracing::debug!(target: LOG, seed, %error, "cannot connect to a seed");
                 self.seeds.missed(*seed, error);
             }
             Target::Peer(addr) => self.on_missed(addr, *error == DialError::Refused),
@@ -193,7 +194,7 @@ impl<A: Address> Engine<A> {
         self.dial_again(Some(target));
     }
 
-    /// Dials later, the later the more often it failed.
+    /// Schedules a retry with backoff.
     pub(super) fn dial_again(&mut self, target: Option<Target<A>>) {
         let waits = |target: &Target<A>| self.agenda.is_armed(Timer::Dial(target.clone()));
         let Some(target) = target.filter(|target| !waits(target)) else { return };
@@ -222,7 +223,7 @@ impl<A: Address> Engine<A> {
         self.swim.peers().filter(|it| it.life == Life::Dead)
     }
 
-    /// Ends everything with a peer that has left.
+    /// Closes the links to a departed peer and stops dialling it.
     pub(super) fn part_from(&mut self, peer: PeerId) {
         self.close_links(peer);
         self.dials.parted.remove(&peer);
@@ -235,15 +236,15 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// The records of a dead peer are dropped, and there is no hurry to find it any more.
+    /// Slows down redialling of a failed peer whose records have been dropped.
     pub(super) fn seldom_dial(&mut self, peer: PeerId) {
         if let Some(gone) = self.swim.peer(peer).filter(|it| it.life == Life::Dead) {
             self.dials.long_gone.insert(gone.addr.clone());
         }
     }
 
-    /// Two who cannot have a link hear of each other's records through others: who misses a link
-    /// to a living peer compares more often.
+    /// Runs anti-entropy more often while a live peer has no link, because its records then arrive
+    /// only through other peers.
     pub(super) fn compare_soon_for_lack_of_links(&mut self) {
         if self.is_mesh() && self.alive().any(|peer| self.links.told(peer).is_none()) {
             let soon = self.config.timing.compare_interval / 8;
@@ -251,7 +252,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A link to a peer stands, and both know who is there.
+    /// Clears a peer's reconnection state after receiving its `Hello`.
     pub(super) fn on_met(&mut self, peer: PeerId, addr: &A) {
         self.dials.parted.remove(&peer);
         self.dials.long_gone.remove(addr);

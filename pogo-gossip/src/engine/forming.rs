@@ -1,9 +1,9 @@
-//! Finding the cluster, or forming one alone (R12).
+//! Cluster bootstrap: finds an existing cluster or forms a new one (R12).
 //!
-//! The first peer that answers gives a copy of the shared records. A join goes on once that is
-//! whole, every peer that is known to be alive is shown and has been compared with: so nobody
-//! starts a child that another reports, or puts a record that another has. Whoever stays silent is
-//! waited for no longer than it takes to find it dead.
+//! The first peer to respond supplies a snapshot of the shared records. A join then waits until
+//! every known live peer is in the view and in sync. This keeps the new member from starting a
+//! child that already runs elsewhere or overwriting an existing record. The wait for a silent peer
+//! is limited to the failure detection window.
 
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ use pogo_core::{membership::MembershipError, time::Timestamp};
 use super::{DialError, Engine, Form, LinkId, Target, agenda::Timer};
 use crate::{LOG, message::Message, peer::Address, shared::SyncMessage};
 
-/// A seed that rejects this peer is given this long to think better of it.
+/// How long to keep retrying seeds that reject this peer before the join fails.
 const REJECTED: Duration = Duration::from_secs(2);
 
-/// How far this peer is on its way into a cluster.
+/// Bootstrap progress of this peer.
 #[derive(Debug, Default)]
 pub(super) enum Forming {
-    /// Nobody has joined yet.
+    /// No session has tried to join yet.
     #[default]
     Idle,
-    /// It looks for others.
+    /// Searching for peers.
     Looking { since: Timestamp, until: Timestamp },
-    /// It copies the shared records over a link.
+    /// Downloading the shared records over `link`.
     Reading { link: LinkId, since: Timestamp, until: Timestamp },
-    /// It takes part; until the time given it waits to see all others.
+    /// Part of a cluster. Joins wait until `gathering_until` at most for the remaining peers.
     Done { gathering_until: Timestamp },
 }
 
@@ -36,7 +36,7 @@ impl Forming {
 }
 
 impl<A: Address> Engine<A> {
-    /// A session wants to join: the first one makes this peer look for the others.
+    /// Starts searching for peers when the first session tries to join.
     pub(super) fn begin_forming(&mut self, within: Duration) {
         if !matches!(self.forming, Forming::Idle) {
             return;
@@ -76,19 +76,19 @@ impl<A: Address> Engine<A> {
                 tracing::warn!(
                     target: LOG,
                     seeds = self.config.seeds,
-                    "no seed answers: a cluster of one"
+                    "no seed is reachable; forming a single-member cluster"
                 );
             } else if self.config.seeds > 0 {
                 tracing::info!(
                     target: LOG,
-                    "its seeds stand for this member alone: a cluster of one, until others appear there"
+                    "the seeds resolve only to this member; forming a single-member cluster until others appear"
                 );
             }
             self.done();
         }
     }
 
-    /// Every seed has answered that it does not want this peer.
+    /// Returns the join error if every seed has rejected this peer.
     fn rejection(&self, since: Timestamp) -> Option<MembershipError> {
         if self.now.mono.since(since) < REJECTED || self.alive().next().is_some() {
             return None;
@@ -114,7 +114,7 @@ impl<A: Address> Engine<A> {
         self.close_all();
     }
 
-    /// The last page of a copy has been merged.
+    /// Completes bootstrap after the last snapshot page has been merged.
     pub(super) fn on_copied(&mut self, link: LinkId) {
         if matches!(self.forming, Forming::Reading { link: reading, .. } if reading == link) {
             self.links.mark_copied(link);
@@ -122,7 +122,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// The link that the copy came over is gone: another gives it.
+    /// Looks for another source if the link that supplied the snapshot closed.
     pub(super) fn forming_lost(&mut self, link: LinkId) {
         if let Forming::Reading { link: reading, since, until } = self.forming
             && reading == link
@@ -135,7 +135,8 @@ impl<A: Address> Engine<A> {
         let gathering_until = self.detected_by(self.now.mono);
         self.forming = Forming::Done { gathering_until };
         self.agenda.arm(Timer::Forming, gathering_until);
-        // Whoever gave the copy may be as new, or was told of a record as its page had gone out.
+        // The snapshot may be incomplete: its source may be new too, or may have received a record
+        // after sending the corresponding page.
         let others: Vec<LinkId> = self.links.in_step().collect();
         for link in others {
             let root = self.shared.compare();
@@ -143,7 +144,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Whether every peer that is known to be alive is shown, and every seed was tried.
+    /// Returns whether all seeds were tried and all live peers are in the view, or the wait
+    /// expired.
     pub(super) fn has_gathered(&self) -> bool {
         let Forming::Done { gathering_until } = self.forming else { return false };
         let all_tried = (0..self.config.seeds).all(|seed| self.seeds.has_tried(seed));

@@ -1,4 +1,4 @@
-//! What goes into an engine and what comes out.
+//! The engine's configuration, inputs and outputs.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -15,206 +15,206 @@ use crate::{message::Message, peer::PeerId, swim::Packet, timing::Timing};
 /// Settings of an engine.
 #[derive(Debug, Clone)]
 pub struct Config<A = SocketAddr> {
-    /// The backend's name, for its errors.
+    /// Backend name used in errors.
     pub backend: &'static str,
-    /// Who it is.
+    /// Id of the local peer.
     pub me: PeerId,
-    /// Where the others reach it, datagrams and streams alike.
+    /// Advertised address, for both datagrams and streams.
     pub addr: A,
-    /// How many seeds there are to dial; [`Target::Seed`] counts them from 0.
+    /// Number of configured seeds. [`Target::Seed`] indexes them from 0.
     pub seeds: usize,
-    /// Whether it may form a cluster alone.
+    /// Whether this peer may form a cluster alone.
     pub form: Form,
-    /// Its periods and patiences.
+    /// Protocol intervals and timeouts.
     pub timing: Timing,
-    /// Up to so many peers, oneself included, each has a link to each other. Where peers reach each
-    /// other by links alone, that is any number.
+    /// Largest cluster, including this peer, that uses a full mesh of links. Must be unlimited if
+    /// the transport has no datagrams independent of links.
     pub mesh: usize,
-    /// What is known of the others, beside what they say.
+    /// Record signing and reserved member names.
     pub trust: Trust<A>,
 }
 
-/// What a peer does whose seeds do not answer (R12).
+/// Policy for a peer that cannot reach any seed (R12).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
-    /// It forms a cluster by itself once the join has waited long enough.
+    /// Form a single-member cluster after the join timeout.
     Alone,
-    /// It waits.
+    /// Keep waiting for a seed.
     Never,
 }
 
-/// One stream between two peers; given by the transport, never used again.
+/// Identifies a connection between two peers. Assigned by the transport and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LinkId(pub u64);
 
-/// One session of a member at this peer; given by the transport, never used again.
+/// Identifies a local member's session. Assigned by the transport and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
-/// One request of a session; each gets one answer.
+/// Identifies a session request. Each request gets exactly one response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(pub u64);
 
-/// Whom to dial.
+/// The destination of a connection attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Target<A = SocketAddr> {
-    /// A seed by its place in the settings; its name is looked up anew for each dial.
+    /// An index into the configured seeds. The host name is resolved again for each dial.
     Seed(usize),
     /// A peer's address.
     Peer(A),
 }
 
-/// Why a dial made no link.
+/// The reason a connection attempt produced no link.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {
-    /// Nobody listens there. Of a peer's address this is said only where it holds for datagrams as for
-    /// streams: where a link has just closed and nobody else hears that peer, it proves its death.
-    #[error("nobody listens there")]
+    /// The connection was refused. For a peer address, datagrams must have been refused too. This
+    /// proves a failure if the link just closed and no other peer can reach the target.
+    #[error("connection refused")]
     Refused,
-    /// There is a link to everybody who may be found there.
-    #[error("it stands for nobody new")]
+    /// Every address that the seed resolves to is already connected.
+    #[error("already connected to every address of this seed")]
     Met,
-    /// Somebody listens there who does not take part: another key, cluster or version.
+    /// The remote process uses a different key, cluster name or protocol version.
     #[error("{0}")]
     Rejected(String),
-    /// No answer, no route, no such name: proves nothing.
+    /// A timeout, routing error or DNS error. The peer may still be alive.
     #[error("{0}")]
     Unreachable(String),
 }
 
-/// Everything that can happen to an engine. Any input is legal in any state.
+/// An input to the engine. Every input is valid in every state.
 #[derive(Debug, Clone)]
 pub enum Input<A = SocketAddr> {
-    /// The time that `poll_timeout` named has come, or others went in with a later time.
+    /// The deadline returned by `poll_timeout` has passed.
     Timeout,
-    /// A datagram came.
+    /// A datagram was received.
     Datagram {
-        /// Where it came from.
+        /// Source address.
         from: A,
-        /// What it holds.
+        /// Decoded contents.
         packet: Packet<A>,
     },
-    /// A link stands: the answer to a dial, or somebody else's dial.
+    /// An outbound or inbound connection was established.
     LinkUp {
-        /// The link.
+        /// The new link.
         link: LinkId,
-        /// Whom this peer dialled, where it did.
+        /// The dialled target, or `None` for an inbound connection.
         dialled: Option<Target<A>>,
     },
-    /// A message came over a link.
+    /// A message was received on a link.
     Received {
-        /// Which.
+        /// The receiving link.
         link: LinkId,
         /// The message.
         message: Message<A>,
     },
-    /// A link is closed or broken; the last input about it.
+    /// A link closed or failed. No more inputs follow for it.
     LinkDown(LinkId),
-    /// A dial made no link.
+    /// A connection attempt failed.
     DialFailed {
-        /// Whom.
+        /// The dialled target.
         target: Target<A>,
-        /// Why.
+        /// The cause of the failure.
         error: DialError,
     },
-    /// The others reach this peer at another address from now on; links from the old one are dead.
+    /// This peer's advertised address changed. Links from the old address no longer work.
     Moved(A),
     /// A supervisor joins; answered by [`Output::Joined`] or [`Output::JoinFailed`].
     Join {
-        /// Names the session from now on.
+        /// Id of the new session.
         session: SessionId,
-        /// Its namespace.
+        /// The supervisor's namespace.
         scope: Scope,
-        /// The member name wished for.
+        /// The requested member name.
         name: NameChoice,
-        /// The supervisor's process start.
+        /// The supervisor's boot id.
         boot: BootId,
-        /// What placement needs of it.
+        /// Member attributes used for placement.
         metadata: MemberMetadata,
-        /// How long the join may look for others before it forms a cluster alone.
+        /// How long to search for peers before forming a cluster alone.
         within: Duration,
     },
-    /// A session asks for something; answered by [`Output::Answer`].
+    /// A request from a session; answered by [`Output::Answer`].
     Request {
-        /// Which.
+        /// The requesting session.
         session: SessionId,
-        /// Names the request.
+        /// Id that the response will carry.
         call: CallId,
-        /// What.
+        /// The operation to perform.
         request: MembershipRequest,
     },
-    /// A session needs round trips to all others, or does not any more (R17).
+    /// Enables or disables quorum probes of all peers for a session (R17).
     ProbeAll {
-        /// Which.
+        /// The requesting session.
         session: SessionId,
-        /// Whether it does.
+        /// Whether to send probes.
         on: bool,
     },
-    /// A session was dropped: its member is a crashed one, unless it left before.
+    /// A session was dropped. Its member counts as crashed unless it has already left.
     Drop(SessionId),
 }
 
-/// One effect of an engine.
+/// An action that the driver must perform for the engine.
 #[derive(Debug, Clone)]
 pub enum Output<A = SocketAddr> {
     /// Send a datagram; it may be lost.
     Datagram {
-        /// Where.
+        /// Destination address.
         to: A,
-        /// What.
+        /// The packet to send.
         packet: Packet<A>,
     },
-    /// Make a link; answered by [`Input::LinkUp`] or [`Input::DialFailed`].
+    /// Open a connection; answered by [`Input::LinkUp`] or [`Input::DialFailed`].
     Dial(Target<A>),
-    /// Send a message over a link; a link that cannot take it closes.
+    /// Send a message. The link must close if the message cannot be queued.
     Send {
-        /// Which.
+        /// The link to send on.
         link: LinkId,
-        /// What.
+        /// The message to send.
         message: Message<A>,
     },
-    /// Close a link once what was sent is out, or does not get out soon; no input about it follows.
+    /// Close a link after a time-limited flush. No more inputs follow for it.
     Close(LinkId),
-    /// A session began.
+    /// A session joined the cluster.
     Joined {
-        /// Which.
+        /// The session that joined.
         session: SessionId,
-        /// Who the member is.
+        /// The member id assigned to it.
         me: MemberId,
     },
-    /// A session did not come to be; nothing of it stays behind.
+    /// A join failed, and its session was removed.
     JoinFailed {
-        /// Which.
+        /// The session that tried to join.
         session: SessionId,
-        /// Why.
+        /// The cause of the failure.
         error: MembershipError,
     },
-    /// News for a session.
+    /// Deliver a membership event to a session.
     Event {
-        /// Which.
+        /// The receiving session.
         session: SessionId,
-        /// What.
+        /// The event to deliver.
         event: Event,
     },
-    /// A member answered a session that had asked for round trips.
+    /// A member answered a quorum probe.
     Contact {
-        /// Which.
+        /// The session that enabled probing.
         session: SessionId,
-        /// The member.
+        /// The member that answered.
         member: BootId,
-        /// When it was asked.
+        /// When the probe was sent.
         asked: Timestamp,
     },
-    /// A peer counts as dead that counted as alive.
+    /// A previously live peer was declared failed.
     Detected {
-        /// How long it had been doubted; zero where its process was seen to end.
+        /// How long the peer was suspected. Zero if its exit was detected directly.
         after: Duration,
     },
-    /// The answer to a request.
+    /// The response to a session request.
     Answer {
-        /// Which.
+        /// Id of the request.
         call: CallId,
-        /// What.
+        /// The result of the request.
         answer: Answer,
     },
 }

@@ -1,7 +1,7 @@
-//! Shared records that outlive the process: what it begins with, and what a disk is told.
+//! The engine's interface for saving and restoring shared records.
 //!
-//! They are there before anybody is met, as if they had never been away: merging (R2) and what is
-//! left of tombstones (R19) decide what still holds.
+//! Records are restored before any peer connects. Outdated ones are then corrected by
+//! last-writer-wins merging (R2) and by the markers left from collected tombstones (R19).
 
 use super::Engine;
 use crate::{
@@ -10,27 +10,28 @@ use crate::{
 };
 
 impl<A: Address> Engine<A> {
-    /// Begins with the records of an earlier life; to be called before the first input.
+    /// Restores records loaded from disk. Must be called before the first input.
     pub fn bring_back(&mut self, records: SharedStore) {
         self.shared = records;
     }
 
-    /// Notes changes of shared records from now on, or no more.
+    /// Enables or disables change tracking for shared records.
     pub fn note_changes(&mut self, on: bool) {
         self.shared.note_changes(on);
     }
 
-    /// The changes since the last call. What the outputs of an input promise is in those up to it.
+    /// Returns the changes since the last call. They cover every write acknowledged by outputs so
+    /// far.
     pub fn take_changes(&mut self) -> Vec<Change> {
         self.shared.take_changes()
     }
 
-    /// What is left of tombstones: the first part of everything.
+    /// Returns the markers of collected tombstones, which form the first part of a snapshot.
     pub fn graves(&self) -> Vec<Change> {
         self.shared.graves()
     }
 
-    /// The other parts of everything, in the order of keys.
+    /// Returns the snapshot page that follows the key `after`, in key order.
     pub fn page(&self, after: Option<&ScopedKey>) -> Page {
         self.shared.page(after)
     }

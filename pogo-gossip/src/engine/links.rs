@@ -1,7 +1,8 @@
-//! Links: who is at their other ends, and what was said over them.
+//! Tracks links (peer connections) and their initial synchronization.
 //!
-//! Each side of a link says `Hello`, then how far it is with everybody's owned records
-//! (`Progress`), and is sent what it lacks, up to `InStep`. From then on it is *told* everything.
+//! Each side sends `Hello`, then the versions of its owned-record replicas (`Progress`). The other
+//! side replies with the missing deltas, followed by `InStep`. From then on the link is
+//! *subscribed*: every new change is pushed over it.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +22,14 @@ struct Link<A> {
     since: Timestamp,
     dialled: Option<Target<A>>,
     peer: Option<PeerId>,
-    /// Where that listened as it said hello.
+    /// The address that the peer advertised in its `Hello`.
     addr: Option<A>,
     silence: Silence,
-    /// The other side has what this one had when it asked, and is told everything since.
+    /// Whether the remote peer has been caught up and now receives every change.
     told: bool,
-    /// The same, the other way.
+    /// Whether this peer has been caught up by the remote peer.
     in_step: bool,
-    /// This side has had every shared record that the other has, at one time since it formed.
+    /// Whether this peer has received all of the remote peer's shared records at least once.
     copied: bool,
 }
 
@@ -36,7 +37,7 @@ struct Link<A> {
 #[derive(Debug)]
 pub(super) struct Links<A> {
     by_id: BTreeMap<LinkId, Link<A>>,
-    /// Those of each peer, the oldest first.
+    /// Links per peer, oldest first.
     by_peer: BTreeMap<PeerId, Vec<LinkId>>,
 }
 
@@ -47,18 +48,18 @@ impl<A> Default for Links<A> {
 }
 
 impl<A: Address> Links<A> {
-    /// The link to send over to a peer.
+    /// Returns the preferred link for sending to `peer`.
     pub(super) fn to(&self, peer: PeerId) -> Option<LinkId> {
         self.by_peer.get(&peer)?.first().copied()
     }
 
-    /// The link of a peer that is told everything.
+    /// Returns a link on which `peer` is subscribed to changes.
     pub(super) fn told(&self, peer: PeerId) -> Option<LinkId> {
         let links = self.by_peer.get(&peer)?;
         links.iter().copied().find(|id| self.by_id.get(id).is_some_and(|link| link.told))
     }
 
-    /// One link for each peer that is told everything, in the order of peers.
+    /// Returns one subscribed link per peer, ordered by peer id.
     pub(super) fn all_told(&self) -> Vec<(PeerId, LinkId)> {
         self.by_peer.keys().filter_map(|peer| Some((*peer, self.told(*peer)?))).collect()
     }
@@ -67,13 +68,13 @@ impl<A: Address> Links<A> {
         self.by_id.get(&link)?.peer
     }
 
-    /// Whether this peer has everything that a link's other side had when it was asked.
+    /// Returns whether the initial owned-record sync from `peer` has finished.
     pub(super) fn is_in_step_with(&self, peer: PeerId) -> bool {
         let links = self.by_peer.get(&peer).into_iter().flatten();
         links.filter_map(|id| self.by_id.get(id)).any(|link| link.in_step)
     }
 
-    /// Whether this peer has all shared records that another had when they were compared.
+    /// Returns whether a full shared-record sync from `peer` has finished.
     pub(super) fn has_copied(&self, peer: PeerId) -> bool {
         let links = self.by_peer.get(&peer).into_iter().flatten();
         links.filter_map(|id| self.by_id.get(id)).any(|link| link.copied)
@@ -97,14 +98,14 @@ impl<A: Address> Links<A> {
         self.by_id.iter_mut().map(|(id, link)| (*id, &mut link.silence))
     }
 
-    /// Something came over a link.
+    /// Resets the link's idle timer after receiving a message.
     pub(super) fn heard(&mut self, id: LinkId) {
         if let Some(link) = self.by_id.get_mut(&id) {
             link.silence.end();
         }
     }
 
-    /// Something is sent over a link.
+    /// Updates the link's keepalive state after sending a message.
     pub(super) fn speak(&mut self, id: LinkId, message: &Message<A>) {
         if let Some(link) = self.by_id.get_mut(&id) {
             link.silence.speak(message);
@@ -142,8 +143,8 @@ impl<A: Address> Engine<A> {
         };
         self.links.by_id.insert(id, link);
         let (peer, addr, wall) = (self.config.me, self.config.addr.clone(), self.now.wall);
-        // Of who was never alive here it does not tell: such news would go round for ever, from
-        // those who will soon forget it to those who have.
+        // Omit dead peers that were never seen alive here. Otherwise their entries would circulate
+        // forever, reintroduced to peers that had already expired them.
         let mut peers = self.swim.all();
         peers.retain(|it| it.life < Life::Dead || self.required.contains_key(&it.peer));
         let hello = Hello { peer, addr, wall, peers };
@@ -173,13 +174,13 @@ impl<A: Address> Engine<A> {
         if let Some(own) = hello.peers.iter().find(|it| it.peer == hello.peer) {
             self.require(own);
         }
-        // My hello may have been silent about that.
+        // Tell the peer that it is considered dead, because our `Hello` may have omitted that.
         if let Some(wrong) = self.swim.peer(hello.peer).filter(|it| it.life >= Life::Dead) {
             let (body, updates) = (Body::Gossip, vec![wrong.clone()]);
             self.send(id, Message::Swim(Packet { from: self.config.me, body, updates }));
         }
         let (of, others) = if self.is_mesh() {
-            // Every other peer is asked for its own records over its own link.
+            // In a full mesh, each peer's records are fetched directly from that peer.
             (vec![Progress { owner: hello.peer, at: self.owned.at(hello.peer) }], false)
         } else {
             (self.owned.progress(), true)
@@ -188,7 +189,7 @@ impl<A: Address> Engine<A> {
         self.on_clock_told(id, dialled.as_ref(), hello.peer);
     }
 
-    /// The other side was sent all that it lacked.
+    /// Marks the link as subscribed after catch-up and resends pending requests.
     pub(super) fn mark_told(&mut self, id: LinkId) {
         let Some(link) = self.links.by_id.get_mut(&id) else { return };
         let was_told = std::mem::replace(&mut link.told, true);
@@ -221,7 +222,7 @@ impl<A: Address> Engine<A> {
                 }
             }
             Some(peer) => self.repeat_all_for(peer),
-            // It closed without a word: to dial it again is a matter of time.
+            // The link closed before `Hello`, so retry after a backoff.
             None => self.dial_again(link.dialled),
         }
     }
@@ -240,7 +241,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Closes links to where a peer was before it had this address; answers whether there was one.
+    /// Closes links to a peer's previous address. Returns whether there were any.
     pub(super) fn close_links_elsewhere(&mut self, update: &Update<A>) -> bool {
         let links = self.links.by_peer.get(&update.peer).into_iter().flatten().copied();
         let is_elsewhere = |id: &LinkId| {
@@ -254,8 +255,8 @@ impl<A: Address> Engine<A> {
         !elsewhere.is_empty()
     }
 
-    /// This peer has another address: nothing reaches it any more at the old one, over which its
-    /// links stand, and those who only know that one cannot dial it.
+    /// Handles a change of the local address by redialling every peer. The old links no longer
+    /// work, and peers that know only the old address cannot reconnect.
     pub(super) fn on_moved(&mut self, addr: A) {
         if addr == self.config.addr || self.has_left() {
             return;
@@ -264,7 +265,7 @@ impl<A: Address> Engine<A> {
             target: LOG,
             from = %self.config.addr,
             to = %addr,
-            "this peer has another address"
+            "the advertised address changed; reconnecting to peers"
         );
         self.config.addr = addr.clone();
         self.close_all();
@@ -282,7 +283,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// The time by which a peer that is not heard of is dead at the latest.
+    /// Returns the time by which a peer that went silent at `since` is declared failed.
     pub(super) fn detected_by(&self, since: Timestamp) -> Timestamp {
         since + self.config.timing.detection
     }

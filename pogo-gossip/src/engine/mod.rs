@@ -1,8 +1,8 @@
-//! The engine: the state machine of one peer.
+//! The engine: the sans-IO state machine of one peer.
 //!
-//! `handle` takes one thing that happened, `poll_output` gives the effects, `poll_timeout` the one
-//! deadline; the contract is that of `pogo_core::node`. The parts: links to other peers, who is
-//! shown to the sessions, the sessions themselves, their joins, and what waits for others' answers.
+//! `handle` processes an input, `poll_output` returns the effects and `poll_timeout` returns the
+//! next deadline, as in `pogo_core::node`. Submodules manage peer connections, the membership view,
+//! sessions, joins, and pending reads and writes.
 
 mod agenda;
 mod contacts;
@@ -83,16 +83,16 @@ pub struct Engine<A = SocketAddr> {
     questions: Questions,
     contacts: Contacts,
     skew: Skew<A>,
-    /// Peers that did not answer, and since when they are doubted.
+    /// When each currently suspected peer was first suspected.
     doubted: BTreeMap<PeerId, Timestamp>,
-    /// With each counter of a peer that was alive, the least number of owned records with which
-    /// it is shown.
+    /// For each peer seen alive: its SWIM incarnation number, and the owned-record version that
+    /// must be replicated before it enters the view.
     required: BTreeMap<PeerId, (u64, u64)>,
     outputs: Outputs<A>,
 }
 
 impl<A: Address> Engine<A> {
-    /// An engine that has joined nothing yet. `seed` spreads its probes and delays.
+    /// Creates an engine that has not joined a cluster. `seed` randomizes probes and delays.
     pub fn new(config: Config<A>, seed: u64, now: Now) -> Self {
         let (me, addr) = (config.me, config.addr.clone());
         let mut agenda = Agenda::default();
@@ -126,7 +126,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Takes one thing that happened.
+    /// Processes one input.
     pub fn handle(&mut self, now: Now, input: Input<A>) {
         self.now = now;
         match input {
@@ -160,33 +160,34 @@ impl<A: Address> Engine<A> {
         self.settle();
     }
 
-    /// The next effect; all are to be taken after each input.
+    /// Returns the next output. Drain all outputs after each input.
     pub fn poll_output(&mut self) -> Option<Output<A>> {
         self.outputs.pop()
     }
 
-    /// The same for who sends one message over many links at once.
+    /// Like `poll_output`, but returns a broadcast as a single effect.
     #[cfg(feature = "runtime")]
     pub(crate) fn poll_effect(&mut self) -> Option<Effect<A>> {
         self.outputs.pop_effect()
     }
 
-    /// When to come back with [`Input::Timeout`] at the latest.
+    /// Returns the deadline for the next [`Input::Timeout`].
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         self.agenda.next().into_iter().chain(self.swim.poll_timeout()).min()
     }
 
-    /// Whether it has left, which it does with its last session: it takes no other.
+    /// Returns whether the engine left the cluster with its last session. It cannot rejoin.
     pub fn has_left(&self) -> bool {
         self.swim.me().life == Life::Left
     }
 
-    /// The other peers as this one holds them, the dead ones too.
+    /// Returns the known state of all other peers, including failed ones.
     pub fn peers(&self) -> impl Iterator<Item = &Update<A>> {
         self.swim.peers()
     }
 
-    /// The shared record that this peer has, whether its sessions know of it yet or not.
+    /// Returns the local copy of a shared record, even if sessions have not been notified of it
+    /// yet.
     pub fn record(&self, key: &ScopedKey) -> Option<&Record> {
         self.shared.get(key)
     }
@@ -207,7 +208,7 @@ impl<A: Address> Engine<A> {
             }
             Timer::Contacts => self.ask_all(),
             Timer::Collect => self.collect(),
-            // What waits for these is looked at after every input.
+            // These only wake the engine; `settle` does the work after every input.
             Timer::Forming | Timer::Naming(_) => {}
             Timer::Write(write) => self.check_write(write),
             Timer::Leave => self.leave_at_last(),
@@ -222,7 +223,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Follows up what an input changed, until nothing more follows.
+    /// Processes the consequences of an input until the state stops changing.
     fn settle(&mut self) {
         loop {
             while let Some(output) = self.swim.poll_output() {
@@ -250,7 +251,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// What is held of a peer has changed.
+    /// Handles a peer state change reported by the failure detector.
     fn on_life(&mut self, update: &Update<A>, before: Option<Life>) {
         let peer = update.peer;
         tracing::debug!(
@@ -259,12 +260,12 @@ impl<A: Address> Engine<A> {
             addr = %update.addr,
             life = ?update.life,
             ?before,
-            "peer"
+            "peer state changed"
         );
         self.time_doubts(update, before);
         match update.life {
             Life::Alive | Life::Suspect if update.addr == self.config.addr => {
-                // This peer holds the address, so whoever had it before is dead.
+                // This peer now owns the address, so its previous owner is dead.
                 self.require(update);
                 self.swim.proof_of_death(self.now.mono, peer);
             }
@@ -294,7 +295,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Measures from the first doubt of a peer to its death.
+    /// Measures the time from first suspecting a peer to declaring it failed.
     fn time_doubts(&mut self, update: &Update<A>, before: Option<Life>) {
         if update.life == Life::Suspect {
             self.doubted.entry(update.peer).or_insert(self.now.mono);
@@ -306,7 +307,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Nothing waits for this peer any longer.
+    /// Stops waiting for responses from a peer that failed or left.
     fn no_answer_from(&mut self, peer: PeerId) {
         self.no_testimony_from(peer);
         self.forget_writes_of(peer);
@@ -321,7 +322,7 @@ impl<A: Address> Engine<A> {
         self.swim.peers().filter(|it| it.life < Life::Dead).map(|it| it.peer)
     }
 
-    /// Whether everybody has a link to everybody.
+    /// Returns whether the cluster is small enough for a full mesh of links.
     fn is_mesh(&self) -> bool {
         self.alive().count() < self.config.mesh
     }
@@ -338,7 +339,7 @@ impl<A: Address> Engine<A> {
     fn send_to_all(&mut self, links: Vec<LinkId>, message: Message<A>) {
         debug_assert!(
             !matches!(message, Message::PutAck(_)),
-            "it would not wait for the disk (R3)"
+            "a broadcast acknowledgement would bypass the wait for fsync (R3)"
         );
         for link in &links {
             self.links.speak(*link, &message);
@@ -348,7 +349,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// The links over which news goes out: one to each peer of which `is_meant` holds.
+    /// Returns the links for a broadcast: one per subscribed peer that matches `is_meant`.
     fn audience(&self, is_meant: impl Fn(PeerId, LinkId) -> bool) -> Vec<LinkId> {
         let told = self.links.all_told().into_iter();
         told.filter_map(|(peer, link)| is_meant(peer, link).then_some(link)).collect()

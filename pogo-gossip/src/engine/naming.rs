@@ -1,8 +1,8 @@
-//! The last steps of a join: a name (R13), and the others' knowledge of it.
+//! The last step of a join: acquiring a unique member name (R13).
 //!
-//! A session publishes itself under the name that it wishes for and waits until the others know.
-//! Of two that do so at once the later one stays, by incarnation and boot id, on every side; the
-//! other takes the next suffix, or is refused.
+//! A session publishes itself under the requested name and waits for acknowledgements. If two
+//! sessions do so concurrently, every peer picks the one with the higher incarnation and boot id.
+//! The loser tries the next suffix or fails to join.
 
 use pogo_core::{
     id::{MemberId, MemberName},
@@ -13,24 +13,25 @@ use pogo_core::{
 use super::{Engine, Output, SessionId, Target, agenda::Timer, sessions::State, writes::Waiter};
 use crate::peer::Address;
 
-/// A session on its way to a name.
+/// A joining session's attempt to acquire a name.
 #[derive(Debug)]
 pub(super) struct Attempt {
     choice: NameChoice,
-    /// The number after the wished name; 1 is none. It never comes twice, so it names the try.
+    /// Numeric suffix of the name, with 1 meaning none. It only grows, so it identifies the
+    /// attempt.
     suffix: u64,
     step: Step,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Step {
-    /// It waits for the cluster.
+    /// Waiting for cluster bootstrap.
     Waiting,
-    /// The name belongs to a member of which it is not known whether it lives.
+    /// Waiting to learn whether the name's current holder is alive.
     Doubting { until: Timestamp },
-    /// It has published itself and waits until the others know.
+    /// The name was published and awaits acknowledgement.
     Published,
-    /// It was published, and another start has the name.
+    /// The name was published, but another process won it.
     Lost,
 }
 
@@ -39,7 +40,7 @@ impl Attempt {
         Self { choice, suffix: 1, step: Step::Waiting }
     }
 
-    /// Another start has the name.
+    /// Records that another process won the name.
     pub(super) const fn lose(&mut self) {
         self.step = Step::Lost;
     }
@@ -49,16 +50,16 @@ impl Attempt {
     }
 }
 
-/// Whether a name is free.
+/// The status of a name's current holder.
 enum Holder {
     Nobody,
     Alive,
-    /// Its peer has not been heard of for as long as this one looks.
+    /// The holder's peer has not responded yet and may be dead.
     Doubtful,
 }
 
 impl<A: Address> Engine<A> {
-    /// Brings joining sessions as far as they can go; answers whether anything changed.
+    /// Advances all joining sessions. Returns whether anything changed.
     pub(super) fn advance_joins(&mut self) -> bool {
         let joining = self.sessions.joining();
         if joining.is_empty() || !self.forming.is_done() || !self.has_gathered() {
@@ -131,7 +132,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Looks whether the peer with a name answers.
+    /// Dials the peer that holds `name` to find out whether it is alive.
     fn dial_holder(&mut self, id: SessionId, name: &MemberName) {
         let holder = self.sessions.get(id).and_then(|it| self.shown.holder(&it.scope, name));
         let holder = holder.and_then(|it| self.swim.peer(it.peer));
@@ -140,7 +141,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// The name is taken: the next one is tried where that is allowed.
+    /// Handles a name conflict: tries the next suffix if allowed, or fails the join.
     fn next_name(&mut self, id: SessionId, taken: MemberName) -> bool {
         let retry = match self.sessions.get_mut(id).map(|it| &mut it.state) {
             Some(State::Joining(attempt)) => {
@@ -179,7 +180,7 @@ impl<A: Address> Engine<A> {
         true
     }
 
-    /// The others know of a session that has published itself.
+    /// Completes a join once peers have acknowledged the published name.
     pub(super) fn name_is_known(&mut self, id: SessionId, suffix: u64) {
         let attempt = self.attempt(id).filter(|it| it.suffix == suffix);
         let is_published = attempt.is_some_and(|it| it.step == Step::Published);

@@ -1,11 +1,11 @@
-//! Effects that wait to be taken. A message for many links waits once, so a driver may encode it once.
+//! The engine's output queue. A broadcast is stored once so that the driver can encode it once.
 
 use std::collections::VecDeque;
 
 use super::{LinkId, Output};
 use crate::message::Message;
 
-/// One or several outputs.
+/// A single output or a broadcast.
 #[derive(Debug)]
 pub(crate) enum Effect<A> {
     One(Output<A>),
@@ -29,7 +29,7 @@ impl<A: Clone> Outputs<A> {
         self.0.pop_front()
     }
 
-    /// The next single output.
+    /// Returns the next output, expanding a broadcast into one send per link.
     pub(super) fn pop(&mut self) -> Option<Output<A>> {
         loop {
             let (links, message) = match self.pop_effect()? {

@@ -1,4 +1,5 @@
-//! Reading through: what others have, before something is decided on its absence (R3).
+//! Reads records from all live peers, so that a lagging replica does not report them as absent
+//! (R3).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,7 @@ struct Question {
     missing: BTreeSet<PeerId>,
 }
 
-/// Questions without all answers yet.
+/// Reads that are waiting for peer responses.
 #[derive(Debug, Default)]
 pub(super) struct Questions {
     open: BTreeMap<u64, Question>,
@@ -26,7 +27,7 @@ pub(super) struct Questions {
 }
 
 impl<A: Address> Engine<A> {
-    /// Asks every live peer for records; the newest of each is the answer.
+    /// Requests `keys` from every live peer. The response contains the newest version of each.
     pub(super) fn ask(&mut self, scope: &Scope, keys: Vec<Key>, call: CallId) {
         let scoped = |key| ScopedKey { scope: scope.clone(), key };
         let keys: Vec<ScopedKey> = keys.into_iter().map(scoped).collect();
@@ -43,7 +44,7 @@ impl<A: Address> Engine<A> {
         self.check_question(id);
     }
 
-    /// A link to a peer stands: what it has not answered may have been lost with another, or never sent.
+    /// Resends unanswered reads on a new link, because they may have been lost or never sent.
     pub(super) fn ask_again(&mut self, peer: PeerId, link: LinkId) {
         let open = self.questions.open.iter().filter(|(_, it)| it.missing.contains(&peer));
         let open: Vec<_> =
@@ -53,7 +54,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Another peer asks.
+    /// Serves a read request from a peer.
     pub(super) fn on_get(&mut self, link: LinkId, question: u64, keys: Vec<ScopedKey>) {
         let found = keys.into_iter().filter_map(|key| Some((self.shared.get(&key)?.clone(), key)));
         let found: Vec<_> = found.map(|(record, key)| (key, record)).collect();
@@ -92,7 +93,8 @@ impl<A: Address> Engine<A> {
     pub(super) fn give_up_question(&mut self, id: u64) {
         let Some(question) = self.questions.open.remove(&id) else { return };
         let backend = self.config.backend;
-        let reason = format!("{} live members do not answer", question.missing.len());
+        let reason =
+            format!("read timed out: {} live peer(s) did not respond", question.missing.len());
         self.refuse(question.call, MembershipError::Unavailable { backend, reason });
     }
 }

@@ -1,28 +1,28 @@
-//! Links that stand and carry nothing: a firewall has forgotten them, or the other side is not where
-//! it was. TCP itself notices that after a quarter of an hour.
+//! Detects half-open links, caused for example by dropped firewall state or an address change. TCP
+//! alone would take about 15 minutes to notice.
 //!
-//! Silence is counted in looks, of which there are a few in each detection window, so that a process
-//! that stood still judges nobody by that time. Where a link is silent its other side is asked; who
-//! does not answer until the window is over loses the link, and is dialled anew.
+//! Idle time is counted in ticks rather than elapsed time, so that a pause of this process is not
+//! blamed on its peers. An idle link gets a keepalive request. If there is no reply by the end of
+//! the detection window, the link is closed and redialled.
 
 use super::{Engine, LinkId, Output, agenda::Timer};
 use crate::{LOG, message::Message, peer::Address};
 
-/// Looks in a detection window: so many without a word, and a link is given up.
+/// Ticks per detection window. A link that is silent for this many ticks may be closed.
 pub(super) const WINDOW: u32 = 4;
-/// How many of these are left for the answer to a question.
+/// Ticks allowed for a reply to a keepalive.
 const ANSWER: u32 = 2;
-/// Among many links, of which few carry anything, one in so many is asked at each look.
+/// Approximate number of idle links probed per tick in a large cluster.
 const SHARE: usize = 8;
 
-/// What has not been said over a link, in looks.
+/// Idle time of a link, in ticks.
 #[derive(Debug, Default)]
 pub(super) struct Silence {
-    /// Since anything came.
+    /// Ticks since the last received message.
     theirs: u32,
-    /// Since anything went out.
+    /// Ticks since the last sent message.
     mine: u32,
-    /// Since the other side was asked something that it always answers.
+    /// Ticks since sending a request that always gets a reply.
     asked: Option<u32>,
     /// Whether something was sent that usually gets an answer.
     awaits: bool,
@@ -51,7 +51,7 @@ impl Silence {
         }
     }
 
-    /// Something came.
+    /// Records that a message was received.
     pub(super) const fn end(&mut self) {
         (self.theirs, self.asked, self.awaits) = (0, None, false);
     }
@@ -66,14 +66,15 @@ impl Silence {
         self.theirs >= WINDOW && self.asked.is_some_and(|looks| looks >= ANSWER)
     }
 
-    /// Whoever only listens says something as well: its answers may wait behind what it is sent.
+    /// Returns whether to send a keepalive. A peer that only receives also sends them, because the
+    /// remote peer's own keepalive requests may be queued behind bulk data.
     fn is_to_be_broken(&self, patience: u32) -> bool {
         self.asked.is_none() && (self.awaits || self.theirs.max(self.mine) >= patience)
     }
 }
 
 impl<A: Address> Engine<A> {
-    /// Looks for links that carry nothing any more.
+    /// Sends keepalives on idle links and closes unresponsive ones.
     pub(super) fn on_quiet(&mut self) {
         self.agenda.arm(Timer::Quiet, self.now.mono + self.config.timing.detection / WINDOW);
         let share = u32::try_from(self.links.len() / SHARE).unwrap_or(u32::MAX);
@@ -91,7 +92,7 @@ impl<A: Address> Engine<A> {
             self.give_up(link);
         }
         for link in silent {
-            // Asks for nothing: only the answer matters.
+            // An empty `Progress` serves as a ping: the peer always replies with `InStep`.
             self.send(link, Message::Progress { of: Vec::new(), others: false });
         }
     }
@@ -101,7 +102,7 @@ impl<A: Address> Engine<A> {
             target: LOG,
             link = link.0,
             peer = ?self.links.peer(link),
-            "a link carries nothing"
+            "closing an unresponsive peer connection"
         );
         self.emit(Output::Close(link));
         self.on_link_down(link);

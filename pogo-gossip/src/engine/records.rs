@@ -1,4 +1,4 @@
-//! Messages of other peers, and keeping records in step with them.
+//! Dispatches peer messages and replicates records.
 
 use std::time::Duration;
 
@@ -13,17 +13,17 @@ use crate::{
     swim::Via,
 };
 
-/// Pause between looks for tombstones that nobody needs any more.
+/// Interval between tombstone garbage collections.
 pub(super) const COLLECT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The size of a part of many records, in bytes.
+/// Maximum size of one part of a record batch, in bytes.
 const PART: usize = 256 * 1024;
 
 impl<A: Address> Engine<A> {
     pub(super) fn on_message(&mut self, link: LinkId, message: Message<A>) {
         match (message, self.links.peer(link)) {
             (Message::Hello(hello), _) => self.on_hello(link, &hello),
-            // Only a faulty peer speaks before it has said who it is.
+            // The protocol requires `Hello` first.
             (_, None) => self.close(link),
             (message, Some(peer)) => self.on_message_of(peer, link, message),
         }
@@ -53,7 +53,8 @@ impl<A: Address> Engine<A> {
     }
 
     fn on_progress(&mut self, peer: PeerId, link: LinkId, of: &[Progress], others: bool) {
-        // What it has already it is not sent, so it does not acknowledge that.
+        // Treat the reported version as an acknowledgement, because those changes will not be
+        // resent.
         if let Some(mine) = of.iter().find(|it| it.owner == self.config.me) {
             self.on_owned_ack(peer, mine.at);
         }
@@ -99,7 +100,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Where not everybody has a link to everybody, news goes on, once.
+    /// Forwards a new delta to the neighbours once, if the cluster is not a full mesh.
     fn forward_delta(&mut self, came_over: LinkId, owner: PeerId, before: u64) {
         if self.is_mesh() {
             return;
@@ -110,9 +111,9 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Merges records, tells the sessions of those that are new, and passes them on, once, where
-    /// not everybody has a link to everybody. Who made a mark that comes second is told what stands
-    /// here, ahead of the acknowledgement.
+    /// Merges records, notifies sessions of new ones and forwards them if the cluster is not a full
+    /// mesh. If a write lost a conflict that its sender must know about, sends the winning record
+    /// ahead of the acknowledgement.
     fn merge_and_forward(&mut self, came_over: LinkId, mut records: Vec<(ScopedKey, Record)>) {
         let mut outranking = Vec::new();
         self.shared.make_room(records.len());
@@ -132,7 +133,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// What goes on of new records: nothing where everybody has a link to everybody.
+    /// Returns the records to forward. A full mesh needs no forwarding.
     fn onward(&self, records: &[(ScopedKey, Record)]) -> Vec<(ScopedKey, Record)> {
         if self.is_mesh() { Vec::new() } else { records.to_vec() }
     }
@@ -167,7 +168,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Compares all records with one other peer, so that whatever was lost is found.
+    /// Starts an anti-entropy round with a random peer to repair missed updates.
     pub(super) fn compare(&mut self) {
         self.agenda.arm(Timer::Compare, self.now.mono + self.config.timing.compare_interval);
         if self.forming.is_done() {
@@ -185,10 +186,10 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Drops tombstones that nobody needs any more (R19).
+    /// Garbage-collects tombstones that are no longer needed (R19).
     pub(super) fn collect(&mut self) {
         self.agenda.arm(Timer::Collect, self.now.mono + COLLECT_INTERVAL);
-        // Who has left never returns under its id.
+        // A peer that left never returns under the same id, so it needs no tombstones.
         let known = self.swim.peers().filter(|it| it.life != Life::Left);
         let known: Vec<PeerId> = known.map(|it| it.peer).collect();
         let gone = self.shared.collect(self.now.wall, &known);
@@ -196,7 +197,7 @@ impl<A: Address> Engine<A> {
     }
 }
 
-/// Records in parts of which each fits well into a frame.
+/// Splits records into parts that each fit in a frame.
 pub(super) fn parts(records: Vec<(ScopedKey, Record)>) -> Vec<Vec<(ScopedKey, Record)>> {
     if records.iter().map(|(key, record)| record_bytes(key, record)).sum::<usize>() <= PART {
         return vec![records];

@@ -1,11 +1,10 @@
-//! What a refused dial proves.
+//! Fast failure detection from refused connections.
 //!
-//! Where a link has closed and nobody listens any more, a process was killed; or something between
-//! the two refuses: a firewall, or a proxy that is down. The others know the difference. So they are
-//! asked, over their links, and each answers from its own: `Ack` where that stands, `Nack` where it
-//! has closed and a dial is refused there too. Nobody needs a timer for it, so a killed process is
-//! known to be dead one round trip after its links closed. Whoever is heard by one of them is left
-//! to the failure detector.
+//! If a link closes and a redial is refused, either the process died or a firewall or proxy is
+//! refusing for it. To distinguish the two, this peer asks the others. A witness replies `Ack` if
+//! it is still connected to the target, and `Nack` if it is refused too. If all reply `Nack`, the
+//! target is declared failed one round trip after its links closed, without a timeout. Otherwise
+//! the SWIM failure detector decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,19 +16,20 @@ use crate::{
     swim::{Body, Packet},
 };
 
-/// The numbers of these questions, which are none of the failure detector's probes.
+/// First probe number for witness requests, chosen not to collide with SWIM probe numbers.
 const FIRST: u64 = 1 << 63;
 
-/// Who refuses, here and elsewhere.
+/// Tracks peers that refuse connections.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// Peers whose last dial was refused, and to whom no link has stood since.
+    /// Peers that refused the last dial and have not connected since.
     refused: BTreeSet<PeerId>,
-    /// Peers that speak from another address than they listen on: what refuses there is not they.
+    /// Peers whose datagram source differs from their advertised address. They are probably behind
+    /// a proxy, so a refusal proves nothing.
     fronted: BTreeSet<PeerId>,
-    /// Peers that are dead unless somebody hears them.
+    /// Peers that will be declared failed unless a witness can reach them.
     doubts: BTreeMap<PeerId, Doubt>,
-    /// Who asks about a peer while it is dialled.
+    /// Witness requests waiting for the result of our own dial, by target.
     askers: BTreeMap<PeerId, Vec<(LinkId, u64)>>,
     last: u64,
 }
@@ -37,12 +37,12 @@ pub(super) struct Refusals {
 #[derive(Debug)]
 struct Doubt {
     number: u64,
-    /// Who has not said yet whether it hears that peer.
+    /// Witnesses that have not replied yet.
     missing: BTreeSet<PeerId>,
 }
 
 impl<A: Address> Engine<A> {
-    /// A datagram of a peer came from this address.
+    /// Checks the source address of a peer's datagram to detect a proxy.
     pub(super) fn note_source(&mut self, peer: PeerId, from: &A) {
         match self.swim.peer(peer) {
             Some(_) if pogo_core::mutant::planted("proxy refuses for its peer") => false,
@@ -53,12 +53,12 @@ impl<A: Address> Engine<A> {
         };
     }
 
-    /// Whether a refusal at this address may prove a death.
+    /// Returns whether a refused connection to `addr` can prove that a peer failed.
     pub fn heeds_refusal_at(&self, addr: &A) -> bool {
         self.unlinked_at(addr).any(|peer| self.dies_of_refusal(peer))
     }
 
-    /// Who is held to live at this address, and has no link.
+    /// Returns the live peers at `addr` that have no link.
     fn unlinked_at(&self, addr: &A) -> impl Iterator<Item = PeerId> {
         let living = self.swim.peers().filter(move |it| it.addr == *addr && it.life < Life::Dead);
         living.map(|it| it.peer).filter(|peer| self.links.to(*peer).is_none())
@@ -68,7 +68,7 @@ impl<A: Address> Engine<A> {
         self.config.timing.refusal_is_death && !self.refusals.fronted.contains(&peer)
     }
 
-    /// A dial of this address made no link.
+    /// Handles a failed dial of `addr`.
     pub(super) fn on_missed(&mut self, addr: &A, refused: bool) {
         let living: Vec<PeerId> = self.unlinked_at(addr).collect();
         for peer in living {
@@ -82,13 +82,13 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Nobody listens where a peer did. That is looked into once for each link that closed.
+    /// Handles a refused dial by asking witnesses, at most once per closed link.
     fn on_refused(&mut self, peer: PeerId) {
         self.refusals.refused.insert(peer);
-        // Who asks is refused itself.
+        // Peers that asked us were refused too, so there is no need to ask them.
         let askers = self.answer_askers(peer, false);
         if self.dials.parted.remove(&peer) {
-            // What it has acknowledged may be gone with it.
+            // The peer may have lost the writes that it acknowledged.
             self.forget_writes_of(peer);
             let is_mesh = self.is_mesh();
             let may_know = |it: &PeerId| {
@@ -120,8 +120,8 @@ impl<A: Address> Engine<A> {
         self.send(link, Message::Swim(packet));
     }
 
-    /// Takes a question of this kind that came over a link, or the answer to one; says whether that
-    /// was all. (The failure detector asks by datagram alone, and answers may bring it news.)
+    /// Handles witness requests and replies. Returns `true` if the message was consumed. SWIM sends
+    /// `PingReq` only by datagram, but it must still see replies for their piggybacked updates.
     pub(super) fn is_testimony(&mut self, link: LinkId, message: &Message<A>) -> bool {
         let (Message::Swim(packet), Some(from)) = (message, self.links.peer(link)) else {
             return false;
@@ -137,7 +137,7 @@ impl<A: Address> Engine<A> {
                         target: LOG,
                         peer = ?of,
                         heard_by = ?from,
-                        "a peer refuses and lives"
+                        "a peer refuses our connections, but another peer can reach it"
                     );
                     self.refusals.doubts.remove(&of);
                 }
@@ -158,7 +158,7 @@ impl<A: Address> Engine<A> {
         false
     }
 
-    /// Another peer is refused, and asks. Who has no link either dials, and says what comes of it.
+    /// Answers a witness request. Dials `target` first if there is no link to it.
     fn on_asked_about(&mut self, from: PeerId, link: LinkId, target: PeerId, probe: u64) {
         if let Some(doubt) = self.refusals.doubts.get_mut(&target) {
             doubt.missing.remove(&from);
@@ -186,7 +186,7 @@ impl<A: Address> Engine<A> {
         self.testify(link, body);
     }
 
-    /// Tells those who asked about a peer whether it may live; answers who they are.
+    /// Answers the pending witness requests about `peer` and returns the requesters.
     fn answer_askers(&mut self, peer: PeerId, hears: bool) -> BTreeSet<PeerId> {
         let askers = self.refusals.askers.remove(&peer).unwrap_or_default();
         for (link, probe) in &askers {
@@ -195,7 +195,7 @@ impl<A: Address> Engine<A> {
         askers.into_iter().filter_map(|(link, _)| self.links.peer(link)).collect()
     }
 
-    /// A link to a peer stands: it lives, and can say what it knows of others.
+    /// Marks a newly connected peer as alive and resends any witness requests to it.
     pub(super) fn on_heard(&mut self, peer: PeerId) {
         self.refusals.refused.remove(&peer);
         self.refusals.doubts.remove(&peer);
@@ -207,7 +207,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A peer is dead or has left.
+    /// Clears the refusal state of a peer that failed or left.
     pub(super) fn no_testimony_from(&mut self, peer: PeerId) {
         self.refusals.refused.remove(&peer);
         self.refusals.fronted.remove(&peer);
@@ -216,7 +216,7 @@ impl<A: Address> Engine<A> {
         self.miss_no_longer(peer);
     }
 
-    /// Nobody waits for what a peer has to say.
+    /// Stops waiting for `peer` as a witness.
     fn miss_no_longer(&mut self, peer: PeerId) {
         for doubt in self.refusals.doubts.values_mut() {
             doubt.missing.remove(&peer);
@@ -224,7 +224,7 @@ impl<A: Address> Engine<A> {
         self.conclude();
     }
 
-    /// Whom nobody hears is dead.
+    /// Declares failed every peer that no witness can reach.
     fn conclude(&mut self) {
         let doubts = self.refusals.doubts.iter();
         let proven = doubts.filter(|(_, doubt)| doubt.missing.is_empty());

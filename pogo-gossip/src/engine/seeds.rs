@@ -1,4 +1,4 @@
-//! Seeds: where others may be found, and who was found there.
+//! Tracks seed addresses and retries them to discover peers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,23 +10,23 @@ use pogo_core::membership::Backoff;
 use super::{DialError, Engine, Output, Target, agenda::Timer, forming::Forming};
 use crate::peer::{Address, Life, PeerId};
 
-/// Pause between dials of seeds that were never seen, for ever (R12).
+/// Interval between dials of a seed that has never responded. Retries never stop (R12).
 const SEED_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Pause before the seeds of a peer that misses others are looked up again, the first time: those
-/// who start together are there soon.
+/// Initial delay before resolving the seeds again. It is short because members often start
+/// together.
 const FIRST_LOOK: Duration = Duration::from_millis(500);
 
-/// What is known of the seeds, by their places in the settings.
+/// Dial results per seed, keyed by index in the configuration.
 #[derive(Debug)]
 pub(super) struct Seeds {
-    /// Who answered last at each, this peer itself perhaps.
+    /// The last peer reached at each seed, which may be this peer.
     seen: BTreeMap<usize, PeerId>,
-    /// Why the last dial of each failed.
+    /// The last dial error of each seed.
     errors: BTreeMap<usize, DialError>,
-    /// Those that were dialled to an end at least once.
+    /// Seeds with at least one completed dial attempt.
     tried: BTreeSet<usize>,
-    /// Until they are looked up again.
+    /// Backoff between seed lookups.
     pause: Backoff,
 }
 
@@ -42,14 +42,14 @@ impl Default for Seeds {
 }
 
 impl Seeds {
-    /// Somebody answered there.
+    /// Records that `peer` responded at `seed`.
     pub(super) fn found(&mut self, seed: usize, peer: PeerId) {
         self.seen.insert(seed, peer);
         self.tried.insert(seed);
         self.errors.remove(&seed);
     }
 
-    /// Nobody did.
+    /// Records a failed dial of `seed`.
     pub(super) fn missed(&mut self, seed: usize, error: &DialError) {
         self.tried.insert(seed);
         self.errors.insert(seed, error.clone());
@@ -69,8 +69,8 @@ impl Seeds {
 }
 
 impl<A: Address> Engine<A> {
-    /// A seed whose peer is gone is dialled until somebody answers there: were all seeds replaced
-    /// at once, the new peers there would know of nobody else.
+    /// Redials the seeds that led to a departed peer. If all seeds are replaced at once, the new
+    /// processes have no other way to find the cluster.
     pub(super) fn look_for_seeds_of(&mut self, peer: PeerId) {
         let seen = self.seeds.seen.iter().filter(|(_, it)| **it == peer);
         let seeds: Vec<usize> = seen.map(|(seed, _)| *seed).collect();
@@ -80,13 +80,13 @@ impl<A: Address> Engine<A> {
         self.look_later();
     }
 
-    /// Whether somebody who answered at a seed is still there.
+    /// Returns whether the peer last reached at `seed` is still alive.
     pub(super) fn has_found(&self, seed: usize) -> bool {
         let peer = self.seeds.seen.get(&seed);
         peer.is_some_and(|peer| *peer == self.config.me || self.is_alive(*peer))
     }
 
-    /// How long to wait before a seed that did not answer is dialled again.
+    /// Returns the delay before redialling an unresponsive seed.
     pub(super) fn seed_pause(&mut self, seed: usize) -> Duration {
         if self.forming.is_done() && !self.seeds.has_seen(seed) {
             SEED_INTERVAL
@@ -95,15 +95,14 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Looks whether there are others at the seeds by now. A name may stand for more than those who
-    /// were found there, so it is looked up anew for as long as this peer is alone or misses one
-    /// that has not left (R12).
+    /// Resolves and dials the seeds again while this peer is alone or a peer has failed. A DNS name
+    /// may resolve to new peers by now (R12).
     pub(super) fn look_for_more(&mut self) {
         if matches!(self.forming, Forming::Idle) || self.has_left() || !self.misses_others() {
             return self.seeds.pause.reset();
         }
         for target in (0..self.config.seeds).map(Target::Seed) {
-            // A dial that waits has its reason.
+            // Respect a pending backoff.
             let waits = self.agenda.is_armed(Timer::Dial(target.clone()));
             if !waits && self.dials.dialling.insert(target.clone()) {
                 self.emit(Output::Dial(target));
@@ -112,7 +111,7 @@ impl<A: Address> Engine<A> {
         self.look_later();
     }
 
-    /// Sees to it that the seeds are looked up again, if need be.
+    /// Schedules the next seed lookup unless one is pending.
     pub(super) fn look_later(&mut self) {
         if self.config.seeds > 0 && !self.agenda.is_armed(Timer::Seeds) {
             let pause = self.seeds.pause.next_delay(self.rng.next_u64());
@@ -120,7 +119,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Where not everybody has a link to everybody, a look would make too many.
+    /// Returns whether to keep searching. Beyond a full mesh, searching would open too many links.
     fn misses_others(&self) -> bool {
         let misses_one = || self.swim.peers().any(|it| it.life == Life::Dead);
         self.alive().next().is_none()

@@ -1,4 +1,4 @@
-//! Sessions: supervisors of this process that have joined or are about to.
+//! Membership sessions of the supervisors in this process.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -26,30 +26,30 @@ use crate::{
     shared::{KEY_MAX, VALUE_MAX},
 };
 
-/// So many records come in one event of a snapshot.
+/// Number of records per snapshot event.
 const CHUNK: usize = 512;
-/// Of so many members is a newcomer told that died while it was joining: the last ones.
+/// Maximum number of member failures buffered for a joining session. The newest are kept.
 const MISSED: usize = 64;
 
-/// One supervisor's stay.
+/// One supervisor's membership session.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) scope: Scope,
     pub(super) boot: BootId,
     pub(super) metadata: Arc<MemberMetadata>,
     pub(super) state: State,
-    /// Members that died while it was joining, and what they had published.
+    /// Members that failed during the join, with their last published records.
     missed: Vec<(MemberId, Vec<OwnedUpdate>)>,
 }
 
-/// How far a stay is.
+/// Life cycle state of a session.
 #[derive(Debug)]
 pub(super) enum State {
-    /// It waits for the cluster, then for its name.
+    /// Waiting for cluster bootstrap, then for a name.
     Joining(Attempt),
-    /// It takes part.
+    /// The member has joined.
     Live(MemberInfo),
-    /// It has left or was evicted; only its drop is to come.
+    /// The member left or was evicted, but the session has not been dropped yet.
     Ended,
 }
 
@@ -85,25 +85,25 @@ impl Sessions {
         self.all.remove(&id)
     }
 
-    /// Those that have not joined yet.
+    /// Returns the sessions that are still joining.
     pub(super) fn joining(&self) -> Vec<SessionId> {
         let joining = self.all.iter().filter(|(_, it)| matches!(it.state, State::Joining(_)));
         joining.map(|(id, _)| *id).collect()
     }
 
-    /// Those in a scope that have not joined yet, but for those of this start.
+    /// Returns the joining sessions in `scope`, except those with boot id `but`.
     fn joining_in(&self, scope: &Scope, but: BootId) -> Vec<SessionId> {
         let joining = self.all.iter().filter(|(_, it)| matches!(it.state, State::Joining(_)));
         joining.filter(|(_, it)| it.scope == *scope && it.boot != but).map(|(id, _)| *id).collect()
     }
 
-    /// The session of a member of this peer.
+    /// Returns the newest session of a local member.
     pub(super) fn of(&self, scope: &Scope, boot: BootId) -> Option<SessionId> {
         let of = self.all.iter().filter(|(_, it)| !matches!(it.state, State::Ended));
         of.filter(|(_, it)| it.scope == *scope && it.boot == boot).map(|(id, _)| *id).next_back()
     }
 
-    /// Live sessions of this start, but for one.
+    /// Returns the other live sessions with the same scope and boot id as `id`.
     fn former(&self, id: SessionId, scope: &Scope, boot: BootId) -> Vec<SessionId> {
         let live = self.all.iter().filter(|(_, it)| matches!(it.state, State::Live(_)));
         let same =
@@ -118,12 +118,13 @@ impl Sessions {
 }
 
 impl<A: Address> Engine<A> {
-    /// Whether [`tell`](Self::tell) would reach anybody: most peers have one session, which wrote what is told.
+    /// Returns whether `scope` has a live session other than `author`'s. Usually it does not, and
+    /// the caller can skip building an event.
     pub(super) fn has_listener(&self, scope: &Scope, author: Option<BootId>) -> bool {
         self.sessions.live_in(scope).any(|(_, boot)| author != Some(boot))
     }
 
-    /// Tells all sessions of a scope, but not `author`'s.
+    /// Sends an event to all live sessions in `scope` except `author`'s.
     pub(super) fn tell(&mut self, scope: &Scope, author: Option<BootId>, event: Event) {
         let told = self.sessions.live_in(scope).filter(|(_, boot)| author != Some(*boot));
         let told: Vec<_> = told.collect();
@@ -132,7 +133,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Where the members are reached that a session sees.
+    /// Returns the addresses of the members visible to `session`.
     pub fn addresses(&self, session: SessionId) -> Vec<(BootId, A)> {
         let Some(session) = self.sessions.get(session) else { return Vec::new() };
         let addrs = self.swim.all().into_iter().map(|it| (it.peer, it.addr));
@@ -141,7 +142,7 @@ impl<A: Address> Engine<A> {
         members.filter_map(|it| Some((it.info.id.boot, addrs.get(&it.peer)?.clone()))).collect()
     }
 
-    /// Gives a session that has just joined everything that there is.
+    /// Sends the full cluster state to a session that has just joined.
     pub(super) fn send_snapshot(&mut self, session: SessionId) {
         let Some(Session { scope, boot, .. }) = self.sessions.get(session) else { return };
         let (scope, boot) = (scope.clone(), *boot);
@@ -168,7 +169,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// What a member has published, as this peer has it.
+    /// Returns the local copy of the records that `member` has published.
     pub(super) fn published_by(&self, scope: &Scope, member: &Announced) -> Vec<OwnedUpdate> {
         let boot = member.info.id.boot;
         let records = self.owned.state(member.peer);
@@ -178,7 +179,7 @@ impl<A: Address> Engine<A> {
         updates.collect()
     }
 
-    /// A member is gone without having left: those who are joining have to know what the others saw.
+    /// Buffers a member failure for joining sessions, which would otherwise never learn of it.
     pub(super) fn keep_for_newcomers(&mut self, scope: &Scope, gone: &Announced) {
         let newcomers = self.sessions.joining_in(scope, gone.info.id.boot);
         if newcomers.is_empty() {
@@ -253,13 +254,13 @@ impl<A: Address> Engine<A> {
         self.publish_member(&scope, info, Waiter::Call(call));
     }
 
-    /// Publishes what a member of this peer is.
+    /// Publishes the membership record of a local member.
     pub(super) fn publish_member(&mut self, scope: &Scope, info: MemberInfo, waiter: Waiter) {
         self.publish_stay(scope, info, Vec::new(), waiter);
     }
 
-    /// Publishes a member that has just joined. A start that joins again takes the place of its
-    /// former stay, and what that has published ends with it.
+    /// Publishes a newly joined member. On a rejoin, evicts its previous session and removes that
+    /// session's records.
     pub(super) fn publish_joined(
         &mut self,
         id: SessionId,
@@ -294,13 +295,14 @@ impl<A: Address> Engine<A> {
             Err(error) => tracing::error!(
                 target: LOG,
                 %error,
-                "a member's record cannot be written"
+                "failed to encode a membership record"
             ),
         }
     }
 
-    /// Takes back what a session published that never joined. What another one of the same start says under
-    /// the key stays, also that it has failed: who hears of that late must not take it for a leave (R13).
+    /// Withdraws the membership record of a failed join. Keeps the record if another session with
+    /// the same boot id wrote it. That includes a `Failed` record, because lagging peers would
+    /// mistake its removal for a graceful leave (R13).
     pub(super) fn withdraw_join(&mut self, scope: &Scope, boot: BootId) {
         let key = OwnedKey { scope: scope.clone(), boot, key: None };
         let stay = self.owned.get(self.config.me, &key).and_then(|bytes| Stay::decode(&bytes));
@@ -309,7 +311,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Takes back all that a member of this peer has published.
+    /// Removes all records that a local member has published.
     fn publish_gone(&mut self, scope: &Scope, boot: BootId, stay: Option<&Stay>, waiter: Waiter) {
         let me = self.config.me;
         let own = self.owned.state(me).map(|(key, _)| key);
@@ -325,7 +327,7 @@ impl<A: Address> Engine<A> {
         self.emit(Output::Answer { call, answer: Answer::Failed(error) });
     }
 
-    /// The session takes part no longer.
+    /// Marks the session as ended.
     fn end(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get_mut(id) {
             session.state = State::Ended;
@@ -333,24 +335,26 @@ impl<A: Address> Engine<A> {
         self.agenda.disarm(Timer::Naming(id));
     }
 
-    /// A later start has the name: the session ends, and may join again under another.
+    /// Handles losing a name to a newer process. A live session is evicted and may rejoin under
+    /// another name.
     pub(super) fn lose_name(&mut self, scope: &Scope, boot: BootId) {
         let Some(id) = self.sessions.of(scope, boot) else { return };
         let Some(session) = self.sessions.get_mut(id) else { return };
         match &mut session.state {
             State::Joining(attempt) => attempt.lose(),
             State::Live(_) => {
-                tracing::info!(target: LOG, session = ?id, "a later start has this member's name");
+                tracing::info!(target: LOG, session = ?id, "evicted: a newer process has taken this member's name");
                 self.end(id);
                 self.emit(Output::Event { session: id, event: Event::Evicted });
-                // It has not left: its children still run (R17).
+                // Report a failure rather than a leave, because the member's children are still
+                // running (R17).
                 self.publish_gone(scope, boot, Some(&Stay::Failed), Waiter::Nobody);
             }
             State::Ended => {}
         }
     }
 
-    /// A session was dropped: without a leave its member is a crashed one.
+    /// Handles a dropped session. Its member counts as crashed unless it has already left.
     pub(super) fn on_drop(&mut self, id: SessionId) {
         self.agenda.disarm(Timer::Naming(id));
         self.no_contacts_for(id);
@@ -364,7 +368,7 @@ impl<A: Address> Engine<A> {
                 State::Ended => {}
             }
         }
-        // Who never joined leaves as well: the others need not look for it.
+        // Announce the leave even if the join never finished, so that peers do not keep redialling.
         if self.sessions.all.is_empty() && !self.has_left() {
             self.swim.leave(self.now.mono);
             self.settle();
@@ -372,11 +376,11 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Owned records of a member, as this peer has them; `None` for what it does not have.
+    /// Returns the local copies of a member's owned records, with `None` for each missing key.
     ///
     /// # Errors
-    /// `SessionEnded` where the session has, `Unavailable` where the member is not seen. Nothing
-    /// was changed.
+    /// Returns `SessionEnded` if the session is not live, or `Unavailable` if the member is not in
+    /// the view.
     pub fn owned(
         &self,
         session: SessionId,
@@ -388,7 +392,7 @@ impl<A: Address> Engine<A> {
         let seen = self.shown.member(scope, member.boot).filter(|it| it.info.id == *member);
         let peer = seen.map(|it| it.peer).ok_or_else(|| MembershipError::Unavailable {
             backend: self.config.backend,
-            reason: format!("{member} is not seen"),
+            reason: format!("{member} is not a known live member"),
         })?;
         let key = |key: &Key| OwnedKey {
             scope: scope.clone(),
@@ -398,7 +402,7 @@ impl<A: Address> Engine<A> {
         Ok(keys.iter().map(|it| self.owned.get(peer, &key(it))).collect())
     }
 
-    /// The answer that a write of a session was waiting for.
+    /// Delivers the result of a write to its waiter.
     pub(super) fn answer(&mut self, waiter: Waiter, answer: Answer) {
         match waiter {
             Waiter::Call(call) => self.emit(Output::Answer { call, answer }),
@@ -417,7 +421,7 @@ fn owned_updates(
     batch.into_iter().map(|it| (key(it.key), it.value)).collect()
 }
 
-/// Refuses what is beyond the limits, which others would not take.
+/// Returns an error if a key or value exceeds the size limits that peers enforce.
 pub(super) fn too_large<'a>(
     mut records: impl Iterator<Item = (&'a Key, &'a Option<Bytes>)>,
 ) -> Option<MembershipError> {

@@ -1,8 +1,8 @@
-//! Who the sessions see.
+//! The membership view: the peers and members that are visible to sessions.
 //!
-//! A peer is shown while it is held to be alive and its owned records are known up to what it had
-//! when it said so: reports that are older than its return are never seen. With the peer its
-//! members are announced, one for each name: where two have one name, the later start stays.
+//! A live peer enters the view once its owned records are replicated up to the version that it
+//! advertised. Sessions therefore never see stale reports from a returning peer. The view has one
+//! member per name; on a conflict, the newer process wins.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,15 +25,15 @@ use crate::{
 
 /// How long the records of a dead peer are kept, in case it returns.
 pub(super) const GRACE: Duration = Duration::from_secs(600);
-/// How long a dead peer is looked for, and waited for with tombstones (R19).
+/// How long a failed peer is redialled and delays tombstone collection (R19).
 const MEMORY: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// What a peer says of one of its members; no record at all means that it has left.
+/// The membership record that a peer publishes for each member. A missing record means it left.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stay {
-    /// It is here.
+    /// The member is present.
     Here(MemberInfo),
-    /// It has ended without leaving.
+    /// The member's session ended without a graceful leave.
     Failed,
 }
 
@@ -43,29 +43,31 @@ impl Stay {
     }
 }
 
-/// A member that the sessions of its scope were told of.
+/// A member that has been announced to the sessions in its scope.
 #[derive(Debug, Clone)]
 pub(super) struct Announced {
     pub(super) peer: PeerId,
     pub(super) info: MemberInfo,
 }
 
-/// The peers that are shown and the members that were announced.
+/// The peers and members that are visible to sessions.
 #[derive(Debug)]
 pub(super) struct Shown<A> {
     peers: BTreeSet<PeerId>,
     members: BTreeMap<(Scope, BootId), Announced>,
     names: BTreeMap<(Scope, MemberName), BootId>,
-    /// The members of each peer that is or was shown, also where a namesake holds one back.
+    /// Members of each currently or formerly visible peer, including those hidden by a name
+    /// conflict.
     stays: BTreeMap<PeerId, BTreeMap<(Scope, BootId), MemberInfo>>,
     /// The highest incarnation seen under each name (R13).
     incarnations: BTreeMap<(Scope, MemberName), Incarnation>,
-    /// Peers that may be of another cluster, with the addresses of all who are, until they are shown.
+    /// Peers that may come from a separately formed cluster, with that cluster's addresses. Entries
+    /// are removed when the peer enters the view.
     pub(super) strangers: BTreeMap<PeerId, Vec<A>>,
 }
 
 impl<A> Shown<A> {
-    /// A peer sees itself.
+    /// Creates a view that contains only the local peer.
     pub(super) fn new(me: PeerId) -> Self {
         Self {
             peers: BTreeSet::from([me]),
@@ -81,7 +83,7 @@ impl<A> Shown<A> {
         self.peers.contains(&peer)
     }
 
-    /// Who has a name.
+    /// Returns the member that holds `name`.
     pub(super) fn holder(&self, scope: &Scope, name: &MemberName) -> Option<&Announced> {
         let boot = self.names.get(&(scope.clone(), name.clone()))?;
         self.members.get(&(scope.clone(), *boot))
@@ -96,18 +98,18 @@ impl<A> Shown<A> {
         self.members.range(first..).take_while(move |((it, _), _)| it == scope).map(|(_, it)| it)
     }
 
-    /// Whether a member lives at a peer, in any scope.
+    /// Returns whether `peer` hosts a member in any scope.
     pub(super) fn bears_member(&self, peer: PeerId) -> bool {
         self.members.values().any(|it| it.peer == peer)
     }
 
-    /// Whether a member lives at a peer that has its name for good, in any scope.
+    /// Returns whether `peer` hosts a member that has finished joining, in any scope.
     pub(super) fn bears_settled_member(&self, peer: PeerId) -> bool {
         let is_settled = |it: &Announced| it.info.status != MemberStatus::Joining;
         self.members.values().any(|it| it.peer == peer && is_settled(it))
     }
 
-    /// The names of the members at a peer, in all scopes.
+    /// Returns the names of the members on `peer`, in all scopes.
     pub(super) fn names_at(&self, peer: PeerId) -> BTreeSet<&str> {
         let members = self.members.values().filter(|it| it.peer == peer);
         members.map(|it| it.info.id.name.as_str()).collect()
@@ -137,14 +139,14 @@ impl<A> Shown<A> {
 }
 
 impl<A: Address> Engine<A> {
-    /// Takes what a peer says it has published: less than that is not shown. What it says with a
-    /// higher counter replaces what others may have said of it before.
+    /// Records the owned-record version needed before a peer enters the view. An update with a
+    /// higher SWIM incarnation number overrides earlier ones.
     pub(super) fn require(&mut self, update: &Update<A>) {
         let required = self.required.entry(update.peer).or_default();
         *required = (update.refutation, update.owned).max(*required);
     }
 
-    /// Shows a peer that is alive and whose records are there.
+    /// Adds `peer` to the view if it is alive and its records are up to date.
     pub(super) fn show_if_known(&mut self, peer: PeerId) {
         let (_, required) = self.required.get(&peer).copied().unwrap_or_default();
         let is_known = self.owned.at(peer) >= required;
@@ -157,7 +159,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Whether a peer is held to be dead whose members were never shown here, or no seed has answered.
+    /// Returns whether unknown members may be running: a peer failed before entering the view, or
+    /// no seed has responded.
     pub(super) fn has_lost_a_stranger(&self) -> bool {
         let misses_a_seed = (0..self.config.seeds).any(|seed| !self.seeds.has_seen(seed));
         (misses_a_seed && self.alive().next().is_none())
@@ -167,7 +170,7 @@ impl<A: Address> Engine<A> {
                 .any(|it| it.life == Life::Dead && !self.shown.stays.contains_key(&it.peer))
     }
 
-    /// Hides a peer that is dead or has left, and its members with it.
+    /// Removes a failed or departed peer and its members from the view.
     pub(super) fn hide(&mut self, peer: PeerId) {
         if !self.shown.peers.remove(&peer) {
             return;
@@ -181,10 +184,10 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Tells the sessions of changes to the records of a peer that is shown, this one included.
+    /// Notifies sessions of changes to the owned records of a visible peer, which may be this one.
     pub(super) fn announce(&mut self, peer: PeerId, mut updates: Vec<(OwnedKey, Option<Bytes>)>) {
         updates.sort_by(|(a, _), (b, _)| a.cmp(b));
-        // Mostly all are records of one member, and stay in the room that they came in.
+        // Fast path: all updates belong to one member, so the allocation can be reused.
         if let Some(((first, _), (last, _))) = updates.first().zip(updates.last())
             && first.key.is_some()
             && (&first.scope, first.boot) == (&last.scope, last.boot)
@@ -194,8 +197,8 @@ impl<A: Address> Engine<A> {
             let batch = batch.filter_map(|(it, value)| Some(OwnedUpdate { key: it.key?, value }));
             return self.announce_records(peer, &scope, boot, batch.collect());
         }
-        // A status comes behind the reports that it has come with: who hears that a member drains starts what
-        // that one does not report (R23).
+        // Deliver status changes after the reports in the same batch. A member that sees another
+        // one draining starts every child that it has not reported (R23).
         let is_status = |(key, value): &mut (OwnedKey, Option<Bytes>)| {
             let known = self.shown.member(&key.scope, key.boot).filter(|_| key.key.is_none());
             known.is_some_and(|known| match value.as_deref().and_then(Stay::decode) {
@@ -210,7 +213,8 @@ impl<A: Address> Engine<A> {
                 let was_announced = self.is_announced(peer, &scope, boot);
                 self.announce_stay(peer, &scope, boot, value.as_deref());
                 if !was_announced {
-                    // A namesake may have held it back: what has not changed since is news, too.
+                    // A name conflict may have hidden this member, so announce its unchanged
+                    // records too.
                     while updates.next_if(|(it, _)| it.scope == scope && it.boot == boot).is_some()
                     {
                     }
@@ -250,7 +254,7 @@ impl<A: Address> Engine<A> {
                 return tracing::debug!(
                     target: LOG,
                     ?peer,
-                    "a member that cannot be read"
+                    "ignored a malformed membership record"
                 );
             }
             Some(Some(stay)) => Some(stay),
@@ -262,7 +266,7 @@ impl<A: Address> Engine<A> {
                 target: LOG,
                 ?peer,
                 name = %info.id.name,
-                "a member bears the name of another peer, and is ignored"
+                "ignored a member whose name is reserved for another peer"
             ),
             Some(Stay::Here(info)) if info.id.boot == boot => {
                 self.shown.stays.entry(peer).or_default().insert(key, info.clone());
@@ -271,7 +275,7 @@ impl<A: Address> Engine<A> {
             Some(Stay::Here(_)) => tracing::debug!(
                 target: LOG,
                 ?peer,
-                "a member under another's key"
+                "ignored a membership record whose boot id does not match its key"
             ),
             gone @ (Some(Stay::Failed) | None) => {
                 if let Some(stays) = self.shown.stays.get_mut(&peer) {
@@ -289,7 +293,7 @@ impl<A: Address> Engine<A> {
         self.shown.member(scope, boot).is_some_and(|it| it.peer == peer)
     }
 
-    /// Announces a member unless a later start under its name is there already.
+    /// Announces a member unless a newer process holds its name.
     fn announce_member(&mut self, scope: &Scope, announced: Announced) {
         let rank = |info: &MemberInfo| (info.id.incarnation, info.id.boot);
         let info = announced.info.clone();
@@ -329,7 +333,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A member that was held back by its namesake is announced when that has gone.
+    /// Announces a member that was hidden by a name conflict, once the winner is gone.
     fn announce_namesake(&mut self, scope: &Scope, name: &MemberName) {
         let shown = self.shown.stays.iter().filter(|(peer, _)| self.shown.peers.contains(peer));
         let stays = shown.flat_map(|(peer, stays)| stays.iter().map(move |it| (*peer, it)));
@@ -344,7 +348,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A dead peer all of whose members have come back under their names will not return.
+    /// Forgets failed peers whose member names have all been taken over, since they will not
+    /// return.
     fn forget_predecessors(&mut self, scope: &Scope, name: &MemberName) {
         let dead: Vec<PeerId> =
             self.swim.peers().filter(|it| it.life == Life::Dead).map(|it| it.peer).collect();
@@ -358,8 +363,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A peer that has long been gone: its records are dropped, and later it is forgotten, so that
-    /// it is not looked for any more.
+    /// Expires a departed peer in two steps: first drops its records, and later stops redialling
+    /// it.
     pub(super) fn on_long_gone(&mut self, peer: PeerId) {
         let life = self.swim.peer(peer).map(|it| it.life);
         let had_members = self.shown.stays.get(&peer).is_some_and(|it| !it.is_empty());

@@ -1,9 +1,9 @@
-//! Wall clocks of other peers, as far as this one knows: a clock that is ahead must not stamp
-//! records (R2).
+//! Clock skew detection. A peer whose wall clock is far ahead must not write, because its records
+//! would win over later writes (R2).
 //!
-//! Peers say what their clocks show when they meet. By the time that this one's clock has jumped
-//! theirs may have done so, too, as on machines that slept together. So a few of them are met
-//! anew before it is judged, and writes wait until they have said what their clocks show now.
+//! Peers exchange clock readings when they connect. If the local clock jumps, theirs may have
+//! jumped too, for example after a shared suspend. Writes therefore wait while a few peers are
+//! sampled again.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,29 +20,27 @@ use pogo_core::{
 use super::{CallId, Engine, LinkId, Output, SessionId, Target, agenda::Timer};
 use crate::peer::{Address, PeerId};
 
-/// How far a clock may be ahead of the others'.
+/// Maximum tolerated lead over the peers' clocks.
 const LIMIT: Duration = Duration::from_secs(60);
-/// How many peers are asked what their clocks show.
+/// Number of peers to sample after a clock jump.
 const ASKED: usize = 5;
-/// So long a clock that was found ahead is not judged anew.
+/// How long a sample stays valid after it showed the local clock to be ahead.
 const JUDGED: Duration = Duration::from_secs(1);
 
-/// What is known of wall clocks.
+/// Wall clock offsets of this peer and its peers.
 #[derive(Debug)]
 pub(super) struct Skew<A> {
-    /// For each peer, what its clock showed when this one's monotonic clock was at zero, in
-    /// milliseconds.
+    /// Each peer's wall clock minus the local monotonic clock, in milliseconds.
     zeros: BTreeMap<PeerId, i128>,
-    /// The same of this peer's own clock when it was last found right.
+    /// The local wall clock's offset when it was last validated.
     mine: i128,
-    /// Peers that are asked what their clocks show and have not said so.
+    /// Sampled peers that have not reported their clocks yet.
     missing: BTreeSet<PeerId>,
-    /// Dials that are to bring nothing but that.
+    /// Dials made only to read a peer's clock.
     dialled: BTreeSet<Target<A>>,
-    /// Writes that wait for it.
+    /// Writes deferred until sampling finishes.
     waiting: Vec<(SessionId, CallId, Vec<Put>)>,
-    /// When others said what this peer's clock is judged by, and what it was then; `None` once it
-    /// was found right.
+    /// Time and local offset of the last sampling. `None` once the local clock has been validated.
     judged: Option<(Timestamp, i128)>,
 }
 
@@ -58,7 +56,7 @@ impl<A: Address> Skew<A> {
         }
     }
 
-    /// Takes what a peer says of its clock.
+    /// Records a peer's clock reading.
     pub(super) fn learn(&mut self, now: Timestamp, peer: PeerId, wall: WallTime) {
         self.zeros.insert(peer, zero(now, wall));
     }
@@ -67,7 +65,7 @@ impl<A: Address> Skew<A> {
         self.zeros.remove(&peer);
     }
 
-    /// Refuses where this peer's clock is too far ahead of that of the median peer.
+    /// Fails if the local clock is too far ahead of the peers' median.
     pub(super) fn check(&self, now: Now) -> Result<(), MembershipError> {
         let mut zeros: Vec<i128> = self.zeros.values().copied().collect();
         zeros.sort_unstable();
@@ -80,15 +78,15 @@ impl<A: Address> Skew<A> {
         Ok(())
     }
 
-    /// Refuses where this peer's clock has jumped ahead since it was last found right, and is ahead
-    /// of the others' now. Where it has not, it is the other who is behind.
+    /// Fails if the local clock has jumped forward and is now ahead of the peers. Without a local
+    /// jump, any difference is attributed to the peers being behind.
     pub(super) fn check_jump(&mut self, now: Now) -> Result<(), MembershipError> {
         let mine = zero(now.mono, now.wall);
         if self.has_jumped(now) {
             self.check(now)?;
             self.mine = mine;
         }
-        // Whoever steps back and then ahead again has jumped, and is judged anew.
+        // Track the minimum, so that a step back followed by a step forward counts as a jump.
         self.mine = self.mine.min(mine);
         self.judged = None;
         Ok(())
@@ -98,7 +96,7 @@ impl<A: Address> Skew<A> {
         is_beyond(zero(now.mono, now.wall), self.mine)
     }
 
-    /// Whether the others have just said what they think of this peer's clock as it is.
+    /// Returns whether a recent sampling covers the current local offset.
     fn is_judged(&self, now: Now) -> bool {
         self.judged.is_some_and(|(at, then)| {
             now.mono.since(at) < JUDGED && !is_beyond(zero(now.mono, now.wall), then)
@@ -107,13 +105,13 @@ impl<A: Address> Skew<A> {
 }
 
 impl<A: Address> Engine<A> {
-    /// Whether others have to say what their clocks show before this peer's can be judged.
+    /// Returns whether peer clocks must be sampled before accepting a write.
     pub(super) fn is_clock_in_doubt(&self) -> bool {
         let skew = &self.skew;
         !skew.missing.is_empty() || (skew.has_jumped(self.now) && !skew.is_judged(self.now))
     }
 
-    /// Puts a write off until some others have said what their clocks show, or had long enough to.
+    /// Defers a write until peer clocks have been sampled or the sampling times out.
     pub(super) fn ask_clocks(&mut self, session: SessionId, call: CallId, puts: Vec<Put>) {
         self.skew.waiting.push((session, call, puts));
         if !self.skew.missing.is_empty() {
@@ -128,24 +126,24 @@ impl<A: Address> Engine<A> {
         self.agenda.arm(Timer::Clocks, self.now.mono + patience);
     }
 
-    /// Whether a session's write waits until others have said what their clocks show.
+    /// Returns whether the write `call` is deferred until peer clocks have been sampled.
     pub fn has_put_off(&self, call: CallId) -> bool {
         self.skew.waiting.iter().any(|(_, it, _)| *it == call)
     }
 
-    /// This peer was refused for its clock: the others' may be set right by its next try, as its own
-    /// may be.
+    /// Resamples peer clocks after a join failed on skew, since they may be corrected before a
+    /// retry.
     pub(super) fn doubt_clocks(&mut self) {
         let peers = self.alive().collect();
         self.meet_some_anew(peers);
     }
 
-    /// Has a few of these say what their clocks show now; answers whom.
+    /// Requests clock readings from a few of `peers` and returns the chosen ones.
     fn meet_some_anew(&mut self, mut peers: Vec<PeerId>) -> BTreeSet<PeerId> {
         let first = self.rng.below(peers.len().max(1));
         peers.rotate_left(first);
         peers.truncate(ASKED);
-        // What the rest said is as old, and would outvote them.
+        // Drop the other readings, which are stale and would dominate the median.
         self.skew.zeros.retain(|peer, _| peers.contains(peer));
         for peer in &peers {
             self.meet_anew(*peer);
@@ -153,12 +151,12 @@ impl<A: Address> Engine<A> {
         peers.into_iter().collect()
     }
 
-    /// A dial made no link, so no clock is told over one.
+    /// Forgets a clock-sampling dial that failed.
     pub(super) fn no_clock_at(&mut self, target: &Target<A>) {
         self.skew.dialled.remove(target);
     }
 
-    /// Makes another link to a peer: the first thing said over it is what its clock shows.
+    /// Opens an extra link to `peer`, whose `Hello` carries a fresh clock reading.
     fn meet_anew(&mut self, peer: PeerId) {
         let Some(addr) = self.swim.peer(peer).map(|it| it.addr.clone()) else { return };
         let target = Target::Peer(addr);
@@ -168,7 +166,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A peer has said over a new link what its clock shows; if it was made for that, it closes.
+    /// Handles a clock reading from a new link. Closes the link if it was opened only for that.
     pub(super) fn on_clock_told(
         &mut self,
         link: LinkId,
@@ -184,8 +182,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Others have said what their clocks show, or had long enough to: the writes that wait are
-    /// judged by what is known.
+    /// Finishes sampling and retries the deferred writes against the available readings.
     pub(super) fn on_clocks(&mut self) {
         self.agenda.disarm(Timer::Clocks);
         self.skew.missing.clear();
@@ -196,7 +193,7 @@ impl<A: Address> Engine<A> {
     }
 }
 
-/// Whether a clock is too far ahead of another, or of itself before.
+/// Returns whether the offset `clock` exceeds `other` by more than the skew limit.
 fn is_beyond(clock: i128, other: i128) -> bool {
     clock - other > i128::try_from(LIMIT.as_millis()).unwrap_or(i128::MAX)
 }

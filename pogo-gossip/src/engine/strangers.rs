@@ -1,8 +1,8 @@
-//! Clusters that meet.
+//! Warns when two separately formed clusters merge.
 //!
-//! Two clusters with one name and one key become one as soon as a member of one meets a member of
-//! the other, as islands must that formed apart (R12). Where nobody meant that, as when an address
-//! is used again, somebody has to be told.
+//! Clusters with the same name and key merge as soon as two of their peers connect, which is needed
+//! if they formed during a partition (R12). A merge can also be accidental, for example after an
+//! address is reused, so it is logged.
 
 use super::Engine;
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl<A: Address> Engine<A> {
-    /// Looks at who is at the other end of a new link.
+    /// Notes whether the sender of `hello` may belong to a separately formed cluster.
     pub(super) fn greet(&mut self, hello: &Hello<A>) {
         if self.is_stranger(hello) && !pogo_core::mutant::planted("clusters meet in silence") {
             let alive = hello.peers.iter().filter(|it| it.life < Life::Dead);
@@ -20,8 +20,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Whether a peer has heard of nobody whom this one knows. It may be a newcomer still: its
-    /// members show that.
+    /// Returns whether the sender knows none of our peers. It could also just be a new process; the
+    /// status of its members settles that later.
     fn is_stranger(&self, hello: &Hello<A>) -> bool {
         let is_known = |peer: PeerId| peer == self.config.me || self.swim.peer(peer).is_some();
         let has_cluster =
@@ -29,7 +29,8 @@ impl<A: Address> Engine<A> {
         has_cluster && !is_known(hello.peer) && !hello.peers.iter().any(|it| is_known(it.peer))
     }
 
-    /// The members of a peer are shown for the first time. Those of a newcomer join only now.
+    /// Warns if an unrelated peer enters the view with active members. A new process's members
+    /// would still be joining.
     pub(super) fn on_shown(&mut self, peer: PeerId) {
         let Some(cluster) = self.shown.strangers.remove(&peer) else { return };
         if self.shown.bears_settled_member(peer) {
@@ -43,7 +44,7 @@ impl<A: Address> Engine<A> {
             target: LOG,
             ?members,
             ?cluster,
-            "met members of another cluster, and both are one cluster now; if they were meant to \
+            "merged with another cluster that has the same name and key; if they were meant to \
              stay apart, give each a `cluster` name and a `key` of its own"
         );
     }

@@ -1,4 +1,4 @@
-//! Whom an engine believes what, where a backend knows its peers by more than what they say.
+//! Security settings for backends that authenticate individual peers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,12 +10,12 @@ use crate::{
     peer::{Address, PeerId},
 };
 
-/// What a backend knows of its peers. By default it is nothing: all who take part are believed.
+/// Record signing and reserved names. By default, every peer in the cluster is trusted.
 #[derive(Debug, Clone)]
 pub struct Trust<A> {
-    /// Proves what this peer publishes.
+    /// Signs the records that this peer publishes.
     pub signer: Option<Arc<dyn Signer>>,
-    /// Names that belong to the peer at one address: nobody else bears them.
+    /// Member names that only the peer at the given address may use.
     pub names: BTreeMap<MemberName, A>,
 }
 
@@ -26,7 +26,7 @@ impl<A> Default for Trust<A> {
 }
 
 impl<A: Address> Engine<A> {
-    /// Whether members of a peer may have this name.
+    /// Returns whether a member on `peer` may use `name`.
     pub(super) fn may_bear(&self, peer: PeerId, name: &MemberName) -> bool {
         let Some(owner) = self.config.trust.names.get(name) else { return true };
         if peer == self.config.me {

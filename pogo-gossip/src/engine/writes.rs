@@ -1,12 +1,12 @@
-//! Writes that wait until others have them (R3).
+//! Replicates writes and waits for acknowledgements (R3).
 //!
-//! A write is answered once every live peer has acknowledged it, or after 100 ms at least one has
-//! that bears a member; at once where there is nobody else. Where nobody answers for as long as it
-//! takes to find them dead, and they are not, it may or may not stand. A shared write that was
-//! answered is followed up for as long, so that a member does not leave before it is known.
+//! A write succeeds once every live peer has acknowledged it, so a lone peer succeeds immediately.
+//! After 100 ms, one acknowledgement from a peer that hosts a member is enough. If live peers stay
+//! silent for two detection windows, the outcome is reported as ambiguous. A successful shared
+//! write is still tracked, so that a leaving member can wait for it to replicate fully.
 //!
-//! The mark that takes the one start of a temporary child waits for all for a detection window: who
-//! lacks it when its writer dies takes that start again (R5).
+//! The at-most-once start marker of a temporary child waits a full detection window for all peers.
+//! A peer that lacks the marker would start the child again if the writer died (R5).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,19 +36,19 @@ use crate::{
 
 /// After this long one acknowledgement is enough.
 const FOR_ALL: Duration = Duration::from_millis(100);
-/// Who writes so far below what stands has not seen it (milliseconds).
+/// A write this many milliseconds older than the stored record was made without seeing that record.
 const FAR_BEHIND: u64 = 60_000;
-/// So long a leave waits for what was written before it to be known everywhere.
+/// Maximum time that a leave waits for earlier writes to reach all peers.
 const BEFORE_LEAVE: Duration = Duration::from_secs(4);
 
-/// Who waits for a write.
+/// The recipient of a write's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Waiter {
     /// A session's request.
     Call(CallId),
-    /// A joining session that has published itself, at this try.
+    /// A joining session, with the name suffix that it published.
     Name(SessionId, u64),
-    /// Nobody.
+    /// The result is discarded.
     Nobody,
 }
 
@@ -57,19 +57,19 @@ struct Write {
     waiter: Waiter,
     what: What,
     began: Timestamp,
-    /// From then on one acknowledgement is enough.
+    /// The time after which one acknowledgement is enough.
     for_all: Timestamp,
-    /// Live peers that have not acknowledged it.
+    /// Live peers that have not acknowledged the write.
     missing: BTreeSet<PeerId>,
-    /// Live peers that have.
+    /// Live peers that have acknowledged the write.
     acked: BTreeSet<PeerId>,
 }
 
 #[derive(Debug)]
 enum What {
-    /// Own records up to this number.
+    /// This peer's owned records, up to the given version.
     Owned(u64),
-    /// Shared records, and what to answer.
+    /// Shared records, and the outcomes to return to the caller.
     Shared { records: Vec<(ScopedKey, Record)>, outcomes: Vec<PutOutcome> },
 }
 
@@ -78,8 +78,8 @@ impl Write {
         matches!(self.what, What::Shared { .. })
     }
 
-    /// Whether it outlives its writer. A peer that has not joined yet may be refused (its name is
-    /// taken) and end with what it has, also after it has published itself.
+    /// Returns whether the write would survive the writer's failure. A joining peer does not count,
+    /// because it can still lose a name conflict and exit.
     fn is_kept(&self, shown: &Shown<impl Address>) -> bool {
         self.acked.iter().any(|peer| match self.what {
             What::Owned(_) => shown.bears_member(*peer),
@@ -94,7 +94,7 @@ impl What {
         matches!(self, Self::Shared { records, .. } if records.iter().any(is_spent))
     }
 
-    /// The answer, once.
+    /// Builds the response. The outcomes are moved out, so only the first call returns them.
     fn answer(&mut self, shared: &SharedStore) -> Answer {
         match self {
             Self::Owned(_) => Answer::Done,
@@ -112,9 +112,11 @@ impl What {
     }
 }
 
-/// Whether the writer has to hear what stands, as it must not take its record for the newer one: a
-/// mark that came second, for the one start of a temporary child may have been taken by another member
-/// (R5); and a start below a tombstone that its member never saw, for its clock is far behind.
+/// Returns whether the writer of `record` must be told that `current` superseded it. That matters
+/// in two cases:
+///
+/// * A stage marker lost, so another member may already have started the temporary child (R5).
+/// * A start lost to a tombstone that the writer never saw, because its clock is far behind.
 pub(super) fn is_outranked(record: &Record, current: &Record) -> bool {
     let (new, old) = (&record.stamp, &current.stamp);
     let is_mark = new.stage != Stage::Live && record.value.is_some();
@@ -126,7 +128,7 @@ pub(super) fn is_outranked(record: &Record, current: &Record) -> bool {
     (is_mark || is_unseen) && current.supersedes(record)
 }
 
-/// A session that is to leave once the writes up to one are known.
+/// A leave that waits for the writes up to `after` to replicate.
 #[derive(Debug)]
 struct Leaving {
     session: SessionId,
@@ -139,16 +141,16 @@ struct Leaving {
 pub(super) struct Writes {
     open: BTreeMap<u64, Write>,
     last: u64,
-    /// Up to which number each peer has acknowledged this one's own records.
+    /// The version of this peer's owned records that each peer has acknowledged.
     acked: BTreeMap<PeerId, u64>,
-    /// Those that wait for less than before.
+    /// Writes to re-evaluate because membership changed.
     eased: BTreeSet<u64>,
     leaving: Vec<Leaving>,
 }
 
 impl Writes {
-    /// A peer's member has joined or is active now, so what the peer has acknowledged may count. Were that found
-    /// out only with the next news, the peer might be long dead by then.
+    /// Schedules a recheck of the writes that `peer` acknowledged, because its member joined or
+    /// became active. If the recheck waited for the next event, the peer could be dead by then.
     pub(super) fn ease_for(&mut self, peer: PeerId) {
         let had = self.open.iter().filter(|(_, it)| it.acked.contains(&peer));
         self.eased.extend(had.map(|(id, _)| *id));
@@ -156,7 +158,7 @@ impl Writes {
 }
 
 impl<A: Address> Engine<A> {
-    /// Publishes own records.
+    /// Updates this peer's owned records and replicates the change.
     pub(super) fn publish(&mut self, updates: Vec<(OwnedKey, Option<Bytes>)>, waiter: Waiter) {
         let before = self.owned.at(self.config.me);
         let is_news =
@@ -207,8 +209,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A record that stands here already is written again: the others may not have it yet. What
-    /// the writer expects beyond that needs compare-and-set, which gossip has not.
+    /// Merges one record locally. A duplicate counts as applied, since peers may still lack it. The
+    /// write's precondition is ignored, because gossip has no compare-and-set.
     fn put_one(&mut self, key: &ScopedKey, record: &Record) -> PutOutcome {
         match self.shared.merge_copy(key, record) {
             Merged::Applied | Merged::Known => PutOutcome::Applied,
@@ -216,7 +218,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Tells the sessions of shared records that are new here.
+    /// Notifies sessions of newly merged shared records.
     pub(super) fn tell_shared(
         &mut self,
         mut records: Vec<(ScopedKey, Record)>,
@@ -224,7 +226,7 @@ impl<A: Address> Engine<A> {
     ) {
         records.sort_by(|(one, _), (other, _)| one.scope.cmp(&other.scope));
         while let Some(scope) = records.last().map(|(key, _)| key.scope.clone()) {
-            // Mostly all are of one scope, and stay in the room that they came in.
+            // Usually all records have the same scope, so the allocation can be reused.
             let mut told = match records.partition_point(|(key, _)| key.scope < scope) {
                 0 => mem::take(&mut records),
                 first => records.split_off(first),
@@ -235,7 +237,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Answers at once where nobody has to acknowledge; else names the write that waits.
+    /// Registers a pending write and returns its id. If no acknowledgement is needed, responds
+    /// immediately and returns `None`.
     fn await_acks(&mut self, waiter: Waiter, what: What) -> Option<u64> {
         let mut missing = self.askable();
         if pogo_core::mutant::planted("write accepted in one's own hands") {
@@ -245,7 +248,7 @@ impl<A: Address> Engine<A> {
         match &what {
             What::Shared { records, .. } if records.is_empty() => missing.clear(),
             What::Shared { .. } => {}
-            // What changes nothing is not sent again, so nobody would acknowledge it again.
+            // Unchanged records are not resent, so count the earlier acknowledgements.
             What::Owned(at) => {
                 let has_it =
                     |peer: &PeerId| self.writes.acked.get(peer).copied().unwrap_or_default() >= *at;
@@ -267,7 +270,8 @@ impl<A: Address> Engine<A> {
         Some(id)
     }
 
-    /// The live peers that can be expected to answer: all in a mesh, else those with a link.
+    /// Returns the live peers that are expected to respond: all in a full mesh, otherwise linked
+    /// ones.
     pub(super) fn askable(&self) -> BTreeSet<PeerId> {
         let is_mesh = self.is_mesh();
         let askable = |peer: &PeerId| {
@@ -281,12 +285,12 @@ impl<A: Address> Engine<A> {
         self.answer(write.waiter, answer);
     }
 
-    /// A peer has merged a batch of shared records.
+    /// Handles a peer's acknowledgement of a batch of shared records.
     pub(super) fn on_put_ack(&mut self, peer: PeerId, batch: u64) {
         self.ack(batch, peer);
     }
 
-    /// A peer has this one's own records up to a number.
+    /// Handles a peer's acknowledgement of our owned records up to version `at`.
     pub(super) fn on_owned_ack(&mut self, peer: PeerId, at: u64) {
         let at = at.min(self.owned.at(self.config.me));
         let acked = self.writes.acked.entry(peer).or_default();
@@ -308,8 +312,8 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// A peer is dead or has left: nothing waits for it. Several may be found dead at one moment, so
-    /// what follows is judged when all that is known of them has been told.
+    /// Removes a failed or departed peer from all pending writes. They are rechecked later, so that
+    /// simultaneous failures are all processed first.
     pub(super) fn forget_writes_of(&mut self, peer: PeerId) {
         self.writes.acked.remove(&peer);
         let waiting = self.writes.open.iter_mut();
@@ -320,7 +324,7 @@ impl<A: Address> Engine<A> {
         self.writes.eased.extend(waiting);
     }
 
-    /// Judges the writes that wait for less; says whether there were any.
+    /// Rechecks the writes affected by membership changes. Returns whether there were any.
     pub(super) fn check_eased_writes(&mut self) -> bool {
         let eased = mem::take(&mut self.writes.eased);
         for id in &eased {
@@ -329,7 +333,7 @@ impl<A: Address> Engine<A> {
         !eased.is_empty()
     }
 
-    /// Where all who were asked are gone without having it, those who came meanwhile are asked.
+    /// Sends a write to newly joined peers if none of its original recipients still holds it.
     fn ask_newcomers(&mut self, id: u64) {
         let is_lost = |it: &Write| it.missing.is_empty() && !it.is_kept(&self.shown);
         if !self.writes.open.get(&id).is_some_and(is_lost) {
@@ -345,7 +349,7 @@ impl<A: Address> Engine<A> {
             });
         write.acked.extend(known);
         write.missing.clone_from(&missing);
-        // Own records have gone to whoever has a link.
+        // Owned records are already pushed over every new link.
         let What::Shared { records, .. } = &write.what else { return };
         let records = records.clone();
         let links: Vec<_> = missing.into_iter().filter_map(|peer| self.links.told(peer)).collect();
@@ -364,7 +368,7 @@ impl<A: Address> Engine<A> {
         if is_accepted {
             self.accept(id);
         }
-        // Links may be slow to bring what an accepted write was not yet acknowledged for.
+        // Keep tracking an accepted shared write, because slow links may still be delivering it.
         let patience = match is_accepted {
             true if is_shared => patience.max(BEFORE_LEAVE),
             true => Duration::ZERO,
@@ -382,7 +386,7 @@ impl<A: Address> Engine<A> {
             Waiter::Call(call) => {
                 self.tell_writer(&write.what);
                 let backend = self.config.backend;
-                let reason = "no other member has acknowledged it".to_owned();
+                let reason = "no other member acknowledged the write in time".to_owned();
                 self.refuse(call, MembershipError::Ambiguous { backend, reason });
             }
             Waiter::Name(..) | Waiter::Nobody => self.finish(write),
@@ -390,8 +394,8 @@ impl<A: Address> Engine<A> {
         self.leave_if_known();
     }
 
-    /// A writer learns from the answer that its records stand. Where that leaves it open, they may
-    /// stand all the same, and all others hear of them.
+    /// Sends the records of an ambiguous write to its own session as events. They may still
+    /// replicate, and the writer would otherwise be the only member unaware of them.
     fn tell_writer(&mut self, what: &What) {
         if let What::Shared { records, .. } = what {
             let stands = |it: &&(ScopedKey, Record)| self.shared.get(&it.0) == Some(&it.1);
@@ -400,7 +404,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// Answers who waits for a write; a shared one may be on its way to some still.
+    /// Reports success to the waiter. A shared write may still be in flight to some peers.
     fn accept(&mut self, id: u64) {
         let Some(write) = self.writes.open.get_mut(&id) else { return };
         let waiter = mem::replace(&mut write.waiter, Waiter::Nobody);
@@ -408,8 +412,8 @@ impl<A: Address> Engine<A> {
         self.answer(waiter, answer);
     }
 
-    /// A session leaves once all have what was written here: its children's next owners start them
-    /// as soon as it has left, and look for their states (R9).
+    /// Delays a leave until earlier writes have replicated. The next owners start the member's
+    /// children as soon as it leaves, and need their handed-over state (R9).
     pub(super) fn on_leave(&mut self, session: SessionId, call: CallId) {
         self.writes.leaving.push(Leaving { session, call, after: self.writes.last });
         self.agenda.arm(Timer::Leave, self.now.mono + BEFORE_LEAVE);
@@ -427,7 +431,7 @@ impl<A: Address> Engine<A> {
         self.leave_all(known);
     }
 
-    /// A leave has waited long enough.
+    /// Completes the pending leaves after their timeout.
     pub(super) fn leave_at_last(&mut self) {
         let all = mem::take(&mut self.writes.leaving);
         self.leave_all(all);
@@ -439,7 +443,7 @@ impl<A: Address> Engine<A> {
         }
     }
 
-    /// One of several links to a peer broke: what it carried goes over another.
+    /// Resends unacknowledged data over a remaining link after another link to `peer` failed.
     pub(super) fn repeat_all_for(&mut self, peer: PeerId) {
         let Some(link) = self.links.told(peer) else { return };
         let acked = self.writes.acked.get(&peer).copied().unwrap_or_default();
@@ -449,7 +453,7 @@ impl<A: Address> Engine<A> {
         self.repeat_for(peer);
     }
 
-    /// A link to a peer stands: what it has not acknowledged or answered is sent again.
+    /// Resends the writes and reads that `peer` has not answered.
     pub(super) fn repeat_for(&mut self, peer: PeerId) {
         let Some(link) = self.links.told(peer) else { return };
         let batches: Vec<_> = self

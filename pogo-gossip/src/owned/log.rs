@@ -1,16 +1,17 @@
-//! The slots of a replica in the order of their last changes: what has changed since a number is found without a look
-//! at the rest, and a change is noted in a few steps.
+//! Orders a replica's slots by the version of their last change, so that building a delta needs no
+//! full scan.
 //!
-//! Two rings, of records and of removals, run through one table that has a link at the place of each slot.
+//! Live records and removals form two circular doubly linked lists. Their nodes share one vector,
+//! indexed like the slots.
 
-/// What a slot holds.
+/// Whether a slot holds a record or a removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sort {
     Present = 0,
     Removed = 1,
 }
 
-/// Links that stand for no slot: one for each sort, between the newest of its ring and the oldest.
+/// Number of sentinel nodes. Each list has one, between its newest and oldest node.
 const HEADS: usize = 2;
 
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +24,7 @@ struct Link {
 
 #[derive(Debug)]
 pub(super) struct Log {
-    /// The heads, then the slots by their places. All that they name is among them.
+    /// The sentinels, then one node per slot. All stored indices are in bounds.
     links: Vec<Link>,
     removals: usize,
 }
@@ -36,8 +37,8 @@ impl Default for Log {
 }
 
 impl Log {
-    /// Notes a change of the slot at `place`, which may be the one after the last. Takes as many steps as there are
-    /// newer ones.
+    /// Records a change to the slot at `place`, which may be one past the end. The cost is linear
+    /// in the number of newer changes.
     pub(super) fn set(&mut self, place: usize, sort: Sort, number: u64) {
         let at = place + HEADS;
         self.unlink(at);
@@ -54,7 +55,7 @@ impl Log {
         self.removals += usize::from(sort == Sort::Removed);
     }
 
-    /// Drops the slot at `place`; the last one takes its place.
+    /// Removes the slot at `place` and moves the last slot into its position.
     pub(super) fn swap_remove(&mut self, place: usize) {
         let at = place + HEADS;
         self.unlink(at);
@@ -65,14 +66,14 @@ impl Log {
         }
     }
 
-    /// The places of the slots that have changed after `number`.
+    /// Returns the indices of the slots changed after version `number`.
     pub(super) fn after(&self, number: u64) -> impl Iterator<Item = usize> {
         let later =
             move |sort| self.newest_first(sort).take_while(move |(_, it)| it.number > number);
         later(Sort::Present).chain(later(Sort::Removed)).map(|(at, _)| at - HEADS)
     }
 
-    /// Its number and its place.
+    /// Returns the version and slot index of the oldest removal.
     pub(super) fn oldest_removal(&self) -> Option<(u64, usize)> {
         let at = self.links.get(Sort::Removed as usize)?.newer;
         Some((self.links.get(at)?.number, at.checked_sub(HEADS)?))
@@ -92,7 +93,7 @@ impl Log {
             .take_while(|(at, _)| *at >= HEADS)
     }
 
-    /// Takes a link out of its ring, where there is one.
+    /// Unlinks the node at `at`, if it exists.
     fn unlink(&mut self, at: usize) {
         if let Some(&Link { older, newer, sort, .. }) = self.links.get(at) {
             self.join(older, newer);

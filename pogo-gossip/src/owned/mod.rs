@@ -1,8 +1,8 @@
-//! Owned records: the state of each peer, written by that peer alone and passed on as deltas.
+//! Owned records: per-peer state with a single writer, replicated as deltas.
 //!
-//! A peer numbers its changes. A replica of its records is at one number, and a delta leads from
-//! one number to a later one, whole or not at all. So a replica always is a state in which its
-//! peer was, and who sees a report sees everything that its writer published before (R6).
+//! Each change increments the owner's version. A delta atomically advances a replica from one
+//! version to a later one. A replica is therefore always a consistent past state of its owner: a
+//! reader that sees a report also sees everything published before it (R6).
 
 mod log;
 mod parts;
@@ -32,41 +32,40 @@ use crate::peer::PeerId;
 /// The key of an owned record within its peer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OwnedKey {
-    /// The namespace of the member that it belongs to.
+    /// The owning member's namespace.
     pub scope: Scope,
-    /// That member.
+    /// The owning member's boot id.
     pub boot: BootId,
-    /// Its key there; `None` is the member itself.
+    /// The record key, or `None` for the membership record.
     pub key: Option<Key>,
 }
 
-/// How far a replica of one peer's records is.
+/// The version of a replica of one peer's records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// Whose records.
+    /// The peer that owns the records.
     pub owner: PeerId,
-    /// The number of the last change in it; 0 is nothing.
+    /// The last applied version, or 0 for an empty replica.
     pub at: u64,
 }
 
-/// Leads replicas of one peer's records to a later change; perhaps in parts, the last with
-/// `more == false`.
+/// Changes that advance a replica of one peer's records. A large delta is split into parts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delta {
-    /// Whose records.
+    /// The peer that owns the records.
     pub owner: PeerId,
-    /// A replica at this number or later can be led; 0 replaces whatever there is.
+    /// The minimum replica version that this delta applies to. 0 means a full snapshot.
     pub from: u64,
-    /// Where it is afterwards.
+    /// The replica's version after applying the delta.
     pub to: u64,
-    /// Which part of the delta this is, from 0.
+    /// Zero-based index of this part.
     pub part: u32,
     /// Another part of the same delta follows over this link.
     pub more: bool,
-    /// What changed, by member.
+    /// The changes, grouped by member.
     pub members: Vec<MemberChanges>,
-    /// That the owner has come to where it leads, where it proves that. It goes beside the delta: each
-    /// backend has a format of its own for it.
+    /// The owner's signature for version `to`, if it signs records. The backend serializes it
+    /// separately.
     #[serde(skip)]
     pub proof: Option<Proof>,
 }
@@ -74,9 +73,9 @@ pub struct Delta {
 /// Changes to the records of one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChanges {
-    /// Its namespace.
+    /// The member's namespace.
     pub scope: Scope,
-    /// Who it is.
+    /// The member's boot id.
     pub boot: BootId,
     /// The records that changed.
     #[serde(deserialize_with = "crate::blocks::changes")]
@@ -86,13 +85,13 @@ pub struct MemberChanges {
 /// The last change to one record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Which record of its member; `None` is the member itself.
+    /// The record key, or `None` for the membership record.
     pub key: Option<Key>,
-    /// The number of the change: replicas keep it, to lead others.
+    /// The version of this change. Replicas store it so that they can build deltas too.
     pub number: u64,
-    /// The record now, or that it was removed.
+    /// The new value, or `None` for a removal.
     pub value: Option<Bytes>,
-    /// That the owner made it, likewise.
+    /// The owner's signature for this change, if any. The backend serializes it separately.
     #[serde(skip)]
     pub proof: Option<Proof>,
 }

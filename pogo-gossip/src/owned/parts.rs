@@ -1,25 +1,26 @@
-//! Cutting deltas into parts, and putting them together again.
+//! Splits deltas into parts and reassembles them.
 //!
-//! Parts take effect together: half of a delta would be a state in which its owner never was.
+//! The parts are applied atomically, because a partial delta would produce a state that the owner
+//! never had.
 
 use std::collections::BTreeMap;
 
 use super::{Change, Delta, MemberChanges, replica::Replica, slot::Member};
 use crate::{LOG, engine::LinkId, peer::PeerId};
 
-/// The most content of one part, in bytes, unless one record alone is larger.
+/// Maximum size of a part, in bytes. A single large record may exceed it.
 const PART_BYTES: usize = 64 << 10;
 
-/// The most that may wait on one link for its last part, in bytes.
+/// Maximum number of bytes buffered for reassembly per link.
 pub(crate) const DELTA_BYTES: usize = 256 << 20;
 
-/// What a change takes beside its key and value, about.
+/// Approximate encoding overhead per change, in bytes.
 const CHANGE_BYTES: usize = 16;
 
-/// What a member takes beside its changes, about.
+/// Approximate encoding overhead per member, in bytes.
 const MEMBER_BYTES: usize = 32;
 
-/// Everything that has changed since `from`, in parts; always one at least.
+/// Returns the changes after version `from`, split into one or more parts.
 pub(super) fn cut(owner: PeerId, from: u64, replica: &Replica) -> Vec<Delta> {
     let (to, proof) = (replica.at(), replica.proof());
     let empty = |part| {
@@ -63,34 +64,34 @@ fn part_bytes(part: &Delta) -> usize {
     part.members.iter().map(of).sum()
 }
 
-/// A delta of which the last part has not come yet.
+/// A partially received delta.
 #[derive(Debug)]
 struct Begun {
     delta: Delta,
     bytes: usize,
 }
 
-/// What came of a part.
+/// The result of adding a part.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Joined {
-    /// The delta is whole.
+    /// The delta is complete.
     Whole(Delta),
-    /// Others are still to come.
+    /// More parts are expected.
     Waiting,
-    /// The parts before it are not here.
+    /// Earlier parts are missing.
     Lost,
 }
 
-/// Deltas that wait for their last part.
+/// Reassembly buffers for multipart deltas.
 #[derive(Debug, Default)]
 pub(super) struct Parts {
     begun: BTreeMap<(LinkId, PeerId), Begun>,
-    /// What waits on each link, in bytes.
+    /// Buffered bytes per link.
     waiting: BTreeMap<LinkId, usize>,
 }
 
 impl Parts {
-    /// Puts a part behind those that came before it over the same link.
+    /// Appends a part to the delta being reassembled on `link`.
     pub(super) fn join(&mut self, link: LinkId, part: Delta) -> Joined {
         let before = self.take(link, part.owner);
         let bytes = part_bytes(&part);
@@ -103,7 +104,7 @@ impl Parts {
                 begun.delta.members.extend(part.members);
                 begun
             }
-            // The rest of it is on its way, too; only its end is worth a question.
+            // Report the gap only at the last part, so that the delta is requested again just once.
             Some(_) | None if part.more => return Joined::Waiting,
             Some(_) | None => return Joined::Lost,
         };
@@ -116,7 +117,7 @@ impl Parts {
                 target: LOG,
                 ?link,
                 owner = ?joined.delta.owner,
-                "dropped a delta that is too large"
+                "dropped a peer's record update because it exceeds the reassembly buffer limit"
             );
             return Joined::Waiting;
         }
@@ -125,18 +126,18 @@ impl Parts {
         Joined::Waiting
     }
 
-    /// Forgets what waits on a link for a delta of `owner`.
+    /// Discards the partial delta of `owner` on `link`.
     pub(super) fn drop_delta(&mut self, link: LinkId, owner: PeerId) {
         self.take(link, owner);
     }
 
-    /// Forgets what waits on a link that is closed.
+    /// Discards all partial deltas of a closed link.
     pub(super) fn drop_link(&mut self, link: LinkId) {
         self.begun.retain(|(it, _), _| *it != link);
         self.waiting.remove(&link);
     }
 
-    /// Forgets what waits for deltas of `owner`.
+    /// Discards the partial deltas of `owner` on all links.
     pub(super) fn drop_owner(&mut self, owner: PeerId) {
         let links: Vec<LinkId> = self.waiting.keys().copied().collect();
         for link in links {

@@ -1,8 +1,8 @@
-//! Proofs of who wrote a record, for those who have it from a third peer.
+//! Signatures that authenticate owned records relayed by a third peer.
 //!
-//! Who has a link to a peer has its records from itself. Two who cannot have one hear of each other
-//! through others, which they need not believe: a backend that knows its peers by their keys signs
-//! what they publish, and checks that. Here proofs are only kept and passed on.
+//! Peers without a direct link receive each other's records through intermediaries that they need
+//! not trust. A backend with per-peer keys creates and verifies the signatures. The engine only
+//! stores and forwards them.
 
 use std::{
     fmt::{self, Debug},
@@ -18,28 +18,28 @@ use pogo_core::{
 use super::MemberChanges;
 use crate::peer::PeerId;
 
-/// So many changes have one proof at most: it is passed on for as long as one of them lasts.
+/// Maximum number of changes per signature, which is forwarded as long as any of them is current.
 pub(super) const PROVED_TOGETHER: usize = 256;
 
-/// Proves that a peer made certain changes; what it says is up to the [`Signer`].
+/// An opaque signature over a set of changes. The [`Signer`] defines its format.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proof(
-    // One word, not two: every record has room for one.
+    // A thin pointer, because every record reserves space for one.
     Arc<Bytes>,
 );
 
 impl Proof {
-    /// A proof that says this.
+    /// Creates a signature from its encoded bytes.
     pub fn new(bytes: &[u8]) -> Self {
         Self(Arc::new(Bytes::copy_from_slice(bytes)))
     }
 
-    /// What it says.
+    /// Returns the encoded bytes.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Whether both are one and the same in memory: changes that were proved together share theirs.
+    /// Returns whether both share one allocation, as they do for changes that were signed together.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -51,29 +51,29 @@ impl Debug for Proof {
     }
 }
 
-/// One change, as it is proved.
+/// The fields of a change that a signature covers.
 #[derive(Debug, Clone, Copy)]
 pub struct Written<'a> {
-    /// The namespace of the member that it belongs to.
+    /// The owning member's namespace.
     pub scope: &'a Scope,
-    /// That member.
+    /// The owning member's boot id.
     pub boot: BootId,
-    /// Which record of it.
+    /// The record key, or `None` for the membership record.
     pub key: Option<&'a Key>,
-    /// The number of the change.
+    /// The version of the change.
     pub number: u64,
-    /// The record now, or that it was removed.
+    /// The new value, or `None` for a removal.
     pub value: Option<&'a [u8]>,
 }
 
-/// Proves what this peer publishes.
+/// Signs the records that this peer publishes.
 pub trait Signer: Debug + Send + Sync {
-    /// A proof of all of these changes, with which `owner` comes to `number`.
+    /// Signs `changes`, which advance `owner` to version `number`.
     fn sign(&self, owner: PeerId, number: u64, changes: &[Written<'_>]) -> Proof;
 }
 
 impl MemberChanges {
-    /// Its changes as they are proved, each with its proof.
+    /// Returns the signed fields of each change, with its signature.
     pub fn written(&self) -> impl Iterator<Item = (Written<'_>, Option<&Proof>)> {
         self.changes.iter().map(|change| {
             let written = Written {

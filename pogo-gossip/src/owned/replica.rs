@@ -1,4 +1,4 @@
-//! The records of one peer at one number, with the numbers that lead other replicas there.
+//! A replica of one peer's records, with the per-record versions needed to build deltas.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,10 +15,10 @@ use super::{
 };
 use crate::peer::PeerId;
 
-/// Removals remembered beyond the number of records there are.
+/// Number of removals to retain, in addition to one per live record.
 const REMOVALS: usize = 4096;
 
-/// A change on its way in.
+/// An incoming change.
 struct Arrival {
     key: SlotKey,
     number: u64,
@@ -30,12 +30,13 @@ struct Arrival {
 #[derive(Debug, Default)]
 pub(super) struct Replica {
     at: u64,
-    /// Replicas below this cannot be led by changes: removals since then are forgotten.
+    /// Replicas older than this version need a full snapshot, because removals up to it were
+    /// pruned.
     floor: u64,
     slots: IndexMap<SlotKey, Slot, FxBuildHasher>,
     keys: SlotKeys,
     log: Log,
-    /// That its owner was at that number.
+    /// The owner's signature for the current version.
     proof: Option<Proof>,
 }
 
@@ -46,7 +47,7 @@ fn known<'a>(entry: &'a Entry<'_, SlotKey, Slot>) -> Option<&'a Slot> {
     }
 }
 
-/// Fills a slot, and notes that.
+/// Stores a slot and records the change in `log`.
 fn put(log: &mut Log, entry: Entry<'_, SlotKey, Slot>, slot: Slot) {
     log.set(entry.index(), slot.sort(), slot.number);
     entry.insert_entry(slot);
@@ -65,17 +66,18 @@ impl Replica {
         self.slots.get(&SlotKeys::default().make(key.clone()))?.to_value()
     }
 
-    /// The records, in the order of their keys.
+    /// Returns the records in key order.
     pub(super) fn records(&self) -> impl Iterator<Item = (OwnedKey, Bytes)> {
         self.since(0).into_iter().filter_map(|(key, slot)| Some((key.to_key(), slot.to_value()?)))
     }
 
-    /// The number from which a replica at `theirs` can be led: 0 is by replacing all.
+    /// Returns the base version of a delta for a replica at `theirs`, or 0 if it needs a snapshot.
     pub(super) const fn lead_from(&self, theirs: u64) -> u64 {
         if theirs < self.floor { 0 } else { theirs }
     }
 
-    /// What changed after `from`, in the order of keys; from 0 all records and no removals.
+    /// Returns the slots changed after `from`, in key order. For 0, returns all records without
+    /// removals.
     pub(super) fn since(&self, from: u64) -> Vec<(&SlotKey, &Slot)> {
         let mut changed: Vec<_> = if from == 0 {
             self.slots.iter().filter(|(_, slot)| slot.sort() == Sort::Present).collect()
@@ -86,7 +88,8 @@ impl Replica {
         changed
     }
 
-    /// The owner's own change: everything that is new gets the next number.
+    /// Applies local updates under the next version, skipping unchanged values. Returns the
+    /// version.
     pub(super) fn publish(&mut self, updates: Vec<(OwnedKey, Option<Bytes>)>) -> u64 {
         let number = self.at.saturating_add(1);
         for (key, value) in updates {
@@ -100,7 +103,7 @@ impl Replica {
         self.at
     }
 
-    /// Proves the changes after `from`.
+    /// Signs the changes made after version `from`.
     pub(super) fn prove(&mut self, owner: PeerId, from: u64, signer: &dyn Signer) {
         let changed: Vec<SlotKey> =
             self.since(from).into_iter().map(|(key, _)| key.clone()).collect();
@@ -125,7 +128,7 @@ impl Replica {
         }
     }
 
-    /// Leads the replica to `to`; answers what is different afterwards.
+    /// Advances the replica to version `to` and returns the records that changed.
     pub(super) fn lead(
         &mut self,
         from: u64,
@@ -144,7 +147,7 @@ impl Replica {
         let dropped = updates.len();
         updates.reserve(arrivals.len());
         self.slots.reserve(room::before_batch(self.slots.len(), arrivals.len()));
-        // So each goes to the end of the log.
+        // In version order, each change is a constant-time append to the log.
         arrivals.sort_by_key(|it| it.number);
         for Arrival { key, number, value, proof } in arrivals {
             let entry = self.slots.entry(key);
@@ -159,15 +162,15 @@ impl Replica {
             put(&mut self.log, entry, slot);
         }
         updates.split_at_mut(dropped).1.sort_by(|(one, _), (other, _)| one.cmp(other));
-        // They may wait in a feed, in this room.
+        // The vector may sit in an event queue, so release excess capacity.
         updates.shrink_to(2 * updates.len());
         (self.at, self.proof) = (to, proof);
         self.forget_removals();
         updates
     }
 
-    /// Drops everything that is not named; answers what was dropped. Removals before `to` are
-    /// unknown from now on.
+    /// Removes the records that are absent from a snapshot and returns them. Also clears the
+    /// removal history before version `to`.
     fn replace(&mut self, named: &[Arrival], to: u64) -> Vec<(OwnedKey, Option<Bytes>)> {
         let named: BTreeSet<&SlotKey> = named.iter().map(|it| &it.key).collect();
         let present = self.since(0).into_iter().map(|(key, _)| key);
@@ -184,14 +187,14 @@ impl Replica {
         gone.iter().map(|key| (key.to_key(), None)).collect()
     }
 
-    /// Drops a slot; the last one takes its place.
+    /// Removes a slot and moves the last slot into its position.
     fn forget(&mut self, place: usize) {
         self.slots.swap_remove_index(place);
         self.log.swap_remove(place);
     }
 
-    /// Forgets the oldest removals where there are too many, at the price of full deltas for who is
-    /// still before them.
+    /// Prunes the oldest removals if there are too many. Replicas that missed them then need a
+    /// snapshot.
     fn forget_removals(&mut self) {
         while self.log.count(Sort::Removed) > REMOVALS + self.log.count(Sort::Present) {
             let Some((number, place)) = self.log.oldest_removal() else { return };

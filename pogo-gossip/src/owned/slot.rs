@@ -1,5 +1,5 @@
-//! An owned record as a replica holds it. Every peer has one for every child, so the usual one is a single row that
-//! points to nothing of its own.
+//! In-memory layout of an owned record. Every peer stores one per child, so a typical record needs
+//! no allocation of its own.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use pogo_core::{
 
 use super::{Change, OwnedKey, Proof, log::Sort};
 
-/// The longest value that lies in its row; the report of a calm child has 41 bytes or fewer.
+/// Maximum size of an inline value. A child's steady-state report takes at most 41 bytes.
 pub(crate) const SHORT: usize = 46;
 
-/// Whose record it is.
+/// The member that owns a record.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Member {
     pub(super) scope: Scope,
     pub(super) boot: BootId,
 }
 
-/// An [`OwnedKey`] that shares its member with others, and is ordered as that is.
+/// An [`OwnedKey`] with a reference-counted member. Both types have the same ordering.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct SlotKey {
     pub(super) member: Arc<Member>,
@@ -34,7 +34,7 @@ impl SlotKey {
     }
 }
 
-/// Makes keys of which those that follow each other share their member.
+/// Builds slot keys, sharing one `Member` allocation between consecutive keys.
 #[derive(Debug, Default)]
 pub(super) struct SlotKeys(Option<Arc<Member>>);
 
@@ -52,7 +52,7 @@ impl SlotKeys {
 /// A record or its removal.
 #[derive(Debug)]
 pub(super) struct Slot {
-    /// The number of its last change.
+    /// The version of the last change.
     pub(super) number: u64,
     value: Option<Value>,
     pub(super) proof: Option<Proof>,

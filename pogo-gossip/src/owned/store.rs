@@ -1,4 +1,4 @@
-//! The owned records of every peer, as far as they are known here.
+//! Local replicas of every peer's owned records.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,24 +16,24 @@ use crate::{
     shared::{KEY_MAX, VALUE_MAX},
 };
 
-/// What became of a delta.
+/// The result of applying a delta.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Applied {
-    /// The replica is at its end now; this is what is different, perhaps nothing.
+    /// The delta was applied. `updates` may be empty.
     Changes {
-        /// Records set, or removed where `None`.
+        /// The changed records. `None` marks a removal.
         updates: Vec<(OwnedKey, Option<Bytes>)>,
     },
-    /// Other parts are still to come.
+    /// The part was buffered, and more are expected.
     Part,
-    /// The replica is there already, or further; or the delta makes no sense and is ignored.
+    /// The delta was ignored because it is outdated or invalid.
     Known,
-    /// It leads from further on than the replica is: tell the sender where it is.
+    /// The replica is missing earlier changes. The caller should request them from the sender.
     Gap {
-        /// The number that the replica is at.
+        /// The replica's current version.
         at: u64,
     },
-    /// It is about the own records, which nobody else writes; ignored.
+    /// The delta was ignored because it targets this peer's own records.
     Mine,
 }
 
@@ -48,36 +48,36 @@ pub struct OwnedStore {
 }
 
 impl OwnedStore {
-    /// A store that knows nothing yet.
+    /// Creates an empty store.
     pub fn new(me: PeerId) -> Self {
         let (mine, others, parts) = (Replica::default(), BTreeMap::new(), Parts::default());
         Self { me, mine, others, parts, signer: None }
     }
 
-    /// The same, with a proof of whatever I publish.
+    /// Sets the signer for the records that this peer publishes.
     #[must_use]
     pub fn signed(self, signer: Option<Arc<dyn Signer>>) -> Self {
         Self { signer, ..self }
     }
 
-    /// Changes my own records, all at once; answers the number that they are at. What is the same
-    /// already is no change.
+    /// Atomically updates this peer's records and returns their version. Unchanged values are
+    /// skipped.
     pub fn publish(&mut self, updates: Vec<(OwnedKey, Option<Bytes>)>) -> u64 {
         let before = self.mine.at();
         let at = self.mine.publish(updates);
         if let Some(signer) = self.signer.as_deref().filter(|_| at != before) {
-            // From 0 removals would be left out, and there are none yet.
+            // Signing from version 0 skips removals, but none exist at that point.
             self.mine.prove(self.me, before, signer);
         }
         at
     }
 
-    /// The number that the replica of `owner` is at, mine too; 0 is nothing.
+    /// Returns the version of `owner`'s replica, or 0 if there is none. `owner` may be this peer.
     pub fn at(&self, owner: PeerId) -> u64 {
         self.replica(owner).map_or(0, Replica::at)
     }
 
-    /// How far all replicas are, mine too, in the order of owners.
+    /// Returns the versions of all replicas, including this peer's, ordered by owner.
     pub fn progress(&self) -> Vec<Progress> {
         let mut all: Vec<Progress> =
             self.replicas().map(|(owner, it)| Progress { owner, at: it.at() }).collect();
@@ -85,19 +85,19 @@ impl OwnedStore {
         all
     }
 
-    /// What leads a peer that is at `theirs` to where this one is; owners not named are at 0.
+    /// Returns the deltas needed by a peer with the versions `theirs`. Unlisted owners count as 0.
     pub fn deltas(&self, theirs: &[Progress]) -> Vec<Delta> {
         let theirs: BTreeMap<PeerId, u64> = theirs.iter().map(|it| (it.owner, it.at)).collect();
         let at = |owner| theirs.get(&owner).copied().unwrap_or_default();
         self.replicas().flat_map(|(owner, it)| delta(owner, it, at(owner))).collect()
     }
 
-    /// What leads a replica of `owner` from `from` to where this one is.
+    /// Returns the delta parts that bring a replica of `owner` from version `from` up to date.
     pub fn delta_since(&self, owner: PeerId, from: u64) -> Vec<Delta> {
         self.replica(owner).map(|it| delta(owner, it, from)).unwrap_or_default()
     }
 
-    /// Takes a delta, or one part of it, that came over `link`.
+    /// Applies a delta, or buffers one part of it, received on `link`.
     pub fn apply(&mut self, link: LinkId, delta: Delta) -> Applied {
         if delta.owner == self.me {
             return Applied::Mine;
@@ -112,7 +112,7 @@ impl OwnedStore {
                 target: LOG,
                 ?link,
                 owner = ?delta.owner,
-                "ignored a delta that makes no sense"
+                "ignored a record update with invalid versions or sizes"
             );
             self.parts.drop_delta(link, delta.owner);
             return Applied::Known;
@@ -130,17 +130,17 @@ impl OwnedStore {
         }
     }
 
-    /// Forgets the parts that came over a link that is closed.
+    /// Discards the partial deltas of a closed link.
     pub fn drop_link(&mut self, link: LinkId) {
         self.parts.drop_link(link);
     }
 
-    /// The records of `owner`, in the order of their keys.
+    /// Returns the records of `owner` in key order.
     pub fn state(&self, owner: PeerId) -> impl Iterator<Item = (OwnedKey, Bytes)> {
         self.replica(owner).into_iter().flat_map(Replica::records)
     }
 
-    /// One record of `owner`.
+    /// Returns one record of `owner`.
     pub fn get(&self, owner: PeerId, key: &OwnedKey) -> Option<Bytes> {
         self.replica(owner)?.get(key)
     }
@@ -169,7 +169,7 @@ fn delta(owner: PeerId, replica: &Replica, theirs: u64) -> Vec<Delta> {
     parts::cut(owner, from, replica)
 }
 
-/// Whether an owner could have written it.
+/// Returns whether the delta has consistent versions and respects the size limits.
 fn is_legal(delta: &Delta) -> bool {
     let mut changes = delta.members.iter().flat_map(|it| &it.changes);
     delta.from < delta.to

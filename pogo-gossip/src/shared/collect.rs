@@ -1,39 +1,39 @@
-//! When tombstones go (R19), and how replicas know a deletion of which no trace is left.
+//! Tombstone garbage collection (R19), and detection of deletions whose tombstones are gone.
 //!
-//! Each record has an arrival number at each replica. When two replicas are found equal, each
-//! notes its own last number and the other's: whatever arrived here up to `mine` the peer had,
-//! too, and whatever arrived there up to `theirs` was here. A listing carries the sender's
-//! `theirs`. So whoever reads that a record is absent there, one that arrived here no later, knows
-//! that it was deleted since: what is absent and newer was never there. As the number travels with
-//! the listing, it cannot matter how late that comes.
+//! Each replica numbers records in order of arrival. When two replicas are found equal, each stores
+//! both sides' latest numbers as watermarks. A key listing carries the sender's watermark for the
+//! receiver. If a record is missing from the listing and arrived at or before that watermark, the
+//! sender once had it and has deleted it. A newer record simply has not reached the sender. The
+//! watermark travels with the listing, so a delayed listing is harmless.
 //!
-//! These numbers rise only when roots were equal, never by what was merely sent: what was sent may
-//! have been lost on the way.
+//! Watermarks advance only when the root hashes match, because a record that was merely sent may
+//! have been lost.
 
 use pogo_core::time::WallTime;
 
 use super::{ScopedKey, SharedStore};
 use crate::peer::PeerId;
 
-/// Tombstones younger than this stay (milliseconds).
+/// Minimum tombstone lifetime, in milliseconds.
 const KEEP: u64 = 24 * 60 * 60 * 1000;
 
-/// Tombstones older than this go whoever has not seen them (milliseconds).
+/// Age in milliseconds after which a tombstone is collected even if some peers have not seen it.
 const KEEP_AT_MOST: u64 = 7 * KEEP;
 
-/// How far two replicas were in step when last found equal.
+/// The arrival numbers of two replicas when they were last found equal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Common {
-    /// My records up to this arrival number were at the peer.
+    /// The peer had all local records up to this local arrival number.
     pub(super) mine: u64,
-    /// The peer's records up to this arrival number of its own were here.
+    /// This replica had all of the peer's records up to this arrival number of the peer.
     pub(super) theirs: u64,
 }
 
 impl SharedStore {
-    /// Drops the tombstones that R19 lets go; answers their keys.
+    /// Removes the tombstones that are a day old and seen by all peers, or a week old (R19).
+    /// Returns their keys.
     ///
-    /// `known` are the other peers, those that failed and are not forgotten included.
+    /// `known` lists the other peers, including failed ones that may still return.
     pub fn collect(&mut self, wall: WallTime, known: &[PeerId]) -> Vec<ScopedKey> {
         self.forget_order();
         let seen_by_all =
@@ -57,7 +57,7 @@ impl SharedStore {
         gone
     }
 
-    /// Forgets what was in step with a peer that will not return.
+    /// Drops the sync watermarks of a peer that will not return.
     pub fn forget(&mut self, peer: PeerId) {
         self.common.remove(&peer);
     }
@@ -66,7 +66,7 @@ impl SharedStore {
         self.common.get(&peer).copied().unwrap_or_default()
     }
 
-    /// Notes that replicas were equal when these numbers were the last.
+    /// Records that both replicas were equal at these arrival numbers.
     pub(super) fn found_equal(&mut self, peer: PeerId, mine: u64, theirs: u64) {
         let common = self.common.entry(peer).or_default();
         common.mine = common.mine.max(mine);

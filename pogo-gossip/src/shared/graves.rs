@@ -1,10 +1,9 @@
-//! What tombstones leave behind when they go (R19).
+//! Compact markers that remain after tombstone garbage collection (R19).
 //!
-//! A peer that was away for longer than tombstones are kept brings back what was deleted meanwhile.
-//! So of each tombstone that went its version stays, by the hash of its key: who brings an older
-//! record finds the tombstone again. That judges by the order of writes alone (R2), whatever the
-//! clocks say and however often anybody was started meanwhile; and it takes from nobody what was
-//! not deleted.
+//! A peer that is offline for longer than the tombstone lifetime could resurrect deleted records.
+//! To prevent that, the key hash and version of each collected tombstone are kept. If an older
+//! record arrives, the tombstone is restored. This depends only on write order (R2), not on current
+//! clocks or restarts, and never affects a record that was not deleted.
 
 use std::collections::BTreeMap;
 
@@ -13,22 +12,22 @@ use serde::{Deserialize, Serialize};
 
 use super::tree::Place;
 
-/// So many are kept at least, those of the newest tombstones; some 50 bytes each.
+/// Minimum number of markers retained, newest first. Each takes about 50 bytes.
 const LEAST: usize = 100_000;
 
-/// A tombstone that went.
+/// The key hash and version of a garbage-collected tombstone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grave {
     place: u64,
     version: Version,
 }
 
-/// The graves, by the hash of their key.
+/// Versions of collected tombstones, by key hash.
 #[derive(Debug, Default)]
 pub(super) struct Graves(BTreeMap<u64, Version>);
 
 impl Graves {
-    /// Notes a tombstone that goes.
+    /// Stores a marker for a tombstone that is being collected.
     pub(super) fn dig(&mut self, place: Place, version: Version) -> Grave {
         let grave = Grave { place: place.bits(), version };
         if !pogo_core::mutant::planted("tombstone dropped at GC") {
@@ -48,7 +47,7 @@ impl Graves {
         }
     }
 
-    /// The tombstone that a key had, which is no longer here.
+    /// Removes the marker for a key and returns the tombstone that it replaced.
     pub(super) fn open(&mut self, place: Place) -> Option<Record> {
         let version = self.0.remove(&place.bits())?;
         Some(Record { stamp: Stamp { version, stage: Stage::Live }, value: None })

@@ -1,7 +1,7 @@
-//! A replica as a history of changes, which makes the same replica elsewhere: on a disk.
+//! The change log and snapshots from which a replica can be rebuilt, for persistence.
 //!
-//! Changes may be repeated, and everything that there is may be told in parts between them: what
-//! counts is that each key's last change comes last.
+//! Changes may be duplicated or interleaved with snapshot pages, as long as each key's latest
+//! change comes last.
 
 use pogo_core::record::Record;
 use serde::{Deserialize, Serialize};
@@ -11,35 +11,35 @@ use super::{ScopedKey, SharedStore, graves::Grave, limits::PAGE_BYTES, record_by
 /// One change of a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// A record was taken in.
+    /// A record was inserted or updated.
     Merged(ScopedKey, Record),
-    /// A record went (R19).
+    /// A record was garbage-collected (R19).
     Dropped(ScopedKey),
-    /// A tombstone had gone before.
+    /// The marker of a collected tombstone.
     Buried(Grave),
 }
 
-/// Records in the order of keys, as many as are handed out at once.
+/// One size-limited page of records, in key order.
 #[derive(Debug, Default)]
 pub struct Page {
     /// The records.
     pub records: Vec<(ScopedKey, Record)>,
-    /// There are more after the last of them.
+    /// Whether more pages follow.
     pub more: bool,
 }
 
 impl SharedStore {
-    /// Notes changes from now on, or no more.
+    /// Enables or disables change tracking.
     pub fn note_changes(&mut self, on: bool) {
         self.changes = on.then(Vec::new);
     }
 
-    /// What has changed since the last call.
+    /// Returns the changes since the last call.
     pub fn take_changes(&mut self) -> Vec<Change> {
         self.changes.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Repeats changes of another replica.
+    /// Replays logged changes.
     pub fn repeat(&mut self, changes: impl IntoIterator<Item = Change>) {
         for change in changes {
             match change {
@@ -52,12 +52,13 @@ impl SharedStore {
         }
     }
 
-    /// The graves; with them and all pages a replica is whole.
+    /// Returns the markers of collected tombstones. Together with all pages, they form a full
+    /// snapshot.
     pub fn graves(&self) -> Vec<Change> {
         self.graves.all().map(Change::Buried).collect()
     }
 
-    /// Records from after a key.
+    /// Returns the page of records that follows the key `after`.
     pub fn page(&self, after: Option<&ScopedKey>) -> Page {
         let (mut size, mut page) = (0, Page::default());
         for (key, record) in self.after(after) {
@@ -71,7 +72,7 @@ impl SharedStore {
         page
     }
 
-    /// What all records take, about, in bytes.
+    /// Returns the approximate total size of the records, in bytes.
     pub fn bytes(&self) -> usize {
         self.entries().map(|it| record_bytes(&it.to_key(), &it.record)).sum()
     }

@@ -1,9 +1,9 @@
-//! Shared records: a replica of all of them, and how replicas find what they lack.
+//! Shared records: a fully replicated last-writer-wins map.
 //!
-//! Merging takes the higher stamp and nothing else (R2), so replicas agree in whatever order
-//! records reach them. What was never pushed, or pushed to nobody, is found by comparing hash
-//! trees (`sync`); what was deleted long ago leaves without coming back (`collect`, `graves`, R19).
-//! Where a disk keeps a replica, it is told each change (`history`).
+//! Merging keeps the record with the higher stamp (R2), so replicas converge in any delivery order.
+//! Anti-entropy over a Merkle tree repairs missed updates (`sync`). Old tombstones are collected
+//! without resurrecting their records (`collect`, `deletion_markers`, R19). A change log supports
+//! persistence (`history`).
 
 mod collect;
 mod graves;
@@ -34,21 +34,22 @@ pub use tree::Hashes;
 /// The key of a shared record in the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ScopedKey {
-    /// Its namespace.
+    /// The record's namespace.
     pub scope: Scope,
-    /// Its key there.
+    /// The key within that namespace.
     pub key: Key,
 }
 
-/// What two replicas say to get into step. Each message carries all that its answer needs.
+/// An anti-entropy message. Each is self-contained, so neither side keeps per-round state.
 ///
-/// A round of comparison: `Root`, then `Children` at depths 0 to 3 in turn, then `Leaves` to the
-/// peer that began, which answers with `Records` and `Want`, and that with `Records`.
+/// The initiator sends `Root`. The sides then alternate `Children` for depths 0 to 3, and the
+/// responder sends `Leaves`. The initiator replies with `Records` and `Want`, and receives the
+/// wanted `Records`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SyncMessage {
     /// Opens a round; answered by `Same` or by `Children` of the root.
     Root {
-        /// The hash of all that the sender has.
+        /// The sender's Merkle root hash.
         hash: u64,
         /// The sender's last arrival number (R19).
         at: u64,
@@ -60,46 +61,46 @@ pub enum SyncMessage {
         /// The sender's last arrival number when it answered.
         mine: u64,
     },
-    /// Hashes of the parts below nodes of the tree that differ.
+    /// Child hashes of the tree nodes that differ.
     Children {
-        /// Their distance from the root.
+        /// Depth of the nodes, with the root at 0.
         depth: u8,
-        /// Each node, ascending, with the hashes of the 16 below it.
+        /// Node indices in ascending order, each with its 16 child hashes.
         nodes: Vec<(u16, Hashes)>,
     },
-    /// What the sender has in leaves that differ; answered by `Records` and `Want`.
+    /// The sender's keys in the leaves that differ; answered by `Records` and `Want`.
     Leaves {
-        /// The receiver's arrival number up to which the sender once had all of its records: what
-        /// is absent here and arrived there no later was deleted here (R19).
+        /// The receiver's arrival number when the replicas were last equal. An unlisted record that
+        /// arrived at or before it was deleted by the sender (R19).
         seen: u64,
-        /// Each leaf, ascending, with its records in the order of their keys.
+        /// Leaf indices in ascending order, each with its sorted keys and stamps.
         leaves: Vec<(u16, Vec<(ScopedKey, Stamp)>)>,
-        /// More leaves differ; they are for a later round.
+        /// Whether more differing leaves remain for a later round.
         more: bool,
     },
-    /// Send me these.
+    /// Requests records that the sender lacks or has in an older version.
     Want {
-        /// As in `Leaves`.
+        /// The receiver's arrival number when the replicas were last equal, as in `Leaves`.
         seen: u64,
-        /// Which, with what the sender has of them.
+        /// The requested keys, each with the sender's current stamp, if any.
         keys: Vec<(ScopedKey, Option<Stamp>)>,
-        /// More is missing; it is for a later round.
+        /// Whether more records remain to be requested in a later round.
         more: bool,
     },
     /// Records that the receiver lacks.
     Records {
         /// The records.
         records: Vec<(ScopedKey, Record)>,
-        /// With these the receiver, who began the round, has all that the round was for.
+        /// Whether this message completes the round for its initiator.
         last: bool,
     },
-    /// Send me all records in the order of keys, from after this one; for a replica that is new.
+    /// Requests the snapshot page that follows this key. Used to fill a new replica.
     Pull(Option<ScopedKey>),
     /// An answer to `Pull`.
     Page {
         /// Records in the order of keys.
         records: Vec<(ScopedKey, Record)>,
-        /// There are more after the last of them.
+        /// Whether more pages follow.
         more: bool,
     },
 }

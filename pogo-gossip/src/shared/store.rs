@@ -23,31 +23,31 @@ use super::{
 };
 use crate::peer::PeerId;
 
-/// So many keys are sorted in a few milliseconds.
+/// Below this many keys, the sorted index can be rebuilt in a few milliseconds.
 const QUICKLY_SORTED: usize = 20_000;
-/// Values of up to so many bytes are copied as quickly as they are shared.
+/// Values up to this size in bytes are as cheap to copy as to share.
 pub(crate) const SHORT: usize = 256;
 
-/// What became of a record that was to be merged.
+/// The result of merging a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Merged {
-    /// It is now the record of its key.
+    /// The record was stored.
     Applied,
-    /// It was there already.
+    /// The same record was already stored.
     Known,
-    /// A newer one is there.
+    /// A newer record is already stored.
     Stale,
 }
 
-/// A record and when it came.
+/// A stored record with its arrival number.
 #[derive(Debug)]
 pub(super) struct Entry {
     scope: Arc<Scope>,
     key: Key,
     pub(super) record: Record,
-    /// Its arrival number here (R19).
+    /// Local sequence number of the record's arrival, used to detect deletions (R19).
     pub(super) arrival: u64,
-    /// The place of another in its leaf.
+    /// The next entry in the same Merkle leaf.
     next: Option<Row>,
 }
 
@@ -69,25 +69,25 @@ impl Entry {
 #[derive(Debug, Default)]
 pub struct SharedStore {
     entries: Slab<Entry>,
-    /// Their places in the order of keys, since somebody has read them in pages. To keep that order at all times would
-    /// be most of the cost of a new record.
+    /// Entry indices sorted by key, built lazily for paging. Maintaining this index at all times
+    /// would dominate the cost of an insert.
     order: OnceLock<BTreeMap<ScopedKey, usize>>,
-    /// The scope of the record that came last.
+    /// Scope of the last inserted record, cached so that entries can share it.
     scope: Option<Arc<Scope>>,
     tree: Tree,
-    /// The arrival number given last.
+    /// The most recently assigned arrival number.
     pub(super) arrivals: u64,
-    /// Tombstones by their age.
+    /// Tombstones ordered by timestamp.
     pub(super) tombstones: BTreeSet<(u64, ScopedKey)>,
-    /// What was in step, once, with each peer.
+    /// Sync watermarks per peer.
     pub(super) common: BTreeMap<PeerId, Common>,
     pub(super) graves: Graves,
-    /// What has changed since somebody asked, where somebody does.
+    /// Changes since the last `take_changes`, or `None` if tracking is disabled.
     pub(super) changes: Option<Vec<Change>>,
 }
 
 impl SharedStore {
-    /// Takes `record` in where it is newer than what is there (R2).
+    /// Stores `record` if it is newer than the current one (last writer wins, R2).
     pub fn merge(&mut self, key: ScopedKey, record: Record) -> Merged {
         let place = Place::of(&key);
         let Some(entry) = self.find(place, &key).and_then(|at| self.entries.get_mut(at)) else {
@@ -117,8 +117,8 @@ impl SharedStore {
         Merged::Applied
     }
 
-    /// The same for a record that others are told of, too. Bytes that were shared once keep a counter of their own,
-    /// which would be a quarter of the usual value.
+    /// Like `merge`, but borrows the record. Short values are copied, because sharing `Bytes`
+    /// allocates a reference count about a quarter the size of a typical value.
     pub(crate) fn merge_copy(&mut self, key: &ScopedKey, record: &Record) -> Merged {
         let copy =
             |it: &Bytes| if it.len() <= SHORT { Bytes::copy_from_slice(it) } else { it.clone() };
@@ -128,14 +128,15 @@ impl SharedStore {
         )
     }
 
-    /// So many records are about to be merged.
+    /// Reserves capacity for a batch of `records` merges.
     pub(crate) fn make_room(&mut self, records: usize) {
         self.entries.reserve(room::before_batch(self.len(), records));
     }
 
-    /// Takes in a record of a key that is new here, or the tombstone that a newer one left behind.
+    /// Inserts a record under a new key, or restores the key's collected tombstone if that is
+    /// newer.
     fn insert(&mut self, place: Place, key: ScopedKey, record: Record) -> Merged {
-        // Records that come together share their scope.
+        // Consecutive records share one scope allocation.
         self.scope.take_if(|last| **last != key.scope);
         let scope = Arc::clone(self.scope.get_or_insert_with(|| Arc::new(key.scope.clone())));
         let tombstone = self.graves.open(place).filter(|it| it.supersedes(&record));
@@ -158,12 +159,12 @@ impl SharedStore {
         merged
     }
 
-    /// The record of `key`.
+    /// Returns the record stored under `key`.
     pub fn get(&self, key: &ScopedKey) -> Option<&Record> {
         self.entry(key).map(|it| &it.record)
     }
 
-    /// All records of `scope`, tombstones included, in the order of their keys.
+    /// Returns all records in `scope`, including tombstones, in key order.
     pub fn in_scope(&self, scope: &Scope) -> impl Iterator<Item = (&Key, &Record)> + use<'_> {
         let all = self.entries().filter(|it| *it.scope == *scope);
         let mut all: Vec<_> = all.map(|it| (&it.key, &it.record)).collect();
@@ -171,22 +172,22 @@ impl SharedStore {
         all.into_iter()
     }
 
-    /// All records, in no order that means anything.
+    /// Returns all entries in arbitrary order.
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.entries.iter().map(|(_, it)| it)
     }
 
-    /// How many records there are, tombstones included.
+    /// Returns the number of records, including tombstones.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the store has no records.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// The hash of everything: replicas with the same one are equal.
+    /// Returns the Merkle root hash. Replicas with the same root have the same records.
     pub fn root(&self) -> u64 {
         self.tree.root()
     }
@@ -209,7 +210,7 @@ impl SharedStore {
         std::iter::successors(first, move |(_, last)| entry(last.next()?))
     }
 
-    /// What is in one leaf of the tree, by ascending keys.
+    /// Returns the keys and stamps in one Merkle leaf, in key order.
     pub(super) fn in_leaf(&self, leaf: u16) -> Vec<(ScopedKey, Stamp)> {
         let mut all: Vec<_> =
             self.chain(leaf).map(|(_, it)| (it.to_key(), it.record.stamp)).collect();
@@ -217,7 +218,7 @@ impl SharedStore {
         all
     }
 
-    /// All records in the order of keys, from after `key`.
+    /// Returns the records that follow `key`, in key order.
     pub(super) fn after<'a>(
         &'a self,
         key: Option<&'a ScopedKey>,
@@ -229,19 +230,20 @@ impl SharedStore {
         later.filter_map(|(key, at)| Some((key.clone(), &self.entries.get(*at)?.record)))
     }
 
-    /// Somebody has read the last page. A long order stays for whoever else reads, so that it is not made for each.
+    /// Drops the sorted index after the last page, unless it is large enough to keep for other
+    /// readers.
     pub(super) fn end_of_pages(&mut self) {
         if self.len() < QUICKLY_SORTED {
             self.forget_order();
         }
     }
 
-    /// Nobody may be reading pages any more; if somebody is, the next one takes longer.
+    /// Drops the sorted index. The next page request rebuilds it.
     pub(super) fn forget_order(&mut self) {
         self.order.take();
     }
 
-    /// Removes a record; only R19 may ask for that. Of a tombstone the grave stays.
+    /// Removes a record, leaving a marker if it was a tombstone. Only for garbage collection (R19).
     pub(super) fn erase(&mut self, key: &ScopedKey) {
         let place = Place::of(key);
         let Some(at) = self.find(place, key) else { return };
@@ -258,7 +260,7 @@ impl SharedStore {
         self.tombstones.remove(&(stamp.version.hlc, key.clone()));
     }
 
-    /// Takes an entry out of the store and the tree.
+    /// Removes an entry from the store and the Merkle tree.
     fn unchain(&mut self, place: Place, at: usize) -> Option<Entry> {
         let leaf = place.leaf();
         let before =

@@ -1,7 +1,7 @@
-//! Getting replicas into step: a walk down both hash trees to what differs, and a copy in pages.
+//! Anti-entropy by Merkle tree comparison, and paged snapshots for new replicas.
 //!
-//! Nothing is remembered between messages. A session cut anywhere leaves both replicas with more
-//! than before, and the next round begins at the root.
+//! No per-round state is kept. An interrupted round keeps its progress, and the next round starts
+//! at the root.
 
 use std::iter;
 
@@ -14,30 +14,30 @@ use super::{
 };
 use crate::{LOG, peer::PeerId};
 
-/// What a message brought, and what to answer.
+/// The result of handling a sync message.
 #[derive(Debug, Default)]
 pub struct Step {
-    /// To send to its sender, in this order.
+    /// Replies to send, in order.
     pub replies: Vec<SyncMessage>,
-    /// Records that are new here.
+    /// Newly merged records.
     pub applied: Vec<(ScopedKey, Record)>,
-    /// Keys whose records are gone without a tombstone: they were deleted long ago (R19).
+    /// Keys removed without a tombstone, because the peer deleted them long ago (R19).
     pub gone: Vec<ScopedKey>,
-    /// The replicas are found equal; or the round or copy that was begun here has come to its end:
-    /// all that the peer had when it began is here.
+    /// Whether the replicas were found equal, or a locally initiated round or snapshot completed.
+    /// This replica then has everything that the peer had at the start.
     pub finished: bool,
 }
 
-/// The leaves of a listing, with what the sender has in each.
+/// Merkle leaves with the sender's keys and stamps in each.
 type Listing = Vec<(u16, Vec<(ScopedKey, Stamp)>)>;
 
 impl SharedStore {
-    /// The message that opens a round of comparison with a peer.
+    /// Returns the message that starts an anti-entropy round.
     pub fn compare(&self) -> SyncMessage {
         SyncMessage::Root { hash: self.root(), at: self.arrivals }
     }
 
-    /// Takes a message of `from`. Late, repeated and senseless ones do no harm.
+    /// Handles a sync message from a peer. Delayed, duplicate and invalid messages are harmless.
     pub fn sync(&mut self, from: PeerId, message: SyncMessage) -> Step {
         match message {
             SyncMessage::Root { hash, at } => self.on_root(from, hash, at),
@@ -67,18 +67,19 @@ impl SharedStore {
 
     fn on_same(&mut self, from: PeerId, yours: u64, mine: u64) -> Step {
         if yours > self.arrivals {
-            return Step::ignored(from, "an answer to what was never asked");
+            return Step::ignored(from, "reply with an unknown arrival number");
         }
         self.found_equal(from, yours, mine);
         Step { finished: true, ..Step::default() }
     }
 
-    /// One level down. Who began hears of depths 0 and 2, so it is the other that lists the leaves.
+    /// Descends one tree level. The initiator receives depths 0 and 2, so the responder lists the
+    /// leaves.
     fn on_children(&self, from: PeerId, depth: u8, nodes: &[(u16, Hashes)]) -> Step {
         let ascend = nodes.is_sorted_by(|a, b| a.0 < b.0);
         let within = |index: u16| u32::from(index) < 1 << (4 * u32::from(depth));
         if depth >= LEVELS || !ascend || !nodes.iter().all(|(index, _)| within(*index)) {
-            return Step::ignored(from, "nodes that no tree has");
+            return Step::ignored(from, "invalid Merkle tree nodes");
         }
         let differing = nodes.iter().flat_map(|(index, theirs)| {
             let (index, mine) = (*index, self.tree().below(depth, *index));
@@ -92,7 +93,8 @@ impl SharedStore {
             differing.map(|index| (index, self.tree().below(depth, index))).collect();
         match (nodes.is_empty(), depth % 2) {
             (false, _) => Step::reply(SyncMessage::Children { depth, nodes }),
-            // Equal meanwhile: who began is at the end, or is told so by an empty listing.
+            // The replicas have converged. The initiator finishes; the responder sends an empty
+            // listing.
             (true, 1) => Step { finished: true, ..Step::default() },
             (true, _) => Step::reply(self.list(from, iter::empty())),
         }
@@ -119,7 +121,7 @@ impl SharedStore {
     fn on_leaves(&mut self, from: PeerId, seen: u64, leaves: Listing, more: bool) -> Step {
         let legal = leaves.iter().all(|(leaf, listed)| is_listing(*leaf, listed));
         if !legal || !leaves.is_sorted_by(|a, b| a.0 < b.0) || seen > self.arrivals {
-            return Step::ignored(from, "a listing of what is not in these leaves");
+            return Step::ignored(from, "invalid Merkle leaf listing");
         }
         let mut step = Step::default();
         let mut parcel = Parcel::default();
@@ -155,7 +157,7 @@ impl SharedStore {
         more: bool,
     ) -> Step {
         if seen > self.arrivals {
-            return Step::ignored(from, "a wish that knows of records to come");
+            return Step::ignored(from, "request with an unknown arrival number");
         }
         let mut step = Step::default();
         let mut parcel = Parcel::default();
@@ -167,8 +169,8 @@ impl SharedStore {
         step
     }
 
-    /// Parcels a record up where it is newer than what the peer has, or drops it where the peer
-    /// once had it and has it no more (R19).
+    /// Queues a record if it is newer than the peer's copy. Removes it instead if the peer once had
+    /// it and has since deleted it (R19).
     fn offer(
         &mut self,
         key: ScopedKey,
@@ -199,7 +201,7 @@ impl SharedStore {
     fn on_page(&mut self, from: PeerId, records: Vec<(ScopedKey, Record)>, more: bool) -> Step {
         let next = match records.last() {
             Some((key, _)) if more => Some(SyncMessage::Pull(Some(key.clone()))),
-            None if more => return Step::ignored(from, "an empty page before others"),
+            None if more => return Step::ignored(from, "empty page in the middle of a snapshot"),
             Some(_) | None => None,
         };
         let mut step = self.take(from, records);
@@ -223,8 +225,8 @@ impl SharedStore {
             }
             match self.merge_copy(&key, &record) {
                 Merged::Applied => step.applied.push((key, record)),
-                // Where the newer one has only just come, it is from a grave. The peer hears of it
-                // before anything that follows, so that it does not start a child that is no more.
+                // If the winner was just inserted, it is a restored tombstone. Send it back first,
+                // so that the peer does not start a deleted child.
                 Merged::Stale => {
                     if let Some(entry) = self.entry(&key).filter(|it| it.arrival == self.arrivals) {
                         graves.add(key, &entry.record);
@@ -244,24 +246,24 @@ impl Step {
     }
 
     fn ignored(from: PeerId, what: &'static str) -> Self {
-        tracing::debug!(target: LOG, ?from, what, "ignored a message");
+        tracing::debug!(target: LOG, ?from, what, "ignored an invalid sync message");
         Self::default()
     }
 }
 
-/// Whether these are keys of that leaf, in their order.
+/// Returns whether the keys are sorted and all belong to `leaf`.
 fn is_listing(leaf: u16, listed: &[(ScopedKey, Stamp)]) -> bool {
     listed.is_sorted_by(|a, b| a.0 < b.0)
         && listed.iter().all(|(key, _)| Place::of(key).leaf() == leaf)
 }
 
-/// The records of one answer, cut into messages.
+/// The records of one response, split into size-limited messages.
 #[derive(Debug, Default)]
 struct Parcel {
     messages: Vec<Vec<(ScopedKey, Record)>>,
     in_last: usize,
     in_all: usize,
-    /// Some did not fit.
+    /// Whether records were omitted because the response is full.
     full: bool,
 }
 
@@ -285,7 +287,7 @@ impl Parcel {
         }
     }
 
-    /// `last`: whether the receiver has all that it asked for with these.
+    /// Builds the messages. `last` states whether they complete the receiver's request.
     fn into_messages(mut self, last: bool) -> Vec<SyncMessage> {
         if last && self.messages.is_empty() {
             self.messages.push(Vec::new());

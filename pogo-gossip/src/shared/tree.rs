@@ -1,8 +1,8 @@
-//! A tree of hashes over all records: 65,536 leaves, 16 children to a node, four levels.
+//! A Merkle tree over all records, with four levels, a fan-out of 16 and 65,536 leaves.
 //!
-//! A node's hash is the wrapping sum of what lies below it, so a write changes one path by one
-//! difference, whatever else is there. Nodes come to be when first written below. A leaf also names one of
-//! its records, which leads to the others.
+//! A node's hash is the wrapping sum of its children, so a write adds one difference along one
+//! path. Nodes are allocated lazily. Each leaf also points to the head of a linked list of its
+//! records.
 
 use pogo_core::record::{Stage, Stamp};
 use rustc_hash::FxHashMap;
@@ -14,12 +14,12 @@ use super::ScopedKey;
 /// Levels of nodes: the root is at depth 0, and those at `LEVELS - 1` hold leaves.
 pub(super) const LEVELS: u8 = 4;
 
-/// The hashes of the 16 parts below a node.
+/// The hashes of a node's 16 children.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "[[u8; 8]; 16]", into = "[[u8; 8]; 16]")]
 pub struct Hashes(pub [u64; 16]);
 
-/// Hashes are random: a fixed width is shorter than a variable one.
+/// Hashes are uniformly random, so fixed-width encoding is smaller than varints.
 impl From<[[u8; 8]; 16]> for Hashes {
     fn from(wire: [[u8; 8]; 16]) -> Self {
         Self(wire.map(u64::from_le_bytes))
@@ -33,13 +33,13 @@ impl From<Hashes> for [[u8; 8]; 16] {
 }
 
 impl Hashes {
-    /// The places at which the two differ.
+    /// Returns the indices at which the two sets of hashes differ.
     pub(super) fn differing(self, other: Self) -> impl Iterator<Item = u16> {
         (0..16).zip(self.0).zip(other.0).filter(|((_, a), b)| a != b).map(|((place, _), _)| place)
     }
 }
 
-/// Where a record is in the tree, and what it adds to the hashes above it.
+/// The hash of a key. It selects the record's leaf and seeds the record's hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place(u64);
 
@@ -49,7 +49,7 @@ impl Place {
         Self(xxh3_64_with_seed(key.key.as_str().as_bytes(), scope))
     }
 
-    /// What tells a key from others.
+    /// Returns the raw 64-bit hash.
     pub(super) const fn bits(self) -> u64 {
         self.0
     }
@@ -58,7 +58,7 @@ impl Place {
         (self.0 >> 48) as u16
     }
 
-    /// The hash of the key with `stamp`.
+    /// Returns the combined hash of the key and `stamp`.
     pub(super) fn hash(self, stamp: &Stamp) -> u64 {
         let (stage, spent_by) = match stamp.stage {
             Stage::Live => (0, 0),
@@ -74,10 +74,10 @@ impl Place {
     }
 }
 
-/// The hashes of all records, and where the records are.
+/// The Merkle tree, which also serves as the store's hash index.
 #[derive(Debug, Default)]
 pub(super) struct Tree {
-    /// Down to the last level but one. Below that are most nodes, often with a record or two: their leaves stand alone.
+    /// The upper levels. The lowest level would be large and sparse, so leaves are stored in a map.
     top: Node,
     leaves: FxHashMap<u16, Leaf>,
 }
@@ -88,7 +88,7 @@ struct Node {
     below: Option<Box<[Option<Box<Self>>; 16]>>,
 }
 
-/// The place of a record in the store.
+/// The index of a record in the store.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Row(u32);
 
@@ -103,28 +103,28 @@ impl Row {
     }
 }
 
-/// Packed, so that it takes 16 bytes with its number.
+/// A Merkle leaf, packed so that a map entry takes 16 bytes including its key.
 #[derive(Debug, Clone, Copy, Default)]
 #[repr(C, packed(4))]
 struct Leaf {
     sum: u64,
-    /// One of its records.
+    /// Head of the leaf's list of records.
     first: Row,
 }
 
 impl Tree {
-    /// The hash of everything.
+    /// Returns the root hash.
     pub(super) fn root(&self) -> u64 {
         self.top.sums.iter().fold(0, |sum, part| sum.wrapping_add(*part))
     }
 
-    /// The place of the first record of `leaf`.
+    /// Returns the index of the first record in `leaf`.
     pub(super) fn first(&self, leaf: u16) -> Option<usize> {
         Some(self.leaves.get(&leaf)?.first.place())
     }
 
-    /// Changes the hash of `leaf`, and of all above it, by `difference`; its first record is at `first` from now on.
-    /// Without one its hash must have come to 0.
+    /// Adds `difference` to the hashes of `leaf` and its ancestors, and sets the leaf's first
+    /// record. If `first` is `None`, the leaf's hash must have become 0.
     pub(super) fn add(&mut self, leaf: u16, difference: u64, first: Option<usize>) {
         if let Some(first) = first {
             let leaf = self.leaves.entry(leaf).or_default();
@@ -146,7 +146,7 @@ impl Tree {
         }
     }
 
-    /// The hashes below the node that is `index` among those at `depth`.
+    /// Returns the child hashes of node `index` at `depth`.
     pub(super) fn below(&self, depth: u8, index: u16) -> Hashes {
         if depth + 1 == LEVELS {
             let mut sums = Hashes::default();

@@ -1,8 +1,7 @@
-//! How far a peer trusts its own eyes (Lifeguard's local health multiplier).
+//! Lifeguard's local health multiplier.
 //!
-//! A peer whose probes fail while its helpers are silent too, whose own loop is late, or whom others
-//! suspect, is probably slow itself. It then probes less often and waits longer before it holds
-//! others to be dead.
+//! A peer is probably slow itself if its indirect probes get no replies, its event loop lags, or
+//! others suspect it. It then probes less often and waits longer before declaring peers failed.
 
 use std::time::Duration;
 
@@ -26,7 +25,7 @@ impl Awareness {
         self.0 == 0
     }
 
-    /// A patience, stretched by the score.
+    /// Scales a timeout by the health score.
     pub(super) fn stretch(self, patience: Duration) -> Duration {
         patience.saturating_mul(self.0 + 1)
     }

@@ -1,17 +1,17 @@
-//! The failure detector: SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips,
-//! Currey 2018), sans-IO.
+//! The sans-IO failure detector: SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips,
+//! Currey 2018).
 //!
-//! A peer probes its successor in the ring of ids in each interval, and from time to time another
-//! in turn. So a silent peer is noticed within one interval, not only on average. Whom a probe does
-//! not reach is asked over the link and through helpers; who stays silent is suspected, and dead
-//! when the suspicion has lasted. A suspect that hears of it raises its refutation counter above the
-//! suspicion and is alive. Only a peer itself raises its counter, so of two updates the later one
-//! is known (`supersedes`).
+//! In each interval, a peer probes its successor in the ring of ids, and occasionally another peer
+//! in round-robin order. A silent peer is thus always probed within one interval. If a direct probe
+//! fails, it is retried over the link and indirectly through other peers (helpers). A peer that
+//! still does not reply is suspected, and declared failed when the suspicion times out. A suspect
+//! refutes by incrementing its incarnation number. Only the peer itself does so, which orders the
+//! updates about it (`supersedes`).
 //!
-//! The caller feeds what it has received before it calls [`Swim::timeout`], drains
-//! [`Swim::poll_output`] after each call, and calls `timeout` when [`Swim::poll_timeout`] says. Early
-//! and late calls are legal; a call that is much too late is taken as a sign that this process
-//! stood still, and nobody is judged by the time that passed meanwhile.
+//! The caller must deliver received packets before calling [`Swim::timeout`], drain
+//! [`Swim::poll_output`] after each call, and call `timeout` at [`Swim::poll_timeout`]. Early and
+//! late calls are allowed. A very late call indicates that this process was paused, and the lost
+//! time does not count against other peers.
 
 mod awareness;
 mod packet;
@@ -43,11 +43,11 @@ use crate::{
     timing::Timing,
 };
 
-/// Up to so many peers, oneself included, each pair has a link and news goes to all at once, unless
-/// [`Swim::set_mesh`] says otherwise.
+/// Default size limit of a full mesh, including this peer. In a full mesh, every pair has a link
+/// and updates go directly to all peers. See [`Swim::set_mesh`].
 pub const FULL_MESH: usize = 50;
 
-/// How a packet came, and so how it is answered.
+/// The route by which a packet arrived, which its reply also takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Via<A = SocketAddr> {
     /// As a datagram from this address.
@@ -61,23 +61,23 @@ pub enum Via<A = SocketAddr> {
 pub enum SwimOutput<A = SocketAddr> {
     /// Send a datagram; it may be lost.
     Datagram {
-        /// Where.
+        /// Destination address.
         to: A,
-        /// What.
+        /// The packet to send.
         packet: Packet<A>,
     },
-    /// Send over the link with a peer; dropped where there is none.
+    /// Send a packet over the link to a peer, or drop it if there is no link.
     Link {
-        /// To whom.
+        /// The destination peer.
         to: PeerId,
-        /// What.
+        /// The packet to send.
         packet: Packet<A>,
     },
-    /// What is held of another peer changed: its life, its counter or its address.
+    /// A peer's liveness state, incarnation number or address changed.
     Changed {
-        /// What is held now.
+        /// The peer's new state.
         update: Update<A>,
-        /// What was held of its life, `None` where it was not known.
+        /// The previous liveness state, or `None` for a new peer.
         before: Option<Life>,
     },
 }
@@ -94,18 +94,18 @@ pub struct Swim<A = SocketAddr> {
     probes: Probes<A>,
     suspicions: BTreeMap<PeerId, Suspicion>,
     rumours: Rumours<A>,
-    /// When anything came from anybody, at last.
+    /// When a packet was last received from any peer.
     heard: Timestamp,
-    /// News of this input that goes to all linked peers at its end.
+    /// Updates to push to all linked peers after the current input.
     urgent: Vec<Update<A>>,
     round: Round,
-    /// When `timeout` wants to be called.
+    /// The next deadline for `timeout`.
     awaited: Option<Timestamp>,
     outputs: VecDeque<SwimOutput<A>>,
 }
 
 impl<A: Address> Swim<A> {
-    /// A peer that knows nobody yet.
+    /// Creates a failure detector with no known peers.
     pub fn new(timing: Timing, me: PeerId, addr: A, seed: u64, now: Timestamp) -> Self {
         let mut rng = Rng::new(seed);
         let probes = Probes::new(&timing, now, &mut rng);
@@ -127,18 +127,18 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// Sets up to how many peers, oneself included, each pair has a link.
+    /// Sets the largest cluster size, including this peer, that uses a full mesh.
     pub const fn set_mesh(&mut self, mesh: usize) {
         self.mesh = mesh;
     }
 
-    /// Sets the number of the last change to the own records: see [`Update::owned`]. It goes out
-    /// with the next refutation and in every hello.
+    /// Sets the version of this peer's owned records ([`Update::owned`]). It is sent with the next
+    /// refutation and in every `Hello`.
     pub const fn set_owned(&mut self, number: u64) {
         self.me.owned = number;
     }
 
-    /// Takes a packet.
+    /// Handles a received packet.
     pub fn packet(&mut self, now: Timestamp, from: Via<A>, packet: Packet<A>) {
         self.catch_up(now);
         if packet.from == self.me.peer {
@@ -166,8 +166,9 @@ impl<A: Address> Swim<A> {
         self.finish(now);
     }
 
-    /// Takes what another peer knows, itself first, from a hello, and spreads what is new of it. A peer
-    /// that is dead there and alive here is suspected: the two may just have been apart.
+    /// Merges the peer list from a `Hello` (sender first) and gossips any changes. A locally live
+    /// peer that is listed as dead is only suspected, because the sender may have been partitioned
+    /// from it.
     pub fn learn(&mut self, now: Timestamp, updates: &[Update<A>]) {
         self.catch_up(now);
         self.heard = self.heard.max(now);
@@ -180,8 +181,8 @@ impl<A: Address> Swim<A> {
                 self.urgent.push(update);
             }
         }
-        // Where the two hold each other to be dead, other news does not go between them; and its hello
-        // may have crossed mine.
+        // Refute directly. Peers that consider each other dead exchange no gossip, and the two
+        // `Hello` messages may have crossed.
         let teller = updates.first().filter(|teller| wrong_of_me && teller.peer != self.me.peer);
         if let Some(teller) = teller {
             self.send(Receiver::link(teller.peer), Body::Gossip, true);
@@ -189,7 +190,7 @@ impl<A: Address> Swim<A> {
         self.finish(now);
     }
 
-    /// This peer listens at another address from now on, and says so as it says that it lives.
+    /// Changes this peer's address and announces it under a new incarnation number.
     pub fn moved(&mut self, now: Timestamp, addr: A) {
         self.catch_up(now);
         self.me.addr = addr;
@@ -199,14 +200,14 @@ impl<A: Address> Swim<A> {
         self.finish(now);
     }
 
-    /// A peer's process is gone for certain: it is dead at once.
+    /// Declares `peer` failed immediately, because its process is known to have exited.
     pub fn proof_of_death(&mut self, now: Timestamp, peer: PeerId) {
         self.catch_up(now);
         self.declare(now, peer);
         self.finish(now);
     }
 
-    /// Leaves: the last word of this peer. It probes and judges nobody any more.
+    /// Announces a graceful leave and stops probing and suspecting peers.
     pub fn leave(&mut self, now: Timestamp) {
         self.catch_up(now);
         if self.me.life != Life::Left {
@@ -218,14 +219,14 @@ impl<A: Address> Swim<A> {
         self.finish(now);
     }
 
-    /// Drops what is held of a peer that is dead or has left; a living one is kept.
+    /// Forgets `peer` if it has failed or left.
     pub fn forget(&mut self, peer: PeerId) {
         if self.peers.forget(peer) {
             self.rumours.remove(peer);
         }
     }
 
-    /// The time that `poll_timeout` named has come.
+    /// Runs the timers that are due at `now`.
     pub fn timeout(&mut self, now: Timestamp) {
         self.catch_up(now);
         if self.me.life != Life::Left {
@@ -238,39 +239,38 @@ impl<A: Address> Swim<A> {
         self.finish(now);
     }
 
-    /// The next effect.
+    /// Returns the next output.
     pub fn poll_output(&mut self) -> Option<SwimOutput<A>> {
         self.outputs.pop_front()
     }
 
-    /// When `timeout` wants to be called; `None` where this peer is alone.
+    /// Returns the next deadline for `timeout`, or `None` if this peer is alone.
     pub const fn poll_timeout(&self) -> Option<Timestamp> {
         self.awaited
     }
 
-    /// What this peer says of itself.
+    /// Returns this peer's own state.
     pub const fn me(&self) -> &Update<A> {
         &self.me
     }
 
-    /// What is held of another peer.
+    /// Returns the known state of another peer.
     pub fn peer(&self, peer: PeerId) -> Option<&Update<A>> {
         self.peers.get(peer)
     }
 
-    /// What is held of the others, by id.
+    /// Returns the known state of all other peers, ordered by id.
     pub fn peers(&self) -> impl Iterator<Item = &Update<A>> {
         self.peers.iter()
     }
 
-    /// All that a hello tells: this peer first, then the others.
+    /// Returns the peer list for a `Hello`, with this peer first.
     pub fn all(&self) -> Vec<Update<A>> {
         std::iter::once(&self.me).chain(self.peers.iter()).cloned().collect()
     }
 
-    /// Takes the time. Where the deadline passed unnoticed this process stood still, so its view of
-    /// the others is as old: every patience is longer by that, and by the time for an answer that is
-    /// on its way.
+    /// Compensates for a pause of this process. If a deadline was missed, extends every timeout by
+    /// the lag plus the time for an in-flight reply.
     fn catch_up(&mut self, now: Timestamp) {
         let lag = self.awaited.map_or(Duration::ZERO, |due| now.since(due));
         if lag <= self.timing.probe_timeout / 2 {
@@ -283,12 +283,12 @@ impl<A: Address> Swim<A> {
         }
         self.heard = self.heard + lag;
         self.awareness.worsen(1);
-        // Once for each time that it stood still.
+        // Count each pause only once.
         self.awaited = None;
     }
 
-    /// Whom all this waits for. Not before `now`, also where a patience just became shorter: that is
-    /// no sign of a late call.
+    /// Returns the earliest deadline, clamped to `now` so that a shortened timeout is not mistaken
+    /// for a pause.
     fn next_deadline(&self, now: Timestamp) -> Option<Timestamp> {
         if self.peers.living() == 0 {
             return None;
@@ -300,13 +300,14 @@ impl<A: Address> Swim<A> {
         due.map(|due| due.max(now))
     }
 
-    /// Somebody holds this of me. Says whether that is wrong and the sender should be told.
+    /// Handles an update about this peer, refuting it if needed. Returns whether to correct the
+    /// sender.
     fn contradict(&mut self, told: &Update<A>) -> bool {
         if self.me.life == Life::Left {
             return told.life != Life::Left;
         }
         if told.refutation == u64::MAX {
-            // Nobody counts that far: not to be contradicted, and not worth an answer.
+            // This number cannot occur normally and cannot be exceeded, so ignore the update.
             return false;
         }
         if told.refutation < self.me.refutation {
@@ -322,14 +323,14 @@ impl<A: Address> Swim<A> {
                 self.rumours.add(self.me.clone());
                 return true;
             }
-            // Nobody but me says that, and I did not: another peer's fault, which is not spread.
+            // Only this peer can announce its leave. Ignore the invalid update.
             Life::Left => {}
         }
         false
     }
 
-    /// Whether the sender may not know what is held of it, or that I leave. Where it just spoke of
-    /// one of us both it does, and to tell it again could go on for ever.
+    /// Returns whether to tell the sender that it is suspected or dead, or that this peer has left.
+    /// Skips the former if the packet mentioned either peer, to avoid an endless exchange.
     fn is_to_be_warned(&self, sender: PeerId, body: Body, knows_of_us: bool) -> bool {
         let held = self.peers.get(sender).map(|held| held.life);
         match body {
@@ -345,8 +346,8 @@ impl<A: Address> Swim<A> {
         self.peers.get(peer).is_some_and(|held| held.life == Life::Alive)
     }
 
-    /// What to make of an update from a peer that was away: while it was, all others looked dead to
-    /// it. So a death that it tells is a suspicion, which a living peer refutes.
+    /// Downgrades a reported failure of a live peer to a suspicion, which that peer can refute. A
+    /// sender that was isolated will have declared every peer failed.
     fn doubt(&self, update: Update<A>) -> Update<A> {
         let living = self.peers.get(update.peer).is_some_and(|held| is_living(held.life));
         let is_doubtful = living && !pogo_core::mutant::planted("who was away is believed");
@@ -355,7 +356,8 @@ impl<A: Address> Swim<A> {
         Update { life, ..update }
     }
 
-    /// Takes news of another peer; says whether it was. One that leaves takes none.
+    /// Applies an update about another peer and returns whether it was new. Does nothing after
+    /// leaving.
     fn hear(&mut self, now: Timestamp, update: &Update<A>) -> bool {
         let known = self.peers.get(update.peer).is_some_and(|held| !supersedes(update, held));
         if known || self.me.life == Life::Left {
@@ -371,7 +373,7 @@ impl<A: Address> Swim<A> {
         true
     }
 
-    /// Holds this of a peer from now on, and spreads it.
+    /// Stores a peer's new state and queues it for gossip.
     fn hold(&mut self, now: Timestamp, update: Update<A>, evidence: Evidence) {
         let before = self.peers.get(update.peer).map(|held| held.life);
         self.peers.hold(update.clone(), &mut self.rng);
@@ -384,24 +386,24 @@ impl<A: Address> Swim<A> {
             self.probes.close(update.peer);
         }
         if self.peers.living() == 0 {
-            // By the time that somebody can be told it is not news any more.
+            // With no live peers, queued updates would be stale before they could be sent.
             self.rumours = Rumours::default();
             self.urgent.clear();
         } else if before.is_some() || is_living(update.life) {
-            // (Who did not know a peer need not know of its death.)
+            // The failure of a previously unknown peer is not worth gossiping.
             self.rumours.add(update.clone());
         }
         self.outputs.push_back(SwimOutput::Changed { update, before });
     }
 
-    /// A probe failed: suspects its target, or adds to the suspicion.
+    /// Suspects the target of a failed probe, or adds evidence to an existing suspicion.
     fn suspect(&mut self, now: Timestamp, peer: PeerId, evidence: Evidence) {
         let Some(held) = self.peers.get(peer).cloned() else { return };
         if held.life == Life::Alive {
             let update = Update { life: Life::Suspect, ..held };
             self.hold(now, update.clone(), evidence);
             self.urgent.push(update.clone());
-            // Tells it, and asks other helpers.
+            // Probe again to notify the suspect and to try different helpers.
             self.probe(now, &update);
         }
         if let Some(suspicion) = self.suspicions.get_mut(&peer) {
@@ -410,14 +412,14 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// When a suspicion goes one step on, as things stand: to a check where there was none, then to a
-    /// death.
+    /// Returns when a suspicion next advances: to a confirming probe if none was sent, then to
+    /// failure.
     fn next_step(&self, suspicion: &Suspicion) -> Timestamp {
         suspicion.since + self.awareness.stretch(suspicion.patience(&self.timing))
     }
 
-    /// When this peer is cut off from all: it suspects and has heard nothing from anybody since, for
-    /// twice the window. A slow peer would have heard something by then.
+    /// Returns when this peer should consider itself isolated: it has a suspect and has received
+    /// nothing for two detection windows. A merely slow peer would have received something by then.
     fn cut_off(&self) -> Option<Timestamp> {
         let in_vain = self.suspicions.values().any(|suspicion| self.heard <= suspicion.since);
         let probe = self.awareness.stretch(self.timing.probe_interval);
@@ -453,7 +455,7 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// A living peer is dead from now on.
+    /// Declares a live peer failed.
     fn declare(&mut self, now: Timestamp, peer: PeerId) {
         let Some(held) = self.peers.get(peer).filter(|held| is_living(held.life)) else { return };
         let update = Update { life: Life::Dead, ..held.clone() };

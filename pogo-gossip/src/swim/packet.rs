@@ -1,4 +1,4 @@
-//! What probes and gossip say.
+//! SWIM packet types.
 
 use std::net::SocketAddr;
 
@@ -6,47 +6,47 @@ use serde::{Deserialize, Serialize};
 
 use crate::peer::{PeerId, Update};
 
-/// A message of the failure detector: a datagram, or a frame of a link where datagrams fail.
+/// A failure detector message, sent as a datagram or over a link as a fallback.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Packet<A = SocketAddr> {
     /// The sender.
     pub from: PeerId,
-    /// What it wants.
+    /// The request or reply.
     pub body: Body,
-    /// News of peers, as many as fit.
+    /// Piggybacked peer updates, as many as fit.
     pub updates: Vec<Update<A>>,
 }
 
-/// What a packet wants.
+/// The request or reply in a SWIM packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// Answer me. Whoever is not `to` stays silent: an address may have a new peer.
+    /// A direct probe. Only `to` replies, because a new peer may have taken over its address.
     Ping {
-        /// Whom it is meant for.
+        /// The peer being probed.
         to: PeerId,
-        /// Comes back in the answer.
+        /// Probe number, echoed in the reply.
         probe: u64,
     },
-    /// The answer to `Ping` and, through others, to `PingReq`.
+    /// The reply to a `Ping`, or the relayed reply to a `PingReq`.
     Ack {
-        /// Whose answer it is.
+        /// The peer that was probed.
         of: PeerId,
-        /// The number of the probe that asked.
+        /// The number of the probe being answered.
         probe: u64,
     },
-    /// Ping `target` for me and pass its answer on.
+    /// An indirect probe: asks the receiver to ping `target` and relay the reply.
     PingReq {
-        /// Whom.
+        /// The peer to probe.
         target: PeerId,
-        /// Comes back in the answer.
+        /// Probe number, echoed in the reply.
         probe: u64,
     },
-    /// The target of `PingReq` did not answer in time, but I am here (Lifeguard). As an answer to
-    /// `Ping`: I am here, but who are you?
+    /// In reply to `PingReq`: the helper is alive, but the target timed out (Lifeguard). In reply
+    /// to `Ping`: the prober is unknown and should introduce itself.
     Nack {
-        /// The number of the probe that asked.
+        /// The number of the probe being answered.
         probe: u64,
     },
-    /// News only.
+    /// Carries only peer updates.
     Gossip,
 }

@@ -1,4 +1,4 @@
-//! What is held of the other peers, and in which order they are visited.
+//! The table of known peers and their probe order.
 
 use std::{
     collections::BTreeMap,
@@ -9,11 +9,11 @@ use pogo_core::random::Rng;
 
 use crate::peer::{Address, Life, PeerId, Update};
 
-/// How many peers before a suspect, in the ring, look for themselves.
+/// Number of a suspect's ring predecessors that probe it themselves.
 const WATCHERS: usize = 3;
 
-/// Whether `new` replaces `held`: a higher counter wins, at the same one the worse news. Only the
-/// peer itself says that it leaves, and that is its last word.
+/// Returns whether `new` overrides `held`. The higher incarnation number wins, and the worse state
+/// breaks ties. `Left` always wins, because only the peer itself announces it.
 pub(super) fn supersedes<A>(new: &Update<A>, held: &Update<A>) -> bool {
     if held.life == Life::Left || new.life == Life::Left {
         return held.life != new.life && new.life == Life::Left;
@@ -21,7 +21,7 @@ pub(super) fn supersedes<A>(new: &Update<A>, held: &Update<A>) -> bool {
     (new.refutation, new.life) > (held.refutation, held.life)
 }
 
-/// Whether a peer may still be there.
+/// Returns whether the state is alive or suspect.
 pub(super) const fn is_living(life: Life) -> bool {
     matches!(life, Life::Alive | Life::Suspect)
 }
@@ -30,9 +30,9 @@ pub(super) const fn is_living(life: Life) -> bool {
 #[derive(Debug)]
 pub(super) struct Peers<A> {
     held: BTreeMap<PeerId, Update<A>>,
-    /// The living ones, shuffled.
+    /// Live peers in shuffled probe order.
     order: Vec<PeerId>,
-    /// Whose turn it is in `order`.
+    /// Index in `order` of the next peer to probe.
     turn: usize,
 }
 
@@ -59,7 +59,7 @@ impl<A: Address> Peers<A> {
         &self.order
     }
 
-    /// Holds this from now on.
+    /// Stores a peer's state and updates the probe order.
     pub(super) fn hold(&mut self, update: Update<A>, rng: &mut Rng) {
         let (peer, life) = (update.peer, update.life);
         let before = self.held.insert(peer, update);
@@ -84,7 +84,7 @@ impl<A: Address> Peers<A> {
         }
     }
 
-    /// Drops a peer that is not there any more; others are kept.
+    /// Removes `peer` if it has failed or left. Returns whether it was removed.
     pub(super) fn forget(&mut self, peer: PeerId) -> bool {
         let gone = self.held.get(&peer).is_some_and(|held| !is_living(held.life));
         if gone {
@@ -93,7 +93,7 @@ impl<A: Address> Peers<A> {
         gone
     }
 
-    /// The living peer whose turn it is; each has one turn in a round, in a new order each round.
+    /// Returns the next live peer in round-robin order, reshuffling after each round.
     pub(super) fn next_in_turn(&mut self, rng: &mut Rng) -> Option<Update<A>> {
         if self.turn >= self.order.len() {
             self.turn = 0;
@@ -106,7 +106,7 @@ impl<A: Address> Peers<A> {
         self.held.get(peer).cloned()
     }
 
-    /// The next peer in the ring of ids that is held to be alive.
+    /// Returns the first unsuspected live peer after `of` in the ring of ids.
     pub(super) fn successor(&self, of: PeerId) -> Option<Update<A>> {
         self.held
             .range((Excluded(of), Unbounded))
@@ -116,7 +116,7 @@ impl<A: Address> Peers<A> {
             .cloned()
     }
 
-    /// Whether `me` is one of the nearest living peers before `suspect` in the ring.
+    /// Returns whether `me` is one of the nearest live predecessors of `suspect` in the ring.
     pub(super) fn is_watcher(&self, me: PeerId, suspect: PeerId) -> bool {
         let wrapped = if me < suspect { None } else { Some(self.held.range(..suspect)) };
         let first = if me < suspect {
@@ -132,7 +132,8 @@ impl<A: Address> Peers<A> {
             < WATCHERS
     }
 
-    /// Up to `count` living peers but `not`: neighbours in the shuffled order, from a random place.
+    /// Returns up to `count` live peers other than `not`, from a random offset in the shuffled
+    /// order.
     pub(super) fn sample(
         &self,
         count: usize,

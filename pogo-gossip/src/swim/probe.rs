@@ -1,4 +1,4 @@
-//! Probes: ours, and those that others asked us to make.
+//! Direct and indirect SWIM probes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,34 +10,34 @@ use crate::{
     timing::Timing,
 };
 
-/// Every so many probes of the successor there is one of another peer in turn.
+/// One round-robin probe is sent for every this many probes of the ring successor.
 const TURN_EVERY: u64 = 4;
 
-/// How many probes for others are open at most; more are not answered.
+/// Maximum number of concurrent probes on behalf of other peers. Further requests are ignored.
 const RELAYS: usize = 1024;
 
-/// One probe of ours.
+/// A probe initiated by this peer.
 #[derive(Debug)]
 struct Probe {
     target: PeerId,
-    /// The target's counter when it began.
+    /// The target's incarnation number when the probe started.
     refutation: u64,
-    /// Its next step: to ask others, then to fail.
+    /// Deadline of the current phase, direct or indirect.
     due: Timestamp,
-    /// How long it goes on after asking others; `None` once they are asked.
+    /// Duration of the indirect phase, or `None` once it has started.
     then: Option<Duration>,
     asked: usize,
     witnesses: usize,
 }
 
-/// One probe that another peer asked for.
+/// An indirect probe sent on behalf of another peer.
 #[derive(Debug)]
 struct Relay<A> {
     target: PeerId,
     asker: Receiver<A>,
-    /// Its number at the asker.
+    /// The requester's probe number.
     number: u64,
-    /// Its next step: to say that nothing was heard, then to be forgotten.
+    /// When to send a `Nack`, or to expire the probe if one was already sent.
     due: Timestamp,
     nacked: bool,
 }
@@ -47,10 +47,10 @@ struct Relay<A> {
 pub(super) struct Probes<A> {
     open: BTreeMap<u64, Probe>,
     relays: BTreeMap<u64, Relay<A>>,
-    /// When the next one of ours begins.
+    /// When the next periodic probe starts.
     next: Timestamp,
     begun: u64,
-    /// The number of the next one. It begins at random, so that an old answer fits nothing.
+    /// Probe number counter. It starts at a random value so that stale replies do not match.
     number: u64,
 }
 
@@ -62,7 +62,7 @@ impl<A> Probes<A> {
         Self { open: BTreeMap::new(), relays: BTreeMap::new(), next, begun: 0, number }
     }
 
-    /// When something is to be done next.
+    /// Returns the earliest probe deadline.
     pub(super) fn due(&self) -> Timestamp {
         let open = self.open.values().map(|probe| probe.due);
         let relays = self.relays.values().map(|relay| relay.due);
@@ -73,7 +73,7 @@ impl<A> Probes<A> {
         self.open.values().any(|probe| probe.target == target)
     }
 
-    /// The target is gone, and with it what was to be found out.
+    /// Cancels all probes of `target`.
     pub(super) fn close(&mut self, target: PeerId) {
         self.open.retain(|_, probe| probe.target != target);
     }
@@ -83,7 +83,7 @@ impl<A> Probes<A> {
         self.relays.clear();
     }
 
-    /// Everything later by that much.
+    /// Delays all probe deadlines by `by`.
     pub(super) fn postpone(&mut self, by: Duration) {
         self.next = self.next + by;
         for probe in self.open.values_mut() {
@@ -101,7 +101,7 @@ impl<A> Probes<A> {
 }
 
 impl<A: Address> Swim<A> {
-    /// Begins a probe where one is due.
+    /// Starts the periodic probes if they are due.
     pub(super) fn probe_next(&mut self, now: Timestamp) {
         if now < self.probes.next {
             return;
@@ -120,7 +120,7 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// Begins a probe of this peer.
+    /// Starts a probe of `target`.
     pub(super) fn probe(&mut self, now: Timestamp, target: &Update<A>) {
         let number = self.probes.take_number();
         let whole = self.awareness.stretch(self.timing.probe_interval);
@@ -138,7 +138,7 @@ impl<A: Address> Swim<A> {
         self.send(Receiver::datagram(target), body, false);
     }
 
-    /// Takes each open probe whose time has come one step on.
+    /// Advances each timed-out probe to its indirect phase or fails it.
     pub(super) fn run_probes(&mut self, now: Timestamp) {
         let due: Vec<u64> = self
             .probes
@@ -159,7 +159,7 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// The datagram brought no answer: tries the link, and helpers.
+    /// Retries a timed-out probe over the link and indirectly through other peers.
     fn ask_others(&mut self, now: Timestamp, number: u64, target: PeerId) {
         let ping = Body::Ping { to: target, probe: number };
         self.send(Receiver::link(target), ping, false);
@@ -173,7 +173,7 @@ impl<A: Address> Swim<A> {
             let body = Body::PingReq { target, probe: number };
             self.send(Receiver::datagram(&helper), body, false);
         }
-        // Where several are silent at once they need not wait for each other.
+        // Probe the next peer too, so that simultaneous failures are detected in parallel.
         if self.awareness.is_best() {
             let next = self.peers.successor(target);
             if let Some(next) = next.filter(|next| !self.probes.is_open(next.peer)) {
@@ -183,7 +183,7 @@ impl<A: Address> Swim<A> {
     }
 
     fn probe_failed(&mut self, now: Timestamp, probe: &Probe) {
-        // Helpers that are all silent say more about me than about the target.
+        // If no helper replied, the problem is more likely local.
         if probe.witnesses == 0 {
             self.awareness.worsen(probe.asked);
         }
@@ -194,8 +194,8 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// Answers a packet whose news is taken; says whether there was an answer. `correct`: the sender
-    /// is to know what I am.
+    /// Handles a packet's body and returns whether it was acknowledged. If `correct` is set, the
+    /// reply includes this peer's own state.
     pub(super) fn answer(
         &mut self,
         now: Timestamp,
@@ -224,7 +224,7 @@ impl<A: Address> Swim<A> {
         false
     }
 
-    /// Probes a peer for another.
+    /// Probes `target` on behalf of another peer.
     fn relay(&mut self, now: Timestamp, asker: Receiver<A>, target: PeerId, number: u64) {
         let Some(target) = self.peers.get(target).cloned() else {
             self.send(asker, Body::Nack { probe: number }, false);
@@ -243,7 +243,7 @@ impl<A: Address> Swim<A> {
         self.send(Receiver::datagram(&target), ping, false);
     }
 
-    /// Says of each relay whose time has come that nothing was heard, then forgets it.
+    /// Sends a `Nack` for each timed-out indirect probe, and expires the probe one interval later.
     pub(super) fn run_relays(&mut self, now: Timestamp) {
         let due: Vec<u64> = self
             .probes
@@ -265,7 +265,7 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// A peer answered a probe, of ours or through us.
+    /// Completes a local probe, or relays the `Ack` of an indirect probe to its requester.
     fn acknowledged(&mut self, of: PeerId, number: u64) {
         if self.probes.open.get(&number).is_some_and(|probe| probe.target == of) {
             self.probes.open.remove(&number);
@@ -278,7 +278,8 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// A helper heard nothing from the target either; or the target itself does not know me.
+    /// Handles a `Nack`: either a helper cannot reach the target, or the target does not know this
+    /// peer.
     fn nacked(&mut self, sender: Receiver<A>, number: u64) {
         let Some(probe) = self.probes.open.get_mut(&number) else { return };
         if probe.target == sender.peer {

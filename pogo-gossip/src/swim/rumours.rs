@@ -1,16 +1,16 @@
-//! News on its way: piggybacked on every packet, each item a bounded number of times (SWIM,
-//! section 4.1).
+//! The queue of peer updates to piggyback on packets, each a limited number of times (SWIM, section
+//! 4.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::peer::{Address, PeerId, Update};
 
-/// What a datagram may hold besides its frame: 1,200 bytes less 60 for the seal.
+/// Maximum datagram payload: 1,200 bytes minus 60 for the header and authentication tag.
 pub(super) const DATAGRAM: usize = 1200 - 60;
-/// What a packet takes without updates, at most: two ids, a number, three tags.
+/// Maximum size of a packet without updates: two ids, a probe number and three tags.
 pub(super) const BARE_PACKET: usize = 60;
 
-/// News of each peer, told the less often first.
+/// The latest update per peer, ordered with the least often sent first.
 #[derive(Debug)]
 pub(super) struct Rumours<A> {
     news: BTreeMap<PeerId, (u32, Update<A>)>,
@@ -28,7 +28,7 @@ impl<A: Address> Rumours<A> {
         self.news.is_empty()
     }
 
-    /// This is news, in place of older news of that peer.
+    /// Queues an update, replacing any older one about the same peer.
     pub(super) fn add(&mut self, update: Update<A>) {
         let peer = update.peer;
         if let Some((told, _)) = self.news.insert(peer, (0, update)) {
@@ -43,7 +43,8 @@ impl<A: Address> Rumours<A> {
         }
     }
 
-    /// As much as fits, and not yet in `updates`; each item is told `limit` times in all.
+    /// Adds as many queued updates as fit, skipping peers already in `updates`. An update is
+    /// dropped after `limit` transmissions.
     pub(super) fn fill(&mut self, updates: &mut Vec<Update<A>>, limit: u32) {
         let mut room = DATAGRAM - BARE_PACKET;
         for update in updates.iter() {
@@ -73,18 +74,17 @@ impl<A: Address> Rumours<A> {
     }
 }
 
-/// How often an item is told by one peer among `living` others: enough to reach all of them by
-/// chance.
+/// Returns how often to send an update so that it reaches all `living` peers with high probability.
 pub(super) const fn retransmits(living: usize) -> u32 {
     2 + 3 * (usize::BITS - living.leading_zeros()) / 2
 }
 
-/// At most what an update takes on the wire.
+/// Returns an upper bound on an update's encoded size.
 fn size(update: &Update<impl Address>) -> usize {
     20 + update.addr.wire_bytes() + varint(update.refutation) + varint(update.owned)
 }
 
-/// What postcard makes of a number: 7 bits in each byte.
+/// Returns the size of `number` as a postcard varint, which has 7 bits per byte.
 const fn varint(number: u64) -> usize {
     1 + (63 - (number | 1).leading_zeros() as usize) / 7
 }

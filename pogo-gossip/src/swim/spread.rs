@@ -1,4 +1,4 @@
-//! How news leaves: at once over links while each pair has one, and in rounds to a few peers.
+//! Disseminates peer updates: immediately over a full mesh, and in gossip rounds to random peers.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::peer::{Address, Life, PeerId, Update};
 /// When the next round of gossip is due.
 #[derive(Debug)]
 pub(super) struct Round {
-    /// No round before this.
+    /// Earliest time for the next round.
     earliest: Timestamp,
     due: Option<Timestamp>,
 }
@@ -25,7 +25,7 @@ impl Round {
     }
 }
 
-/// To whom a packet goes.
+/// The destination and route of a packet.
 #[derive(Debug, Clone)]
 pub(super) struct Receiver<A> {
     pub(super) peer: PeerId,
@@ -33,7 +33,7 @@ pub(super) struct Receiver<A> {
 }
 
 impl<A: Address> Receiver<A> {
-    /// By datagram, to where it listens.
+    /// Returns the datagram route to the peer's advertised address.
     pub(super) fn datagram(update: &Update<A>) -> Self {
         Self { peer: update.peer, via: Via::Datagram(update.addr.clone()) }
     }
@@ -44,8 +44,8 @@ impl<A: Address> Receiver<A> {
 }
 
 impl<A: Address> Swim<A> {
-    /// Sends a packet with as much news as fits. A peer that is not held to be alive is told so
-    /// first, so that it can contradict.
+    /// Sends a packet with as many updates as fit. If the receiver is not considered alive, its own
+    /// state comes first so that it can refute it.
     pub(super) fn send(&mut self, to: Receiver<A>, body: Body, tell_mine: bool) {
         let held = self.peers.get(to.peer).filter(|held| held.life != Life::Alive);
         let mut updates: Vec<Update<A>> = held.into_iter().cloned().collect();
@@ -64,7 +64,7 @@ impl<A: Address> Swim<A> {
         });
     }
 
-    /// A round of gossip, where one is due.
+    /// Runs a gossip round if one is due.
     pub(super) fn gossip(&mut self, now: Timestamp) {
         if self.round.due.is_none_or(|due| now < due) {
             return;
@@ -79,7 +79,7 @@ impl<A: Address> Swim<A> {
         }
     }
 
-    /// The end of an input: sends what is urgent, and sees to it that other news has a round.
+    /// Finishes handling an input: pushes urgent updates and schedules a gossip round for the rest.
     pub(super) fn finish(&mut self, now: Timestamp) {
         let urgent = std::mem::take(&mut self.urgent);
         let meshed = self.peers.living() < self.mesh;
@@ -89,14 +89,15 @@ impl<A: Address> Swim<A> {
         if self.rumours.is_empty() {
             self.round.due = None;
         } else if self.round.due.is_none() {
-            // With links to all, a round only fills gaps. Without, it goes at once where none just went.
+            // In a full mesh, rounds only repair losses. Otherwise, gossip as soon as the interval
+            // allows.
             let wait = if meshed { self.timing.gossip_interval } else { Duration::ZERO };
             self.round.due = Some(self.round.earliest.max(now + wait));
         }
         self.awaited = self.next_deadline(now);
     }
 
-    /// Tells everybody over links, and a few by datagram, since the process may be gone soon.
+    /// Announces the leave both over links and by datagram, because the process may exit soon.
     pub(super) fn say_goodbye(&mut self) {
         self.rumours.add(self.me.clone());
         self.urgent.push(self.me.clone());

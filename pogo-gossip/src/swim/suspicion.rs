@@ -1,8 +1,8 @@
-//! How long a suspicion lasts before it is a death (Lifeguard, section IV-B).
+//! Suspicion timeouts (Lifeguard, section IV-B).
 //!
-//! The more independent witnesses there are the shorter. A witness is a helper that was asked to
-//! probe the suspect too, and answered that it heard nothing: it is in good health itself. Whoever
-//! only heard of the suspicion waits longest, so that those who have evidence speak first.
+//! The timeout shrinks with the number of witnesses. A witness is a helper that answered an
+//! indirect probe with `Nack`, showing that it is healthy but cannot reach the suspect. Peers that
+//! only learned of the suspicion by gossip wait longest, so that peers with evidence decide first.
 
 use std::time::Duration;
 
@@ -10,16 +10,16 @@ use pogo_core::time::Timestamp;
 
 use crate::timing::Timing;
 
-/// One suspicion that this peer holds.
+/// A local suspicion that a peer has failed.
 #[derive(Debug, Clone)]
 pub(super) struct Suspicion {
-    /// When it began, later where this loop stood still.
+    /// When the suspicion started, shifted by any pauses of this process.
     pub(super) since: Timestamp,
-    /// The counter at which the suspect is suspected. At another one this is no suspicion.
+    /// The suspect's incarnation number. The suspicion is void if it changes.
     pub(super) refutation: u64,
-    /// What speaks for it.
+    /// The basis of the suspicion.
     pub(super) evidence: Evidence,
-    /// Whether there is nothing to do any more before it is a death.
+    /// Whether this peer has probed the suspect itself.
     pub(super) checked: bool,
 }
 
@@ -28,8 +28,8 @@ impl Suspicion {
         Self { since: now, refutation, evidence, checked: evidence != Evidence::Hearsay }
     }
 
-    /// How long until its next step. Whoever only heard of it asks the suspect before the end, since
-    /// the contradiction may have been lost.
+    /// Returns the time until the next step. A second-hand suspicion triggers a probe shortly
+    /// before it expires, in case the refutation was lost.
     pub(super) fn patience(&self, timing: &Timing) -> Duration {
         if pogo_core::mutant::planted("suspicion is death") {
             return Duration::ZERO;
@@ -39,22 +39,22 @@ impl Suspicion {
     }
 }
 
-/// What speaks for a suspicion.
+/// The basis of a suspicion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evidence {
-    /// Others said so.
+    /// Another peer reported the suspicion.
     Hearsay,
-    /// A probe of ours failed.
+    /// A probe from this peer failed.
     Probe {
-        /// How many helpers were asked to probe too.
+        /// Number of peers asked to probe indirectly.
         asked: usize,
-        /// How many of them answered that they heard nothing.
+        /// Number of those peers that replied with `Nack`.
         witnesses: usize,
     },
 }
 
 impl Evidence {
-    /// The stronger of two.
+    /// Returns the stronger evidence.
     pub(super) fn or(self, other: Self) -> Self {
         let missing = |evidence| match evidence {
             Self::Hearsay => usize::MAX,
@@ -63,7 +63,7 @@ impl Evidence {
         if missing(other) < missing(self) { other } else { self }
     }
 
-    /// How long a suspicion on this evidence lasts.
+    /// Returns the suspicion timeout for this evidence.
     fn patience(self, timing: &Timing) -> Duration {
         let (shortest, longest) = (timing.suspicion, timing.longest_suspicion());
         let Self::Probe { asked, witnesses } = self else { return longest };

@@ -1,4 +1,4 @@
-//! Any input in any state: no panic, no endless loop, no flood of answers, no datagram too large.
+//! Arbitrary input must not cause panics, endless loops, reply floods or oversized datagrams.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use pogo_gossip::{
 };
 use proptest::{collection::vec, prelude::*};
 
-/// Few enough peers that they meet again; number 0 is the one under test.
+/// Generates ids from a small set so that they repeat. Peer 0 is under test.
 fn peer() -> impl Strategy<Value = PeerId> {
     (0..6_u128).prop_map(PeerId::from_random)
 }
@@ -98,7 +98,7 @@ proptest! {
                 }
             }
             prop_assert!(outputs <= 100, "{} outputs", outputs);
-            // Time moves on after a few timeouts at one moment.
+            // The deadline must move into the future after a few timeouts.
             let mut rounds = 0;
             while swim.poll_timeout().is_some_and(|due| due <= now) && rounds < 5 {
                 swim.timeout(now);
@@ -109,7 +109,7 @@ proptest! {
         }
     }
 
-    /// Whatever two peers were told of each other, they fall silent soon.
+    /// From any initial state, an exchange between two peers terminates quickly.
     #[test]
     fn two_peers_do_not_answer_each_other_for_ever(
         told in vec((any::<bool>(), vec(update(), 0..6)), 1..6),

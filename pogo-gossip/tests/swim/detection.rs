@@ -1,4 +1,4 @@
-//! How fast a silent peer is dead at all others.
+//! Tests failure detection latency.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use pogo_gossip::{peer::Life, timing::Timing};
 
 use super::{Network, large, millis, secs};
 
-/// The longest of several deaths, each at another moment of the probes.
+/// Returns the worst detection time over several crashes at random points in the probe cycle.
 fn slowest_death(timing: &Timing, count: usize, seeds: u64) -> Duration {
     let mut slowest = Duration::ZERO;
     for seed in 0..seeds {

@@ -1,11 +1,11 @@
-//! What must not be taken for a death: loss, pauses, packets that are late.
+//! Packet loss, short pauses and delays must not be mistaken for failures.
 
 use pogo_core::time::Timestamp;
 use pogo_gossip::{peer::Life, timing::Timing};
 
 use super::{Network, large, millis, secs};
 
-/// Ten minutes of loss; how many suspicions there were.
+/// Runs ten minutes with packet loss and asserts that no peer is declared failed.
 fn ten_minutes_of_loss(count: usize, loss: usize, links: bool) {
     let mut network = Network::cluster(Timing::LAN, count, 11);
     network.links = links;

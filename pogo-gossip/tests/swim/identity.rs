@@ -1,4 +1,4 @@
-//! Who is who: last words, contradictions, addresses with a new peer.
+//! Tests leaves, refutations and address reuse.
 
 use pogo_core::time::Timestamp;
 use pogo_gossip::{
@@ -158,7 +158,7 @@ fn dead_peer_is_told_so_when_it_probes() {
     let mut swim = alone();
     swim.proof_of_death(Timestamp::ZERO, peer(2));
     outputs(&mut swim);
-    // However long ago it was news.
+    // Exhaust the retransmissions of the failure update.
     for probe in 0..100 {
         hear(&mut swim, 3, Body::Ping { to: peer(1), probe }, &[]);
     }
@@ -166,7 +166,7 @@ fn dead_peer_is_told_so_when_it_probes() {
     let [SwimOutput::Datagram { packet, .. }] = said.as_slice() else { panic!("{said:?}") };
     assert_eq!(packet.body, Body::Ack { of: peer(1), probe: 8 });
     assert_eq!(packet.updates[0], update(2, 0, Life::Dead));
-    // News from it alone is no sign of life, but it is told, too.
+    // Plain gossip does not revive the peer, but it is still told that it was declared failed.
     let said = hear(&mut swim, 2, Body::Gossip, &[]);
     assert!(
         matches!(&said[..], [SwimOutput::Datagram { packet, .. }] if packet.updates[0].life == Life::Dead)

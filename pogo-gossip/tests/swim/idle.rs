@@ -1,10 +1,10 @@
-//! What a cluster at rest costs, and that a seed says all.
+//! Tests idle bandwidth and determinism.
 
 use pogo_gossip::timing::Timing;
 
 use super::{Network, large, secs};
 
-/// Bytes that one peer sends in a second, on average, sealed.
+/// Returns the average bytes per second that one peer sends, including encryption overhead.
 fn idle_bytes(timing: Timing, count: usize) -> u64 {
     let mut network = Network::cluster(timing, count, 1);
     let sum = |network: &Network| network.processes.iter().map(|each| each.sent.1).sum::<u64>();

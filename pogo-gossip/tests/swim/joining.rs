@@ -1,4 +1,4 @@
-//! How peers find each other.
+//! Tests peer discovery.
 
 use pogo_gossip::timing::Timing;
 

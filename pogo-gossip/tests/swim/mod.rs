@@ -1,7 +1,7 @@
-//! Failure detectors among themselves: a network in virtual time, under a seed.
+//! Tests the failure detector on a seeded virtual-time network.
 //!
-//! `POGO_SWIM_PEERS=300` (or 1000) runs the tests of large clusters at that size; a minute or two,
-//! better with `--release`.
+//! Set `POGO_SWIM_PEERS=300` (or 1000) to change the size of the large-cluster tests. Such a run
+//! takes a minute or two, so use `--release`.
 
 mod anything;
 mod detection;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use self::network::Network;
 
-/// A size for tests of large clusters.
+/// Returns the cluster size for large-cluster tests.
 fn large() -> usize {
     std::env::var("POGO_SWIM_PEERS").map_or(100, |size| size.parse().unwrap())
 }

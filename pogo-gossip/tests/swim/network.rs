@@ -1,5 +1,5 @@
-//! The network: datagrams with latency and loss, links that keep order and lose nothing, cuts in
-//! one direction or both, processes that pause, and others whose packets are late.
+//! A simulated network with lossy datagrams, reliable ordered links, one-way and two-way
+//! partitions, process pauses and delayed packets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,9 +16,9 @@ use pogo_gossip::{
 
 use super::{millis, secs};
 
-/// What sealing adds to a datagram: version, key id, nonce, tag.
+/// Encryption overhead per datagram: version, key id, nonce and tag.
 const SEAL: usize = 41;
-/// What a process that stands still keeps in its socket buffer.
+/// Number of packets that a paused process's socket buffer holds.
 const BACKLOG: usize = 500;
 
 #[derive(Debug, Clone)]
@@ -51,7 +51,7 @@ pub(super) struct Process {
     pub(super) swim: Option<Swim>,
     pub(super) id: PeerId,
     pub(super) addr: SocketAddr,
-    /// Its datagrams so far: how many, and bytes with the seal.
+    /// Count and total size of the datagrams sent, including encryption overhead.
     pub(super) sent: (u64, u64),
     paused: bool,
     backlog: Vec<Arrival>,
@@ -64,16 +64,16 @@ pub(super) struct Network {
     pub(super) now: Timestamp,
     pub(super) processes: Vec<Process>,
     pub(super) noticed: Vec<Noticed>,
-    /// Of 1,000 datagrams so many are lost.
+    /// Datagrams lost per 1,000.
     pub(super) loss: usize,
-    /// From whom to whom nothing arrives.
+    /// `(from, to)` pairs whose traffic is dropped.
     pub(super) cut: BTreeSet<(usize, usize)>,
-    /// Whose packets take 5 to 10 s.
+    /// Processes whose packets take 5 to 10 s.
     pub(super) late: BTreeSet<usize>,
-    /// Whether pairs of peers have links (while they are few enough for it).
+    /// Whether peers have links, provided that the cluster fits a full mesh.
     pub(super) links: bool,
     pub(super) rng: Rng,
-    /// All that was sent, folded into a number.
+    /// A hash of all traffic, for checking determinism.
     pub(super) trace: u64,
     largest: usize,
     queue: BTreeMap<(Timestamp, u64), Event>,
@@ -102,7 +102,7 @@ impl Network {
         }
     }
 
-    /// A cluster of `count` that know each other, at rest.
+    /// Creates a converged, idle cluster of `count` peers.
     pub(super) fn cluster(timing: Timing, count: usize, seed: u64) -> Self {
         let mut network = Self::new(timing, seed);
         for _ in 0..count {
@@ -117,7 +117,7 @@ impl Network {
         for process in 0..count {
             network.input(process, |swim, now| swim.learn(now, &all));
         }
-        // Until nobody has news any more.
+        // Run until all gossip queues are empty.
         network.run(network.timing.gossip_interval * 100);
         network.noticed.clear();
         network
@@ -147,7 +147,7 @@ impl Network {
         process
     }
 
-    /// Lets one dial another: both say all that they know.
+    /// Connects two peers, which exchange their peer lists.
     pub(super) fn dial(&mut self, from: usize, to: usize) {
         let updates = self.swim(from).all();
         self.send(from, to, true, Arrival::Hello { from, updates, answer: true });
@@ -163,7 +163,7 @@ impl Network {
         self.push(span, Event::Resume(process));
     }
 
-    /// Cuts or mends both directions between two groups.
+    /// Creates or heals a two-way partition between two groups.
     pub(super) fn split(&mut self, left: &[usize], right: &[usize], cut: bool) {
         for &a in left {
             for &b in right {
@@ -182,7 +182,7 @@ impl Network {
         self.processes[process].swim.as_ref().unwrap()
     }
 
-    /// Calls a failure detector and carries out what comes of it.
+    /// Calls a failure detector and executes its outputs.
     pub(super) fn input(&mut self, process: usize, input: impl FnOnce(&mut Swim, Timestamp)) {
         let now = self.now;
         let Some(swim) = self.processes[process].swim.as_mut() else { return };
@@ -215,7 +215,7 @@ impl Network {
         self.now = end;
     }
 
-    /// Runs until it is so and says how long that took; panics where it takes longer than `within`.
+    /// Runs until the condition holds and returns the elapsed time. Panics after `within`.
     pub(super) fn run_until(
         &mut self,
         within: Duration,
@@ -229,7 +229,7 @@ impl Network {
         self.now.since(start)
     }
 
-    /// Whether every running process holds all running ones to be alive, and all others gone.
+    /// Returns whether every running process considers exactly the running processes alive.
     pub(super) fn is_whole(&self) -> bool {
         let running = self.running();
         let ids: BTreeSet<PeerId> = running.iter().map(|each| self.processes[*each].id).collect();
@@ -248,12 +248,12 @@ impl Network {
         all.filter(|(_, process)| process.swim.is_some()).map(|(index, _)| index).collect()
     }
 
-    /// The deaths noticed, of whom and when and by whom.
+    /// Returns all failure declarations so far.
     pub(super) fn deaths(&self) -> impl Iterator<Item = &Noticed> {
         self.noticed.iter().filter(|noticed| noticed.update.life == Life::Dead)
     }
 
-    /// Runs until all others hold this process to be dead; the time that the last one took.
+    /// Runs until all other peers have declared `process` failed, and returns the elapsed time.
     pub(super) fn time_of_death(&mut self, process: usize, within: Duration) -> Duration {
         let id = self.processes[process].id;
         self.run_until(within, |network| {
@@ -263,12 +263,12 @@ impl Network {
         })
     }
 
-    /// The index of a peer.
+    /// Returns the process index of a peer.
     pub(super) fn index(&self, id: PeerId) -> usize {
         self.processes.iter().position(|process| process.id == id).unwrap()
     }
 
-    /// The largest datagram so far, sealed.
+    /// Returns the size of the largest datagram so far, including encryption overhead.
     pub(super) const fn largest(&self) -> usize {
         self.largest
     }
@@ -388,7 +388,7 @@ impl Network {
         self.push(at.since(self.now), Event::Arrive(to, arrival));
     }
 
-    /// What the engine does about peers that are down: it dials them again.
+    /// Redials failed peers, as the engine does.
     fn redial(&mut self, process: usize) {
         if self.processes[process].swim.is_none() {
             return;

@@ -1,4 +1,4 @@
-//! Divisions, and how they heal.
+//! Tests network partitions and healing.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use pogo_gossip::{
 
 use super::{Network, large, secs};
 
-/// A division into halves for a minute; the most counters that one peer went through.
+/// Splits the cluster in half for a minute, then checks that it heals with few refutations.
 fn halves(timing: Timing, count: usize, seed: u64) {
     let mut network = Network::cluster(timing, count, seed);
     let (left, right): (Vec<usize>, Vec<usize>) = (0..count).partition(|process| process % 2 == 0);
@@ -53,7 +53,7 @@ fn halves_know_of_each_other_soon() {
     }
 }
 
-/// How long until each of these holds all of those to be dead.
+/// Returns the time until all `watchers` have declared all of `gone` failed.
 fn time_to_notice(
     network: &mut Network,
     watchers: &[usize],

@@ -86,7 +86,7 @@ async fn folder_is_for_one_process_and_one_cluster() {
     let one = Member::join(config(), "one").await;
     assert_eq!(one.backend.capabilities().durability, Durability::Disk);
     let error = Member::try_join(config(), "two").await.map(drop).unwrap_err().to_string();
-    assert!(error.contains("is in use, by another process perhaps"), "{error}");
+    assert!(error.contains("is already in use"), "{error}");
     drop(one);
     becomes_free(base.path()).await;
     let other = GossipMembership::isolated(config()).unwrap();

@@ -1,4 +1,4 @@
-//! When promises go out, whatever the disk does: engine, keeper and writer, step by step.
+//! Tests when writes are acknowledged with a healthy, full or hung disk.
 
 use std::{
     io,
@@ -84,7 +84,7 @@ impl Disk for Fake {
     fn abandon(&mut self) {}
 }
 
-/// A member alone in its cluster, and its disk.
+/// A single-member cluster with a fake disk.
 struct Member {
     engine: Engine,
     keeper: Keeper,
@@ -148,7 +148,7 @@ impl Member {
         }
     }
 
-    /// Writes a record of this key with a value of this length.
+    /// Writes a value of `length` bytes under `key`. Returns the call number.
     fn put(&mut self, key: &str, length: usize) -> u64 {
         self.calls += 1;
         let value = Bytes::from(vec![b'v'; length]);
@@ -166,7 +166,7 @@ impl Member {
         self.health.extend(turn.health);
     }
 
-    /// Lets the disk do all that it was told.
+    /// Runs the writer until it has no jobs left.
     fn write(&mut self) {
         loop {
             self.turn();
@@ -178,7 +178,7 @@ impl Member {
         }
     }
 
-    /// What the next life would begin with.
+    /// Returns the records that a restart would recover from the disk.
     fn kept(&self) -> SharedStore {
         let mut store = SharedStore::default();
         let history = self.disk.0.lock().unwrap().history.clone();
@@ -297,7 +297,7 @@ fn disk_that_hangs_is_waited_for_as_long_as_others_would_wait_for_this_member() 
     assert_eq!(member.answered, [first, second]);
     member.turn();
     assert_eq!(member.keeper.poll_timeout(), None, "it is told nothing that would pile up");
-    // It comes back: what it was not told meanwhile it gets with everything else.
+    // The disk recovers, and a full rewrite adds the changes that it missed.
     member.write();
     assert_eq!(member.health.len(), 1, "it lacks the second");
     member.now = member.keeper.poll_timeout().expect("another try");
@@ -306,7 +306,7 @@ fn disk_that_hangs_is_waited_for_as_long_as_others_would_wait_for_this_member() 
     member.assert_keeps_all();
 }
 
-/// Writes go on while everything is written anew, and are in the new history.
+/// Writes continue during compaction and end up in the new log.
 #[test]
 fn long_history_is_replaced_by_what_it_comes_to() {
     let mut member = Member::new();
@@ -383,7 +383,7 @@ fn write_between_stepping_clocks_is_answered_only_once_it_is_on_the_disk() {
     let request = MembershipRequest::Put(vec![put]);
     let call = CallId(1);
     handle(&mut member, wall, Some(call), Input::Request { session: SessionId(1), call, request });
-    // The other says so, and dies.
+    // The peer confirms the clock step and acknowledges the write.
     handle(&mut member, wall, None, up(2, Some(Target::Peer(addr))));
     handle(&mut member, wall, None, said(2, hello(wall)));
     handle(&mut member, wall, None, said(1, Message::PutAck(1)));

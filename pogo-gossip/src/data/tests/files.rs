@@ -1,4 +1,4 @@
-//! What a folder gives back, whatever has become of its file.
+//! Tests recovery from intact, truncated and corrupt log files.
 
 use std::{
     fs::{self, OpenOptions},
@@ -44,7 +44,7 @@ fn open(path: &Path) -> Result<(Folder, SharedStore), FolderError> {
     Folder::open(path, &cluster("pogo"))
 }
 
-/// Writes these records, each in a frame of its own; answers where each frame ends.
+/// Writes one frame per record and returns the end offset of each frame.
 fn write(path: &Path, records: std::ops::Range<usize>) -> Vec<u64> {
     let (mut folder, _) = open(path).unwrap();
     let end = |number| {
@@ -76,7 +76,7 @@ fn records_come_back_and_the_folder_is_for_its_user_alone() {
     }
 }
 
-/// Wherever the last write was torn off, all before it are there, and the next ones go on.
+/// For every truncation point in the last frame, earlier records survive and appends still work.
 #[test]
 fn torn_tail_is_cut_off_and_nothing_else() {
     let base = TempDir::new().unwrap();
@@ -148,9 +148,9 @@ fn folder_of_others_is_refused_and_unchanged() {
     let mut newer = ours.clone();
     newer[8] = 2;
     for (bytes, words) in [
-        (newer, "has version 2 of its format"),
-        (b"my diary".to_vec(), "holds no records of this program"),
-        (Vec::new(), "holds no records of this program"),
+        (newer, "has format version 2"),
+        (b"my diary".to_vec(), "is not a Pogo data file"),
+        (Vec::new(), "is not a Pogo data file"),
     ] {
         fs::write(&file, &bytes).unwrap();
         let error = open(base.path()).unwrap_err().to_string();
@@ -160,7 +160,7 @@ fn folder_of_others_is_refused_and_unchanged() {
     fs::write(&file, &ours).unwrap();
     let (_held, _) = open(base.path()).unwrap();
     let error = open(base.path()).unwrap_err().to_string();
-    assert!(error.contains("is in use, by another process perhaps"), "{error}");
+    assert!(error.contains("is already in use"), "{error}");
     let error = open(&file).unwrap_err().to_string();
     assert!(error.contains("cannot be used"), "{error}");
 }

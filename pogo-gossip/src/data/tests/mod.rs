@@ -1,4 +1,4 @@
-//! Files that were cut, damaged or are somebody else's; disks that fail, are full or hang.
+//! Persistence tests: truncated, corrupt or foreign files, and failing, full or hung disks.
 
 mod disk;
 mod files;

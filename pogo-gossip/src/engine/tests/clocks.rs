@@ -1,4 +1,4 @@
-//! Wall clocks that step while the cluster stands (R2).
+//! Tests wall clock jumps in a running cluster (R2).
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use pogo_core::{
 use super::net::{Net, put, record};
 
 const HOUR: Duration = Duration::from_secs(3_600);
-/// What one round trip takes, and what a new link and a round trip take.
+/// Upper bound on opening a link plus one round trip.
 const SOON: Duration = Duration::from_millis(2);
 
-/// A cluster whose clocks can step back, too.
+/// Forms a cluster whose clocks start ahead, so that tests can also step them back.
 fn formed(count: usize) -> Net {
     let mut net = Net::new(count);
     for host in 0..count {
@@ -37,7 +37,7 @@ fn step_back(net: &mut Net, hosts: impl IntoIterator<Item = usize>) {
     }
 }
 
-/// Writes at a host; how long that took, where it was accepted.
+/// Writes a record on `host` and returns the latency if the write was accepted.
 fn write(net: &mut Net, host: usize) -> Result<Duration, MembershipError> {
     let (took, answer) = net.ask(host, put("spec/a", record(net.now.as_nanos(), "v")));
     if let Answer::Failed(error) = answer {
@@ -123,8 +123,7 @@ fn write_does_not_wait_for_ever_for_clocks_that_nobody_tells() {
     assert!(write(&mut net, 0).is_ok(), "there is nobody to be ahead of");
 }
 
-/// It went by what they had said when it met them first, and stayed out for good (random clusters over
-/// gossip, seed 21003050).
+/// A retried join must use fresh clock readings. Stale ones would exclude the member forever.
 #[test]
 fn newcomer_that_was_refused_for_its_clock_may_join_once_the_others_have_set_theirs() {
     let mut net = Net::new(3);

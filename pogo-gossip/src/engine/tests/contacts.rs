@@ -1,4 +1,4 @@
-//! Round trips, and who answers.
+//! Tests quorum probes.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -6,7 +6,7 @@ use pogo_core::{id::BootId, time::Timestamp};
 
 use super::{super::Input, net::Net};
 
-/// Those who answered a host what it asked since then.
+/// Returns the members that answered a probe sent by `host` at or after `since`.
 fn answered(net: &Net, host: usize, since: Timestamp) -> BTreeSet<BootId> {
     let all = net.hosts[host].contacts.iter();
     all.filter(|(_, asked)| *asked >= since).map(|(member, _)| *member).collect()

@@ -1,4 +1,4 @@
-//! Joins: finding others, names, clocks.
+//! Tests joining: discovery, name conflicts and clock checks.
 
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ fn member_that_must_not_form_alone_waits_for_its_seed() {
     assert_eq!(net.sees(1).len(), 2);
 }
 
-/// The first replica of a service: its name stands for itself alone until the others are there.
+/// A service's DNS name resolves only to its first replica until the others start.
 #[test]
 fn member_that_finds_only_itself_at_its_seeds_goes_on_looking() {
     for form in [Form::Alone, Form::Never] {
@@ -118,7 +118,7 @@ fn member_that_finds_only_itself_at_its_seeds_goes_on_looking() {
     }
 }
 
-/// The one that it misses may have come back elsewhere, and know nobody.
+/// The failed member may have restarted at another address without knowing any peers.
 #[test]
 fn member_that_misses_another_looks_its_seeds_up_again() {
     let mut net = Net::formed(3);
@@ -241,8 +241,7 @@ fn clock_that_jumps_ahead_later_stamps_no_more_records() {
     assert!(records(&net, 0).is_empty());
 }
 
-/// Its new process knows nobody, and those who stayed took it for gone for good (simulation, swarm
-/// over gossip, seed 376).
+/// A restarted seed knows no peers, so the remaining members must redial it even though it left.
 #[test]
 fn seed_that_left_and_is_back_is_found_by_those_who_stayed() {
     let mut net = Net::formed(3);
@@ -260,7 +259,7 @@ fn seed_that_left_and_is_back_is_found_by_those_who_stayed() {
     }
 }
 
-/// The first link of each is with the other newcomer, who has nothing yet.
+/// Each new member first connects to the other new member, which has no records yet.
 #[test]
 fn newcomers_that_start_at_once_have_the_records_of_the_old_before_they_are_synced() {
     let mut net = Net::formed(3);
@@ -299,7 +298,7 @@ fn member_whose_clock_is_right_may_write_beside_one_that_is_behind() {
     assert!(matches!(answer, pogo_core::node::Answer::Put(_)), "{answer:?}");
 }
 
-/// Each of them would be looked for at its address for minutes.
+/// Without a leave, peers would redial every rejected process for minutes.
 #[test]
 fn process_whose_join_fails_has_left() {
     let mut net = Net::formed(2);
@@ -316,7 +315,7 @@ fn process_whose_join_fails_has_left() {
     assert_eq!((lives(0), lives(1)), (vec![Life::Left], vec![Life::Left]));
 }
 
-/// The others hold it to have left for good: it could only be alone.
+/// Leaving is final for a peer id, so a new session on the same engine would be isolated.
 #[test]
 fn process_that_has_left_takes_no_other_session() {
     let mut net = Net::formed(2);
@@ -327,8 +326,8 @@ fn process_that_has_left_takes_no_other_session() {
     assert!(matches!(net.hosts[1].failed.get(&again), Some(MembershipError::SessionEnded)));
 }
 
-/// Newcomers hear of the dead from those who still remember them; told on and on, nobody would
-/// ever be forgotten.
+/// New peers learn of dead peers from older ones. If they passed that on, entries would never
+/// expire.
 #[test]
 fn dead_peer_is_forgotten_though_newcomers_hear_of_it() {
     let mut net = Net::formed(2);

@@ -1,4 +1,4 @@
-//! Records that outlive their process: whoever was away, however long, whoever is back first.
+//! Tests restoring persisted records, for various downtimes and restart orders.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::shared::{Change, ScopedKey, SharedStore};
 
 const SECOND: Duration = Duration::from_secs(1);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
-/// What the clocks show when a network begins, in milliseconds.
+/// Initial wall clock time of the test network, in Unix milliseconds.
 const BEGAN: u64 = 1_700_000_000_000;
 
-/// What a host has on its disk.
+/// Returns the records that `host` would have persisted.
 fn disk(net: &Net, host: usize) -> SharedStore {
     let engine = net.hosts[host].engine.as_ref().expect("it runs");
     let mut store = SharedStore::default();
@@ -26,7 +26,7 @@ fn disk(net: &Net, host: usize) -> SharedStore {
     store
 }
 
-/// Starts a host with what it had on its disk, to find the others by `seeds`.
+/// Restarts `host` with the given seeds and persisted records.
 fn start(net: &mut Net, host: usize, seeds: &[usize], records: SharedStore) {
     net.hosts[host].seeds = seeds.to_vec();
     net.start(host);
@@ -40,14 +40,14 @@ fn tombstone(hlc: u64) -> Record {
     Record { stamp: Stamp { version, stage: Stage::Live }, value: None }
 }
 
-/// Whether a host has a record that stands; `None` where there is no trace of any.
+/// Returns `Some(true)` for a live record, `Some(false)` for a tombstone and `None` for neither.
 fn has(net: &Net, host: usize, key: &str) -> Option<bool> {
     let key = ScopedKey { scope: scope(), key: Key::new(key) };
     let engine = net.hosts[host].engine.as_ref().expect("it runs");
     engine.record(&key).map(|it| it.value.is_some())
 }
 
-/// Hosts 0 and 1 go on for three weeks after host 2 has died, with nothing left of what they deleted.
+/// Kills host 2 and advances the others by three weeks, so that their tombstones are collected.
 fn three_weeks_later() -> (Net, SharedStore) {
     let mut net = Net::formed(3);
     net.ask(2, put("kept", record(BEGAN + 1, "v")));
@@ -100,7 +100,8 @@ fn it_revives_nothing_where_the_others_were_started_anew_one_by_one() {
     assert_revives_nothing(&net);
 }
 
-/// Everybody is killed, after host 0 had stopped before the others went on.
+/// Kills host 0, writes more records, then kills the other hosts. Returns each host's stored
+/// records.
 fn stopped_one_by_one(began: u64) -> (Net, [SharedStore; 3]) {
     let mut net = Net::formed(3);
     net.ask(0, put("kept", record(began + 1, "v")));
@@ -143,7 +144,7 @@ fn somebody_without_records_may_be_back_first() {
     assert_revives_nothing(&net);
 }
 
-/// The clocks were three weeks ahead when all this was written.
+/// The records were written while the clocks were three weeks ahead.
 #[test]
 fn clocks_that_were_set_back_change_nothing() {
     let (mut net, disks) = stopped_one_by_one(BEGAN + 3 * 7 * 24 * 3_600_000);
@@ -153,7 +154,7 @@ fn clocks_that_were_set_back_change_nothing() {
     assert_revives_nothing(&net);
 }
 
-/// What each side of a division accepted is there when all come back.
+/// Writes accepted on either side of a partition survive a full restart.
 #[test]
 fn islands_that_stopped_apart_lose_nothing() {
     let mut net = Net::formed(3);
@@ -178,7 +179,7 @@ fn islands_that_stopped_apart_lose_nothing() {
     }
 }
 
-/// It copied the records that there are, and what is left of a tombstone is no record.
+/// The new member does not know of the deletion, because snapshots omit collected tombstones.
 #[test]
 fn newcomer_whose_clock_is_far_behind_starts_what_was_terminated_long_ago() {
     let mut net = Net::new(3);

@@ -1,4 +1,4 @@
-//! Deaths, divisions and returns.
+//! Tests crashes, partitions and recovery.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ fn silent_peer_is_gone_within_the_detection_window() {
         assert!(detections.len() == 1 && detections[0] <= went[0].0, "{detections:?}");
         assert!(!detections[0].is_zero(), "it was doubted first");
     }
-    // Who hears nobody doubts itself first (Lifeguard), and takes longer.
+    // An isolated peer first assumes that it is slow itself (Lifeguard), so it takes longer.
     net.run(Duration::from_secs(3));
     assert_eq!(net.sees(3).len(), 1);
 }
@@ -78,8 +78,7 @@ fn member_that_leaves_has_left_for_everybody_once() {
     }
 }
 
-/// Both hellos of a link are under way at once, each with the other's death in it (simulation,
-/// netsplit, seed 1032).
+/// The two `Hello` messages cross, and each declares its receiver dead.
 #[test]
 fn two_that_hold_each_other_to_be_dead_are_alive_once_they_have_met() {
     let mut net = Net::formed(2);
@@ -105,13 +104,13 @@ fn division_that_ends_brings_back_members_with_what_they_are_now() {
     net.ask(3, put("spec/b", record(2, "v")));
     let at = net.now;
     net.heal();
-    // The dials that ran into the cut end first; old links would take 2 s.
+    // Allow pending dials to time out. Waiting for the old links to retransmit would take 2 s.
     net.run(Duration::from_millis(1_200));
     for host in 0..4 {
         assert_eq!(net.sees(host).len(), 4, "host {host}");
     }
     net.run(Duration::from_secs(3));
-    // The first that the other side hears of reports is their present state.
+    // After healing, each side must see only the other's current reports.
     let heard = |host: usize, of: &str| -> Vec<String> {
         let told = net.told(host, at).into_iter();
         let owned = told.filter_map(|(_, event)| {

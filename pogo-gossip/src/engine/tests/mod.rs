@@ -21,7 +21,7 @@ use pogo_core::{
 
 use self::net::Net;
 
-/// When and how a host saw another go.
+/// Returns the time, name and reason of each `MemberDown` event on `host` after `since`.
 fn went(net: &Net, host: usize, since: Timestamp) -> Vec<(Duration, String, DownReason)> {
     let told = net.told(host, since).into_iter();
     let downs = told.filter_map(|(at, event)| {
@@ -31,7 +31,7 @@ fn went(net: &Net, host: usize, since: Timestamp) -> Vec<(Duration, String, Down
     downs.collect()
 }
 
-/// The shared records that a host was told of, in order.
+/// Returns the keys of the shared records delivered to `host`, in order.
 fn records(net: &Net, host: usize) -> Vec<String> {
     let told = net.told(host, Timestamp::ZERO).into_iter();
     let shared = told.filter_map(|(_, event)| {

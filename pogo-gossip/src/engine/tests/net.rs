@@ -1,6 +1,5 @@
-//! A small network for engines in virtual time: everything takes 0.2 ms, nothing is lost but
-//! across a cut, where datagrams vanish and links hold back what they carry, and over links that are
-//! forgotten on the way.
+//! A virtual-time test network with 0.2 ms latency. A partition drops datagrams and delays link
+//! traffic until it heals. A blackholed link drops everything.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -31,28 +30,28 @@ use crate::{
 };
 
 const LATENCY: Duration = Duration::from_micros(200);
-/// What a link carried into a cut comes out this long after the end of it.
+/// Delay between a partition healing and the delivery of stalled link traffic.
 const RETRANSMISSION: Duration = Duration::from_secs(2);
 const DIAL_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// One process.
+/// A simulated process.
 pub(super) struct Host {
     pub(super) engine: Option<Engine>,
     pub(super) seeds: Vec<usize>,
     pub(super) form: Form,
-    /// How far its wall clock is ahead.
+    /// Offset of the host's wall clock.
     pub(super) ahead: Duration,
     pub(super) paused: bool,
-    /// Whether its members never say that they are active.
+    /// Whether the host's members remain in the `Joining` status.
     pub(super) stays_joining: bool,
     starts: u64,
     pub(super) joined: BTreeMap<SessionId, MemberId>,
     pub(super) failed: BTreeMap<SessionId, MembershipError>,
     pub(super) events: Vec<(Timestamp, SessionId, Event)>,
     pub(super) answers: BTreeMap<CallId, (Timestamp, Answer)>,
-    /// When members were asked that answered, in the order of answers.
+    /// Answered quorum probes with their send times, in order of reply.
     pub(super) contacts: Vec<(BootId, Timestamp)>,
-    /// How long peers had been doubted that were found dead.
+    /// How long each failed peer was suspected.
     pub(super) detections: Vec<Duration>,
     held: VecDeque<Input>,
 }
@@ -62,28 +61,28 @@ enum Happening {
     Dial(usize, u64, Target),
 }
 
-/// All of it.
+/// The simulated hosts and the network between them.
 pub(super) struct Net {
     pub(super) now: Timestamp,
     pub(super) hosts: Vec<Host>,
     queue: BTreeMap<(Timestamp, u64), Happening>,
-    /// Each end of a link: whose it is, and the other end.
+    /// Maps each link end to its host and the opposite end.
     ends: BTreeMap<LinkId, (usize, LinkId)>,
     cuts: BTreeSet<(usize, usize)>,
-    /// Who refuses streams of whom, and whether datagrams too.
+    /// `(from, to)` pairs whose connections are refused. If `true`, datagrams are refused too.
     refusals: BTreeMap<(usize, usize), bool>,
-    /// Links that stand at both ends and carry nothing.
+    /// Links that appear open but drop all traffic.
     forgotten: BTreeSet<LinkId>,
-    /// Who has the address of another number.
+    /// Maps each host that changed address to its new address number.
     moved: BTreeMap<usize, usize>,
-    /// Whose links end as soon as both sides have said hello.
+    /// A host whose links close right after the `Hello` exchange.
     pub(super) closes: Option<usize>,
-    /// How often somebody asked others about a peer that refuses.
+    /// Number of witness requests sent about refused connections.
     pub(super) questions: usize,
-    /// Who dialled whom, and when.
+    /// Time, source and destination of every dial.
     pub(super) dials: Vec<(Timestamp, usize, usize)>,
     held: Vec<(usize, usize, LinkId, Input)>,
-    /// How many pages of a copy were asked for.
+    /// Number of snapshot pages requested.
     pub(super) pulls: usize,
     last: u64,
 }
@@ -116,7 +115,7 @@ pub(super) fn publish(key: &str, text: Option<&str>) -> MembershipRequest {
 }
 
 impl Net {
-    /// `count` hosts; all but the first have the first as their seed.
+    /// Creates `count` hosts that use host 0 as their seed.
     pub(super) fn new(count: usize) -> Self {
         let host = |number| Host {
             engine: None,
@@ -152,7 +151,7 @@ impl Net {
         }
     }
 
-    /// A cluster of `count` members m0, m1..., each seen by all.
+    /// Forms a converged cluster of `count` members named m0, m1 and so on.
     pub(super) fn formed(count: usize) -> Self {
         let mut net = Self::new(count);
         for host in 0..count {
@@ -160,7 +159,7 @@ impl Net {
             net.run(Duration::from_millis(300));
         }
         if count > FULL_MESH {
-            // News of the last goes on over many links.
+            // Without a full mesh, the last join needs several hops to propagate.
             net.run(Duration::from_secs(3));
         }
         for host in 0..count {
@@ -222,7 +221,7 @@ impl Net {
         session
     }
 
-    /// The last session of a host that joined.
+    /// Returns the most recently joined session on `host`.
     pub(super) fn session(&self, host: usize) -> SessionId {
         *self.hosts[host].joined.keys().next_back().expect("a session")
     }
@@ -233,7 +232,7 @@ impl Net {
         call
     }
 
-    /// Asks and waits for the answer; how long that took.
+    /// Sends a request and returns its latency and response.
     pub(super) fn ask(&mut self, host: usize, request: MembershipRequest) -> (Duration, Answer) {
         let began = self.now;
         let call = self.request(host, request);
@@ -246,7 +245,7 @@ impl Net {
         panic!("no answer");
     }
 
-    /// The process is killed: its links close, and nobody listens.
+    /// Kills the process, closing its links and its listener.
     pub(super) fn kill(&mut self, host: usize) {
         self.hosts[host].engine = None;
         let ends: Vec<_> = self.ends.iter().filter(|(_, (it, _))| *it == host).collect();
@@ -256,7 +255,7 @@ impl Net {
         }
     }
 
-    /// Tells the owner of an end that its link is closed.
+    /// Closes a link and notifies the host at `end`.
     fn close(&mut self, end: LinkId) {
         if self.forgotten.contains(&end) {
             return;
@@ -271,12 +270,12 @@ impl Net {
         }
     }
 
-    /// How many links a host has.
+    /// Returns the number of links on `host`.
     pub(super) fn links(&self, host: usize) -> usize {
         self.ends.values().filter(|(it, _)| *it == host).count()
     }
 
-    /// The oldest link of a host breaks, and with it goes what it carries.
+    /// Breaks the oldest link of `host` and drops its in-flight messages.
     pub(super) fn lose_link(&mut self, host: usize) {
         let end = self.ends.iter().find(|(_, (it, _))| *it == host).map(|(end, _)| *end);
         let end = end.expect("a link");
@@ -292,8 +291,8 @@ impl Net {
         self.later(LATENCY, owner, Input::LinkDown(other));
     }
 
-    /// From now on `to` refuses the streams of `from`, also those that stand, and perhaps its
-    /// datagrams. The end at `to` is told nothing.
+    /// Makes `to` refuse new and existing connections from `from`, and optionally datagrams. Only
+    /// `from` sees the existing links close.
     pub(super) fn refuse(&mut self, from: usize, to: usize, datagrams: bool) {
         self.refusals.insert((from, to), datagrams);
         let ends = self.ends_between(from, to);
@@ -307,7 +306,7 @@ impl Net {
         self.refusals.clear();
     }
 
-    /// The links between two stand, and nothing that is sent over them arrives any more.
+    /// Silently drops all further traffic on the existing links between two hosts.
     pub(super) fn forget_links(&mut self, one: usize, other: usize) {
         let ends = self.ends_between(one, other);
         self.forgotten.extend(ends);
@@ -315,7 +314,7 @@ impl Net {
         self.forgotten.extend(ends);
     }
 
-    /// A host has another address: its links carry nothing more, and the old one is nobody's.
+    /// Changes a host's address. Its links and its old address stop working.
     pub(super) fn move_to(&mut self, host: usize, number: usize) {
         self.moved.insert(host, number);
         for other in (0..self.hosts.len()).filter(|it| *it != host) {
@@ -331,19 +330,19 @@ impl Net {
         addr(self.moved.get(&host).copied().unwrap_or(host))
     }
 
-    /// The ends at `one` of its links with `other`.
+    /// Returns the ends on host `one` of its links to `other`.
     fn ends_between(&self, one: usize, other: usize) -> Vec<LinkId> {
         let is_at = |end: &LinkId, host| self.ends.get(end).is_some_and(|(it, _)| *it == host);
         let between = self.ends.iter().filter(|(_, (it, far))| *it == one && is_at(far, other));
         between.map(|(end, _)| *end).collect()
     }
 
-    /// Whether datagrams from one host arrive at another.
+    /// Returns whether datagrams from `from` reach `to`.
     fn passes(&self, from: usize, to: usize) -> bool {
         !self.cuts.contains(&(from, to)) && self.refusals.get(&(from, to)) != Some(&true)
     }
 
-    /// Cuts every way between the two groups.
+    /// Partitions the two groups from each other.
     pub(super) fn cut(&mut self, one: &[usize], other: &[usize]) {
         for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
             self.cuts.extend([(a, b), (b, a)]);
@@ -363,7 +362,7 @@ impl Net {
         self.queue.insert((at, number), Happening::To(host, start, input));
     }
 
-    /// Pauses a process; what comes for it waits.
+    /// Pauses or resumes a process. Inputs queue up while it is paused.
     pub(super) fn pause(&mut self, host: usize, paused: bool) {
         self.hosts[host].paused = paused;
         if !paused {
@@ -473,7 +472,7 @@ impl Net {
             let error = DialError::Unreachable("no answer".to_owned());
             return self.later(DIAL_TIMEOUT, host, Input::DialFailed { target, error });
         }
-        // Of both ends of a link, that of who dialled has the lower number.
+        // The dialling end of a link has the lower id.
         let has_dialled = self.ends.iter().any(|(mine, (it, theirs))| {
             *it == host && mine < theirs && self.ends.get(theirs).is_some_and(|(it, _)| *it == to)
         });
@@ -496,7 +495,7 @@ impl Net {
         }
     }
 
-    /// Lets the next thing happen, if it is due by `until`; answers whether there was one.
+    /// Runs the next event if it is due by `until`. Returns whether one ran.
     pub(super) fn step(&mut self, until: Timestamp) -> bool {
         let next = self.queue.first_key_value().map(|((at, _), _)| *at);
         let running = self.hosts.iter().enumerate().filter(|(_, it)| !it.paused);
@@ -518,7 +517,7 @@ impl Net {
                     {
                         self.dial(host, target);
                     }
-                    // For a process that is no more.
+                    // The event was for a process that has since restarted.
                     Some(_) | None => {}
                 }
                 true
@@ -542,7 +541,7 @@ impl Net {
         self.now = until;
     }
 
-    /// The names that a host's last session sees, itself included.
+    /// Returns the member names visible to the latest session on `host`, including its own.
     pub(super) fn sees(&self, host: usize) -> BTreeSet<String> {
         let Some(session) = self.hosts[host].joined.keys().next_back() else {
             return BTreeSet::new();
@@ -558,7 +557,7 @@ impl Net {
         seen.into_values().collect()
     }
 
-    /// What a host's last session was told since a moment.
+    /// Returns the events delivered to the latest session on `host` at or after `since`.
     pub(super) fn told(&self, host: usize, since: Timestamp) -> Vec<(Timestamp, &Event)> {
         let session = self.session(host);
         let events = self.hosts[host].events.iter();

@@ -1,4 +1,4 @@
-//! Links that stand and carry nothing, and addresses that change.
+//! Tests half-open links and address changes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Refused dials, and who is dead by them.
+//! Tests failure detection from refused connections.
 
 use std::time::Duration;
 
@@ -11,8 +11,7 @@ use super::{
 };
 use crate::swim::{Body, Packet};
 
-/// That nobody is missed for a while, though host 0 is refused by host 1, and that what each of the
-/// two writes reaches the other soon.
+/// Checks that no member is declared failed and writes still replicate while host 1 refuses host 0.
 fn nobody_dies_of_a_refusal(datagrams: bool) {
     let mut net = Net::formed(3);
     let at = net.now;
@@ -110,7 +109,7 @@ fn dead_address_is_dialled_ever_less() {
         net.dials.iter().filter(|(at, by, _)| *by == 0 && within(at.since(dead))).count()
     };
     net.run(Duration::from_secs(3_600));
-    // Half a detection window at most while its records are kept, then R12's 10 s.
+    // Redials are at most half a detection window apart until the records expire, then 10 s (R12).
     println!("{} {} {}", dials(&net, 0, 10), dials(&net, 10, 600), dials(&net, 610, 3_600));
     assert!(dials(&net, 0, 10) <= 35, "{}", dials(&net, 0, 10));
     assert!(dials(&net, 10, 600) <= 590 * 4, "{}", dials(&net, 10, 600));

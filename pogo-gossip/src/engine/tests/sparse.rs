@@ -1,4 +1,4 @@
-//! More peers than have links to each other.
+//! Tests clusters that are too large for a full mesh.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn news_reaches_everybody_over_few_links() {
     let mut net = Net::formed(MANY);
     net.run(Duration::from_secs(3));
     let last = MANY - 1;
-    // The first has one from each, as their seed.
+    // Check the last host, because the first is the seed and has a link from every peer.
     assert!(net.links(last) < FULL_MESH, "{}", net.links(last));
     net.ask(last, publish("report/a", Some("v")));
     net.ask(last, put("spec/a", record(1, "v")));

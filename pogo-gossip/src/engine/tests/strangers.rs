@@ -1,4 +1,4 @@
-//! Clusters that meet without having been meant to.
+//! Tests the warning about accidental cluster merges.
 
 use std::{
     fmt::{self, Write},
@@ -14,7 +14,7 @@ use tracing::{
 
 use super::net::Net;
 
-/// Takes down every warning.
+/// A tracing subscriber that records warnings.
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -45,7 +45,7 @@ impl Visit for Text {
     }
 }
 
-/// What engines warned of meanwhile: other clusters.
+/// Runs `work` and returns the cluster-merge warnings that it logged.
 fn met(work: impl FnOnce()) -> Vec<String> {
     let warnings = Warnings::default();
     tracing::subscriber::with_default(warnings.clone(), work);
@@ -70,7 +70,7 @@ fn two_clusters() -> Net {
 fn clusters_that_meet_say_so_once_on_either_side() {
     let mut net = two_clusters();
     let warnings = met(|| {
-        // Where m1 was there is now a member of the other cluster.
+        // The seed of m3 now resolves to a member of the other cluster.
         net.hosts[3].seeds = vec![0];
         net.kill(2);
         net.run(Duration::from_secs(20));

@@ -1,4 +1,4 @@
-//! Accepted writes, and reading through (R3).
+//! Tests write acknowledgement and cluster-wide reads (R3).
 
 use std::time::Duration;
 
@@ -108,8 +108,7 @@ fn report_that_changes_nothing_waits_for_a_silent_peer_no_longer_than_any_other(
     }
 }
 
-/// Nothing goes out for it, so nobody acknowledges it; it waited for that until it had to be
-/// called ambiguous (simulation, crash-each, seed 2).
+/// An unchanged report sends no delta, so waiting for an acknowledgement would time out.
 #[test]
 fn report_that_changes_nothing_is_answered_at_once() {
     let mut net = Net::formed(3);
@@ -154,8 +153,7 @@ fn acknowledgement_of_a_peer_that_has_died_since_counts_no_more() {
     assert!(is_applied(&net.hosts[0].answers[&call].1), "and then there is nobody else");
 }
 
-/// A second process whose name was taken acknowledged a write and ended with it (simulation,
-/// random clusters, seed 917).
+/// A process that loses a name conflict exits, taking any write that it acknowledged with it.
 #[test]
 fn acknowledgement_of_a_peer_without_a_member_is_not_enough() {
     let mut net = Net::formed(2);
@@ -172,8 +170,7 @@ fn acknowledgement_of_a_peer_without_a_member_is_not_enough() {
     assert!(is_applied(&net.hosts[0].answers[&call].1), "and then there is no other member");
 }
 
-/// It had published itself under a name and lost that afterwards (simulation, random clusters over
-/// gossip, seed 322).
+/// A joining member can still lose its name and exit after publishing itself.
 #[test]
 fn acknowledgement_of_a_member_that_still_joins_is_not_enough() {
     let mut net = Net::formed(2);
@@ -190,7 +187,7 @@ fn acknowledgement_of_a_member_that_still_joins_is_not_enough() {
     assert!(is_applied(&net.hosts[0].answers[&call].1), "and then all have it");
 }
 
-/// It waited for the silent member to be found dead, and was then accepted for one that had died meanwhile.
+/// If the check waited for the next failure, the acknowledging member could be dead by then.
 #[test]
 fn acknowledgement_counts_as_soon_as_its_member_is_active() {
     let mut net = Net::formed(2);
@@ -207,8 +204,8 @@ fn acknowledgement_counts_as_soon_as_its_member_is_active() {
     assert!(is_applied(&net.hosts[0].answers[&call].1));
 }
 
-/// Its user had been told by then that nothing is known of it, so it was not tried again: all but
-/// the writer had the record (simulation, random clusters over gossip, seed 541).
+/// After an ambiguous result the record may still replicate, so the writer's session must see it
+/// too.
 #[test]
 fn writer_is_told_of_a_write_that_may_or_may_not_stand() {
     let mut net = Net::formed(2);
@@ -233,8 +230,7 @@ fn older_write_is_stale_and_names_what_is_there() {
     assert_eq!(*current, record(5, "new"));
 }
 
-/// A member that had stood still took the one start of a temporary child for its own, which had run
-/// elsewhere meanwhile (simulation, random clusters over gossip, seed 506).
+/// A member resuming from a pause must not start a temporary child that already ran elsewhere.
 #[test]
 fn mark_that_comes_second_is_stale_and_names_the_first() {
     let mut net = Net::formed(2);
@@ -265,13 +261,13 @@ fn reading_asks_every_live_peer_and_says_where_one_does_not_answer() {
     net.pause(2, true);
     let (took, answer) = net.ask(0, keys());
     assert!(took <= Duration::from_secs(1), "{took:?}");
-    // Either it was found dead in time, or the question went unanswered.
+    // Either the paused peer was declared failed in time, or the read timed out.
     let found_dead = matches!(answer, Answer::Got(_)) && net.sees(0).len() == 2;
     let refused = matches!(answer, Answer::Failed(MembershipError::Unavailable { .. }));
     assert!(found_dead || refused, "{answer:?}");
 }
 
-/// It had the report all along, so it got no delta to acknowledge when it returned.
+/// The returning peer already has the report, so it receives no delta to acknowledge.
 #[test]
 fn report_that_changes_nothing_is_answered_at_once_after_a_return() {
     let mut net = Net::formed(3);
@@ -286,7 +282,7 @@ fn report_that_changes_nothing_is_answered_at_once_after_a_return() {
     assert_eq!(took, Duration::ZERO);
 }
 
-/// Of two links the one that carried the write broke; the peer lives and never heard of it.
+/// The peer stays alive on the second link, but the write was lost with the first.
 #[test]
 fn write_on_a_link_that_breaks_goes_over_the_other() {
     let mut net = Net::new(2);
@@ -310,7 +306,7 @@ fn write_on_a_link_that_breaks_goes_over_the_other() {
     assert_eq!(records(&net, 1), ["spec/a"]);
 }
 
-/// It waited a detection window and failed, and a start with it.
+/// Without a resend, the read would time out and fail the start that depends on it.
 #[test]
 fn read_on_a_link_that_breaks_is_answered_over_the_next() {
     let mut net = Net::formed(2);
@@ -322,7 +318,7 @@ fn read_on_a_link_that_breaks_is_answered_over_the_next() {
     assert!(matches!(answer, Answer::Got(_)), "{answer:?}");
 }
 
-/// Who hears that a member drains starts what that one does not report (R23).
+/// Order matters: a member that sees another one draining starts its unreported children (R23).
 #[test]
 fn status_is_told_behind_the_reports_that_came_with_it() {
     let mut net = Net::formed(2);

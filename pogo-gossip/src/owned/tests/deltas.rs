@@ -1,4 +1,4 @@
-//! Deltas and their parts, one case at a time.
+//! Tests building, splitting and applying deltas.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Deltas that no owner would write: no panic, and no state in which it never was.
+//! Invalid deltas must not cause a panic or an inconsistent replica.
 
 use proptest::{collection::vec, prelude::*};
 

@@ -1,4 +1,4 @@
-//! Replicas of owned records against the history of their owners.
+//! Tests replication of owned records.
 
 mod deltas;
 mod garbage;

@@ -1,4 +1,4 @@
-//! Whatever is lost, late or passed on by others: a replica is always a state of its owner.
+//! Model test: despite loss, delay and relaying, a replica always equals a past state of its owner.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,17 +14,17 @@ type State = BTreeMap<OwnedKey, Bytes>;
 enum Op {
     /// A peer changes records of its own: (key, value or removal).
     Publish(usize, Vec<(usize, Option<(u8, bool)>)>),
-    /// A peer sends another one all that it lacks, as it says itself or as it was said before.
+    /// A peer sends another the deltas that it lacks.
     Send(usize, usize),
-    /// A peer sends another one all from nothing.
+    /// A peer sends another a full snapshot.
     SendAll(usize, usize),
     /// The next parts on a link arrive.
     Deliver(usize, usize, usize),
-    /// The next part on a link does not.
+    /// The next part on a link is lost.
     Lose(usize, usize),
-    /// It arrives twice.
+    /// The next part on a link is delivered twice.
     Repeat(usize, usize),
-    /// A link breaks, with all on it.
+    /// A link breaks and loses its in-flight parts.
     Break(usize, usize),
     /// A peer forgets another one's records.
     Forget(usize, usize),
@@ -47,7 +47,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     vec(op, 1..120)
 }
 
-/// All peers, the states in which each has been, and what each replica tells by its updates.
+/// All peers, their state histories, and the state implied by each replica's reported updates.
 struct World {
     stores: Vec<OwnedStore>,
     history: Vec<BTreeMap<u64, State>>,
@@ -156,7 +156,7 @@ impl World {
         }
     }
 
-    /// Without losses, everybody passes on what it has until all have all.
+    /// Exchanges deltas without loss and checks that all replicas converge.
     fn settle(&mut self) {
         for (from, to) in (0..PEERS).flat_map(|a| (0..PEERS).map(move |b| (a, b))) {
             self.run(Op::Break(from, to));

@@ -1,4 +1,4 @@
-//! A new replica takes a copy in pages while writes go on; large records move one by one.
+//! Tests paged snapshots under concurrent writes, and the transfer of large records.
 
 use super::*;
 use crate::shared::limits::{ANSWER_BYTES, MESSAGE_BYTES, PAGE_BYTES};

@@ -1,4 +1,4 @@
-//! Sessions cut anywhere, messages lost, late and repeated: nothing is lost, nothing revives.
+//! Interrupted rounds and lost, late or duplicate messages must not lose or resurrect records.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use proptest::{collection::vec, prelude::*};
 
 use super::*;
 
-/// Two replicas that once were in step and now differ in every way.
+/// Returns two formerly equal replicas that have diverged by inserts, updates and deletions.
 fn divided() -> Pair {
     let mut pair = Pair::of(filled(300), filled(300));
     pair.round();
@@ -49,14 +49,14 @@ const DAY: u64 = 24 * 60 * 60 * 1000;
 enum Op {
     Write(usize, usize),
     Delete(usize, usize),
-    /// A record reaches another peer as when it was just written.
+    /// Push a record directly to another peer, as a fresh write does.
     Push(usize, usize, usize),
     Compare(usize, usize),
     Deliver(usize, usize, usize),
     Lose(usize, usize),
-    /// The last message on the way overtakes all others, and arrives again in its place.
+    /// Deliver the newest in-flight message early, and again in its normal position.
     Overtake(usize, usize),
-    /// More than a day passes: no message is that late. All collect.
+    /// Advance by more than a day, drop in-flight messages and collect tombstones.
     Day,
 }
 
@@ -83,7 +83,7 @@ struct World {
     way: BTreeMap<(usize, usize), VecDeque<SyncMessage>>,
     wall: u64,
     days: usize,
-    /// The winner of all that was ever written.
+    /// The expected winning record for each key.
     winners: BTreeMap<ScopedKey, Record>,
 }
 
@@ -145,7 +145,8 @@ impl World {
         self.way.entry((to, from)).or_default().extend(step.replies);
     }
 
-    /// Six of them at most, so that none passes the week after which R19 gives no promise to three.
+    /// Advances one day, at most six times. After a week, tombstones are collected unconditionally
+    /// (R19).
     fn pass_a_day(&mut self) {
         self.days += 1;
         if self.days > 6 {

@@ -1,4 +1,4 @@
-//! What is deleted stays deleted, and what is new is never taken for deleted (R19).
+//! Deleted records stay deleted, and new records are never mistaken for deleted ones (R19).
 
 use pogo_core::time::WallTime;
 
@@ -15,7 +15,7 @@ fn delete(store: &mut SharedStore, text: &str, hlc: u64) {
     store.merge(key(text), record(hlc, 9, None));
 }
 
-/// Two replicas that were found equal, both of them knowing, with `spec/0` to `spec/9`.
+/// Returns two synchronized replicas that hold `spec/0` to `spec/9`.
 fn in_step() -> Pair {
     let mut pair = Pair::of(filled(10), filled(10));
     pair.round();
@@ -46,7 +46,7 @@ fn tombstone_stays_until_it_is_old_and_everybody_has_it() {
     assert!(pair.stores[0].collect(now, &third).is_empty(), "another one may lack it");
     assert_eq!(pair.stores[0].collect(now, &others), [key("spec/3")]);
     assert_eq!(pair.stores[0].get(&key("spec/3")), None);
-    // The other one has not collected yet: it hears of that as of any deletion.
+    // The second replica has not collected yet, and drops the tombstone through anti-entropy.
     pair.settle(1);
     assert_eq!(pair.gone[1], [key("spec/3")]);
     assert_eq!(pair.stores.each_ref().map(SharedStore::len), [9, 9]);
@@ -71,8 +71,8 @@ fn record_written_anew_is_no_tombstone_any_more() {
     check(&store);
 }
 
-/// Both halves of R19, whoever compares first: the one that was away revives nothing, and loses
-/// nothing that it alone has.
+/// Whichever side initiates, the returning replica resurrects nothing and keeps its own writes
+/// (R19).
 #[test]
 fn member_away_past_the_age_of_tombstones_revives_and_loses_nothing() {
     for (first, second) in [(0, 1), (1, 0)] {
@@ -102,7 +102,7 @@ fn member_away_past_the_age_of_tombstones_revives_and_loses_nothing() {
     }
 }
 
-/// The listing was made before its sender had the record; since then both were found equal.
+/// The listing predates the record, but arrives after the replicas were found equal.
 #[test]
 fn late_listing_deletes_nothing_that_came_after_it() {
     let mut pair = in_step();
@@ -121,8 +121,7 @@ fn late_listing_deletes_nothing_that_came_after_it() {
     assert!(pair.is_equal());
 }
 
-/// A tombstone that was sent, or that arrived while another answer was on its way, is not known to
-/// be there.
+/// A delayed `Same` must not count as confirmation of a tombstone written after the round began.
 #[test]
 fn late_same_tells_nothing_of_what_came_after_its_question() {
     let mut pair = Pair::of(filled(10), filled(10));

@@ -1,4 +1,4 @@
-//! Messages that no peer of ours would send: no panic, bounded answers, nothing broken.
+//! Invalid sync messages must not cause panics, unbounded replies or corruption.
 
 use proptest::{collection::vec, prelude::*};
 

@@ -1,4 +1,4 @@
-//! What is left of tombstones (R19), and replicas as histories of their changes.
+//! Tests the markers of collected tombstones (R19) and change log replay.
 
 use pogo_core::time::WallTime;
 use proptest::{collection::vec, prelude::*};
@@ -8,7 +8,7 @@ use crate::shared::Change;
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 
-/// A replica of which `spec/3` was deleted so long ago that no tombstone is left.
+/// Returns a replica in which `spec/3` was deleted and its tombstone collected.
 fn without_trace() -> SharedStore {
     let mut store = filled(10);
     store.merge(key("spec/3"), record(2000, 9, None));
@@ -60,7 +60,7 @@ fn record_that_is_newer_than_its_grave_is_taken() {
 enum Deed {
     Merge(usize, u64, bool),
     Collect,
-    /// Hands out the next part of everything.
+    /// Append the next record to the snapshot.
     Page,
 }
 
@@ -73,8 +73,7 @@ fn deed() -> impl Strategy<Value = Deed> {
 }
 
 proptest! {
-    /// Both ways to write a replica down: each change from the beginning, and everything in parts
-    /// with the changes that come between them.
+    /// Replays both a complete change log and a snapshot interleaved with concurrent changes.
     #[test]
     fn history_makes_the_same_replica(before in vec(deed(), 0..40), after in vec(deed(), 0..40)) {
         let mut store = SharedStore::default();

@@ -1,4 +1,4 @@
-//! The order in which records come does not matter (R2).
+//! Tests that merging is independent of order (R2).
 
 use proptest::{collection::vec, prelude::*};
 
@@ -15,7 +15,7 @@ fn writes() -> impl Strategy<Value = Vec<(ScopedKey, Record)>> {
         |(scope, n, hlc, author, value, stage)| {
             let mut record = record(hlc, author, value.as_deref());
             record.stamp.stage = stage;
-            // An empty value and a tombstone hash alike: a writer never stamps both the same.
+            // An empty value and a tombstone have the same hash, so give them distinct timestamps.
             record.stamp.version.hlc = 2 * hlc + u64::from(record.value.is_none());
             (ScopedKey { scope: Scope::new(scope).unwrap(), ..key(format!("spec/{n}")) }, record)
         },

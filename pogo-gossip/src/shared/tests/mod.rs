@@ -1,4 +1,4 @@
-//! Replicas in pairs, with messages between them that a test may lose, repeat or hold back.
+//! Tests pairs of replicas whose messages can be lost, duplicated or delayed.
 
 mod copying;
 mod cuts;
@@ -23,7 +23,7 @@ fn key(text: impl Into<String>) -> ScopedKey {
     ScopedKey { scope: Scope::new("default").unwrap(), key: Key::new(text.into()) }
 }
 
-/// The record that `author` writes at `hlc`; without a value it is a tombstone.
+/// Returns a record written by `author` at time `hlc`. `None` makes a tombstone.
 fn record(hlc: u64, author: u128, value: Option<&str>) -> Record {
     let value = value.map(|it| Bytes::copy_from_slice(it.as_bytes()));
     let author = BootId::from_random(u128::MAX / 3 + author);
@@ -41,14 +41,14 @@ fn filled(count: usize) -> SharedStore {
     store
 }
 
-/// Two replicas and what is on the way between them.
+/// Two replicas and the messages in flight between them.
 #[derive(Default)]
 struct Pair {
     stores: [SharedStore; 2],
-    /// To whom, what.
+    /// In-flight messages with their receiving side.
     way: VecDeque<(usize, SyncMessage)>,
     messages: usize,
-    /// Bytes of hashes and listings, and of records.
+    /// Bytes sent for tree comparison, and bytes sent for records.
     walked: usize,
     moved: usize,
     finished: [bool; 2],
@@ -97,7 +97,7 @@ impl Pair {
         true
     }
 
-    /// Lets side 0 compare once, to its end.
+    /// Runs one complete anti-entropy round initiated by side 0.
     fn round(&mut self) {
         self.begin(0);
         while self.step() {}
@@ -127,7 +127,7 @@ fn contents(store: &SharedStore) -> Vec<(ScopedKey, Record)> {
     store.after(None).map(|(key, record)| (key, record.clone())).collect()
 }
 
-/// What the store keeps beside its records fits them.
+/// Asserts that the store's indexes are consistent with its records.
 fn check(store: &SharedStore) {
     let mut again = SharedStore::default();
     for (key, record) in contents(store) {

@@ -1,8 +1,9 @@
-//! What comparing finds, and what that costs.
+//! Tests the results and network cost of Merkle tree comparison.
 
 use super::*;
 
-/// A pair that differs in `count` of 100,000 records, a third each way and a third in stamps.
+/// Returns replicas of 100,000 records with `count` differences: a third are inserts on each side,
+/// and a third are updates.
 fn pair_with_differences(count: usize) -> Pair {
     let mut pair = Pair::of(filled(100_000), filled(100_000));
     for n in 0..count {
