@@ -16,16 +16,24 @@
 //! * *Owned records* are written by one peer and disappear with it.
 //! * *Shared records* can be written by any peer and outlive their writer.
 
-mod blocks;
+mod block_alloc;
 #[cfg(feature = "runtime")]
+#[doc(hidden)]
 pub mod data;
 #[cfg(feature = "runtime")]
+#[doc(hidden)]
 pub mod driver;
+#[doc(hidden)]
 pub mod engine;
+#[doc(hidden)]
 pub mod message;
+#[doc(hidden)]
 pub mod owned;
+#[doc(hidden)]
 pub mod peer;
+#[doc(hidden)]
 pub mod shared;
+#[doc(hidden)]
 pub mod swim;
 pub mod timing;
 

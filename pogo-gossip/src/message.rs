@@ -38,7 +38,7 @@ pub enum Message<A = SocketAddr> {
         /// Batch id, assigned by the sender.
         batch: u64,
         /// The records.
-        #[serde(deserialize_with = "crate::blocks::records")]
+        #[serde(deserialize_with = "crate::block_alloc::records")]
         records: Vec<(ScopedKey, Record)>,
         /// Another part of the same batch follows.
         more: bool,

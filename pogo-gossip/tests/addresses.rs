@@ -19,37 +19,37 @@ use pogo_gossip::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-const ROOMS: [&str; 3] = ["hall", "kitchen", "attic"];
+const HOSTS: [&str; 3] = ["hall", "kitchen", "attic"];
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Room(String);
+struct HostName(String);
 
-impl fmt::Display for Room {
+impl fmt::Display for HostName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the {}", self.0)
     }
 }
 
-impl Address for Room {
+impl Address for HostName {
     fn wire_bytes(&self) -> usize {
         1 + self.0.len()
     }
 }
 
-fn room(place: usize) -> Room {
-    Room(ROOMS[place].to_owned())
+fn host(index: usize) -> HostName {
+    HostName(HOSTS[index].to_owned())
 }
 
 /// Serializes and deserializes a value, as a real network would.
-fn carried<T: Serialize + DeserializeOwned>(sent: &T) -> T {
+fn round_trip<T: Serialize + DeserializeOwned>(sent: &T) -> T {
     postcard::from_bytes(&postcard::to_allocvec(sent).unwrap()).unwrap()
 }
 
 /// Engines connected by an in-memory network with zero latency.
-struct House {
+struct TestNet {
     now: Timestamp,
-    engines: Vec<Engine<Room>>,
-    inputs: VecDeque<(usize, Input<Room>)>,
+    engines: Vec<Engine<HostName>>,
+    inputs: VecDeque<(usize, Input<HostName>)>,
     /// The engine at each link end. The ids of a link's two ends differ in the lowest bit.
     ends: BTreeMap<LinkId, usize>,
     links: u64,
@@ -57,59 +57,59 @@ struct House {
     seen: Vec<BTreeSet<String>>,
 }
 
-impl House {
+impl TestNet {
     /// Creates one member per address, with the first as the seed.
     fn new() -> Self {
         let clock = clock(Timestamp::ZERO);
-        let engine = |place: usize| {
+        let engine = |index: usize| {
             let config = Config {
                 backend: "house",
-                me: PeerId::from_random(place as u128 + 1),
-                addr: room(place),
-                seeds: usize::from(place > 0),
+                me: PeerId::from_random(index as u128 + 1),
+                addr: host(index),
+                seeds: usize::from(index > 0),
                 form: Form::Alone,
                 timing: Timing::LOCAL,
                 mesh: FULL_MESH,
                 trust: Trust::default(),
             };
-            Engine::new(config, place as u64, clock)
+            Engine::new(config, index as u64, clock)
         };
-        let join = |place: usize| {
+        let join = |index: usize| {
             let input = Input::Join {
                 session: SessionId(0),
                 scope: Scope::new("house").unwrap(),
-                name: NameChoice::Exactly(MemberName::new(ROOMS[place]).unwrap()),
-                boot: BootId::from_random(place as u128 + 1),
+                name: NameChoice::Exactly(MemberName::new(HOSTS[index]).unwrap()),
+                boot: BootId::from_random(index as u128 + 1),
                 metadata: MemberMetadata::default(),
                 within: Duration::from_secs(5),
             };
-            (place, input)
+            (index, input)
         };
         Self {
             now: Timestamp::ZERO,
-            engines: (0..ROOMS.len()).map(engine).collect(),
-            inputs: (0..ROOMS.len()).map(join).collect(),
+            engines: (0..HOSTS.len()).map(engine).collect(),
+            inputs: (0..HOSTS.len()).map(join).collect(),
             ends: BTreeMap::new(),
             links: 0,
-            seen: vec![BTreeSet::new(); ROOMS.len()],
+            seen: vec![BTreeSet::new(); HOSTS.len()],
         }
     }
 
     fn run(&mut self, time: Duration) {
         let until = self.now + time;
         loop {
-            while let Some((place, input)) = self.inputs.pop_front() {
-                self.engines[place].handle(clock(self.now), input);
-                while let Some(output) = self.engines[place].poll_output() {
-                    self.carry_out(place, output);
+            while let Some((index, input)) = self.inputs.pop_front() {
+                self.engines[index].handle(clock(self.now), input);
+                while let Some(output) = self.engines[index].poll_output() {
+                    self.execute(index, output);
                 }
             }
             let deadlines = self.engines.iter().enumerate();
-            let deadlines = deadlines.filter_map(|(place, it)| Some((it.poll_timeout()?, place)));
+            let deadlines = deadlines.filter_map(|(index, it)| Some((it.poll_timeout()?, index)));
             match deadlines.min() {
-                Some((at, place)) if at <= until => {
+                Some((at, index)) if at <= until => {
                     self.now = self.now.max(at);
-                    self.inputs.push_back((place, Input::Timeout));
+                    self.inputs.push_back((index, Input::Timeout));
                 }
                 Some(_) | None => break,
             }
@@ -117,15 +117,15 @@ impl House {
         self.now = until;
     }
 
-    fn carry_out(&mut self, place: usize, output: Output<Room>) {
+    fn execute(&mut self, index: usize, output: Output<HostName>) {
         match output {
             Output::Datagram { to, packet } => {
-                let input = Input::Datagram { from: room(place), packet: carried(&packet) };
-                self.inputs.extend(self.place(&to).map(|to| (to, input)));
+                let input = Input::Datagram { from: host(index), packet: round_trip(&packet) };
+                self.inputs.extend(self.index(&to).map(|to| (to, input)));
             }
-            Output::Dial(target) => self.dial(place, target),
+            Output::Dial(target) => self.dial(index, target),
             Output::Send { link, message } => {
-                let input = Input::Received { link: other(link), message: carried(&message) };
+                let input = Input::Received { link: other(link), message: round_trip(&message) };
                 self.inputs.extend(self.ends.get(&other(link)).map(|to| (*to, input)));
             }
             Output::Close(link) => {
@@ -134,12 +134,12 @@ impl House {
                 self.inputs.extend(there.map(|to| (to, Input::LinkDown(other(link)))));
             }
             Output::Event { event: Event::MemberUp(info), .. } => {
-                self.seen[place].insert(info.id.name.to_string());
+                self.seen[index].insert(info.id.name.to_string());
             }
             Output::Event { event: Event::MemberDown(id, _), .. } => {
-                self.seen[place].remove(id.name.as_str());
+                self.seen[index].remove(id.name.as_str());
             }
-            Output::JoinFailed { error, .. } => panic!("{} cannot join: {error}", ROOMS[place]),
+            Output::JoinFailed { error, .. } => panic!("{} cannot join: {error}", HOSTS[index]),
             Output::Event { .. }
             | Output::Joined { .. }
             | Output::Contact { .. }
@@ -148,10 +148,10 @@ impl House {
         }
     }
 
-    fn dial(&mut self, from: usize, target: Target<Room>) {
+    fn dial(&mut self, from: usize, target: Target<HostName>) {
         let there = match &target {
             Target::Seed(_) => Some(0),
-            Target::Peer(room) => self.place(room),
+            Target::Peer(host) => self.index(host),
         };
         let Some(to) = there else {
             let error = DialError::Refused;
@@ -164,8 +164,8 @@ impl House {
         self.inputs.push_back((from, Input::LinkUp { link, dialled: Some(target) }));
     }
 
-    fn place(&self, there: &Room) -> Option<usize> {
-        (0..self.engines.len()).find(|place| room(*place) == *there)
+    fn index(&self, there: &HostName) -> Option<usize> {
+        (0..self.engines.len()).find(|index| host(*index) == *there)
     }
 }
 
@@ -178,29 +178,29 @@ fn clock(mono: Timestamp) -> Now {
 }
 
 #[test]
-fn engines_form_a_cluster_by_addresses_that_are_no_sockets() {
-    let mut house = House::new();
-    house.run(Duration::from_secs(3));
-    let all = BTreeSet::from(ROOMS.map(str::to_owned));
-    assert!(house.seen.iter().all(|seen| *seen == all), "{:?}", house.seen);
-    for engine in &house.engines {
+fn engines_form_a_cluster_with_non_socket_addresses() {
+    let mut net = TestNet::new();
+    net.run(Duration::from_secs(3));
+    let all = BTreeSet::from(HOSTS.map(str::to_owned));
+    assert!(net.seen.iter().all(|seen| *seen == all), "{:?}", net.seen);
+    for engine in &net.engines {
         assert!(engine.peers().all(|peer| peer.life == Life::Alive));
-        let rooms: BTreeSet<Room> =
-            engine.addresses(SessionId(0)).into_iter().map(|(_, room)| room).collect();
-        assert_eq!(rooms, (0..ROOMS.len()).map(room).collect());
+        let hosts: BTreeSet<HostName> =
+            engine.addresses(SessionId(0)).into_iter().map(|(_, host)| host).collect();
+        assert_eq!(hosts, (0..HOSTS.len()).map(host).collect());
     }
 
-    house.inputs.push_back((2, Input::Drop(SessionId(0))));
-    house.run(Duration::from_secs(1));
-    assert_eq!(house.seen[0], BTreeSet::from(["hall", "kitchen"].map(str::to_owned)));
+    net.inputs.push_back((2, Input::Drop(SessionId(0))));
+    net.run(Duration::from_secs(1));
+    assert_eq!(net.seen[0], BTreeSet::from(["hall", "kitchen"].map(str::to_owned)));
 }
 
 #[test]
 fn errors_name_the_backend_that_the_settings_name() {
-    let mut house = House::new();
-    house.run(Duration::from_secs(3));
+    let mut net = TestNet::new();
+    net.run(Duration::from_secs(3));
     let name = MemberName::new("cellar").unwrap();
     let nobody = MemberId { name, incarnation: Incarnation::new(1), boot: BootId::from_random(9) };
-    let answer = house.engines[0].owned(SessionId(0), &nobody, &[]);
+    let answer = net.engines[0].owned(SessionId(0), &nobody, &[]);
     assert!(matches!(answer, Err(MembershipError::Unavailable { backend: "house", .. })));
 }

@@ -77,7 +77,7 @@ impl Endpoint {
         self.has_chosen_ports
     }
 
-    fn of((settings, transport): driver::Standing<Node>) -> Self {
+    fn of((settings, transport): driver::RunningTransport<Node>) -> Self {
         let gauges = transport.gauges();
         let fixed = settings.config.listen.iter().all(has_port);
         Self {

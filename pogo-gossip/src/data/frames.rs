@@ -20,11 +20,11 @@ use crate::{
 
 const MARK: [u8; 4] = [0xf5, b'p', b'g', 0x1e];
 /// Size of a frame header: marker, length and checksum.
-const HEAD: usize = 4 + 4 + 8;
+const HEADER_BYTES: usize = 4 + 4 + 8;
 /// Maximum payload size: the largest value plus space for its key.
-const LONGEST: usize = VALUE_MAX + (64 << 10);
+const MAX_PAYLOAD_BYTES: usize = VALUE_MAX + (64 << 10);
 /// Approximate payload size. A single large change may exceed it.
-const USUAL: usize = 64 << 10;
+const TARGET_PAYLOAD_BYTES: usize = 64 << 10;
 /// Number of bytes per read.
 const CHUNK: usize = 256 << 10;
 
@@ -53,7 +53,7 @@ pub fn encode(changes: &[Change], out: &mut Vec<u8>) {
     let mut payload = Vec::new();
     for change in changes {
         if let Change::Merged(key, record) = change
-            && payload.len() + record_bytes(key, record) > USUAL
+            && payload.len() + record_bytes(key, record) > TARGET_PAYLOAD_BYTES
             && !payload.is_empty()
         {
             frame(&payload, out);
@@ -62,7 +62,7 @@ pub fn encode(changes: &[Change], out: &mut Vec<u8>) {
         if let Err(error) = codec::encode(change, &mut payload) {
             tracing::error!(target: LOG, %error, "failed to encode a change for the data file");
         }
-        if payload.len() > USUAL {
+        if payload.len() > TARGET_PAYLOAD_BYTES {
             frame(&payload, out);
             payload.clear();
         }
@@ -91,10 +91,10 @@ pub fn decode(mut payload: &[u8]) -> Option<Vec<Change>> {
 pub fn read(mut source: impl Read, mut take: impl FnMut(&[u8]) -> bool) -> io::Result<Extent> {
     let mut extent = Extent::default();
     let mut buffer = BytesMut::new();
-    let mut is_whole = false;
+    let mut at_eof = false;
     loop {
-        while !is_whole && buffer.len() < HEAD + LONGEST {
-            is_whole = fill(&mut source, &mut buffer)? == 0;
+        while !at_eof && buffer.len() < HEADER_BYTES + MAX_PAYLOAD_BYTES {
+            at_eof = fill(&mut source, &mut buffer)? == 0;
         }
         if buffer.is_empty() {
             return Ok(extent);
@@ -123,7 +123,7 @@ fn fill(source: &mut impl Read, buffer: &mut BytesMut) -> io::Result<usize> {
 
 /// Returns the size of the frame for `payload`, including its header.
 pub(super) const fn frame_length(payload: &[u8]) -> usize {
-    HEAD + payload.len()
+    HEADER_BYTES + payload.len()
 }
 
 /// Returns the payload if `bytes` starts with a valid frame.
@@ -132,7 +132,7 @@ pub(super) fn first(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = rest.split_first_chunk()?;
     let (sum, rest) = rest.split_first_chunk()?;
     let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
-    let payload = rest.get(..length).filter(|_| length <= LONGEST)?;
+    let payload = rest.get(..length).filter(|_| length <= MAX_PAYLOAD_BYTES)?;
     (checksum(payload) == u64::from_le_bytes(*sum)).then_some(payload)
 }
 

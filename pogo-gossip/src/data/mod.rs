@@ -5,15 +5,15 @@
 //! I/O, because a disk can be slow or hang. Only write acknowledgements wait for the fsync
 //! (`persister`). If the disk fails, they stop waiting, and the log is rewritten once it recovers.
 
-mod folder;
+mod directory;
 mod frames;
-mod keeper;
+mod persister;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 pub use self::frames::{Extent, decode, encode, read};
 pub(crate) use self::{
-    folder::FolderError,
-    keeper::{Keeper, Turn},
+    directory::DataDirError,
+    persister::{PersistOutcome, Persister},
 };

@@ -31,12 +31,12 @@ pub(super) enum Job {
     /// Append a batch of changes. Batch numbers increase.
     Changes(u64, Vec<Change>),
     /// Write one part of a snapshot to the replacement log of compaction number `copy`.
-    Part { copy: u64, place: Place, changes: Vec<Change> },
+    Part { copy: u64, position: Position, changes: Vec<Change> },
 }
 
 /// Position of a part within a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Position {
     First,
     Middle,
     Last,
@@ -46,29 +46,29 @@ pub(super) enum Place {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Report {
     /// All batches up to this number are durable.
-    Safe(u64),
+    Durable(u64),
     /// The log is much larger than its live data and should be compacted.
-    Long,
+    NeedsCompaction,
     /// The writer is ready for the next snapshot part of this compaction.
     Next(u64),
-    /// Compaction finished. The new log is current and includes all batches up to `safe`.
-    Replaced { copy: u64, safe: u64 },
+    /// Compaction finished. The new log is current and includes all batches up to `durable`.
+    Replaced { copy: u64, durable: u64 },
     /// This compaction failed. The old log is still valid.
     NotReplaced(u64),
     /// The log is no longer complete: changes since the last report are not durable.
     Failed(String),
 }
 
-/// The log is compacted when it exceeds this multiple of its live data, plus `LEAST`.
-const WORTH: u64 = 4;
-const LEAST: u64 = 1 << 20;
+/// The log is compacted when it exceeds this multiple of its live data, plus `MIN_COMPACTION_BYTES`.
+const COMPACTION_FACTOR: u64 = 4;
+const MIN_COMPACTION_BYTES: u64 = 1 << 20;
 
 /// State of the writer thread.
 pub(super) struct Writer<D> {
     disk: D,
     reports: UnboundedSender<Report>,
     /// Whether the current log contains every change.
-    holds: bool,
+    is_complete: bool,
     /// Number of the compaction in progress.
     copy: Option<u64>,
     /// Number of the last batch received.
@@ -84,7 +84,7 @@ impl<D: Disk + Send + 'static> Writer<D> {
     /// Creates a writer for a log of `length` bytes that holds `bytes` of live data.
     pub(super) fn new(disk: D, length: u64, bytes: u64, reports: UnboundedSender<Report>) -> Self {
         let limit = limit(bytes);
-        Self { disk, reports, holds: true, copy: None, last: 0, length, next: 0, limit }
+        Self { disk, reports, is_complete: true, copy: None, last: 0, length, next: 0, limit }
     }
 
     /// Starts the thread. It exits once the job channel is closed and drained.
@@ -108,11 +108,11 @@ impl<D: Disk + Send + 'static> Writer<D> {
                     encode(&changes, &mut frames);
                     self.last = number;
                 }
-                Job::Part { copy, place, changes } => {
+                Job::Part { copy, position, changes } => {
                     self.write(&frames);
                     frames.clear();
                     encode(&changes, &mut frames);
-                    self.part(copy, place, &frames);
+                    self.part(copy, position, &frames);
                     frames.clear();
                 }
             }
@@ -124,41 +124,41 @@ impl<D: Disk + Send + 'static> Writer<D> {
         if frames.is_empty() {
             return;
         }
-        if self.holds {
+        if self.is_complete {
             if let Err(error) = self.disk.append(frames) {
                 return self.fail(&error);
             }
             self.length += frames.len() as u64;
-            self.report(Report::Safe(self.last));
+            self.report(Report::Durable(self.last));
         }
         if let Some(copy) = self.copy {
             self.add(copy, frames);
-        } else if self.holds && self.length > self.limit {
+        } else if self.is_complete && self.length > self.limit {
             // If this compaction fails, try again when the log has doubled.
             self.limit = self.length * 2;
-            self.report(Report::Long);
+            self.report(Report::NeedsCompaction);
         }
     }
 
-    fn part(&mut self, copy: u64, place: Place, frames: &[u8]) {
-        if place == Place::First {
+    fn part(&mut self, copy: u64, position: Position, frames: &[u8]) {
+        if position == Position::First {
             self.next = 0;
             self.copy = Some(copy);
             if let Err(error) = self.disk.begin() {
-                return self.give_up(copy, &error);
+                return self.abort_compaction(copy, &error);
             }
         }
         if self.copy != Some(copy) || !self.add(copy, frames) {
             return;
         }
-        if place != Place::Last {
+        if position != Position::Last {
             return self.report(Report::Next(copy));
         }
         match self.disk.replace() {
             Ok(()) => {
-                (self.holds, self.copy) = (true, None);
+                (self.is_complete, self.copy) = (true, None);
                 (self.length, self.limit) = (self.next, limit(self.next));
-                self.report(Report::Replaced { copy, safe: self.last });
+                self.report(Report::Replaced { copy, durable: self.last });
             }
             // The rename may or may not have happened, so neither log can be trusted.
             Err(error) => self.fail(&error),
@@ -170,14 +170,14 @@ impl<D: Disk + Send + 'static> Writer<D> {
         self.next += frames.len() as u64;
         let added = self.disk.add(frames);
         if let Err(error) = &added {
-            self.give_up(copy, error);
+            self.abort_compaction(copy, error);
         }
         added.is_ok()
     }
 
     /// Aborts a compaction. No data is lost if the current log is complete.
-    fn give_up(&mut self, copy: u64, error: &io::Error) {
-        if !self.holds {
+    fn abort_compaction(&mut self, copy: u64, error: &io::Error) {
+        if !self.is_complete {
             return self.fail(error);
         }
         tracing::debug!(target: LOG, %error, "log compaction failed; keeping the current log");
@@ -187,7 +187,7 @@ impl<D: Disk + Send + 'static> Writer<D> {
     }
 
     fn fail(&mut self, error: &io::Error) {
-        (self.holds, self.copy) = (false, None);
+        (self.is_complete, self.copy) = (false, None);
         self.disk.abandon();
         self.report(Report::Failed(error.to_string()));
     }
@@ -199,5 +199,5 @@ impl<D: Disk + Send + 'static> Writer<D> {
 }
 
 const fn limit(bytes: u64) -> u64 {
-    LEAST + WORTH * bytes
+    MIN_COMPACTION_BYTES + COMPACTION_FACTOR * bytes
 }

@@ -28,7 +28,7 @@ pub const FRAME_HEADER: usize = 4;
 pub const OUTBOUND_BYTES: usize = 16 * 1024 * 1024;
 
 /// Additional send queue allowance for multipart messages.
-const WHOLE_BYTES: usize = crate::owned::DELTA_BYTES;
+const MULTIPART_BYTES: usize = crate::owned::DELTA_BYTES;
 
 /// Send queue limit for priority frames.
 const URGENT_BYTES: usize = 64 * 1024;
@@ -41,7 +41,7 @@ const BLOCK_BYTES: usize = 64 * 1024;
 
 /// Interval between keepalives passed to the engine while a large message is still arriving. Much
 /// shorter than any failure detection window.
-const NOTICE: Duration = Duration::from_millis(200);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Time allowed after a local close to flush the queue, and then again for the peer to close its
 /// end.
@@ -88,12 +88,16 @@ pub trait Decoder: Send + 'static {
 
 /// An event from a link's reader task.
 #[derive(Debug)]
-pub enum LinkNews<M> {
+pub enum LinkEvent<M> {
     /// Messages were received.
     Messages(Delivery<M>),
     /// The link closed. No more events follow for it.
     Closed(LinkId),
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `LinkEvent`")]
+pub use self::LinkEvent as LinkNews;
 
 /// A batch of messages received on one link.
 #[derive(Debug)]
@@ -189,10 +193,10 @@ impl<E: Encoder> Link<E> {
         D: Decoder,
         R: AsyncRead + Unpin + Send + 'static,
         W: AsyncWrite + Unpin + Send + 'static,
-        T: From<LinkNews<D::Message>> + Send + 'static,
+        T: From<LinkEvent<D::Message>> + Send + 'static,
     {
         let outbox = Arc::new(Outbox::default());
-        let reader = Reader { id, read, decoder, shared: shared.clone(), noticed: None };
+        let reader = Reader { id, read, decoder, shared: shared.clone(), last_delivery: None };
         let reader = reader.run(Arc::clone(&outbox));
         let writer = write_all(write, Arc::clone(&outbox), Arc::clone(&shared.counters));
         (Self { encoder, outbox }, reader, writer)
@@ -245,7 +249,7 @@ impl<E: Encoder> Link<E> {
         queue.parts = queue.parts.min(queue.bytes) + if is_part { added } else { 0 };
         queue.bytes += added;
         encoded?;
-        if queue.bytes > OUTBOUND_BYTES + queue.parts.min(WHOLE_BYTES) {
+        if queue.bytes > OUTBOUND_BYTES + queue.parts.min(MULTIPART_BYTES) {
             return Err(SendError::Overflow);
         }
         drop(queue);
@@ -311,7 +315,7 @@ impl Outbox {
     }
 
     /// Completes `LINGER` after the link is closed.
-    async fn given_up(&self) {
+    async fn linger_expired(&self) {
         loop {
             if self.lock().closing {
                 return tokio::time::sleep(LINGER).await;
@@ -334,7 +338,7 @@ async fn write_all(
         };
         let written = tokio::select! {
             written = writing => written,
-            () = outbox.given_up() => Err(io::ErrorKind::TimedOut.into()),
+            () = outbox.linger_expired() => Err(io::ErrorKind::TimedOut.into()),
         };
         if written.is_err() {
             break;
@@ -353,14 +357,14 @@ struct Reader<R, D, T> {
     decoder: D,
     shared: Shared<T>,
     /// When this reader last delivered anything to the engine.
-    noticed: Option<Instant>,
+    last_delivery: Option<Instant>,
 }
 
 impl<R, D, T> Reader<R, D, T>
 where
     R: AsyncRead + Unpin,
     D: Decoder,
-    T: From<LinkNews<D::Message>>,
+    T: From<LinkEvent<D::Message>>,
 {
     /// Runs the reader, which outlives the writer. The peer's final messages must be delivered, and
     /// closing a socket with unread data would reset it and discard data that the peer has not
@@ -373,22 +377,22 @@ where
                 self.shared.counters.note(|it| it.refused_streams.count(refusal));
             }
         };
-        let given_up = async {
+        let linger_expired = async {
             outbox.done.notified().await;
             tokio::time::sleep(LINGER).await;
         };
         tokio::select! {
             () = reading => {}
-            () = given_up => {}
+            () = linger_expired => {}
         }
-        self.tell(LinkNews::Closed(self.id));
+        self.notify(LinkEvent::Closed(self.id));
     }
 
     /// Reads until the stream ends or an invalid frame arrives.
     async fn read_all(&mut self) -> Result<(), Option<Refusal>> {
         let mut buffer = BytesMut::with_capacity(BLOCK_BYTES);
         loop {
-            let missing = self.take_in(&mut buffer).await?;
+            let missing = self.process_input(&mut buffer).await?;
             if buffer.is_empty() {
                 // Reuse the start of the buffer, so that a quiet link touches few memory pages.
                 let _ = buffer.try_reclaim(buffer.capacity() + 1);
@@ -400,14 +404,14 @@ where
                 return if clean { Ok(()) } else { Err(Some(Refusal::Truncated)) };
             }
             self.shared.counters.note(|it| it.bytes_received += read as u64);
-            if self.noticed.is_some_and(|at| at.elapsed() >= NOTICE) {
-                self.pass_on(vec![self.decoder.sign_of_life()], 0).await;
+            if self.last_delivery.is_some_and(|at| at.elapsed() >= KEEPALIVE_INTERVAL) {
+                self.deliver(vec![self.decoder.sign_of_life()], 0).await;
             }
         }
     }
 
     /// Delivers all complete frames and returns the number of bytes missing from the next one.
-    async fn take_in(&mut self, buffer: &mut BytesMut) -> Result<usize, Option<Refusal>> {
+    async fn process_input(&mut self, buffer: &mut BytesMut) -> Result<usize, Option<Refusal>> {
         let (mut messages, mut bytes, mut refused) = (Vec::new(), 0, None);
         let missing = loop {
             let Some(header) = buffer.first_chunk::<FRAME_HEADER>() else { break FRAME_HEADER };
@@ -433,22 +437,22 @@ where
             bytes += length;
         };
         if !messages.is_empty() {
-            self.pass_on(messages, bytes).await;
+            self.deliver(messages, bytes).await;
         }
         refused.map_or(Ok(missing), |refusal| Err(Some(refusal)))
     }
 
     /// Waits for `bytes` of receive capacity, then delivers the messages.
-    async fn pass_on(&mut self, messages: Vec<D::Message>, bytes: usize) {
+    async fn deliver(&mut self, messages: Vec<D::Message>, bytes: usize) {
         let room = u32::try_from(bytes.min(INBOUND_BYTES)).unwrap_or(u32::MAX);
         let inbound = Arc::clone(&self.shared.inbound);
         // Fails only when the transport has ended.
         let Ok(permit) = inbound.acquire_many_owned(room).await else { return };
-        self.tell(LinkNews::Messages(Delivery { link: self.id, messages, permit }));
-        self.noticed = Some(Instant::now());
+        self.notify(LinkEvent::Messages(Delivery { link: self.id, messages, permit }));
+        self.last_delivery = Some(Instant::now());
     }
 
-    fn tell(&self, news: LinkNews<D::Message>) {
+    fn notify(&self, news: LinkEvent<D::Message>) {
         // Sending fails only after the network has shut down.
         drop(self.shared.arrivals.send(news.into()));
     }
@@ -494,7 +498,7 @@ mod tests {
         }
     }
 
-    type News = mpsc::UnboundedReceiver<LinkNews<Vec<u8>>>;
+    type News = mpsc::UnboundedReceiver<LinkEvent<Vec<u8>>>;
 
     fn link(stream: DuplexStream) -> (Link<Plain>, News, impl Future<Output = ()> + Send) {
         let (sender, arrivals) = mpsc::unbounded_channel();
@@ -504,15 +508,15 @@ mod tests {
         (link, arrivals, writer)
     }
 
-    fn messages<M>(news: LinkNews<M>) -> Vec<M> {
+    fn messages<M>(news: LinkEvent<M>) -> Vec<M> {
         match news {
-            LinkNews::Messages(delivery) => delivery.messages,
-            LinkNews::Closed(_) => panic!("the link has closed"),
+            LinkEvent::Messages(delivery) => delivery.messages,
+            LinkEvent::Closed(_) => panic!("the link has closed"),
         }
     }
 
     #[tokio::test]
-    async fn link_that_brings_a_long_message_slowly_is_noticed_to_carry_something() {
+    async fn slowly_arriving_message_produces_keepalives() {
         let (stream, mut other) = duplex(1024);
         let (_link, mut arrivals, _writer) = link(stream);
         other.write_all(&[1, 0, 0, 0, 7]).await.unwrap();
@@ -520,7 +524,7 @@ mod tests {
 
         // Announce a 1 MB frame, then send it one byte at a time.
         other.write_all(&1_000_000_u32.to_le_bytes()).await.unwrap();
-        let noticed = async {
+        let last_delivery = async {
             loop {
                 other.write_all(&[0]).await.unwrap();
                 let tick = timeout(Duration::from_millis(10), arrivals.recv()).await;
@@ -529,13 +533,13 @@ mod tests {
                 }
             }
         };
-        assert_eq!(timeout(LONG, noticed).await.unwrap(), [b"alive".to_vec()]);
+        assert_eq!(timeout(LONG, last_delivery).await.unwrap(), [b"alive".to_vec()]);
     }
 
     /// A decoder that returns the memory address of each frame.
-    struct Places;
+    struct FrameAddresses;
 
-    impl Decoder for Places {
+    impl Decoder for FrameAddresses {
         type Message = Option<usize>;
 
         fn length(&self, header: [u8; FRAME_HEADER]) -> Result<usize, Refusal> {
@@ -555,9 +559,9 @@ mod tests {
     async fn frames_that_come_one_by_one_are_read_into_the_same_memory() {
         let ((stream, mut other), (sender, mut arrivals)) =
             (duplex(1024), mpsc::unbounded_channel());
-        let shared = Shared::<LinkNews<Option<usize>>>::new(sender, Arc::default());
+        let shared = Shared::<LinkEvent<Option<usize>>>::new(sender, Arc::default());
         let (_link, reader, _writer) =
-            Link::open(LinkId(1), split(stream), (Plain, Places), &shared);
+            Link::open(LinkId(1), split(stream), (Plain, FrameAddresses), &shared);
         tokio::spawn(reader);
         let mut places = Vec::new();
         for sent in 1..=3 {
@@ -570,7 +574,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_goes_ahead_waits_for_no_more_than_one_block() {
+    async fn priority_frame_waits_for_at_most_one_block() {
         let (stream, other) = duplex(1024);
         let (mut one, _arrivals, writer) = link(stream);
         let (_far, mut arrivals, _) = link(other);
@@ -589,7 +593,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn link_that_is_not_read_takes_no_more_than_its_bound() {
+    async fn send_queue_is_bounded() {
         let (stream, _other) = duplex(1024);
         let (mut one, _arrivals, writer) = link(stream);
         tokio::spawn(writer);

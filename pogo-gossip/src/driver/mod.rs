@@ -11,16 +11,16 @@
 //! The thread has its own runtime and can serve several supervisors. Messages travel over a
 //! [`Network`], which is implemented for UDP with TCP and for libp2p.
 
-mod alarm;
-mod contacts;
-mod knock;
 pub mod link;
+mod probe_results;
 mod registry;
 mod session;
 #[cfg(test)]
 mod tests;
 mod thread;
+mod timer;
 mod traffic;
+mod udp_probe;
 
 use std::{
     fmt::Debug,
@@ -36,16 +36,16 @@ use pogo_core::{
 };
 
 pub(crate) use self::{
-    contacts::ContactBoard,
+    probe_results::ProbeResults,
     thread::{Command, Joining},
 };
 pub use pogo_core::backend::random;
 
 pub use self::{
-    knock::refuses_datagrams,
-    registry::{Registry, Standing},
+    registry::{Registry, RunningTransport},
     thread::Transport,
     traffic::{Counters, Refusals, Traffic},
+    udp_probe::refuses_datagrams,
 };
 use crate::{
     engine::{Config, Input, LinkId, Target},
@@ -74,7 +74,7 @@ pub trait Network: Debug + Sized + 'static {
     fn data(config: &Self::Config) -> Option<(&Path, Duration)>;
 
     /// Returns the transport for calls between members, or `None` if calls are unsupported.
-    fn ways(_gauges: &Self::Gauges) -> Option<&dyn Ways<Self::Address>> {
+    fn ways(_gauges: &Self::Gauges) -> Option<&dyn CallTransport<Self::Address>> {
         None
     }
 
@@ -132,7 +132,7 @@ pub trait Network: Debug + Sized + 'static {
 }
 
 /// Provides streams for calls between members, independently of the driver thread and its runtime.
-pub trait Ways<A>: Debug + Send + Sync {
+pub trait CallTransport<A>: Debug + Send + Sync {
     /// Opens a stream to the peer at `to`.
     ///
     /// # Errors
@@ -172,3 +172,11 @@ pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabiliti
     }
     capabilities
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `RunningTransport`")]
+pub type Standing<N> = RunningTransport<N>;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CallTransport`")]
+pub use self::CallTransport as Ways;

@@ -11,17 +11,17 @@ use super::{
 };
 
 /// A running transport and its settings.
-pub type Standing<N> = (Settings<<N as Network>::Config>, Arc<Transport<N>>);
+pub type RunningTransport<N> = (Settings<<N as Network>::Config>, Arc<Transport<N>>);
 
 /// The set of transports, keyed by their settings.
 #[derive(Debug)]
 pub struct Registry<N: Network> {
-    places: Mutex<Vec<Arc<Place<N>>>>,
+    entries: Mutex<Vec<Arc<Entry<N>>>>,
 }
 
 /// The registry entry of a starting, running or stopped transport.
 #[derive(Debug)]
-struct Place<N: Network> {
+struct Entry<N: Network> {
     settings: Settings<N::Config>,
     /// Held while starting the transport, to prevent concurrent starts.
     starting: AsyncMutex<()>,
@@ -37,7 +37,7 @@ struct Running<N: Network> {
 
 impl<N: Network> Default for Registry<N> {
     fn default() -> Self {
-        Self { places: Mutex::default() }
+        Self { entries: Mutex::default() }
     }
 }
 
@@ -53,54 +53,54 @@ impl<N: Network> Registry<N> {
         &self,
         settings: Settings<N::Config>,
     ) -> Result<Arc<Transport<N>>, MembershipError> {
-        let (place, neighbours) = self.place(&settings);
-        for neighbour in neighbours {
-            neighbour.make_room(&settings).await?;
+        let (entry, conflicts) = self.entry(&settings);
+        for conflict in conflicts {
+            conflict.wait_for_address(&settings).await?;
         }
-        let _starting = place.starting.lock().await;
-        if let Some(transport) = place.transport() {
+        let _starting = entry.starting.lock().await;
+        if let Some(transport) = entry.transport() {
             return Ok(transport);
         }
-        place.closed().await;
+        entry.closed().await;
         let (open, network) = watch::channel(());
-        place.running().network = Some(network);
+        entry.running().network = Some(network);
         let transport = Arc::new(start(settings, open).await?);
-        place.running().transport = Arc::downgrade(&transport);
+        entry.running().transport = Arc::downgrade(&transport);
         Ok(transport)
     }
 
     /// Returns all running transports with their settings.
-    pub fn running(&self) -> Vec<Standing<N>> {
-        let places = lock(&self.places);
-        let running = places.iter().filter_map(|it| Some((it.settings.clone(), it.transport()?)));
+    pub fn running(&self) -> Vec<RunningTransport<N>> {
+        let entries = lock(&self.entries);
+        let running = entries.iter().filter_map(|it| Some((it.settings.clone(), it.transport()?)));
         running.collect()
     }
 
     /// Returns the entry for `settings` and any other entries with the same listen address.
-    fn place(&self, settings: &Settings<N::Config>) -> (Arc<Place<N>>, Vec<Arc<Place<N>>>) {
-        let mut places = lock(&self.places);
-        places.retain(|place| Arc::strong_count(place) > 1 || place.is_in_use());
-        let there = N::listens_on(&settings.config);
-        let is_neighbour = |place: &&Arc<Place<N>>| {
-            there.is_some()
-                && N::listens_on(&place.settings.config) == there
-                && place.settings != *settings
+    fn entry(&self, settings: &Settings<N::Config>) -> (Arc<Entry<N>>, Vec<Arc<Entry<N>>>) {
+        let mut entries = lock(&self.entries);
+        entries.retain(|entry| Arc::strong_count(entry) > 1 || entry.is_in_use());
+        let address = N::listens_on(&settings.config);
+        let is_conflict = |entry: &&Arc<Entry<N>>| {
+            address.is_some()
+                && N::listens_on(&entry.settings.config) == address
+                && entry.settings != *settings
         };
-        let neighbours = places.iter().filter(is_neighbour).cloned().collect();
-        if let Some(place) = places.iter().find(|place| place.settings == *settings) {
-            return (Arc::clone(place), neighbours);
+        let conflicts = entries.iter().filter(is_conflict).cloned().collect();
+        if let Some(entry) = entries.iter().find(|entry| entry.settings == *settings) {
+            return (Arc::clone(entry), conflicts);
         }
-        let place = Arc::new(Place {
+        let entry = Arc::new(Entry {
             settings: settings.clone(),
             starting: AsyncMutex::default(),
             running: Mutex::new(Running { transport: Weak::new(), network: None }),
         });
-        places.push(Arc::clone(&place));
-        (place, neighbours)
+        entries.push(Arc::clone(&entry));
+        (entry, conflicts)
     }
 }
 
-impl<N: Network> Place<N> {
+impl<N: Network> Entry<N> {
     fn running(&self) -> MutexGuard<'_, Running<N>> {
         lock(&self.running)
     }
@@ -124,7 +124,7 @@ impl<N: Network> Place<N> {
     }
 
     /// Waits for this entry to release its address. Fails if its transport is still running.
-    async fn make_room(&self, other: &Settings<N::Config>) -> Result<(), MembershipError> {
+    async fn wait_for_address(&self, other: &Settings<N::Config>) -> Result<(), MembershipError> {
         let _starting = self.starting.lock().await;
         if self.transport().is_none() {
             self.closed().await;
@@ -137,8 +137,8 @@ impl<N: Network> Place<N> {
             let theirs = &self.settings.cluster;
             format!("for cluster {theirs:?}: give cluster {cluster:?} another port")
         };
-        let there = N::listens_on(config).unwrap_or_default();
-        let reason = format!("this process already listens on {there} {what}");
+        let address = N::listens_on(config).unwrap_or_default();
+        let reason = format!("this process already listens on {address} {what}");
         Err(MembershipError::Misconfigured { backend: N::NAME, reason })
     }
 }

@@ -16,7 +16,7 @@ use pogo_core::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Command, ContactBoard, Joining, Network, Registry, Settings, Transport};
+use super::{Command, Joining, Network, ProbeResults, Registry, Settings, Transport};
 use crate::engine::SessionId;
 
 impl<N: Network> Registry<N> {
@@ -40,7 +40,7 @@ impl<N: Network> Registry<N> {
         let began = join.clock.now().mono;
         let transport = self.transport(settings).await?;
         // From here on, this guard ends the session if the join is cancelled.
-        let alive = Arc::new(Alive { session: transport.new_session(), transport });
+        let alive = Arc::new(SessionGuard { session: transport.new_session(), transport });
         let (sender, events) = mpsc::unbounded_channel();
         let (reply, joined) = oneshot::channel();
         let joining = Joining {
@@ -52,8 +52,8 @@ impl<N: Network> Registry<N> {
             // Starting the transport may have used up some of the time, for example on DNS.
             within: join.within.saturating_sub(join.clock.now().mono.since(began)),
         };
-        let contacts = Arc::new(ContactBoard::new(join.clock));
-        alive.transport.tell(Command::Join {
+        let contacts = Arc::new(ProbeResults::new(join.clock));
+        alive.transport.notify(Command::Join {
             join: Box::new(joining),
             events: sender,
             contacts: Arc::clone(&contacts),
@@ -61,35 +61,35 @@ impl<N: Network> Registry<N> {
         })?;
         let me = joined.await.unwrap_or(Err(MembershipError::SessionEnded))?;
 
-        let parts = Arc::new(Parts { alive: Arc::clone(&alive), contacts, boot: me.boot });
+        let parts = Arc::new(SessionHandle { alive: Arc::clone(&alive), contacts, boot: me.boot });
         let events = stream::unfold((events, alive), |(mut events, alive)| async move {
             let event = events.recv().await?;
             Some((event, (events, alive)))
         });
-        let presence: Arc<dyn Presence> = Arc::<Parts<N>>::clone(&parts);
+        let presence: Arc<dyn Presence> = Arc::<SessionHandle<N>>::clone(&parts);
         Ok(Session { me, presence, records: parts, claims: None, events: events.boxed() })
     }
 }
 
 /// Ends the session when dropped. Without a prior leave, peers treat that as a crash.
 #[derive(Debug)]
-struct Alive<N: Network> {
+struct SessionGuard<N: Network> {
     session: SessionId,
     transport: Arc<Transport<N>>,
 }
 
-impl<N: Network> Drop for Alive<N> {
+impl<N: Network> Drop for SessionGuard<N> {
     fn drop(&mut self) {
         // If the driver thread has exited, the session has already ended.
-        drop(self.transport.tell(Command::Drop(self.session)));
+        drop(self.transport.notify(Command::Drop(self.session)));
     }
 }
 
 /// Forwards a session's presence and record requests to the driver thread.
 #[derive(Debug)]
-struct Parts<N: Network> {
-    alive: Arc<Alive<N>>,
-    contacts: Arc<ContactBoard>,
+struct SessionHandle<N: Network> {
+    alive: Arc<SessionGuard<N>>,
+    contacts: Arc<ProbeResults>,
     /// Boot id of the local member.
     boot: BootId,
 }
@@ -100,16 +100,16 @@ async fn addresses<N: Network>(
     session: SessionId,
 ) -> Vec<(BootId, N::Address)> {
     let (reply, addresses) = oneshot::channel();
-    drop(transport.tell(Command::Addresses { session, reply }));
+    drop(transport.notify(Command::Addresses { session, reply }));
     addresses.await.unwrap_or_default()
 }
 
 #[async_trait]
-impl<N: Network> Answers for Parts<N> {
+impl<N: Network> Answers for SessionHandle<N> {
     async fn answer(&self, request: MembershipRequest) -> Answer {
         let (reply, answer) = oneshot::channel();
         let session = self.alive.session;
-        match self.alive.transport.tell(Command::Ask { session, request, reply }) {
+        match self.alive.transport.notify(Command::Ask { session, request, reply }) {
             Ok(()) => answer.await.unwrap_or(Answer::Failed(MembershipError::SessionEnded)),
             Err(error) => Answer::Failed(error),
         }
@@ -117,7 +117,7 @@ impl<N: Network> Answers for Parts<N> {
 }
 
 #[async_trait]
-impl<N: Network> Presence for Parts<N> {
+impl<N: Network> Presence for SessionHandle<N> {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
         self.done(MembershipRequest::SetStatus(status)).await
     }
@@ -133,7 +133,7 @@ impl<N: Network> Presence for Parts<N> {
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
         let (reply, answer) = oneshot::channel();
         let (session, member, keys) = (self.alive.session, member.clone(), keys.to_vec());
-        self.alive.transport.tell(Command::Owned { session, member, keys, reply })?;
+        self.alive.transport.notify(Command::Owned { session, member, keys, reply })?;
         answer.await.unwrap_or(Err(MembershipError::SessionEnded))
     }
 
@@ -147,7 +147,7 @@ impl<N: Network> Presence for Parts<N> {
 
     fn probe_all(&self, on: bool) {
         // If the driver thread has exited, the session has already ended.
-        drop(self.alive.transport.tell(Command::ProbeAll { session: self.alive.session, on }));
+        drop(self.alive.transport.notify(Command::ProbeAll { session: self.alive.session, on }));
     }
 
     async fn addresses(&self) -> Vec<(BootId, String)> {

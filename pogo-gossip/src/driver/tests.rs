@@ -29,15 +29,15 @@ use crate::{
 const LONG: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Room(String);
+struct HostName(String);
 
-impl fmt::Display for Room {
+impl fmt::Display for HostName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the {}", self.0)
     }
 }
 
-impl Address for Room {
+impl Address for HostName {
     fn wire_bytes(&self) -> usize {
         1 + self.0.len()
     }
@@ -45,34 +45,34 @@ impl Address for Room {
 
 /// The in-memory network: listeners by address, and the owner of each link end.
 #[derive(Debug, Default)]
-struct House {
-    rooms: BTreeMap<Room, mpsc::UnboundedSender<Input<Room>>>,
-    ends: BTreeMap<LinkId, Room>,
+struct TestNet {
+    hosts: BTreeMap<HostName, mpsc::UnboundedSender<Input<HostName>>>,
+    ends: BTreeMap<LinkId, HostName>,
     links: u64,
 }
 
-impl House {
-    fn tell(&self, room: &Room, input: Input<Room>) {
-        if let Some(listener) = self.rooms.get(room) {
+impl TestNet {
+    fn notify(&self, host: &HostName, input: Input<HostName>) {
+        if let Some(listener) = self.hosts.get(host) {
             drop(listener.send(input));
         }
     }
 
-    fn dial(&mut self, from: &Room, to: &Room, target: Target<Room>) {
-        if !self.rooms.contains_key(to) {
-            return self.tell(from, Input::DialFailed { target, error: DialError::Refused });
+    fn dial(&mut self, from: &HostName, to: &HostName, target: Target<HostName>) {
+        if !self.hosts.contains_key(to) {
+            return self.notify(from, Input::DialFailed { target, error: DialError::Refused });
         }
         self.links += 1;
         let link = LinkId(self.links * 2);
         self.ends.extend([(link, from.clone()), (other(link), to.clone())]);
-        self.tell(to, Input::LinkUp { link: other(link), dialled: None });
-        self.tell(from, Input::LinkUp { link, dialled: Some(target) });
+        self.notify(to, Input::LinkUp { link: other(link), dialled: None });
+        self.notify(from, Input::LinkUp { link, dialled: Some(target) });
     }
 
     fn close(&mut self, link: LinkId) {
         self.ends.remove(&link);
-        if let Some(room) = self.ends.remove(&other(link)) {
-            self.tell(&room, Input::LinkDown(other(link)));
+        if let Some(host) = self.ends.remove(&other(link)) {
+            self.notify(&host, Input::LinkDown(other(link)));
         }
     }
 }
@@ -84,55 +84,58 @@ const fn other(link: LinkId) -> LinkId {
 
 /// A test peer's address and seeds.
 #[derive(Debug, Clone)]
-struct Lease {
-    house: Arc<Mutex<House>>,
-    room: Room,
-    seeds: Vec<Room>,
+struct HostConfig {
+    net: Arc<Mutex<TestNet>>,
+    host: HostName,
+    seeds: Vec<HostName>,
 }
 
-impl PartialEq for Lease {
+impl PartialEq for HostConfig {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.house, &other.house)
-            && (&self.room, &self.seeds) == (&other.room, &other.seeds)
+        Arc::ptr_eq(&self.net, &other.net)
+            && (&self.host, &self.seeds) == (&other.host, &other.seeds)
     }
 }
 
 #[derive(Debug)]
-struct Walls {
-    lease: Lease,
-    heard: mpsc::UnboundedReceiver<Input<Room>>,
-    next: Option<Input<Room>>,
+struct TestNetwork {
+    setup: HostConfig,
+    heard: mpsc::UnboundedReceiver<Input<HostName>>,
+    next: Option<Input<HostName>>,
 }
 
-impl Network for Walls {
+impl Network for TestNetwork {
     const NAME: &'static str = "house";
-    type Address = Room;
-    type Config = Lease;
+    type Address = HostName;
+    type Config = HostConfig;
     type Gauges = ();
 
-    fn listens_on(config: &Lease) -> Option<String> {
-        Some(config.room.to_string())
+    fn listens_on(config: &HostConfig) -> Option<String> {
+        Some(config.host.to_string())
     }
 
-    fn data(_config: &Lease) -> Option<(&Path, Duration)> {
+    fn data(_config: &HostConfig) -> Option<(&Path, Duration)> {
         None
     }
 
-    async fn open(settings: Settings<Lease>, me: PeerId) -> Result<Opened<Self>, MembershipError> {
-        let lease = settings.config;
+    async fn open(
+        settings: Settings<HostConfig>,
+        me: PeerId,
+    ) -> Result<Opened<Self>, MembershipError> {
+        let setup = settings.config;
         let (listener, heard) = mpsc::unbounded_channel();
-        lease.house.lock().unwrap().rooms.insert(lease.room.clone(), listener);
+        setup.net.lock().unwrap().hosts.insert(setup.host.clone(), listener);
         let engine = Config {
             backend: Self::NAME,
             me,
-            addr: lease.room.clone(),
-            seeds: lease.seeds.len(),
+            addr: setup.host.clone(),
+            seeds: setup.seeds.len(),
             form: Form::Alone,
             timing: Timing::LOCAL,
             mesh: FULL_MESH,
             trust: Trust::default(),
         };
-        Ok(Opened { network: Self { lease, heard, next: None }, engine, gauges: () })
+        Ok(Opened { network: Self { setup, heard, next: None }, engine, gauges: () })
     }
 
     async fn ready(&mut self) {
@@ -141,51 +144,55 @@ impl Network for Walls {
         }
     }
 
-    fn poll(&mut self) -> Option<Input<Room>> {
+    fn poll(&mut self) -> Option<Input<HostName>> {
         self.next.take().or_else(|| self.heard.try_recv().ok())
     }
 
     fn note_death(&self, _after: Duration) {}
 
-    fn send_datagram(&self, to: Room, packet: &Packet<Room>) {
-        let input = Input::Datagram { from: self.lease.room.clone(), packet: packet.clone() };
-        self.lease.house.lock().unwrap().tell(&to, input);
+    fn send_datagram(&self, to: HostName, packet: &Packet<HostName>) {
+        let input = Input::Datagram { from: self.setup.host.clone(), packet: packet.clone() };
+        self.setup.net.lock().unwrap().notify(&to, input);
     }
 
-    fn dial(&mut self, target: Target<Room>) {
+    fn dial(&mut self, target: Target<HostName>) {
         let to = match &target {
-            Target::Seed(seed) => self.lease.seeds[*seed].clone(),
-            Target::Peer(room) => room.clone(),
+            Target::Seed(seed) => self.setup.seeds[*seed].clone(),
+            Target::Peer(host) => host.clone(),
         };
-        self.lease.house.lock().unwrap().dial(&self.lease.room, &to, target);
+        self.setup.net.lock().unwrap().dial(&self.setup.host, &to, target);
     }
 
-    fn send(&mut self, link: LinkId, message: &Message<Room>) {
-        let house = self.lease.house.lock().unwrap();
-        if let Some(room) = house.ends.get(&other(link)) {
-            house.tell(room, Input::Received { link: other(link), message: message.clone() });
+    fn send(&mut self, link: LinkId, message: &Message<HostName>) {
+        let net = self.setup.net.lock().unwrap();
+        if let Some(host) = net.ends.get(&other(link)) {
+            net.notify(host, Input::Received { link: other(link), message: message.clone() });
         }
     }
 
     fn close(&mut self, link: LinkId) {
-        self.lease.house.lock().unwrap().close(link);
+        self.setup.net.lock().unwrap().close(link);
     }
 
     async fn shut_down(self, _within: Duration) {
-        let mut house = self.lease.house.lock().unwrap();
-        house.rooms.remove(&self.lease.room);
-        let ours = house.ends.iter().filter(|(_, room)| **room == self.lease.room);
+        let mut net = self.setup.net.lock().unwrap();
+        net.hosts.remove(&self.setup.host);
+        let ours = net.ends.iter().filter(|(_, host)| **host == self.setup.host);
         let ours: Vec<LinkId> = ours.map(|(link, _)| *link).collect();
         for link in ours {
-            house.close(link);
+            net.close(link);
         }
     }
 }
 
 /// Joins as `name` and returns the session.
-async fn join(registry: &Registry<Walls>, lease: Settings<Lease>, name: &str) -> Session {
+async fn join(
+    registry: &Registry<TestNetwork>,
+    setup: Settings<HostConfig>,
+    name: &str,
+) -> Session {
     let join = Join {
-        cluster: lease.cluster,
+        cluster: setup.cluster,
         scope: Scope::new("house").unwrap(),
         name: NameChoice::Exactly(MemberName::new(name).unwrap()),
         boot: BootId::from_random(name.bytes().map(u128::from).sum()),
@@ -193,7 +200,7 @@ async fn join(registry: &Registry<Walls>, lease: Settings<Lease>, name: &str) ->
         within: LONG,
         clock: Arc::new(SystemClock::start_now()),
     };
-    timeout(LONG, registry.join(&lease.config, join)).await.unwrap().unwrap()
+    timeout(LONG, registry.join(&setup.config, join)).await.unwrap().unwrap()
 }
 
 /// Waits until the session receives `MemberUp` for `name`.
@@ -209,32 +216,32 @@ async fn sees(session: &mut Session, name: &str) {
     timeout(LONG, seen).await.unwrap();
 }
 
-fn lease(house: &Arc<Mutex<House>>, room: &str, seeds: &[&str]) -> Settings<Lease> {
-    let seeds = seeds.iter().map(|seed| Room((*seed).to_owned())).collect();
-    let config = Lease { house: Arc::clone(house), room: Room(room.to_owned()), seeds };
+fn setup(net: &Arc<Mutex<TestNet>>, host: &str, seeds: &[&str]) -> Settings<HostConfig> {
+    let seeds = seeds.iter().map(|seed| HostName((*seed).to_owned())).collect();
+    let config = HostConfig { net: Arc::clone(net), host: HostName(host.to_owned()), seeds };
     Settings { config, cluster: ClusterName::new("family").unwrap() }
 }
 
 #[tokio::test]
 async fn members_find_each_other_over_a_network_without_sockets() {
-    let (house, registry) = (Arc::default(), Registry::<Walls>::default());
-    let mut ada = join(&registry, lease(&house, "hall", &[]), "ada").await;
-    let mut bob = join(&registry, lease(&house, "attic", &["hall"]), "bob").await;
+    let (net, registry) = (Arc::default(), Registry::<TestNetwork>::default());
+    let mut ada = join(&registry, setup(&net, "hall", &[]), "ada").await;
+    let mut bob = join(&registry, setup(&net, "attic", &["hall"]), "bob").await;
     sees(&mut ada, "bob").await;
     sees(&mut bob, "ada").await;
 
-    let rooms: BTreeMap<_, _> = ada.presence.addresses().await.into_iter().collect();
+    let hosts: BTreeMap<_, _> = ada.presence.addresses().await.into_iter().collect();
     let expected = [(ada.me.boot, "the hall".to_owned()), (bob.me.boot, "the attic".to_owned())];
-    assert_eq!(rooms, BTreeMap::from(expected));
+    assert_eq!(hosts, BTreeMap::from(expected));
 }
 
 #[tokio::test]
 async fn supervisors_with_the_same_settings_share_any_network() {
-    let (house, registry) = (Arc::default(), Registry::<Walls>::default());
-    let hall = registry.transport(lease(&house, "hall", &[])).await.unwrap();
-    let again = registry.transport(lease(&house, "hall", &[])).await.unwrap();
+    let (net, registry) = (Arc::default(), Registry::<TestNetwork>::default());
+    let hall = registry.transport(setup(&net, "hall", &[])).await.unwrap();
+    let again = registry.transport(setup(&net, "hall", &[])).await.unwrap();
     assert!(Arc::ptr_eq(&hall, &again));
-    let refused = registry.transport(lease(&house, "hall", &["attic"])).await.unwrap_err();
+    let refused = registry.transport(setup(&net, "hall", &["attic"])).await.unwrap_err();
     let said = "this process already listens on the hall with other settings";
     assert!(refused.to_string().contains(said), "{refused}");
 }

@@ -27,26 +27,26 @@ use tokio::{
     time::sleep,
 };
 
-use super::{ContactBoard, Network, Opened, Settings, alarm::Alarm, random};
+use super::{Network, Opened, ProbeResults, Settings, random, timer::DeadlineTimer};
 use crate::{
     LOG,
-    data::{FolderError, Keeper, Turn},
+    data::{DataDirError, PersistOutcome, Persister},
     engine::{CallId, Effect, Engine, Input, Output, SessionId, Target},
     peer::PeerId,
     shared::SharedStore,
 };
 
 /// Maximum number of inputs to process before yielding to the I/O tasks.
-const INPUTS_IN_A_ROW: usize = 256;
+const MAX_INPUTS_PER_POLL: usize = 256;
 
 /// A write of at least this many records is flushed to the links immediately.
 const BATCH: usize = 128;
 
 /// Time allowed at shutdown to flush the network and the disk.
-const FAREWELL: Duration = Duration::from_millis(300);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How long to wait for a previous owner to unlock the data directory.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+const DATA_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handle to a running transport. Dropping it stops the driver thread.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ pub(crate) enum Command<A> {
     Join {
         join: Box<Joining>,
         events: mpsc::UnboundedSender<Event>,
-        contacts: Arc<ContactBoard>,
+        contacts: Arc<ProbeResults>,
         reply: JoinReply,
     },
     /// Execute a membership request and send the response to `reply`.
@@ -104,7 +104,7 @@ impl<N: Network> Transport<N> {
     ///
     /// # Errors
     /// Returns [`MembershipError::SessionEnded`] if the thread has exited.
-    pub(crate) fn tell(&self, command: Command<N::Address>) -> Result<(), MembershipError> {
+    pub(crate) fn notify(&self, command: Command<N::Address>) -> Result<(), MembershipError> {
         self.commands.send(command).map_err(|_command| MembershipError::SessionEnded)
     }
 
@@ -190,19 +190,19 @@ struct Driver<N: Network> {
     engine: Engine<N::Address>,
     network: N,
     /// Present if a data directory is configured.
-    keeper: Option<Keeper<N::Address>>,
+    persister: Option<Persister<N::Address>>,
     clock: SystemClock,
-    alarm: Alarm,
+    alarm: DeadlineTimer,
     commands: mpsc::UnboundedReceiver<Command<N::Address>>,
-    sessions: BTreeMap<SessionId, Port>,
+    sessions: BTreeMap<SessionId, SessionChannels>,
     calls: BTreeMap<CallId, oneshot::Sender<Answer>>,
     next_call: u64,
 }
 
 /// Channels from the driver to one session.
-struct Port {
+struct SessionChannels {
     events: mpsc::UnboundedSender<Event>,
-    contacts: Arc<ContactBoard>,
+    contacts: Arc<ProbeResults>,
     joining: Option<JoinReply>,
 }
 
@@ -216,18 +216,18 @@ impl<N: Network> Driver<N> {
         let seed = u64::from_le_bytes(random().map_err(randomness)?);
         let Opened { network, engine, gauges } = N::open(settings, me).await?;
         let mut engine = Engine::new(engine, seed, clock.now());
-        let keeper = kept.map(|(keeper, records)| {
+        let persister = kept.map(|(persister, records)| {
             engine.bring_back(records);
             engine.note_changes(true);
-            keeper
+            persister
         });
         let (sender, commands) = mpsc::unbounded_channel();
         let driver = Self {
             engine,
             network,
-            keeper,
+            persister,
             clock,
-            alarm: Alarm::new(),
+            alarm: DeadlineTimer::new(),
             commands,
             sessions: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -242,14 +242,14 @@ impl<N: Network> Driver<N> {
         // replies that have already arrived.
         let mut looked = false;
         loop {
-            self.keep();
-            if self.take_in() {
+            self.persist();
+            if self.process_input() {
                 // Let the link tasks run.
                 yield_now().await;
                 continue;
             }
-            let keeper = self.keeper.as_ref().and_then(Keeper::poll_timeout);
-            let next = self.engine.poll_timeout().into_iter().chain(keeper).min();
+            let persister = self.persister.as_ref().and_then(Persister::poll_timeout);
+            let next = self.engine.poll_timeout().into_iter().chain(persister).min();
             match next.map(|at| at.since(self.now())) {
                 Some(Duration::ZERO) if looked => {
                     looked = false;
@@ -270,13 +270,13 @@ impl<N: Network> Driver<N> {
     }
 
     async fn shut_down(mut self) {
-        self.keep();
+        self.persist();
         let safe = async {
-            if let Some(keeper) = self.keeper {
-                keeper.close(FAREWELL).await;
+            if let Some(persister) = self.persister {
+                persister.close(SHUTDOWN_TIMEOUT).await;
             }
         };
-        tokio::join!(self.network.shut_down(FAREWELL), safe);
+        tokio::join!(self.network.shut_down(SHUTDOWN_TIMEOUT), safe);
     }
 
     fn now(&self) -> Timestamp {
@@ -284,12 +284,12 @@ impl<N: Network> Driver<N> {
     }
 
     /// Submits changes to the disk and sends the acknowledgements that have become durable.
-    fn keep(&mut self) {
+    fn persist(&mut self) {
         let now = self.now();
-        let Some(keeper) = &mut self.keeper else { return };
-        let Turn { outputs, health } = keeper.turn(&mut self.engine, now);
+        let Some(persister) = &mut self.persister else { return };
+        let PersistOutcome { outputs, health } = persister.turn(&mut self.engine, now);
         for output in outputs {
-            self.carry_out(output);
+            self.execute(output);
         }
         if let Some(health) = health {
             for port in self.sessions.values().filter(|port| port.joining.is_none()) {
@@ -299,13 +299,13 @@ impl<N: Network> Driver<N> {
     }
 
     /// Processes pending inputs and commands. Returns whether there were any.
-    fn take_in(&mut self) -> bool {
-        for taken in 0..INPUTS_IN_A_ROW {
+    fn process_input(&mut self) -> bool {
+        for taken in 0..MAX_INPUTS_PER_POLL {
             if let Some(input) = self.network.poll() {
                 self.feed(input);
             } else if let Ok(command) = self.commands.try_recv() {
                 let is_batch = command.is_batch();
-                self.obey(command);
+                self.handle_command(command);
                 if is_batch {
                     // Flush now, so that peers process this batch while we handle the next.
                     return true;
@@ -322,13 +322,13 @@ impl<N: Network> Driver<N> {
         let now = self.now();
         let time_is_up = async {
             match until {
-                Some(until) => self.alarm.ring(now, until).await,
+                Some(until) => self.alarm.sleep_until(now, until).await,
                 None => std::future::pending().await,
             }
         };
         let disk = async {
-            match &mut self.keeper {
-                Some(keeper) => keeper.ready().await,
+            match &mut self.persister {
+                Some(persister) => persister.ready().await,
                 None => std::future::pending().await,
             }
         };
@@ -336,7 +336,7 @@ impl<N: Network> Driver<N> {
             command = self.commands.recv() => match command {
                 Some(command) => {
                     let is_batch = command.is_batch();
-                    self.obey(command);
+                    self.handle_command(command);
                     if is_batch {
                         yield_now().await;
                     }
@@ -350,11 +350,12 @@ impl<N: Network> Driver<N> {
         true
     }
 
-    fn obey(&mut self, command: Command<N::Address>) {
+    fn handle_command(&mut self, command: Command<N::Address>) {
         match command {
             Command::Join { join, events, contacts, reply } => {
                 let Joining { session, scope, name, boot, metadata, within } = *join;
-                self.sessions.insert(session, Port { events, contacts, joining: Some(reply) });
+                self.sessions
+                    .insert(session, SessionChannels { events, contacts, joining: Some(reply) });
                 self.feed(Input::Join { session, scope, name, boot, metadata, within });
             }
             Command::Ask { session, request, reply } => {
@@ -392,17 +393,17 @@ impl<N: Network> Driver<N> {
             None
         };
         self.engine.handle(self.clock.now(), input);
-        if let Some(keeper) = &mut self.keeper {
-            keeper.gather(&mut self.engine, write);
+        if let Some(persister) = &mut self.persister {
+            persister.collect_changes(&mut self.engine, write);
         }
         while let Some(effect) = self.engine.poll_effect() {
-            match (effect, &mut self.keeper) {
+            match (effect, &mut self.persister) {
                 // Broadcasts are never acknowledgements, so they need not wait for the disk.
                 (Effect::ToAll(links, message), _) => self.network.send_to_all(&links, &message),
-                (Effect::One(output), None) => self.carry_out(output),
-                (Effect::One(output), Some(keeper)) => {
-                    if let Some(output) = keeper.hold(output) {
-                        self.carry_out(output);
+                (Effect::One(output), None) => self.execute(output),
+                (Effect::One(output), Some(persister)) => {
+                    if let Some(output) = persister.hold(output) {
+                        self.execute(output);
                     }
                 }
             }
@@ -410,7 +411,7 @@ impl<N: Network> Driver<N> {
     }
 
     /// Executes one engine output. Responses and events for dropped receivers are discarded.
-    fn carry_out(&mut self, output: Output<N::Address>) {
+    fn execute(&mut self, output: Output<N::Address>) {
         match output {
             Output::Datagram { to, packet } => self.network.send_datagram(to, &packet),
             Output::Dial(Target::Peer(addr)) if self.engine.heeds_refusal_at(&addr) => {
@@ -439,7 +440,7 @@ impl<N: Network> Driver<N> {
             Output::Detected { after } => self.network.note_death(after),
             Output::Event { session, event } => {
                 let is_last = event == Event::Evicted;
-                let health = self.keeper.as_ref().and_then(Keeper::health);
+                let health = self.persister.as_ref().and_then(Persister::health);
                 let health = health.filter(|_| event == Event::Synced);
                 if let Some(port) = self.sessions.get(&session) {
                     if let Event::MemberDown(member, _) = &event {
@@ -467,19 +468,19 @@ impl<N: Network> Driver<N> {
 async fn bring_back<N: Network>(
     settings: &Settings<N::Config>,
     clock: &SystemClock,
-) -> Result<Option<(Keeper<N::Address>, SharedStore)>, MembershipError> {
-    let Some((folder, patience)) = N::data(&settings.config) else { return Ok(None) };
+) -> Result<Option<(Persister<N::Address>, SharedStore)>, MembershipError> {
+    let Some((folder, stall_timeout)) = N::data(&settings.config) else { return Ok(None) };
     let began = clock.now().mono;
-    let open = || Keeper::open(folder, &settings.cluster, patience);
+    let open = || Persister::open(folder, &settings.cluster, stall_timeout);
     let mut opened = open();
     // A member in this process that just left may still be flushing and holding the lock.
-    while matches!(opened, Err(FolderError::InUse { .. }))
-        && clock.now().mono.since(began) < LAST_WORDS
+    while matches!(opened, Err(DataDirError::InUse { .. }))
+        && clock.now().mono.since(began) < DATA_LOCK_TIMEOUT
     {
-        sleep(LAST_WORDS / 100).await;
+        sleep(DATA_LOCK_TIMEOUT / 100).await;
         opened = open();
     }
-    let (keeper, records) = opened.map_err(|error| misconfigured::<N>(error.to_string()))?;
+    let (persister, records) = opened.map_err(|error| misconfigured::<N>(error.to_string()))?;
     let (folder, took) = (folder.display(), clock.now().mono.since(began));
     tracing::info!(
         target: LOG,
@@ -488,7 +489,7 @@ async fn bring_back<N: Network>(
         ?took,
         "loaded shared records from the data directory"
     );
-    Ok(Some((keeper, records)))
+    Ok(Some((persister, records)))
 }
 
 impl<N: Network> std::fmt::Debug for Driver<N> {

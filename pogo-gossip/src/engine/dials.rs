@@ -8,7 +8,7 @@ use std::{
 use pogo_core::membership::Backoff;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{DialError, Engine, Output, Target, agenda::Timer};
+use super::{DialError, Engine, Output, Target, timers::Timer};
 use crate::{
     LOG,
     message::Hello,
@@ -16,14 +16,14 @@ use crate::{
 };
 
 /// Number of neighbours that each peer dials when the cluster is too large for a full mesh.
-const SPARSE: usize = 4;
+const SPARSE_NEIGHBOURS: usize = 4;
 /// Average interval between dials of failed peers when the cluster is not a full mesh.
 const SEEK_INTERVAL: Duration = Duration::from_secs(1);
 /// Initial retry delay. It is short because the OS may close a killed process's connections
 /// slightly before it starts refusing new ones.
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 /// Interval between dials of a peer that failed so long ago that its records were dropped (R12).
-const SELDOM: Duration = Duration::from_secs(10);
+const EXPIRED_PEER_DIAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// State of pending and scheduled connection attempts.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) struct Dials<A> {
     long_gone: BTreeSet<A>,
     /// Peers whose link closed and has not been restored. A refused dial may prove that they
     /// failed.
-    pub(super) parted: BTreeSet<PeerId>,
+    pub(super) disconnected: BTreeSet<PeerId>,
 }
 
 impl<A> Default for Dials<A> {
@@ -46,14 +46,14 @@ impl<A> Default for Dials<A> {
             backoffs: BTreeMap::new(),
             flaps: BTreeMap::new(),
             long_gone: BTreeSet::new(),
-            parted: BTreeSet::new(),
+            disconnected: BTreeSet::new(),
         }
     }
 }
 
 impl<A: Address> Engine<A> {
     /// Handles a successful dial. Any other peer recorded at the dialled address must be dead.
-    pub(super) fn on_answered(&mut self, dialled: Option<&Target<A>>, hello: &Hello<A>) {
+    pub(super) fn on_dial_succeeded(&mut self, dialled: Option<&Target<A>>, hello: &Hello<A>) {
         match dialled {
             Some(Target::Seed(seed)) => {
                 self.seeds.found(*seed, hello.peer);
@@ -80,40 +80,40 @@ impl<A: Address> Engine<A> {
         self.dial(Target::Peer(addr));
     }
 
-    /// Reconnects to a peer whose last link lasted for `stood`. Backs off if its links keep
+    /// Reconnects to a peer whose last link lasted for `uptime`. Backs off if its links keep
     /// flapping.
-    pub(super) fn link_again_to(&mut self, peer: PeerId, stood: Duration) {
+    pub(super) fn reconnect(&mut self, peer: PeerId, uptime: Duration) {
         let longest = self.config.timing.redial;
-        if stood >= longest {
+        if uptime >= longest {
             self.dials.flaps.remove(&peer);
             return self.link_to(peer);
         }
         let random = self.rng.next_u64();
         let flaps =
-            self.dials.flaps.entry(peer).or_insert_with(|| Backoff::new(FIRST_PAUSE, longest));
+            self.dials.flaps.entry(peer).or_insert_with(|| Backoff::new(INITIAL_BACKOFF, longest));
         let is_first = flaps.tries() == 0;
         let pause = flaps.next_delay(random);
         if is_first || pogo_core::mutant::planted("flapping link is dialled at once") {
             self.link_to(peer);
         } else if let Some(addr) = self.swim.peer(peer).map(|it| it.addr.clone()) {
-            self.agenda.arm(Timer::Dial(Target::Peer(addr)), self.now.mono + pause);
+            self.timers.arm(Timer::Dial(Target::Peer(addr)), self.now.mono + pause);
         }
     }
 
     /// Connects to a newly discovered peer. The lower id dials first, to avoid duplicate links.
-    pub(super) fn meet(&mut self, peer: PeerId) {
+    pub(super) fn connect_to_new_peer(&mut self, peer: PeerId) {
         if self.config.me < peer || !self.is_neighbour(peer) {
             return self.link_to(peer);
         }
         if let Some(addr) = self.swim.peer(peer).map(|it| it.addr.clone()) {
             let at = self.now.mono + self.config.timing.probe_interval;
-            self.agenda.arm(Timer::Dial(Target::Peer(addr)), at);
+            self.timers.arm(Timer::Dial(Target::Peer(addr)), at);
         }
     }
 
     /// Closes the links to a failed peer and redials it until it responds. After a partition, the
     /// old connections would stay stalled for a long time.
-    pub(super) fn look_for(&mut self, peer: PeerId) {
+    pub(super) fn redial_failed_peer(&mut self, peer: PeerId) {
         self.close_links(peer);
         if let Some(update) = self.swim.peer(peer) {
             self.dial_again(Some(Target::Peer(update.addr.clone())));
@@ -125,12 +125,12 @@ impl<A: Address> Engine<A> {
         if self.is_mesh() {
             return true;
         }
-        let mine = self.closeness(peer);
-        self.alive().filter(|other| self.closeness(*other) < mine).count() < SPARSE
+        let mine = self.distance(peer);
+        self.alive().filter(|other| self.distance(*other) < mine).count() < SPARSE_NEIGHBOURS
     }
 
     /// Returns a pseudorandom distance to `other`, so that each peer picks different neighbours.
-    fn closeness(&self, other: PeerId) -> (u64, PeerId) {
+    fn distance(&self, other: PeerId) -> (u64, PeerId) {
         let (low, high) = (self.config.me.min(other), self.config.me.max(other));
         let mut bytes = [0; 32];
         let (first, second) = bytes.split_at_mut(16);
@@ -141,15 +141,15 @@ impl<A: Address> Engine<A> {
 
     /// Dials any missing neighbours. The neighbour set changes as peers come and go.
     pub(super) fn keep_neighbours(&mut self) {
-        let mut all: Vec<_> = self.alive().map(|peer| self.closeness(peer)).collect();
+        let mut all: Vec<_> = self.alive().map(|peer| self.distance(peer)).collect();
         if !self.is_mesh() {
             all.sort_unstable();
-            all.truncate(SPARSE);
+            all.truncate(SPARSE_NEIGHBOURS);
         }
         for (_, peer) in all {
             let addr = self.swim.peer(peer).map(|it| it.addr.clone());
             // Respect a pending backoff.
-            if !addr.is_some_and(|addr| self.agenda.is_armed(Timer::Dial(Target::Peer(addr)))) {
+            if !addr.is_some_and(|addr| self.timers.is_armed(Timer::Dial(Target::Peer(addr)))) {
                 self.link_to(peer);
             }
         }
@@ -159,7 +159,7 @@ impl<A: Address> Engine<A> {
         if !self.is_worth_dialling(&target) || !self.dials.dialling.insert(target.clone()) {
             return;
         }
-        self.agenda.disarm(Timer::Dial(target.clone()));
+        self.timers.disarm(Timer::Dial(target.clone()));
         self.emit(Output::Dial(target));
     }
 
@@ -196,11 +196,11 @@ impl<A: Address> Engine<A> {
 
     /// Schedules a retry with backoff.
     pub(super) fn dial_again(&mut self, target: Option<Target<A>>) {
-        let waits = |target: &Target<A>| self.agenda.is_armed(Timer::Dial(target.clone()));
+        let waits = |target: &Target<A>| self.timers.is_armed(Timer::Dial(target.clone()));
         let Some(target) = target.filter(|target| !waits(target)) else { return };
         let delay = match &target {
             Target::Seed(seed) => self.seed_pause(*seed),
-            Target::Peer(addr) if self.dials.long_gone.contains(addr) => SELDOM,
+            Target::Peer(addr) if self.dials.long_gone.contains(addr) => EXPIRED_PEER_DIAL_INTERVAL,
             Target::Peer(_) if self.is_mesh() => {
                 self.next_backoff(target.clone(), self.config.timing.redial)
             }
@@ -208,11 +208,11 @@ impl<A: Address> Engine<A> {
                 SEEK_INTERVAL * u32::try_from(self.dead().count().max(1)).unwrap_or(1)
             }
         };
-        self.agenda.arm(Timer::Dial(target), self.now.mono + delay);
+        self.timers.arm(Timer::Dial(target), self.now.mono + delay);
     }
 
     pub(super) fn next_backoff(&mut self, target: Target<A>, longest: Duration) -> Duration {
-        let first = longest.min(FIRST_PAUSE);
+        let first = longest.min(INITIAL_BACKOFF);
         let random = self.rng.next_u64();
         let backoff =
             self.dials.backoffs.entry(target).or_insert_with(|| Backoff::new(first, longest));
@@ -224,20 +224,20 @@ impl<A: Address> Engine<A> {
     }
 
     /// Closes the links to a departed peer and stops dialling it.
-    pub(super) fn part_from(&mut self, peer: PeerId) {
+    pub(super) fn disconnect(&mut self, peer: PeerId) {
         self.close_links(peer);
-        self.dials.parted.remove(&peer);
+        self.dials.disconnected.remove(&peer);
         self.dials.flaps.remove(&peer);
         if let Some(addr) = self.swim.peer(peer).map(|it| it.addr.clone()) {
             self.dials.long_gone.remove(&addr);
             let there = Target::Peer(addr);
             self.dials.backoffs.remove(&there);
-            self.agenda.disarm(Timer::Dial(there));
+            self.timers.disarm(Timer::Dial(there));
         }
     }
 
     /// Slows down redialling of a failed peer whose records have been dropped.
-    pub(super) fn seldom_dial(&mut self, peer: PeerId) {
+    pub(super) fn slow_down_dials(&mut self, peer: PeerId) {
         if let Some(gone) = self.swim.peer(peer).filter(|it| it.life == Life::Dead) {
             self.dials.long_gone.insert(gone.addr.clone());
         }
@@ -246,15 +246,15 @@ impl<A: Address> Engine<A> {
     /// Runs anti-entropy more often while a live peer has no link, because its records then arrive
     /// only through other peers.
     pub(super) fn compare_soon_for_lack_of_links(&mut self) {
-        if self.is_mesh() && self.alive().any(|peer| self.links.told(peer).is_none()) {
+        if self.is_mesh() && self.alive().any(|peer| self.links.subscribed(peer).is_none()) {
             let soon = self.config.timing.compare_interval / 8;
-            self.agenda.arm(Timer::Compare, self.now.mono + soon);
+            self.timers.arm(Timer::AntiEntropy, self.now.mono + soon);
         }
     }
 
     /// Clears a peer's reconnection state after receiving its `Hello`.
-    pub(super) fn on_met(&mut self, peer: PeerId, addr: &A) {
-        self.dials.parted.remove(&peer);
+    pub(super) fn on_connected(&mut self, peer: PeerId, addr: &A) {
+        self.dials.disconnected.remove(&peer);
         self.dials.long_gone.remove(addr);
         self.on_heard(peer);
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use pogo_core::time::Timestamp;
 
-use super::{Engine, LinkId, Output, Target, quiet::Silence};
+use super::{Engine, LinkId, Output, Target, keepalive::IdleState};
 use crate::{
     LOG,
     message::{Hello, Message},
@@ -24,9 +24,9 @@ struct Link<A> {
     peer: Option<PeerId>,
     /// The address that the peer advertised in its `Hello`.
     addr: Option<A>,
-    silence: Silence,
+    idle: IdleState,
     /// Whether the remote peer has been caught up and now receives every change.
-    told: bool,
+    subscribed: bool,
     /// Whether this peer has been caught up by the remote peer.
     in_step: bool,
     /// Whether this peer has received all of the remote peer's shared records at least once.
@@ -54,14 +54,14 @@ impl<A: Address> Links<A> {
     }
 
     /// Returns a link on which `peer` is subscribed to changes.
-    pub(super) fn told(&self, peer: PeerId) -> Option<LinkId> {
+    pub(super) fn subscribed(&self, peer: PeerId) -> Option<LinkId> {
         let links = self.by_peer.get(&peer)?;
-        links.iter().copied().find(|id| self.by_id.get(id).is_some_and(|link| link.told))
+        links.iter().copied().find(|id| self.by_id.get(id).is_some_and(|link| link.subscribed))
     }
 
     /// Returns one subscribed link per peer, ordered by peer id.
-    pub(super) fn all_told(&self) -> Vec<(PeerId, LinkId)> {
-        self.by_peer.keys().filter_map(|peer| Some((*peer, self.told(*peer)?))).collect()
+    pub(super) fn all_subscribed(&self) -> Vec<(PeerId, LinkId)> {
+        self.by_peer.keys().filter_map(|peer| Some((*peer, self.subscribed(*peer)?))).collect()
     }
 
     pub(super) fn peer(&self, link: LinkId) -> Option<PeerId> {
@@ -69,7 +69,7 @@ impl<A: Address> Links<A> {
     }
 
     /// Returns whether the initial owned-record sync from `peer` has finished.
-    pub(super) fn is_in_step_with(&self, peer: PeerId) -> bool {
+    pub(super) fn is_synced_with(&self, peer: PeerId) -> bool {
         let links = self.by_peer.get(&peer).into_iter().flatten();
         links.filter_map(|id| self.by_id.get(id)).any(|link| link.in_step)
     }
@@ -94,21 +94,21 @@ impl<A: Address> Links<A> {
         self.by_id.len()
     }
 
-    pub(super) fn silences(&mut self) -> impl Iterator<Item = (LinkId, &mut Silence)> {
-        self.by_id.iter_mut().map(|(id, link)| (*id, &mut link.silence))
+    pub(super) fn idle_states(&mut self) -> impl Iterator<Item = (LinkId, &mut IdleState)> {
+        self.by_id.iter_mut().map(|(id, link)| (*id, &mut link.idle))
     }
 
     /// Resets the link's idle timer after receiving a message.
     pub(super) fn heard(&mut self, id: LinkId) {
         if let Some(link) = self.by_id.get_mut(&id) {
-            link.silence.end();
+            link.idle.end();
         }
     }
 
     /// Updates the link's keepalive state after sending a message.
-    pub(super) fn speak(&mut self, id: LinkId, message: &Message<A>) {
+    pub(super) fn on_sent(&mut self, id: LinkId, message: &Message<A>) {
         if let Some(link) = self.by_id.get_mut(&id) {
-            link.silence.speak(message);
+            link.idle.on_sent(message);
         }
     }
 
@@ -136,8 +136,8 @@ impl<A: Address> Engine<A> {
             dialled,
             peer: None,
             addr: None,
-            silence: Silence::default(),
-            told: false,
+            idle: IdleState::default(),
+            subscribed: false,
             in_step: false,
             copied: false,
         };
@@ -166,10 +166,10 @@ impl<A: Address> Engine<A> {
         link.peer = Some(hello.peer);
         link.addr = Some(hello.addr.clone());
         self.links.by_peer.entry(hello.peer).or_default().push(id);
-        self.greet(hello);
-        self.on_met(hello.peer, &hello.addr);
+        self.detect_cluster_merge(hello);
+        self.on_connected(hello.peer, &hello.addr);
         self.skew.learn(self.now.mono, hello.peer, hello.wall);
-        self.on_answered(dialled.as_ref(), hello);
+        self.on_dial_succeeded(dialled.as_ref(), hello);
         self.swim.learn(self.now.mono, &hello.peers);
         if let Some(own) = hello.peers.iter().find(|it| it.peer == hello.peer) {
             self.require(own);
@@ -186,15 +186,15 @@ impl<A: Address> Engine<A> {
             (self.owned.progress(), true)
         };
         self.send(id, Message::Progress { of, others });
-        self.on_clock_told(id, dialled.as_ref(), hello.peer);
+        self.on_clock_reading(id, dialled.as_ref(), hello.peer);
     }
 
     /// Marks the link as subscribed after catch-up and resends pending requests.
-    pub(super) fn mark_told(&mut self, id: LinkId) {
+    pub(super) fn mark_subscribed(&mut self, id: LinkId) {
         let Some(link) = self.links.by_id.get_mut(&id) else { return };
-        let was_told = std::mem::replace(&mut link.told, true);
-        if let (false, Some(peer)) = (was_told, link.peer) {
-            self.repeat_for(peer);
+        let was_subscribed = std::mem::replace(&mut link.subscribed, true);
+        if let (false, Some(peer)) = (was_subscribed, link.peer) {
+            self.resend_pending(peer);
         }
     }
 
@@ -202,8 +202,8 @@ impl<A: Address> Engine<A> {
         let Some(link) = self.links.by_id.get_mut(&id) else { return };
         let was_in_step = std::mem::replace(&mut link.in_step, true);
         let Some(peer) = link.peer else { return };
-        self.show_if_known(peer);
-        if !was_in_step && self.forming.is_done() {
+        self.add_to_view_if_synced(peer);
+        if !was_in_step && self.bootstrap.is_done() {
             let root = self.shared.compare();
             self.send(id, Message::Sync(root));
         }
@@ -212,16 +212,16 @@ impl<A: Address> Engine<A> {
     pub(super) fn on_link_down(&mut self, id: LinkId) {
         let Some(link) = self.links.remove(id) else { return };
         self.owned.drop_link(id);
-        self.forming_lost(id);
+        self.on_bootstrap_link_lost(id);
         match link.peer {
             Some(peer) if self.links.to(peer).is_none() => {
-                self.dials.parted.insert(peer);
-                self.link_again_to(peer, self.now.mono.since(link.since));
+                self.dials.disconnected.insert(peer);
+                self.reconnect(peer, self.now.mono.since(link.since));
                 if !self.is_alive(peer) {
-                    self.look_for_seeds_of(peer);
+                    self.redial_seeds_of(peer);
                 }
             }
-            Some(peer) => self.repeat_all_for(peer),
+            Some(peer) => self.resend_all(peer),
             // The link closed before `Hello`, so retry after a backoff.
             None => self.dial_again(link.dialled),
         }
@@ -236,7 +236,7 @@ impl<A: Address> Engine<A> {
     pub(super) fn close(&mut self, id: LinkId) {
         if self.links.remove(id).is_some() {
             self.owned.drop_link(id);
-            self.forming_lost(id);
+            self.on_bootstrap_link_lost(id);
             self.emit(Output::Close(id));
         }
     }

@@ -4,25 +4,25 @@
 //! next deadline, as in `pogo_core::node`. Submodules manage peer connections, the membership view,
 //! sessions, joins, and pending reads and writes.
 
-mod agenda;
-mod contacts;
+mod bootstrap;
+mod clock_skew;
 mod dials;
-mod forming;
 mod io;
-mod kept;
+mod keepalive;
 mod links;
+mod merges;
 mod naming;
 mod outputs;
-mod questions;
-mod quiet;
+mod persistence;
+mod quorum_probes;
+mod reads;
 mod records;
-mod refusals;
+mod refused_dials;
 mod seeds;
 mod sessions;
-mod shown;
-mod skew;
-mod strangers;
+mod timers;
 mod trust;
+mod view;
 mod writes;
 
 use std::{collections::BTreeMap, net::SocketAddr};
@@ -39,18 +39,18 @@ pub(crate) use outputs::Effect;
 pub use trust::Trust;
 
 use self::{
-    agenda::{Agenda, Timer},
-    contacts::Contacts,
+    bootstrap::Bootstrap,
+    clock_skew::Skew,
     dials::Dials,
-    forming::Forming,
     links::Links,
     outputs::Outputs,
-    questions::Questions,
-    refusals::Refusals,
+    quorum_probes::QuorumProbes,
+    reads::PendingReads,
+    refused_dials::Refusals,
     seeds::Seeds,
     sessions::Sessions,
-    shown::Shown,
-    skew::Skew,
+    timers::{Timer, Timers},
+    view::View,
     writes::Writes,
 };
 use crate::{
@@ -68,7 +68,7 @@ pub struct Engine<A = SocketAddr> {
     config: Config<A>,
     now: Now,
     rng: Rng,
-    agenda: Agenda<A>,
+    timers: Timers<A>,
     swim: Swim<A>,
     owned: OwnedStore,
     shared: SharedStore,
@@ -76,15 +76,15 @@ pub struct Engine<A = SocketAddr> {
     dials: Dials<A>,
     refusals: Refusals,
     seeds: Seeds,
-    forming: Forming,
-    shown: Shown<A>,
+    bootstrap: Bootstrap,
+    view: View<A>,
     sessions: Sessions,
     writes: Writes,
-    questions: Questions,
-    contacts: Contacts,
+    reads: PendingReads,
+    contacts: QuorumProbes,
     skew: Skew<A>,
     /// When each currently suspected peer was first suspected.
-    doubted: BTreeMap<PeerId, Timestamp>,
+    suspected_since: BTreeMap<PeerId, Timestamp>,
     /// For each peer seen alive: its SWIM incarnation number, and the owned-record version that
     /// must be replicated before it enters the view.
     required: BTreeMap<PeerId, (u64, u64)>,
@@ -95,10 +95,13 @@ impl<A: Address> Engine<A> {
     /// Creates an engine that has not joined a cluster. `seed` randomizes probes and delays.
     pub fn new(config: Config<A>, seed: u64, now: Now) -> Self {
         let (me, addr) = (config.me, config.addr.clone());
-        let mut agenda = Agenda::default();
-        agenda.arm(Timer::Compare, now.mono + config.timing.compare_interval);
-        agenda.arm(Timer::Collect, now.mono + records::COLLECT_INTERVAL);
-        agenda.arm(Timer::Quiet, now.mono + config.timing.detection / quiet::WINDOW);
+        let mut timers = Timers::default();
+        timers.arm(Timer::AntiEntropy, now.mono + config.timing.compare_interval);
+        timers.arm(Timer::Collect, now.mono + records::COLLECT_INTERVAL);
+        timers.arm(
+            Timer::Keepalive,
+            now.mono + config.timing.detection / keepalive::TICKS_PER_WINDOW,
+        );
         let mut swim = Swim::new(config.timing.clone(), me, addr, seed, now.mono);
         swim.set_mesh(config.mesh);
         Self {
@@ -109,20 +112,20 @@ impl<A: Address> Engine<A> {
             dials: Dials::default(),
             refusals: Refusals::default(),
             seeds: Seeds::default(),
-            forming: Forming::default(),
-            shown: Shown::new(me),
+            bootstrap: Bootstrap::default(),
+            view: View::new(me),
             sessions: Sessions::default(),
             writes: Writes::default(),
-            questions: Questions::default(),
-            contacts: Contacts::default(),
+            reads: PendingReads::default(),
+            contacts: QuorumProbes::default(),
             skew: Skew::new(now),
-            doubted: BTreeMap::new(),
+            suspected_since: BTreeMap::new(),
             required: BTreeMap::new(),
             outputs: Outputs::new(),
             rng: Rng::new(seed),
             config,
             now,
-            agenda,
+            timers,
         }
     }
 
@@ -138,7 +141,7 @@ impl<A: Address> Engine<A> {
             Input::LinkUp { link, dialled } => self.on_link_up(link, dialled),
             Input::Received { link, message } => {
                 self.links.heard(link);
-                if !self.is_testimony(link, &message) {
+                if !self.handle_witness_packet(link, &message) {
                     self.on_message(link, message);
                 }
             }
@@ -151,7 +154,7 @@ impl<A: Address> Engine<A> {
             }
             Input::Join { session, scope, name, boot, metadata, within } => {
                 self.sessions.open(session, scope, name, boot, metadata);
-                self.begin_forming(within);
+                self.begin_bootstrap(within);
             }
             Input::Request { session, call, request } => self.on_request(session, call, request),
             Input::ProbeAll { session, on } => self.on_probe_all(session, on),
@@ -173,7 +176,7 @@ impl<A: Address> Engine<A> {
 
     /// Returns the deadline for the next [`Input::Timeout`].
     pub fn poll_timeout(&self) -> Option<Timestamp> {
-        self.agenda.next().into_iter().chain(self.swim.poll_timeout()).min()
+        self.timers.next().into_iter().chain(self.swim.poll_timeout()).min()
     }
 
     /// Returns whether the engine left the cluster with its last session. It cannot rejoin.
@@ -194,7 +197,7 @@ impl<A: Address> Engine<A> {
 
     fn on_timeout(&mut self) {
         self.swim.timeout(self.now.mono);
-        while let Some(timer) = self.agenda.pop_due(self.now.mono) {
+        while let Some(timer) = self.timers.pop_due(self.now.mono) {
             self.on_timer(timer);
         }
     }
@@ -202,24 +205,24 @@ impl<A: Address> Engine<A> {
     fn on_timer(&mut self, timer: Timer<A>) {
         match timer {
             Timer::Dial(target) => self.dial(target),
-            Timer::Compare => {
+            Timer::AntiEntropy => {
                 self.compare();
                 self.compare_soon_for_lack_of_links();
             }
-            Timer::Contacts => self.ask_all(),
+            Timer::QuorumProbes => self.send_quorum_probes(),
             Timer::Collect => self.collect(),
             // These only wake the engine; `settle` does the work after every input.
-            Timer::Forming | Timer::Naming(_) => {}
+            Timer::Bootstrap | Timer::Naming(_) => {}
             Timer::Write(write) => self.check_write(write),
-            Timer::Leave => self.leave_at_last(),
-            Timer::Question(question) => self.give_up_question(question),
-            Timer::Bury(peer) => {
+            Timer::Leave => self.force_leave(),
+            Timer::PendingRead(question) => self.time_out_read(question),
+            Timer::ExpirePeer(peer) => {
                 self.on_long_gone(peer);
-                self.seldom_dial(peer);
+                self.slow_down_dials(peer);
             }
-            Timer::Seeds => self.look_for_more(),
+            Timer::Seeds => self.rediscover(),
             Timer::Clocks => self.on_clocks(),
-            Timer::Quiet => self.on_quiet(),
+            Timer::Keepalive => self.check_idle_links(),
         }
     }
 
@@ -229,10 +232,10 @@ impl<A: Address> Engine<A> {
             while let Some(output) = self.swim.poll_output() {
                 self.on_swim(output);
             }
-            if self.check_eased_writes() {
+            if self.recheck_writes() {
                 continue;
             }
-            self.advance_forming();
+            self.advance_bootstrap();
             if !self.advance_joins() {
                 return;
             }
@@ -247,12 +250,12 @@ impl<A: Address> Engine<A> {
                     self.send(link, Message::Swim(packet));
                 }
             }
-            SwimOutput::Changed { update, before } => self.on_life(&update, before),
+            SwimOutput::Changed { update, before } => self.on_peer_state(&update, before),
         }
     }
 
     /// Handles a peer state change reported by the failure detector.
-    fn on_life(&mut self, update: &Update<A>, before: Option<Life>) {
+    fn on_peer_state(&mut self, update: &Update<A>, before: Option<Life>) {
         let peer = update.peer;
         tracing::debug!(
             target: LOG,
@@ -262,7 +265,7 @@ impl<A: Address> Engine<A> {
             ?before,
             "peer state changed"
         );
-        self.time_doubts(update, before);
+        self.measure_suspicion(update, before);
         match update.life {
             Life::Alive | Life::Suspect if update.addr == self.config.addr => {
                 // This peer now owns the address, so its previous owner is dead.
@@ -270,48 +273,48 @@ impl<A: Address> Engine<A> {
                 self.swim.proof_of_death(self.now.mono, peer);
             }
             Life::Alive | Life::Suspect => {
-                self.agenda.disarm(Timer::Bury(peer));
+                self.timers.disarm(Timer::ExpirePeer(peer));
                 self.require(update);
-                self.show_if_known(peer);
+                self.add_to_view_if_synced(peer);
                 let has_moved = self.close_links_elsewhere(update);
                 if has_moved || before.is_none_or(|life| life >= Life::Dead) {
-                    self.meet(peer);
+                    self.connect_to_new_peer(peer);
                 }
             }
             Life::Dead => {
-                self.hide(peer);
-                self.no_answer_from(peer);
-                self.agenda.arm(Timer::Bury(peer), self.now.mono + shown::GRACE);
-                self.look_for(peer);
-                self.look_for_seeds_of(peer);
+                self.remove_from_view(peer);
+                self.stop_waiting_for(peer);
+                self.timers.arm(Timer::ExpirePeer(peer), self.now.mono + view::RECORD_RETENTION);
+                self.redial_failed_peer(peer);
+                self.redial_seeds_of(peer);
             }
             Life::Left => {
-                self.hide(peer);
-                self.no_answer_from(peer);
-                self.part_from(peer);
-                self.look_for_seeds_of(peer);
-                self.agenda.arm(Timer::Bury(peer), self.now.mono + shown::GRACE);
+                self.remove_from_view(peer);
+                self.stop_waiting_for(peer);
+                self.disconnect(peer);
+                self.redial_seeds_of(peer);
+                self.timers.arm(Timer::ExpirePeer(peer), self.now.mono + view::RECORD_RETENTION);
             }
         }
     }
 
     /// Measures the time from first suspecting a peer to declaring it failed.
-    fn time_doubts(&mut self, update: &Update<A>, before: Option<Life>) {
+    fn measure_suspicion(&mut self, update: &Update<A>, before: Option<Life>) {
         if update.life == Life::Suspect {
-            self.doubted.entry(update.peer).or_insert(self.now.mono);
+            self.suspected_since.entry(update.peer).or_insert(self.now.mono);
             return;
         }
-        let since = self.doubted.remove(&update.peer).unwrap_or(self.now.mono);
+        let since = self.suspected_since.remove(&update.peer).unwrap_or(self.now.mono);
         if update.life == Life::Dead && before.is_some_and(|life| life < Life::Dead) {
             self.emit(Output::Detected { after: self.now.mono.since(since) });
         }
     }
 
     /// Stops waiting for responses from a peer that failed or left.
-    fn no_answer_from(&mut self, peer: PeerId) {
-        self.no_testimony_from(peer);
+    fn stop_waiting_for(&mut self, peer: PeerId) {
+        self.forget_refusals_of(peer);
         self.forget_writes_of(peer);
-        self.forget_questions_to(peer);
+        self.forget_reads_from(peer);
     }
 
     fn is_alive(&self, peer: PeerId) -> bool {
@@ -332,7 +335,7 @@ impl<A: Address> Engine<A> {
     }
 
     fn send(&mut self, link: LinkId, message: Message<A>) {
-        self.links.speak(link, &message);
+        self.links.on_sent(link, &message);
         self.emit(Output::Send { link, message });
     }
 
@@ -342,17 +345,17 @@ impl<A: Address> Engine<A> {
             "a broadcast acknowledgement would bypass the wait for fsync (R3)"
         );
         for link in &links {
-            self.links.speak(*link, &message);
+            self.links.on_sent(*link, &message);
         }
         if !links.is_empty() {
             self.outputs.push(Effect::ToAll(links, message));
         }
     }
 
-    /// Returns the links for a broadcast: one per subscribed peer that matches `is_meant`.
-    fn audience(&self, is_meant: impl Fn(PeerId, LinkId) -> bool) -> Vec<LinkId> {
-        let told = self.links.all_told().into_iter();
-        told.filter_map(|(peer, link)| is_meant(peer, link).then_some(link)).collect()
+    /// Returns the links for a broadcast: one per subscribed peer that matches `include`.
+    fn broadcast_links(&self, include: impl Fn(PeerId, LinkId) -> bool) -> Vec<LinkId> {
+        let subscribed = self.links.all_subscribed().into_iter();
+        subscribed.filter_map(|(peer, link)| include(peer, link).then_some(link)).collect()
     }
 }
 

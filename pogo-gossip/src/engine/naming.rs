@@ -10,7 +10,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{Engine, Output, SessionId, Target, agenda::Timer, sessions::State, writes::Waiter};
+use super::{Engine, Output, SessionId, Target, sessions::State, timers::Timer, writes::Waiter};
 use crate::peer::Address;
 
 /// A joining session's attempt to acquire a name.
@@ -28,7 +28,7 @@ enum Step {
     /// Waiting for cluster bootstrap.
     Waiting,
     /// Waiting to learn whether the name's current holder is alive.
-    Doubting { until: Timestamp },
+    ProbingHolder { until: Timestamp },
     /// The name was published and awaits acknowledgement.
     Published,
     /// The name was published, but another process won it.
@@ -55,14 +55,14 @@ enum Holder {
     Nobody,
     Alive,
     /// The holder's peer has not responded yet and may be dead.
-    Doubtful,
+    Unconfirmed,
 }
 
 impl<A: Address> Engine<A> {
     /// Advances all joining sessions. Returns whether anything changed.
     pub(super) fn advance_joins(&mut self) -> bool {
         let joining = self.sessions.joining();
-        if joining.is_empty() || !self.forming.is_done() || !self.has_gathered() {
+        if joining.is_empty() || !self.bootstrap.is_done() || !self.has_complete_view() {
             return false;
         }
         let mut changed = false;
@@ -86,19 +86,19 @@ impl<A: Address> Engine<A> {
         if step == Step::Lost {
             return self.next_name(id, name);
         }
-        if !self.may_bear(self.config.me, &name) {
+        if !self.may_use_name(self.config.me, &name) {
             return self.next_name(id, name);
         }
         match self.holder(id, &name) {
             Holder::Alive => self.next_name(id, name),
-            Holder::Doubtful => match step {
-                Step::Doubting { until } if until <= self.now.mono => self.take_name(id, name),
-                Step::Doubting { .. } => false,
+            Holder::Unconfirmed => match step {
+                Step::ProbingHolder { until } if until <= self.now.mono => self.take_name(id, name),
+                Step::ProbingHolder { .. } => false,
                 Step::Waiting | Step::Published | Step::Lost => {
                     let until = self.detected_by(self.now.mono);
-                    self.set_step(id, Step::Doubting { until });
+                    self.set_step(id, Step::ProbingHolder { until });
                     self.dial_holder(id, &name);
-                    self.agenda.arm(Timer::Naming(id), until);
+                    self.timers.arm(Timer::Naming(id), until);
                     true
                 }
             },
@@ -123,18 +123,18 @@ impl<A: Address> Engine<A> {
 
     fn holder(&self, id: SessionId, name: &MemberName) -> Holder {
         let Some(session) = self.sessions.get(id) else { return Holder::Nobody };
-        match self.shown.holder(&session.scope, name) {
+        match self.view.holder(&session.scope, name) {
             Some(holder) if holder.info.id.boot == session.boot => Holder::Nobody,
             Some(holder) if holder.peer == self.config.me => Holder::Alive,
-            Some(holder) if self.links.is_in_step_with(holder.peer) => Holder::Alive,
-            Some(_) => Holder::Doubtful,
+            Some(holder) if self.links.is_synced_with(holder.peer) => Holder::Alive,
+            Some(_) => Holder::Unconfirmed,
             None => Holder::Nobody,
         }
     }
 
     /// Dials the peer that holds `name` to find out whether it is alive.
     fn dial_holder(&mut self, id: SessionId, name: &MemberName) {
-        let holder = self.sessions.get(id).and_then(|it| self.shown.holder(&it.scope, name));
+        let holder = self.sessions.get(id).and_then(|it| self.view.holder(&it.scope, name));
         let holder = holder.and_then(|it| self.swim.peer(it.peer));
         if let Some(addr) = holder.map(|it| it.addr.clone()) {
             self.dial(Target::Peer(addr));
@@ -159,7 +159,7 @@ impl<A: Address> Engine<A> {
 
     pub(super) fn fail_join(&mut self, id: SessionId, error: MembershipError) -> bool {
         if let Some(session) = self.sessions.remove(id) {
-            self.agenda.disarm(Timer::Naming(id));
+            self.timers.disarm(Timer::Naming(id));
             let (scope, boot) = (session.scope, session.boot);
             self.withdraw_join(&scope, boot);
             self.emit(Output::JoinFailed { session: id, error });
@@ -171,7 +171,7 @@ impl<A: Address> Engine<A> {
         let Some(session) = self.sessions.get(id) else { return false };
         let (scope, boot) = (session.scope.clone(), session.boot);
         let metadata = std::sync::Arc::clone(&session.metadata);
-        let incarnation = self.shown.incarnation(&scope, &name).at_start(self.now.wall);
+        let incarnation = self.view.incarnation(&scope, &name).at_start(self.now.wall);
         let member = MemberId { name, incarnation, boot };
         let info = MemberInfo { id: member, status: MemberStatus::Joining, metadata };
         let Some(suffix) = self.attempt(id).map(|it| it.suffix) else { return false };
@@ -185,7 +185,7 @@ impl<A: Address> Engine<A> {
         let attempt = self.attempt(id).filter(|it| it.suffix == suffix);
         let is_published = attempt.is_some_and(|it| it.step == Step::Published);
         let Some(session) = self.sessions.get_mut(id).filter(|_| is_published) else { return };
-        let Some(announced) = self.shown.member(&session.scope, session.boot) else { return };
+        let Some(announced) = self.view.member(&session.scope, session.boot) else { return };
         let info = announced.info.clone();
         let me = info.id.clone();
         session.state = State::Live(info);

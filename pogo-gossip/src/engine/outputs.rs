@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn message_for_many_is_sent_to_each_in_its_turn() {
+    fn broadcast_expands_to_ordered_sends() {
         let mut outputs = Outputs::<()>::new();
         outputs.push(Effect::ToAll(vec![LinkId(2), LinkId(1)], Message::Ask(1)));
         outputs.push(Effect::ToAll(Vec::new(), Message::Ask(2)));

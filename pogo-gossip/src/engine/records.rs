@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use pogo_core::{membership::Event, record::Record};
 
-use super::{Engine, LinkId, agenda::Timer, writes::is_outranked};
+use super::{Engine, LinkId, timers::Timer, writes::is_outranked};
 use crate::{
     message::Message,
     owned::{Applied, Delta, Progress},
     peer::{Address, Life, PeerId},
-    shared::{Merged, ScopedKey, Step, SyncMessage, is_legal, record_bytes},
+    shared::{Merged, ScopedKey, Step, SyncMessage, is_valid, record_bytes},
     swim::Via,
 };
 
@@ -46,7 +46,7 @@ impl<A: Address> Engine<A> {
             Message::PutAck(batch) => self.on_put_ack(peer, batch),
             Message::Sync(message) => self.on_sync(peer, link, message),
             Message::Get { question, keys } => self.on_get(link, question, keys),
-            Message::Answered(question) => self.on_answered_question(peer, question),
+            Message::Answered(question) => self.on_read_response(peer, question),
             Message::Ask(round) => self.on_ask(peer, link, round),
             Message::Counted(round) => self.on_counted(peer, round),
         }
@@ -70,7 +70,7 @@ impl<A: Address> Engine<A> {
             }
         }
         self.send(link, Message::InStep);
-        self.mark_told(link);
+        self.mark_subscribed(link);
     }
 
     fn on_delta(&mut self, from: PeerId, link: LinkId, delta: Delta) {
@@ -80,10 +80,10 @@ impl<A: Address> Engine<A> {
         }
         match self.owned.apply(link, delta) {
             Applied::Changes { updates } => {
-                if self.shown.has_peer(owner) {
+                if self.view.has_peer(owner) {
                     self.announce(owner, updates);
                 } else {
-                    self.show_if_known(owner);
+                    self.add_to_view_if_synced(owner);
                 }
                 self.forward_delta(link, owner, before);
             }
@@ -106,7 +106,7 @@ impl<A: Address> Engine<A> {
             return;
         }
         for delta in self.owned.delta_since(owner, before) {
-            let links = self.audience(|peer, link| link != came_over && peer != owner);
+            let links = self.broadcast_links(|peer, link| link != came_over && peer != owner);
             self.send_to_all(links, Message::Owned(delta));
         }
     }
@@ -116,9 +116,9 @@ impl<A: Address> Engine<A> {
     /// ahead of the acknowledgement.
     fn merge_and_forward(&mut self, came_over: LinkId, mut records: Vec<(ScopedKey, Record)>) {
         let mut outranking = Vec::new();
-        self.shared.make_room(records.len());
+        self.shared.reserve(records.len());
         records.retain(|(key, record)| {
-            let merged = is_legal(key, record).then(|| self.shared.merge_copy(key, record));
+            let merged = is_valid(key, record).then(|| self.shared.merge_copy(key, record));
             if merged == Some(Merged::Stale) {
                 let current = self.shared.get(key).filter(|it| is_outranked(record, it));
                 outranking.extend(current.map(|current| (key.clone(), current.clone())));
@@ -126,7 +126,7 @@ impl<A: Address> Engine<A> {
             merged == Some(Merged::Applied)
         });
         let onward = self.onward(&records);
-        self.tell_shared(records, None);
+        self.notify_shared(records, None);
         self.forward(came_over, onward);
         for records in parts(outranking).into_iter().filter(|part| !part.is_empty()) {
             self.send(came_over, Message::Sync(SyncMessage::Records { records, last: false }));
@@ -140,7 +140,7 @@ impl<A: Address> Engine<A> {
 
     fn forward(&mut self, came_over: LinkId, records: Vec<(ScopedKey, Record)>) {
         if !records.is_empty() {
-            let links = self.audience(|_, link| link != came_over);
+            let links = self.broadcast_links(|_, link| link != came_over);
             self.send_to_all(links, Message::Sync(SyncMessage::Records { records, last: false }));
         }
     }
@@ -152,32 +152,32 @@ impl<A: Address> Engine<A> {
             self.send(link, Message::Sync(reply));
         }
         let onward = self.onward(&applied);
-        self.tell_shared(applied, None);
-        self.tell_gone(gone);
+        self.notify_shared(applied, None);
+        self.notify_removed(gone);
         self.forward(link, onward);
         if is_page && finished {
             self.on_copied(link);
-        } else if finished && self.forming.is_done() {
+        } else if finished && self.bootstrap.is_done() {
             self.links.mark_copied(link);
         }
     }
 
-    fn tell_gone(&mut self, gone: Vec<ScopedKey>) {
+    fn notify_removed(&mut self, gone: Vec<ScopedKey>) {
         for ScopedKey { scope, key } in gone {
-            self.tell(&scope, None, Event::SharedGone(vec![key]));
+            self.notify_sessions(&scope, None, Event::SharedGone(vec![key]));
         }
     }
 
     /// Starts an anti-entropy round with a random peer to repair missed updates.
     pub(super) fn compare(&mut self) {
-        self.agenda.arm(Timer::Compare, self.now.mono + self.config.timing.compare_interval);
-        if self.forming.is_done() {
+        self.timers.arm(Timer::AntiEntropy, self.now.mono + self.config.timing.compare_interval);
+        if self.bootstrap.is_done() {
             self.keep_neighbours();
         }
-        let told = self.links.all_told();
-        let pick = self.rng.below(told.len().max(1));
-        if let Some((_, link)) = told.get(pick).copied()
-            && self.forming.is_done()
+        let subscribed = self.links.all_subscribed();
+        let pick = self.rng.below(subscribed.len().max(1));
+        if let Some((_, link)) = subscribed.get(pick).copied()
+            && self.bootstrap.is_done()
         {
             let progress = self.owned.progress();
             self.send(link, Message::Progress { of: progress, others: true });
@@ -188,12 +188,12 @@ impl<A: Address> Engine<A> {
 
     /// Garbage-collects tombstones that are no longer needed (R19).
     pub(super) fn collect(&mut self) {
-        self.agenda.arm(Timer::Collect, self.now.mono + COLLECT_INTERVAL);
+        self.timers.arm(Timer::Collect, self.now.mono + COLLECT_INTERVAL);
         // A peer that left never returns under the same id, so it needs no tombstones.
         let known = self.swim.peers().filter(|it| it.life != Life::Left);
         let known: Vec<PeerId> = known.map(|it| it.peer).collect();
         let gone = self.shared.collect(self.now.wall, &known);
-        self.tell_gone(gone);
+        self.notify_removed(gone);
     }
 }
 

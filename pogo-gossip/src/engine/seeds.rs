@@ -7,7 +7,7 @@ use std::{
 
 use pogo_core::membership::Backoff;
 
-use super::{DialError, Engine, Output, Target, agenda::Timer, forming::Forming};
+use super::{DialError, Engine, Output, Target, bootstrap::Bootstrap, timers::Timer};
 use crate::peer::{Address, Life, PeerId};
 
 /// Interval between dials of a seed that has never responded. Retries never stop (R12).
@@ -15,7 +15,7 @@ const SEED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Initial delay before resolving the seeds again. It is short because members often start
 /// together.
-const FIRST_LOOK: Duration = Duration::from_millis(500);
+const INITIAL_LOOKUP_DELAY: Duration = Duration::from_millis(500);
 
 /// Dial results per seed, keyed by index in the configuration.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Default for Seeds {
             seen: BTreeMap::new(),
             errors: BTreeMap::new(),
             tried: BTreeSet::new(),
-            pause: Backoff::new(FIRST_LOOK, SEED_INTERVAL),
+            pause: Backoff::new(INITIAL_LOOKUP_DELAY, SEED_INTERVAL),
         }
     }
 }
@@ -71,13 +71,13 @@ impl Seeds {
 impl<A: Address> Engine<A> {
     /// Redials the seeds that led to a departed peer. If all seeds are replaced at once, the new
     /// processes have no other way to find the cluster.
-    pub(super) fn look_for_seeds_of(&mut self, peer: PeerId) {
+    pub(super) fn redial_seeds_of(&mut self, peer: PeerId) {
         let seen = self.seeds.seen.iter().filter(|(_, it)| **it == peer);
         let seeds: Vec<usize> = seen.map(|(seed, _)| *seed).collect();
         for seed in seeds {
             self.dial_again(Some(Target::Seed(seed)));
         }
-        self.look_later();
+        self.schedule_rediscovery();
     }
 
     /// Returns whether the peer last reached at `seed` is still alive.
@@ -88,7 +88,7 @@ impl<A: Address> Engine<A> {
 
     /// Returns the delay before redialling an unresponsive seed.
     pub(super) fn seed_pause(&mut self, seed: usize) -> Duration {
-        if self.forming.is_done() && !self.seeds.has_seen(seed) {
+        if self.bootstrap.is_done() && !self.seeds.has_seen(seed) {
             SEED_INTERVAL
         } else {
             self.next_backoff(Target::Seed(seed), Duration::from_secs(1))
@@ -97,25 +97,25 @@ impl<A: Address> Engine<A> {
 
     /// Resolves and dials the seeds again while this peer is alone or a peer has failed. A DNS name
     /// may resolve to new peers by now (R12).
-    pub(super) fn look_for_more(&mut self) {
-        if matches!(self.forming, Forming::Idle) || self.has_left() || !self.misses_others() {
+    pub(super) fn rediscover(&mut self) {
+        if matches!(self.bootstrap, Bootstrap::Idle) || self.has_left() || !self.misses_others() {
             return self.seeds.pause.reset();
         }
         for target in (0..self.config.seeds).map(Target::Seed) {
             // Respect a pending backoff.
-            let waits = self.agenda.is_armed(Timer::Dial(target.clone()));
+            let waits = self.timers.is_armed(Timer::Dial(target.clone()));
             if !waits && self.dials.dialling.insert(target.clone()) {
                 self.emit(Output::Dial(target));
             }
         }
-        self.look_later();
+        self.schedule_rediscovery();
     }
 
     /// Schedules the next seed lookup unless one is pending.
-    pub(super) fn look_later(&mut self) {
-        if self.config.seeds > 0 && !self.agenda.is_armed(Timer::Seeds) {
+    pub(super) fn schedule_rediscovery(&mut self) {
+        if self.config.seeds > 0 && !self.timers.is_armed(Timer::Seeds) {
             let pause = self.seeds.pause.next_delay(self.rng.next_u64());
-            self.agenda.arm(Timer::Seeds, self.now.mono + pause);
+            self.timers.arm(Timer::Seeds, self.now.mono + pause);
         }
     }
 

@@ -14,9 +14,9 @@ use pogo_core::{
 
 use super::{
     CallId, Engine, Output, SessionId,
-    agenda::Timer,
     naming::Attempt,
-    shown::{Announced, Stay},
+    timers::Timer,
+    view::{Announced, MemberRecord},
     writes::Waiter,
 };
 use crate::{
@@ -29,7 +29,7 @@ use crate::{
 /// Number of records per snapshot event.
 const CHUNK: usize = 512;
 /// Maximum number of member failures buffered for a joining session. The newest are kept.
-const MISSED: usize = 64;
+const MAX_MISSED_FAILURES: usize = 64;
 
 /// One supervisor's membership session.
 #[derive(Debug)]
@@ -125,7 +125,7 @@ impl<A: Address> Engine<A> {
     }
 
     /// Sends an event to all live sessions in `scope` except `author`'s.
-    pub(super) fn tell(&mut self, scope: &Scope, author: Option<BootId>, event: Event) {
+    pub(super) fn notify_sessions(&mut self, scope: &Scope, author: Option<BootId>, event: Event) {
         let told = self.sessions.live_in(scope).filter(|(_, boot)| author != Some(*boot));
         let told: Vec<_> = told.collect();
         for (event, (session, _)) in std::iter::repeat_n(event, told.len()).zip(told) {
@@ -138,7 +138,7 @@ impl<A: Address> Engine<A> {
         let Some(session) = self.sessions.get(session) else { return Vec::new() };
         let addrs = self.swim.all().into_iter().map(|it| (it.peer, it.addr));
         let addrs: BTreeMap<PeerId, A> = addrs.collect();
-        let members = self.shown.members(&session.scope);
+        let members = self.view.members(&session.scope);
         members.filter_map(|it| Some((it.info.id.boot, addrs.get(&it.peer)?.clone()))).collect()
     }
 
@@ -147,7 +147,7 @@ impl<A: Address> Engine<A> {
         let Some(Session { scope, boot, .. }) = self.sessions.get(session) else { return };
         let (scope, boot) = (scope.clone(), *boot);
         let mut events = vec![Event::Reset { rolled_back: false }];
-        let members: Vec<_> = self.shown.members(&scope).cloned().collect();
+        let members: Vec<_> = self.view.members(&scope).cloned().collect();
         events.extend(members.iter().map(|it| Event::MemberUp(it.info.clone())));
         let records: Vec<(Key, Record)> =
             self.shared.in_scope(&scope).map(|(k, r)| (k.clone(), r.clone())).collect();
@@ -159,10 +159,10 @@ impl<A: Address> Engine<A> {
             }
         }
         let missed = self.sessions.get_mut(session).map(|it| std::mem::take(&mut it.missed));
-        let is_gone = |(id, _): &(MemberId, _)| self.shown.member(&scope, id.boot).is_none();
+        let is_gone = |(id, _): &(MemberId, _)| self.view.member(&scope, id.boot).is_none();
         let missed = missed.unwrap_or_default().into_iter().filter(is_gone);
         events.extend(missed.map(|(id, updates)| Event::Lost(id, updates)));
-        events.extend(self.has_lost_a_stranger().then_some(Event::StrangerLost));
+        events.extend(self.may_have_unknown_members().then_some(Event::StrangerLost));
         events.push(Event::Synced);
         for event in events {
             self.emit(Output::Event { session, event });
@@ -188,7 +188,7 @@ impl<A: Address> Engine<A> {
         let updates = self.published_by(scope, gone);
         for id in newcomers {
             let Some(session) = self.sessions.get_mut(id) else { continue };
-            if session.missed.len() >= MISSED {
+            if session.missed.len() >= MAX_MISSED_FAILURES {
                 session.missed.remove(0);
             }
             session.missed.push((gone.info.id.clone(), updates.clone()));
@@ -213,8 +213,8 @@ impl<A: Address> Engine<A> {
                     None => self.publish(owned_updates(&scope, boot, batch), waiter),
                 }
             }
-            MembershipRequest::Put(puts) if self.is_clock_in_doubt() => {
-                self.ask_clocks(id, call, puts);
+            MembershipRequest::Put(puts) if self.needs_clock_sample() => {
+                self.defer_for_clock_sample(id, call, puts);
             }
             MembershipRequest::Put(puts) => self.on_put(&scope, boot, puts, call),
             MembershipRequest::Get(keys) => self.ask(&scope, keys, call),
@@ -256,7 +256,7 @@ impl<A: Address> Engine<A> {
 
     /// Publishes the membership record of a local member.
     pub(super) fn publish_member(&mut self, scope: &Scope, info: MemberInfo, waiter: Waiter) {
-        self.publish_stay(scope, info, Vec::new(), waiter);
+        self.publish_member_record(scope, info, Vec::new(), waiter);
     }
 
     /// Publishes a newly joined member. On a rejoin, evicts its previous session and removes that
@@ -276,10 +276,10 @@ impl<A: Address> Engine<A> {
         let own = self.owned.state(self.config.me).map(|(key, _)| key);
         let own = own.filter(|it| it.scope == *scope && it.boot == boot && it.key.is_some());
         let ended = own.map(|key| (key, None)).collect();
-        self.publish_stay(scope, info, ended, waiter);
+        self.publish_member_record(scope, info, ended, waiter);
     }
 
-    fn publish_stay(
+    fn publish_member_record(
         &mut self,
         scope: &Scope,
         info: MemberInfo,
@@ -287,7 +287,7 @@ impl<A: Address> Engine<A> {
         waiter: Waiter,
     ) {
         let key = OwnedKey { scope: scope.clone(), boot: info.id.boot, key: None };
-        match postcard::to_allocvec(&Stay::Here(info)) {
+        match postcard::to_allocvec(&MemberRecord::Here(info)) {
             Ok(value) => {
                 updates.push((key, Some(Bytes::from(value))));
                 self.publish(updates, waiter);
@@ -305,20 +305,29 @@ impl<A: Address> Engine<A> {
     /// mistake its removal for a graceful leave (R13).
     pub(super) fn withdraw_join(&mut self, scope: &Scope, boot: BootId) {
         let key = OwnedKey { scope: scope.clone(), boot, key: None };
-        let stay = self.owned.get(self.config.me, &key).and_then(|bytes| Stay::decode(&bytes));
-        if self.sessions.of(scope, boot).is_none() && !matches!(stay, Some(Stay::Failed)) {
+        let member_record =
+            self.owned.get(self.config.me, &key).and_then(|bytes| MemberRecord::decode(&bytes));
+        if self.sessions.of(scope, boot).is_none()
+            && !matches!(member_record, Some(MemberRecord::Failed))
+        {
             self.publish_gone(scope, boot, None, Waiter::Nobody);
         }
     }
 
     /// Removes all records that a local member has published.
-    fn publish_gone(&mut self, scope: &Scope, boot: BootId, stay: Option<&Stay>, waiter: Waiter) {
+    fn publish_gone(
+        &mut self,
+        scope: &Scope,
+        boot: BootId,
+        member_record: Option<&MemberRecord>,
+        waiter: Waiter,
+    ) {
         let me = self.config.me;
         let own = self.owned.state(me).map(|(key, _)| key);
         let own = own.filter(|key| key.scope == *scope && key.boot == boot);
         let mut updates: Vec<_> = own.map(|key| (key, None)).collect();
-        if let (Some((_, value)), Some(stay)) = (updates.first_mut(), stay) {
-            *value = postcard::to_allocvec(stay).ok().map(Bytes::from);
+        if let (Some((_, value)), Some(member_record)) = (updates.first_mut(), member_record) {
+            *value = postcard::to_allocvec(member_record).ok().map(Bytes::from);
         }
         self.publish(updates, waiter);
     }
@@ -332,7 +341,7 @@ impl<A: Address> Engine<A> {
         if let Some(session) = self.sessions.get_mut(id) {
             session.state = State::Ended;
         }
-        self.agenda.disarm(Timer::Naming(id));
+        self.timers.disarm(Timer::Naming(id));
     }
 
     /// Handles losing a name to a newer process. A live session is evicted and may rejoin under
@@ -348,7 +357,7 @@ impl<A: Address> Engine<A> {
                 self.emit(Output::Event { session: id, event: Event::Evicted });
                 // Report a failure rather than a leave, because the member's children are still
                 // running (R17).
-                self.publish_gone(scope, boot, Some(&Stay::Failed), Waiter::Nobody);
+                self.publish_gone(scope, boot, Some(&MemberRecord::Failed), Waiter::Nobody);
             }
             State::Ended => {}
         }
@@ -356,12 +365,12 @@ impl<A: Address> Engine<A> {
 
     /// Handles a dropped session. Its member counts as crashed unless it has already left.
     pub(super) fn on_drop(&mut self, id: SessionId) {
-        self.agenda.disarm(Timer::Naming(id));
-        self.no_contacts_for(id);
+        self.timers.disarm(Timer::Naming(id));
+        self.stop_quorum_probes(id);
         if let Some(Session { scope, boot, state, .. }) = self.sessions.remove(id) {
             match state {
                 State::Live(_) => {
-                    let failed = Some(&Stay::Failed);
+                    let failed = Some(&MemberRecord::Failed);
                     return self.publish_gone(&scope, boot, failed, Waiter::Nobody);
                 }
                 State::Joining(_) => self.withdraw_join(&scope, boot),
@@ -389,7 +398,7 @@ impl<A: Address> Engine<A> {
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
         let asker = self.sessions.get(session).filter(|it| matches!(it.state, State::Live(_)));
         let scope = &asker.ok_or(MembershipError::SessionEnded)?.scope;
-        let seen = self.shown.member(scope, member.boot).filter(|it| it.info.id == *member);
+        let seen = self.view.member(scope, member.boot).filter(|it| it.info.id == *member);
         let peer = seen.map(|it| it.peer).ok_or_else(|| MembershipError::Unavailable {
             backend: self.config.backend,
             reason: format!("{member} is not a known live member"),

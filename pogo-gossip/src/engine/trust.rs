@@ -27,7 +27,7 @@ impl<A> Default for Trust<A> {
 
 impl<A: Address> Engine<A> {
     /// Returns whether a member on `peer` may use `name`.
-    pub(super) fn may_bear(&self, peer: PeerId, name: &MemberName) -> bool {
+    pub(super) fn may_use_name(&self, peer: PeerId, name: &MemberName) -> bool {
         let Some(owner) = self.config.trust.names.get(name) else { return true };
         if peer == self.config.me {
             return *owner == self.config.addr;

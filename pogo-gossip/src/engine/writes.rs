@@ -24,8 +24,8 @@ use pogo_core::{
 };
 
 use super::{
-    CallId, Engine, LinkId, SessionId, agenda::Timer, records::parts, sessions::too_large,
-    shown::Shown,
+    CallId, Engine, LinkId, SessionId, records::parts, sessions::too_large, timers::Timer,
+    view::View,
 };
 use crate::{
     message::Message,
@@ -35,11 +35,11 @@ use crate::{
 };
 
 /// After this long one acknowledgement is enough.
-const FOR_ALL: Duration = Duration::from_millis(100);
+const WAIT_FOR_ALL: Duration = Duration::from_millis(100);
 /// A write this many milliseconds older than the stored record was made without seeing that record.
 const FAR_BEHIND: u64 = 60_000;
 /// Maximum time that a leave waits for earlier writes to reach all peers.
-const BEFORE_LEAVE: Duration = Duration::from_secs(4);
+const LEAVE_FLUSH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The recipient of a write's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(super) enum Waiter {
 #[derive(Debug)]
 struct Write {
     waiter: Waiter,
-    what: What,
+    payload: Payload,
     began: Timestamp,
     /// The time after which one acknowledgement is enough.
     for_all: Timestamp,
@@ -66,7 +66,7 @@ struct Write {
 }
 
 #[derive(Debug)]
-enum What {
+enum Payload {
     /// This peer's owned records, up to the given version.
     Owned(u64),
     /// Shared records, and the outcomes to return to the caller.
@@ -75,21 +75,21 @@ enum What {
 
 impl Write {
     const fn is_shared(&self) -> bool {
-        matches!(self.what, What::Shared { .. })
+        matches!(self.payload, Payload::Shared { .. })
     }
 
     /// Returns whether the write would survive the writer's failure. A joining peer does not count,
     /// because it can still lose a name conflict and exit.
-    fn is_kept(&self, shown: &Shown<impl Address>) -> bool {
-        self.acked.iter().any(|peer| match self.what {
-            What::Owned(_) => shown.bears_member(*peer),
-            What::Shared { .. } => shown.bears_settled_member(*peer),
+    fn is_replicated(&self, view: &View<impl Address>) -> bool {
+        self.acked.iter().any(|peer| match self.payload {
+            Payload::Owned(_) => view.hosts_member(*peer),
+            Payload::Shared { .. } => view.hosts_joined_member(*peer),
         })
     }
 }
 
-impl What {
-    fn takes_a_start(&self) -> bool {
+impl Payload {
+    fn has_start_marker(&self) -> bool {
         let is_spent = |(_, it): &(ScopedKey, Record)| matches!(it.stamp.stage, Stage::Spent(_));
         matches!(self, Self::Shared { records, .. } if records.iter().any(is_spent))
     }
@@ -144,16 +144,16 @@ pub(super) struct Writes {
     /// The version of this peer's owned records that each peer has acknowledged.
     acked: BTreeMap<PeerId, u64>,
     /// Writes to re-evaluate because membership changed.
-    eased: BTreeSet<u64>,
+    to_recheck: BTreeSet<u64>,
     leaving: Vec<Leaving>,
 }
 
 impl Writes {
     /// Schedules a recheck of the writes that `peer` acknowledged, because its member joined or
     /// became active. If the recheck waited for the next event, the peer could be dead by then.
-    pub(super) fn ease_for(&mut self, peer: PeerId) {
+    pub(super) fn recheck_acked_by(&mut self, peer: PeerId) {
         let had = self.open.iter().filter(|(_, it)| it.acked.contains(&peer));
-        self.eased.extend(had.map(|(id, _)| *id));
+        self.to_recheck.extend(had.map(|(id, _)| *id));
     }
 }
 
@@ -169,10 +169,10 @@ impl<A: Address> Engine<A> {
             self.swim.set_owned(at);
             self.announce(self.config.me, news);
             for delta in self.owned.delta_since(self.config.me, before) {
-                self.send_to_all(self.audience(|_, _| true), Message::Owned(delta));
+                self.send_to_all(self.broadcast_links(|_, _| true), Message::Owned(delta));
             }
         }
-        self.await_acks(waiter, What::Owned(at));
+        self.await_acks(waiter, Payload::Owned(at));
     }
 
     pub(super) fn on_put(&mut self, scope: &Scope, author: BootId, puts: Vec<Put>, call: CallId) {
@@ -180,7 +180,7 @@ impl<A: Address> Engine<A> {
         if let Some(error) = size.or_else(|| self.skew.check_jump(self.now).err()) {
             return self.refuse(call, error);
         }
-        self.shared.make_room(puts.len());
+        self.shared.reserve(puts.len());
         let mut written = Vec::with_capacity(puts.len());
         let mut outcomes = Vec::with_capacity(puts.len());
         for Put { key, record, .. } in puts {
@@ -192,12 +192,12 @@ impl<A: Address> Engine<A> {
             outcomes.push(outcome);
         }
         if self.has_listener(scope, Some(author)) {
-            self.tell_shared(written.clone(), Some(author));
+            self.notify_shared(written.clone(), Some(author));
         }
-        let what = What::Shared { records: written.clone(), outcomes };
-        let write = self.await_acks(Waiter::Call(call), what);
+        let payload = Payload::Shared { records: written.clone(), outcomes };
+        let write = self.await_acks(Waiter::Call(call), payload);
         if let Some(write) = write {
-            self.send_batch(&self.audience(|_, _| true), write, written);
+            self.send_batch(&self.broadcast_links(|_, _| true), write, written);
         }
     }
 
@@ -219,7 +219,7 @@ impl<A: Address> Engine<A> {
     }
 
     /// Notifies sessions of newly merged shared records.
-    pub(super) fn tell_shared(
+    pub(super) fn notify_shared(
         &mut self,
         mut records: Vec<(ScopedKey, Record)>,
         author: Option<BootId>,
@@ -233,32 +233,32 @@ impl<A: Address> Engine<A> {
             };
             told.shrink_to(2 * told.len());
             let told = told.into_iter().map(|(key, record)| (key.key, record));
-            self.tell(&scope, author, Event::Shared(told.collect()));
+            self.notify_sessions(&scope, author, Event::Shared(told.collect()));
         }
     }
 
     /// Registers a pending write and returns its id. If no acknowledgement is needed, responds
     /// immediately and returns `None`.
-    fn await_acks(&mut self, waiter: Waiter, what: What) -> Option<u64> {
-        let mut missing = self.askable();
+    fn await_acks(&mut self, waiter: Waiter, payload: Payload) -> Option<u64> {
+        let mut missing = self.expected_responders();
         if pogo_core::mutant::planted("write accepted in one's own hands") {
             missing.clear();
         }
         let mut acked = BTreeSet::new();
-        match &what {
-            What::Shared { records, .. } if records.is_empty() => missing.clear(),
-            What::Shared { .. } => {}
+        match &payload {
+            Payload::Shared { records, .. } if records.is_empty() => missing.clear(),
+            Payload::Shared { .. } => {}
             // Unchanged records are not resent, so count the earlier acknowledgements.
-            What::Owned(at) => {
+            Payload::Owned(at) => {
                 let has_it =
                     |peer: &PeerId| self.writes.acked.get(peer).copied().unwrap_or_default() >= *at;
                 (acked, missing) = missing.into_iter().partition(has_it);
             }
         }
         let began = self.now.mono;
-        let for_all =
-            began + if what.takes_a_start() { self.config.timing.detection } else { FOR_ALL };
-        let write = Write { waiter, what, began, for_all, missing, acked };
+        let for_all = began
+            + if payload.has_start_marker() { self.config.timing.detection } else { WAIT_FOR_ALL };
+        let write = Write { waiter, payload, began, for_all, missing, acked };
         if write.missing.is_empty() {
             self.finish(write);
             return None;
@@ -266,22 +266,22 @@ impl<A: Address> Engine<A> {
         self.writes.last += 1;
         let id = self.writes.last;
         self.writes.open.insert(id, write);
-        self.agenda.arm(Timer::Write(id), for_all);
+        self.timers.arm(Timer::Write(id), for_all);
         Some(id)
     }
 
     /// Returns the live peers that are expected to respond: all in a full mesh, otherwise linked
     /// ones.
-    pub(super) fn askable(&self) -> BTreeSet<PeerId> {
+    pub(super) fn expected_responders(&self) -> BTreeSet<PeerId> {
         let is_mesh = self.is_mesh();
-        let askable = |peer: &PeerId| {
-            self.links.told(*peer).is_some() || (is_mesh && self.shown.has_peer(*peer))
+        let expected_responders = |peer: &PeerId| {
+            self.links.subscribed(*peer).is_some() || (is_mesh && self.view.has_peer(*peer))
         };
-        self.alive().filter(askable).collect()
+        self.alive().filter(expected_responders).collect()
     }
 
     fn finish(&mut self, mut write: Write) {
-        let answer = write.what.answer(&self.shared);
+        let answer = write.payload.answer(&self.shared);
         self.answer(write.waiter, answer);
     }
 
@@ -295,7 +295,7 @@ impl<A: Address> Engine<A> {
         let at = at.min(self.owned.at(self.config.me));
         let acked = self.writes.acked.entry(peer).or_default();
         *acked = at.max(*acked);
-        let is_known = |it: &Write| matches!(it.what, What::Owned(number) if number <= at);
+        let is_known = |it: &Write| matches!(it.payload, Payload::Owned(number) if number <= at);
         let known = self.writes.open.iter().filter(|(_, it)| is_known(it));
         let known: Vec<u64> = known.map(|(id, _)| *id).collect();
         for id in known {
@@ -321,38 +321,39 @@ impl<A: Address> Engine<A> {
             it.acked.remove(&peer);
             it.missing.remove(&peer).then_some(*id)
         });
-        self.writes.eased.extend(waiting);
+        self.writes.to_recheck.extend(waiting);
     }
 
     /// Rechecks the writes affected by membership changes. Returns whether there were any.
-    pub(super) fn check_eased_writes(&mut self) -> bool {
-        let eased = mem::take(&mut self.writes.eased);
-        for id in &eased {
+    pub(super) fn recheck_writes(&mut self) -> bool {
+        let to_recheck = mem::take(&mut self.writes.to_recheck);
+        for id in &to_recheck {
             self.check_write(*id);
         }
-        !eased.is_empty()
+        !to_recheck.is_empty()
     }
 
     /// Sends a write to newly joined peers if none of its original recipients still holds it.
     fn ask_newcomers(&mut self, id: u64) {
-        let is_lost = |it: &Write| it.missing.is_empty() && !it.is_kept(&self.shown);
+        let is_lost = |it: &Write| it.missing.is_empty() && !it.is_replicated(&self.view);
         if !self.writes.open.get(&id).is_some_and(is_lost) {
             return;
         }
-        let newcomers = self.askable();
+        let newcomers = self.expected_responders();
         let acked = &self.writes.acked;
         let Some(write) = self.writes.open.get_mut(&id) else { return };
         let (known, missing): (BTreeSet<PeerId>, BTreeSet<PeerId>) =
-            newcomers.into_iter().partition(|peer| match write.what {
-                What::Owned(at) => acked.get(peer).is_some_and(|acked| *acked >= at),
-                What::Shared { .. } => write.acked.contains(peer),
+            newcomers.into_iter().partition(|peer| match write.payload {
+                Payload::Owned(at) => acked.get(peer).is_some_and(|acked| *acked >= at),
+                Payload::Shared { .. } => write.acked.contains(peer),
             });
         write.acked.extend(known);
         write.missing.clone_from(&missing);
         // Owned records are already pushed over every new link.
-        let What::Shared { records, .. } = &write.what else { return };
+        let Payload::Shared { records, .. } = &write.payload else { return };
         let records = records.clone();
-        let links: Vec<_> = missing.into_iter().filter_map(|peer| self.links.told(peer)).collect();
+        let links: Vec<_> =
+            missing.into_iter().filter_map(|peer| self.links.subscribed(peer)).collect();
         self.send_batch(&links, id, records);
     }
 
@@ -361,30 +362,30 @@ impl<A: Address> Engine<A> {
         let Some(write) = self.writes.open.get(&id) else { return };
         let (began, is_shared) = (write.began, write.is_shared());
         let waited = self.now.mono.since(began);
-        let patience = self.config.timing.detection * 2;
+        let timeout = self.config.timing.detection * 2;
         let is_everywhere = write.missing.is_empty();
         let is_accepted =
-            is_everywhere || (self.now.mono >= write.for_all && write.is_kept(&self.shown));
+            is_everywhere || (self.now.mono >= write.for_all && write.is_replicated(&self.view));
         if is_accepted {
             self.accept(id);
         }
         // Keep tracking an accepted shared write, because slow links may still be delivering it.
-        let patience = match is_accepted {
-            true if is_shared => patience.max(BEFORE_LEAVE),
+        let timeout = match is_accepted {
+            true if is_shared => timeout.max(LEAVE_FLUSH_TIMEOUT),
             true => Duration::ZERO,
-            false => patience,
+            false => timeout,
         };
-        if !is_everywhere && waited < patience {
-            if !self.agenda.is_armed(Timer::Write(id)) {
-                self.agenda.arm(Timer::Write(id), began + patience);
+        if !is_everywhere && waited < timeout {
+            if !self.timers.is_armed(Timer::Write(id)) {
+                self.timers.arm(Timer::Write(id), began + timeout);
             }
             return;
         }
-        self.agenda.disarm(Timer::Write(id));
+        self.timers.disarm(Timer::Write(id));
         let Some(write) = self.writes.open.remove(&id) else { return };
         match write.waiter {
             Waiter::Call(call) => {
-                self.tell_writer(&write.what);
+                self.notify_writer(&write.payload);
                 let backend = self.config.backend;
                 let reason = "no other member acknowledged the write in time".to_owned();
                 self.refuse(call, MembershipError::Ambiguous { backend, reason });
@@ -396,11 +397,11 @@ impl<A: Address> Engine<A> {
 
     /// Sends the records of an ambiguous write to its own session as events. They may still
     /// replicate, and the writer would otherwise be the only member unaware of them.
-    fn tell_writer(&mut self, what: &What) {
-        if let What::Shared { records, .. } = what {
-            let stands = |it: &&(ScopedKey, Record)| self.shared.get(&it.0) == Some(&it.1);
-            let standing: Vec<_> = records.iter().filter(stands).cloned().collect();
-            self.tell_shared(standing, None);
+    fn notify_writer(&mut self, payload: &Payload) {
+        if let Payload::Shared { records, .. } = payload {
+            let is_current = |it: &&(ScopedKey, Record)| self.shared.get(&it.0) == Some(&it.1);
+            let still_current: Vec<_> = records.iter().filter(is_current).cloned().collect();
+            self.notify_shared(still_current, None);
         }
     }
 
@@ -408,7 +409,7 @@ impl<A: Address> Engine<A> {
     fn accept(&mut self, id: u64) {
         let Some(write) = self.writes.open.get_mut(&id) else { return };
         let waiter = mem::replace(&mut write.waiter, Waiter::Nobody);
-        let answer = write.what.answer(&self.shared);
+        let answer = write.payload.answer(&self.shared);
         self.answer(waiter, answer);
     }
 
@@ -416,7 +417,7 @@ impl<A: Address> Engine<A> {
     /// children as soon as it leaves, and need their handed-over state (R9).
     pub(super) fn on_leave(&mut self, session: SessionId, call: CallId) {
         self.writes.leaving.push(Leaving { session, call, after: self.writes.last });
-        self.agenda.arm(Timer::Leave, self.now.mono + BEFORE_LEAVE);
+        self.timers.arm(Timer::Leave, self.now.mono + LEAVE_FLUSH_TIMEOUT);
         self.leave_if_known();
     }
 
@@ -432,7 +433,7 @@ impl<A: Address> Engine<A> {
     }
 
     /// Completes the pending leaves after their timeout.
-    pub(super) fn leave_at_last(&mut self) {
+    pub(super) fn force_leave(&mut self) {
         let all = mem::take(&mut self.writes.leaving);
         self.leave_all(all);
     }
@@ -444,32 +445,32 @@ impl<A: Address> Engine<A> {
     }
 
     /// Resends unacknowledged data over a remaining link after another link to `peer` failed.
-    pub(super) fn repeat_all_for(&mut self, peer: PeerId) {
-        let Some(link) = self.links.told(peer) else { return };
+    pub(super) fn resend_all(&mut self, peer: PeerId) {
+        let Some(link) = self.links.subscribed(peer) else { return };
         let acked = self.writes.acked.get(&peer).copied().unwrap_or_default();
         for delta in self.owned.delta_since(self.config.me, acked) {
             self.send(link, Message::Owned(delta));
         }
-        self.repeat_for(peer);
+        self.resend_pending(peer);
     }
 
     /// Resends the writes and reads that `peer` has not answered.
-    pub(super) fn repeat_for(&mut self, peer: PeerId) {
-        let Some(link) = self.links.told(peer) else { return };
+    pub(super) fn resend_pending(&mut self, peer: PeerId) {
+        let Some(link) = self.links.subscribed(peer) else { return };
         let batches: Vec<_> = self
             .writes
             .open
             .iter()
-            .filter_map(|(id, it)| match &it.what {
-                What::Shared { records, .. } if it.missing.contains(&peer) => {
+            .filter_map(|(id, it)| match &it.payload {
+                Payload::Shared { records, .. } if it.missing.contains(&peer) => {
                     Some((*id, records.clone()))
                 }
-                What::Shared { .. } | What::Owned(_) => None,
+                Payload::Shared { .. } | Payload::Owned(_) => None,
             })
             .collect();
         for (batch, records) in batches {
             self.send_batch(&[link], batch, records);
         }
-        self.ask_again(peer, link);
+        self.resend_reads(peer, link);
     }
 }

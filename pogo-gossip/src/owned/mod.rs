@@ -5,9 +5,9 @@
 //! reader that sees a report also sees everything published before it (R6).
 
 mod log;
-mod parts;
-mod proof;
+mod multipart;
 mod replica;
+mod signature;
 mod slot;
 mod store;
 
@@ -22,9 +22,9 @@ use pogo_core::{
 use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "runtime")]
-pub(crate) use parts::DELTA_BYTES;
-pub use proof::{Proof, Signer, Written};
-pub(crate) use slot::SHORT;
+pub(crate) use multipart::DELTA_BYTES;
+pub use signature::{RecordSignature, Signer, Written};
+pub(crate) use slot::SHORT_VALUE_BYTES;
 pub use store::{Applied, OwnedStore};
 
 use crate::peer::PeerId;
@@ -67,7 +67,7 @@ pub struct Delta {
     /// The owner's signature for version `to`, if it signs records. The backend serializes it
     /// separately.
     #[serde(skip)]
-    pub proof: Option<Proof>,
+    pub proof: Option<RecordSignature>,
 }
 
 /// Changes to the records of one member.
@@ -78,7 +78,7 @@ pub struct MemberChanges {
     /// The member's boot id.
     pub boot: BootId,
     /// The records that changed.
-    #[serde(deserialize_with = "crate::blocks::changes")]
+    #[serde(deserialize_with = "crate::block_alloc::changes")]
     pub changes: Vec<Change>,
 }
 
@@ -93,5 +93,9 @@ pub struct Change {
     pub value: Option<Bytes>,
     /// The owner's signature for this change, if any. The backend serializes it separately.
     #[serde(skip)]
-    pub proof: Option<Proof>,
+    pub proof: Option<RecordSignature>,
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `RecordSignature`")]
+pub type Proof = RecordSignature;

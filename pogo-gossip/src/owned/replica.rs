@@ -9,8 +9,8 @@ use rustc_hash::FxBuildHasher;
 
 use super::{
     Change, MemberChanges, OwnedKey,
-    log::{Log, Sort},
-    proof::{PROVED_TOGETHER, Proof, Signer, Written},
+    log::{Log, SlotKind},
+    signature::{CHANGES_PER_SIGNATURE, RecordSignature, Signer, Written},
     slot::{Member, Slot, SlotKey, SlotKeys},
 };
 use crate::peer::PeerId;
@@ -23,7 +23,7 @@ struct Arrival {
     key: SlotKey,
     number: u64,
     value: Option<Bytes>,
-    proof: Option<Proof>,
+    proof: Option<RecordSignature>,
 }
 
 /// The records of one peer.
@@ -37,7 +37,7 @@ pub(super) struct Replica {
     keys: SlotKeys,
     log: Log,
     /// The owner's signature for the current version.
-    proof: Option<Proof>,
+    proof: Option<RecordSignature>,
 }
 
 fn known<'a>(entry: &'a Entry<'_, SlotKey, Slot>) -> Option<&'a Slot> {
@@ -49,7 +49,7 @@ fn known<'a>(entry: &'a Entry<'_, SlotKey, Slot>) -> Option<&'a Slot> {
 
 /// Stores a slot and records the change in `log`.
 fn put(log: &mut Log, entry: Entry<'_, SlotKey, Slot>, slot: Slot) {
-    log.set(entry.index(), slot.sort(), slot.number);
+    log.set(entry.index(), slot.kind(), slot.number);
     entry.insert_entry(slot);
 }
 
@@ -58,7 +58,7 @@ impl Replica {
         self.at
     }
 
-    pub(super) const fn proof(&self) -> Option<&Proof> {
+    pub(super) const fn proof(&self) -> Option<&RecordSignature> {
         self.proof.as_ref()
     }
 
@@ -72,7 +72,7 @@ impl Replica {
     }
 
     /// Returns the base version of a delta for a replica at `theirs`, or 0 if it needs a snapshot.
-    pub(super) const fn lead_from(&self, theirs: u64) -> u64 {
+    pub(super) const fn delta_base(&self, theirs: u64) -> u64 {
         if theirs < self.floor { 0 } else { theirs }
     }
 
@@ -80,9 +80,9 @@ impl Replica {
     /// removals.
     pub(super) fn since(&self, from: u64) -> Vec<(&SlotKey, &Slot)> {
         let mut changed: Vec<_> = if from == 0 {
-            self.slots.iter().filter(|(_, slot)| slot.sort() == Sort::Present).collect()
+            self.slots.iter().filter(|(_, slot)| slot.kind() == SlotKind::Present).collect()
         } else {
-            self.log.after(from).filter_map(|place| self.slots.get_index(place)).collect()
+            self.log.after(from).filter_map(|index| self.slots.get_index(index)).collect()
         };
         changed.sort_by_key(|(key, _)| *key);
         changed
@@ -104,10 +104,10 @@ impl Replica {
     }
 
     /// Signs the changes made after version `from`.
-    pub(super) fn prove(&mut self, owner: PeerId, from: u64, signer: &dyn Signer) {
+    pub(super) fn sign_changes(&mut self, owner: PeerId, from: u64, signer: &dyn Signer) {
         let changed: Vec<SlotKey> =
             self.since(from).into_iter().map(|(key, _)| key.clone()).collect();
-        for keys in changed.chunks(PROVED_TOGETHER) {
+        for keys in changed.chunks(CHANGES_PER_SIGNATURE) {
             let slots = keys.iter().filter_map(|key| self.slots.get_key_value(key));
             let written: Vec<Written<'_>> = slots
                 .map(|(SlotKey { member, key }, slot)| Written {
@@ -129,10 +129,10 @@ impl Replica {
     }
 
     /// Advances the replica to version `to` and returns the records that changed.
-    pub(super) fn lead(
+    pub(super) fn advance(
         &mut self,
         from: u64,
-        (to, proof): (u64, Option<Proof>),
+        (to, proof): (u64, Option<RecordSignature>),
         members: Vec<MemberChanges>,
     ) -> Vec<(OwnedKey, Option<Bytes>)> {
         let mut arrivals = Vec::new();
@@ -176,29 +176,29 @@ impl Replica {
         let present = self.since(0).into_iter().map(|(key, _)| key);
         let gone: Vec<SlotKey> = present.filter(|key| !named.contains(key)).cloned().collect();
         for key in &gone {
-            if let Some(place) = self.slots.get_index_of(key) {
-                self.forget(place);
+            if let Some(index) = self.slots.get_index_of(key) {
+                self.forget(index);
             }
         }
-        while let Some((_, place)) = self.log.oldest_removal() {
-            self.forget(place);
+        while let Some((_, index)) = self.log.oldest_removal() {
+            self.forget(index);
         }
         self.floor = to;
         gone.iter().map(|key| (key.to_key(), None)).collect()
     }
 
     /// Removes a slot and moves the last slot into its position.
-    fn forget(&mut self, place: usize) {
-        self.slots.swap_remove_index(place);
-        self.log.swap_remove(place);
+    fn forget(&mut self, index: usize) {
+        self.slots.swap_remove_index(index);
+        self.log.swap_remove(index);
     }
 
     /// Prunes the oldest removals if there are too many. Replicas that missed them then need a
     /// snapshot.
     fn forget_removals(&mut self) {
-        while self.log.count(Sort::Removed) > REMOVALS + self.log.count(Sort::Present) {
-            let Some((number, place)) = self.log.oldest_removal() else { return };
-            self.forget(place);
+        while self.log.count(SlotKind::Removed) > REMOVALS + self.log.count(SlotKind::Present) {
+            let Some((number, index)) = self.log.oldest_removal() else { return };
+            self.forget(index);
             self.floor = self.floor.max(number);
         }
     }

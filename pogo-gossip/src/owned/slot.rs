@@ -9,10 +9,10 @@ use pogo_core::{
     record::Key,
 };
 
-use super::{Change, OwnedKey, Proof, log::Sort};
+use super::{Change, OwnedKey, RecordSignature, log::SlotKind};
 
 /// Maximum size of an inline value. A child's steady-state report takes at most 41 bytes.
-pub(crate) const SHORT: usize = 46;
+pub(crate) const SHORT_VALUE_BYTES: usize = 46;
 
 /// The member that owns a record.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,18 +55,18 @@ pub(super) struct Slot {
     /// The version of the last change.
     pub(super) number: u64,
     value: Option<Value>,
-    pub(super) proof: Option<Proof>,
+    pub(super) proof: Option<RecordSignature>,
 }
 
 #[derive(Debug)]
 enum Value {
-    Short { len: u8, bytes: [u8; SHORT] },
+    Short { len: u8, bytes: [u8; SHORT_VALUE_BYTES] },
     Long(Bytes),
 }
 
 impl Value {
     fn new(value: &Bytes) -> Self {
-        let mut bytes = [0; SHORT];
+        let mut bytes = [0; SHORT_VALUE_BYTES];
         let (Some(room), Ok(len)) = (bytes.get_mut(..value.len()), u8::try_from(value.len()))
         else {
             return Self::Long(value.clone());
@@ -77,12 +77,12 @@ impl Value {
 }
 
 impl Slot {
-    pub(super) fn new(number: u64, value: Option<&Bytes>, proof: Option<Proof>) -> Self {
+    pub(super) fn new(number: u64, value: Option<&Bytes>, proof: Option<RecordSignature>) -> Self {
         Self { number, value: value.map(Value::new), proof }
     }
 
-    pub(super) const fn sort(&self) -> Sort {
-        if self.value.is_some() { Sort::Present } else { Sort::Removed }
+    pub(super) const fn kind(&self) -> SlotKind {
+        if self.value.is_some() { SlotKind::Present } else { SlotKind::Removed }
     }
 
     pub(super) fn value(&self) -> Option<&[u8]> {
@@ -109,12 +109,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn value_of_any_length_comes_back_and_only_a_long_one_is_held_on_to() {
+    fn values_round_trip_and_short_ones_are_inline() {
         for len in 0..600 {
             let value: Bytes = (1..=255).cycle().take(len).collect();
             let slot = Slot::new(1, Some(&value), None);
-            assert_eq!(len == 0 || value.is_unique(), len <= SHORT, "{len}");
-            assert_eq!((slot.value(), slot.sort()), (Some(&value[..]), Sort::Present));
+            assert_eq!(len == 0 || value.is_unique(), len <= SHORT_VALUE_BYTES, "{len}");
+            assert_eq!((slot.value(), slot.kind()), (Some(&value[..]), SlotKind::Present));
             assert_eq!(slot.to_value(), Some(value));
         }
         assert!(size_of::<(SlotKey, Slot)>() <= 96);

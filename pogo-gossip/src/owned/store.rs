@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     Delta, OwnedKey, Progress, Signer,
-    parts::{self, Joined, Parts},
+    multipart::{self, Joined, Parts},
     replica::Replica,
 };
 use crate::{
@@ -67,7 +67,7 @@ impl OwnedStore {
         let at = self.mine.publish(updates);
         if let Some(signer) = self.signer.as_deref().filter(|_| at != before) {
             // Signing from version 0 skips removals, but none exist at that point.
-            self.mine.prove(self.me, before, signer);
+            self.mine.sign_changes(self.me, before, signer);
         }
         at
     }
@@ -107,7 +107,7 @@ impl OwnedStore {
             self.parts.drop_delta(link, delta.owner);
             return Applied::Known;
         }
-        if !is_legal(&delta) {
+        if !is_valid(&delta) {
             tracing::debug!(
                 target: LOG,
                 ?link,
@@ -124,7 +124,7 @@ impl OwnedStore {
             Joined::Whole(delta) => {
                 let Delta { owner, from, to, members, proof, .. } = delta;
                 let replica = self.others.entry(owner).or_default();
-                let updates = replica.lead(from, (to, proof), members);
+                let updates = replica.advance(from, (to, proof), members);
                 Applied::Changes { updates }
             }
         }
@@ -165,12 +165,12 @@ fn delta(owner: PeerId, replica: &Replica, theirs: u64) -> Vec<Delta> {
     if theirs >= replica.at() {
         return Vec::new();
     }
-    let from = replica.lead_from(theirs);
-    parts::cut(owner, from, replica)
+    let from = replica.delta_base(theirs);
+    multipart::split(owner, from, replica)
 }
 
 /// Returns whether the delta has consistent versions and respects the size limits.
-fn is_legal(delta: &Delta) -> bool {
+fn is_valid(delta: &Delta) -> bool {
     let mut changes = delta.members.iter().flat_map(|it| &it.changes);
     delta.from < delta.to
         && changes.all(|change| {

@@ -38,7 +38,7 @@ pub fn record_bytes(key: &ScopedKey, record: &Record) -> usize {
 }
 
 /// Returns whether a received record is within the size limits.
-pub(crate) fn is_legal(key: &ScopedKey, record: &Record) -> bool {
+pub(crate) fn is_valid(key: &ScopedKey, record: &Record) -> bool {
     key.key.as_str().len() <= KEY_MAX
         && record.value.as_ref().is_none_or(|value| value.len() <= VALUE_MAX)
 }

@@ -2,16 +2,16 @@
 //!
 //! Merging keeps the record with the higher stamp (R2), so replicas converge in any delivery order.
 //! Anti-entropy over a Merkle tree repairs missed updates (`sync`). Old tombstones are collected
-//! without resurrecting their records (`collect`, `deletion_markers`, R19). A change log supports
-//! persistence (`history`).
+//! without resurrecting their records (`tombstone_gc`, `deletion_markers`, R19). A change log supports
+//! persistence (`change_log`).
 
-mod collect;
-mod graves;
-mod history;
+mod change_log;
+mod deletion_markers;
 mod limits;
+mod merkle_tree;
 mod store;
 mod sync;
-mod tree;
+mod tombstone_gc;
 
 #[cfg(test)]
 mod tests;
@@ -22,14 +22,14 @@ use pogo_core::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use graves::Grave;
-pub use history::{Change, Page};
-pub(crate) use limits::is_legal;
+pub use change_log::{Change, Page};
+pub use deletion_markers::DeletionMarker;
+pub(crate) use limits::is_valid;
 pub use limits::{KEY_MAX, VALUE_MAX, record_bytes};
-pub(crate) use store::SHORT;
+pub use merkle_tree::Hashes;
+pub(crate) use store::SHORT_VALUE_BYTES;
 pub use store::{Merged, SharedStore};
 pub use sync::Step;
-pub use tree::Hashes;
 
 /// The key of a shared record in the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -104,3 +104,7 @@ pub enum SyncMessage {
         more: bool,
     },
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `DeletionMarker`")]
+pub type Grave = DeletionMarker;

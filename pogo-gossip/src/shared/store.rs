@@ -17,16 +17,16 @@ use slab::Slab;
 
 use super::{
     Change, ScopedKey,
-    collect::Common,
-    graves::Graves,
-    tree::{Place, Row, Tree},
+    deletion_markers::DeletionMarkers,
+    merkle_tree::{KeyHash, Row, Tree},
+    tombstone_gc::Watermarks,
 };
 use crate::peer::PeerId;
 
 /// Below this many keys, the sorted index can be rebuilt in a few milliseconds.
-const QUICKLY_SORTED: usize = 20_000;
+const CHEAP_SORT_LIMIT: usize = 20_000;
 /// Values up to this size in bytes are as cheap to copy as to share.
-pub(crate) const SHORT: usize = 256;
+pub(crate) const SHORT_VALUE_BYTES: usize = 256;
 
 /// The result of merging a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,8 +80,8 @@ pub struct SharedStore {
     /// Tombstones ordered by timestamp.
     pub(super) tombstones: BTreeSet<(u64, ScopedKey)>,
     /// Sync watermarks per peer.
-    pub(super) common: BTreeMap<PeerId, Common>,
-    pub(super) graves: Graves,
+    pub(super) watermarks: BTreeMap<PeerId, Watermarks>,
+    pub(super) markers: DeletionMarkers,
     /// Changes since the last `take_changes`, or `None` if tracking is disabled.
     pub(super) changes: Option<Vec<Change>>,
 }
@@ -89,7 +89,7 @@ pub struct SharedStore {
 impl SharedStore {
     /// Stores `record` if it is newer than the current one (last writer wins, R2).
     pub fn merge(&mut self, key: ScopedKey, record: Record) -> Merged {
-        let place = Place::of(&key);
+        let place = KeyHash::of(&key);
         let Some(entry) = self.find(place, &key).and_then(|at| self.entries.get_mut(at)) else {
             return self.insert(place, key, record);
         };
@@ -102,7 +102,7 @@ impl SharedStore {
         entry.arrival = self.arrivals;
         let new = record.stamp;
         let old = std::mem::replace(&mut entry.record, record);
-        let buried = entry.record.value.is_none() && !entry.record.is_permanent();
+        let is_collectable = entry.record.value.is_none() && !entry.record.is_permanent();
         let difference = place.hash(&new).wrapping_sub(place.hash(&old.stamp));
         self.tree.add(place.leaf(), difference, self.tree.first(place.leaf()));
         if old.value.is_none() {
@@ -111,7 +111,7 @@ impl SharedStore {
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Merged(key.clone(), entry.record.clone()));
         }
-        if buried {
+        if is_collectable {
             self.tombstones.insert((new.version.hlc, key));
         }
         Merged::Applied
@@ -120,8 +120,9 @@ impl SharedStore {
     /// Like `merge`, but borrows the record. Short values are copied, because sharing `Bytes`
     /// allocates a reference count about a quarter the size of a typical value.
     pub(crate) fn merge_copy(&mut self, key: &ScopedKey, record: &Record) -> Merged {
-        let copy =
-            |it: &Bytes| if it.len() <= SHORT { Bytes::copy_from_slice(it) } else { it.clone() };
+        let copy = |it: &Bytes| {
+            if it.len() <= SHORT_VALUE_BYTES { Bytes::copy_from_slice(it) } else { it.clone() }
+        };
         self.merge(
             key.clone(),
             Record { stamp: record.stamp, value: record.value.as_ref().map(copy) },
@@ -129,17 +130,17 @@ impl SharedStore {
     }
 
     /// Reserves capacity for a batch of `records` merges.
-    pub(crate) fn make_room(&mut self, records: usize) {
+    pub(crate) fn reserve(&mut self, records: usize) {
         self.entries.reserve(room::before_batch(self.len(), records));
     }
 
     /// Inserts a record under a new key, or restores the key's collected tombstone if that is
     /// newer.
-    fn insert(&mut self, place: Place, key: ScopedKey, record: Record) -> Merged {
+    fn insert(&mut self, place: KeyHash, key: ScopedKey, record: Record) -> Merged {
         // Consecutive records share one scope allocation.
         self.scope.take_if(|last| **last != key.scope);
         let scope = Arc::clone(self.scope.get_or_insert_with(|| Arc::new(key.scope.clone())));
-        let tombstone = self.graves.open(place).filter(|it| it.supersedes(&record));
+        let tombstone = self.markers.restore(place).filter(|it| it.supersedes(&record));
         let merged = if tombstone.is_some() { Merged::Stale } else { Merged::Applied };
         let record = tombstone.unwrap_or(record);
         if let Some(changes) = &mut self.changes {
@@ -197,10 +198,10 @@ impl SharedStore {
     }
 
     pub(super) fn entry(&self, key: &ScopedKey) -> Option<&Entry> {
-        self.entries.get(self.find(Place::of(key), key)?)
+        self.entries.get(self.find(KeyHash::of(key), key)?)
     }
 
-    fn find(&self, place: Place, key: &ScopedKey) -> Option<usize> {
+    fn find(&self, place: KeyHash, key: &ScopedKey) -> Option<usize> {
         self.chain(place.leaf()).find(|(_, entry)| entry.has(key)).map(|(at, _)| at)
     }
 
@@ -233,7 +234,7 @@ impl SharedStore {
     /// Drops the sorted index after the last page, unless it is large enough to keep for other
     /// readers.
     pub(super) fn end_of_pages(&mut self) {
-        if self.len() < QUICKLY_SORTED {
+        if self.len() < CHEAP_SORT_LIMIT {
             self.forget_order();
         }
     }
@@ -245,23 +246,23 @@ impl SharedStore {
 
     /// Removes a record, leaving a marker if it was a tombstone. Only for garbage collection (R19).
     pub(super) fn erase(&mut self, key: &ScopedKey) {
-        let place = Place::of(key);
+        let place = KeyHash::of(key);
         let Some(at) = self.find(place, key) else { return };
         if let Some(order) = self.order.get_mut() {
             order.remove(key);
         }
         let Some(entry) = self.unchain(place, at) else { return };
         let stamp = entry.record.stamp;
-        let grave = entry.record.value.is_none().then(|| self.graves.dig(place, stamp.version));
+        let marker = entry.record.value.is_none().then(|| self.markers.add(place, stamp.version));
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Dropped(key.clone()));
-            changes.extend(grave.map(Change::Buried));
+            changes.extend(marker.map(Change::Buried));
         }
         self.tombstones.remove(&(stamp.version.hlc, key.clone()));
     }
 
     /// Removes an entry from the store and the Merkle tree.
-    fn unchain(&mut self, place: Place, at: usize) -> Option<Entry> {
+    fn unchain(&mut self, place: KeyHash, at: usize) -> Option<Entry> {
         let leaf = place.leaf();
         let before =
             self.chain(leaf).find(|(_, it)| it.next() == Some(at)).map(|(before, _)| before);

@@ -9,8 +9,8 @@ use pogo_core::record::{Record, Stamp};
 
 use super::{
     Merged, Page, ScopedKey, SharedStore, SyncMessage,
-    limits::{ANSWER_BYTES, LISTING_BYTES, MESSAGE_BYTES, is_legal, listed_bytes, record_bytes},
-    tree::{Hashes, LEVELS, Place},
+    limits::{ANSWER_BYTES, LISTING_BYTES, MESSAGE_BYTES, is_valid, listed_bytes, record_bytes},
+    merkle_tree::{Hashes, KeyHash, LEVELS},
 };
 use crate::{LOG, peer::PeerId};
 
@@ -108,14 +108,14 @@ impl SharedStore {
             size += listed.iter().map(|(key, _)| listed_bytes(key)).sum::<usize>();
             if size > LISTING_BYTES && !leaves.is_empty() {
                 return SyncMessage::Leaves {
-                    seen: self.common_with(to).theirs,
+                    seen: self.watermarks_for(to).theirs,
                     leaves,
                     more: true,
                 };
             }
             leaves.push((leaf, listed));
         }
-        SyncMessage::Leaves { seen: self.common_with(to).theirs, leaves, more: false }
+        SyncMessage::Leaves { seen: self.watermarks_for(to).theirs, leaves, more: false }
     }
 
     fn on_leaves(&mut self, from: PeerId, seen: u64, leaves: Listing, more: bool) -> Step {
@@ -124,13 +124,13 @@ impl SharedStore {
             return Step::ignored(from, "invalid Merkle leaf listing");
         }
         let mut step = Step::default();
-        let mut parcel = Parcel::default();
+        let mut response = Response::default();
         let mut keys = Vec::new();
         for (leaf, listed) in leaves {
             for (key, _) in self.in_leaf(leaf) {
                 let theirs = listed.binary_search_by(|(it, _)| it.cmp(&key)).ok();
                 let theirs = theirs.and_then(|at| listed.get(at)).map(|(_, stamp)| *stamp);
-                self.offer(key, theirs, seen, &mut parcel, &mut step.gone);
+                self.offer(key, theirs, seen, &mut response, &mut step.gone);
             }
             for (key, theirs) in listed {
                 let mine = self.get(&key).map(|it| it.stamp);
@@ -139,11 +139,11 @@ impl SharedStore {
                 }
             }
         }
-        step.replies = parcel.into_messages(false);
+        step.replies = response.into_messages(false);
         if keys.is_empty() {
             step.finished = !more;
         } else {
-            let seen = self.common_with(from).theirs;
+            let seen = self.watermarks_for(from).theirs;
             step.replies.push(SyncMessage::Want { seen, keys, more });
         }
         step
@@ -160,12 +160,12 @@ impl SharedStore {
             return Step::ignored(from, "request with an unknown arrival number");
         }
         let mut step = Step::default();
-        let mut parcel = Parcel::default();
+        let mut response = Response::default();
         for (key, theirs) in keys {
-            self.offer(key, theirs, seen, &mut parcel, &mut step.gone);
+            self.offer(key, theirs, seen, &mut response, &mut step.gone);
         }
-        let last = !more && !parcel.full;
-        step.replies = parcel.into_messages(last);
+        let last = !more && !response.full;
+        step.replies = response.into_messages(last);
         step
     }
 
@@ -176,7 +176,7 @@ impl SharedStore {
         key: ScopedKey,
         theirs: Option<Stamp>,
         seen: u64,
-        parcel: &mut Parcel,
+        response: &mut Response,
         gone: &mut Vec<ScopedKey>,
     ) {
         let Some(entry) = self.entry(&key) else { return };
@@ -186,7 +186,7 @@ impl SharedStore {
                 gone.push(key);
             }
             Some(theirs) if theirs >= entry.record.stamp => {}
-            None | Some(_) => parcel.add(key, &entry.record),
+            None | Some(_) => response.add(key, &entry.record),
         }
     }
 
@@ -212,9 +212,9 @@ impl SharedStore {
 
     fn take(&mut self, from: PeerId, records: Vec<(ScopedKey, Record)>) -> Step {
         let mut step = Step::default();
-        let mut graves = Parcel::default();
+        let mut tombstones = Response::default();
         for (key, record) in records {
-            if !is_legal(&key, &record) {
+            if !is_valid(&key, &record) {
                 tracing::debug!(
                     target: LOG,
                     ?from,
@@ -229,13 +229,13 @@ impl SharedStore {
                 // so that the peer does not start a deleted child.
                 Merged::Stale => {
                     if let Some(entry) = self.entry(&key).filter(|it| it.arrival == self.arrivals) {
-                        graves.add(key, &entry.record);
+                        tombstones.add(key, &entry.record);
                     }
                 }
                 Merged::Known => {}
             }
         }
-        step.replies = graves.into_messages(false);
+        step.replies = tombstones.into_messages(false);
         step
     }
 }
@@ -254,12 +254,12 @@ impl Step {
 /// Returns whether the keys are sorted and all belong to `leaf`.
 fn is_listing(leaf: u16, listed: &[(ScopedKey, Stamp)]) -> bool {
     listed.is_sorted_by(|a, b| a.0 < b.0)
-        && listed.iter().all(|(key, _)| Place::of(key).leaf() == leaf)
+        && listed.iter().all(|(key, _)| KeyHash::of(key).leaf() == leaf)
 }
 
 /// The records of one response, split into size-limited messages.
 #[derive(Debug, Default)]
-struct Parcel {
+struct Response {
     messages: Vec<Vec<(ScopedKey, Record)>>,
     in_last: usize,
     in_all: usize,
@@ -267,7 +267,7 @@ struct Parcel {
     full: bool,
 }
 
-impl Parcel {
+impl Response {
     fn add(&mut self, key: ScopedKey, record: &Record) {
         let size = record_bytes(&key, record);
         if self.in_all > 0 && self.in_all + size > ANSWER_BYTES {

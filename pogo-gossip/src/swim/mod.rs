@@ -13,12 +13,12 @@
 //! late calls are allowed. A very late call indicates that this process was paused, and the lost
 //! time does not count against other peers.
 
-mod awareness;
+mod dissemination;
+mod gossip_queue;
+mod local_health;
 mod packet;
 mod peers;
 mod probe;
-mod rumours;
-mod spread;
 mod suspicion;
 
 use std::{
@@ -31,11 +31,11 @@ use pogo_core::{random::Rng, time::Timestamp};
 
 pub use self::packet::{Body, Packet};
 use self::{
-    awareness::Awareness,
+    dissemination::{Receiver, Round},
+    gossip_queue::GossipQueue,
+    local_health::LocalHealth,
     peers::{Peers, is_living, supersedes},
     probe::Probes,
-    rumours::Rumours,
-    spread::{Receiver, Round},
     suspicion::{Evidence, Suspicion},
 };
 use crate::{
@@ -90,10 +90,10 @@ pub struct Swim<A = SocketAddr> {
     me: Update<A>,
     rng: Rng,
     peers: Peers<A>,
-    awareness: Awareness,
+    local_health: LocalHealth,
     probes: Probes<A>,
     suspicions: BTreeMap<PeerId, Suspicion>,
-    rumours: Rumours<A>,
+    gossip_queue: GossipQueue<A>,
     /// When a packet was last received from any peer.
     heard: Timestamp,
     /// Updates to push to all linked peers after the current input.
@@ -115,10 +115,10 @@ impl<A: Address> Swim<A> {
             me: Update { peer: me, addr, refutation: 0, owned: 0, life: Life::Alive },
             rng,
             peers: Peers::default(),
-            awareness: Awareness::default(),
+            local_health: LocalHealth::default(),
             probes,
             suspicions: BTreeMap::new(),
-            rumours: Rumours::default(),
+            gossip_queue: GossipQueue::default(),
             heard: now,
             urgent: Vec::new(),
             round: Round::new(now),
@@ -140,7 +140,7 @@ impl<A: Address> Swim<A> {
 
     /// Handles a received packet.
     pub fn packet(&mut self, now: Timestamp, from: Via<A>, packet: Packet<A>) {
-        self.catch_up(now);
+        self.compensate_for_pause(now);
         if packet.from == self.me.peer {
             return;
         }
@@ -149,19 +149,19 @@ impl<A: Address> Swim<A> {
         let trusted = self.is_alive(sender.peer);
         let of_us = |update: &Update<A>| update.peer == sender.peer || update.peer == self.me.peer;
         let knows_of_us = packet.updates.iter().any(of_us);
-        let mut wrong_of_me = false;
+        let mut needs_correction = false;
         for update in packet.updates {
             if update.peer == self.me.peer {
-                wrong_of_me |= self.contradict(&update);
+                needs_correction |= self.refute(&update);
             } else {
-                let update = if trusted { update } else { self.doubt(update) };
-                self.hear(now, &update);
+                let update = if trusted { update } else { self.downgrade_failure(update) };
+                self.apply_update(now, &update);
             }
         }
-        let answered = self.answer(now, sender.clone(), packet.body, wrong_of_me);
+        let answered = self.answer(now, sender.clone(), packet.body, needs_correction);
         let is_unaware = || self.is_to_be_warned(sender.peer, packet.body, knows_of_us);
-        if !answered && (wrong_of_me || is_unaware()) {
-            self.send(sender, Body::Gossip, wrong_of_me || self.me.life == Life::Left);
+        if !answered && (needs_correction || is_unaware()) {
+            self.send(sender, Body::Gossip, needs_correction || self.me.life == Life::Left);
         }
         self.finish(now);
     }
@@ -170,51 +170,52 @@ impl<A: Address> Swim<A> {
     /// peer that is listed as dead is only suspected, because the sender may have been partitioned
     /// from it.
     pub fn learn(&mut self, now: Timestamp, updates: &[Update<A>]) {
-        self.catch_up(now);
+        self.compensate_for_pause(now);
         self.heard = self.heard.max(now);
-        let mut wrong_of_me = false;
+        let mut needs_correction = false;
         for update in updates {
-            let update = self.doubt(update.clone());
+            let update = self.downgrade_failure(update.clone());
             if update.peer == self.me.peer {
-                wrong_of_me |= self.contradict(&update);
-            } else if self.hear(now, &update) {
+                needs_correction |= self.refute(&update);
+            } else if self.apply_update(now, &update) {
                 self.urgent.push(update);
             }
         }
         // Refute directly. Peers that consider each other dead exchange no gossip, and the two
         // `Hello` messages may have crossed.
-        let teller = updates.first().filter(|teller| wrong_of_me && teller.peer != self.me.peer);
-        if let Some(teller) = teller {
-            self.send(Receiver::link(teller.peer), Body::Gossip, true);
+        let sender =
+            updates.first().filter(|sender| needs_correction && sender.peer != self.me.peer);
+        if let Some(sender) = sender {
+            self.send(Receiver::link(sender.peer), Body::Gossip, true);
         }
         self.finish(now);
     }
 
     /// Changes this peer's address and announces it under a new incarnation number.
     pub fn moved(&mut self, now: Timestamp, addr: A) {
-        self.catch_up(now);
+        self.compensate_for_pause(now);
         self.me.addr = addr;
         self.me.refutation = self.me.refutation.saturating_add(1);
         self.urgent.push(self.me.clone());
-        self.rumours.add(self.me.clone());
+        self.gossip_queue.add(self.me.clone());
         self.finish(now);
     }
 
     /// Declares `peer` failed immediately, because its process is known to have exited.
     pub fn proof_of_death(&mut self, now: Timestamp, peer: PeerId) {
-        self.catch_up(now);
-        self.declare(now, peer);
+        self.compensate_for_pause(now);
+        self.declare_failed(now, peer);
         self.finish(now);
     }
 
     /// Announces a graceful leave and stops probing and suspecting peers.
     pub fn leave(&mut self, now: Timestamp) {
-        self.catch_up(now);
+        self.compensate_for_pause(now);
         if self.me.life != Life::Left {
             self.me.life = Life::Left;
             self.probes.clear();
             self.suspicions.clear();
-            self.say_goodbye();
+            self.announce_leave();
         }
         self.finish(now);
     }
@@ -222,13 +223,13 @@ impl<A: Address> Swim<A> {
     /// Forgets `peer` if it has failed or left.
     pub fn forget(&mut self, peer: PeerId) {
         if self.peers.forget(peer) {
-            self.rumours.remove(peer);
+            self.gossip_queue.remove(peer);
         }
     }
 
     /// Runs the timers that are due at `now`.
     pub fn timeout(&mut self, now: Timestamp) {
-        self.catch_up(now);
+        self.compensate_for_pause(now);
         if self.me.life != Life::Left {
             self.run_relays(now);
             self.run_probes(now);
@@ -271,7 +272,7 @@ impl<A: Address> Swim<A> {
 
     /// Compensates for a pause of this process. If a deadline was missed, extends every timeout by
     /// the lag plus the time for an in-flight reply.
-    fn catch_up(&mut self, now: Timestamp) {
+    fn compensate_for_pause(&mut self, now: Timestamp) {
         let lag = self.awaited.map_or(Duration::ZERO, |due| now.since(due));
         if lag <= self.timing.probe_timeout / 2 {
             return;
@@ -282,7 +283,7 @@ impl<A: Address> Swim<A> {
             suspicion.since = suspicion.since + grace;
         }
         self.heard = self.heard + lag;
-        self.awareness.worsen(1);
+        self.local_health.worsen(1);
         // Count each pause only once.
         self.awaited = None;
     }
@@ -296,13 +297,14 @@ impl<A: Address> Swim<A> {
         let gossip = self.round.due();
         let suspicion = self.suspicions.values().map(|held| self.next_step(held)).min();
         let probes = (self.me.life != Life::Left).then(|| self.probes.due());
-        let due = [gossip, suspicion, self.cut_off(), probes].into_iter().flatten().min();
+        let due =
+            [gossip, suspicion, self.isolation_deadline(), probes].into_iter().flatten().min();
         due.map(|due| due.max(now))
     }
 
     /// Handles an update about this peer, refuting it if needed. Returns whether to correct the
     /// sender.
-    fn contradict(&mut self, told: &Update<A>) -> bool {
+    fn refute(&mut self, told: &Update<A>) -> bool {
         if self.me.life == Life::Left {
             return told.life != Life::Left;
         }
@@ -318,9 +320,9 @@ impl<A: Address> Swim<A> {
             Life::Suspect | Life::Dead if pogo_core::mutant::planted("nobody contradicts") => {}
             Life::Suspect | Life::Dead => {
                 self.me.refutation = told.refutation.saturating_add(1);
-                self.awareness.worsen(1);
+                self.local_health.worsen(1);
                 self.urgent.push(self.me.clone());
-                self.rumours.add(self.me.clone());
+                self.gossip_queue.add(self.me.clone());
                 return true;
             }
             // Only this peer can announce its leave. Ignore the invalid update.
@@ -348,7 +350,7 @@ impl<A: Address> Swim<A> {
 
     /// Downgrades a reported failure of a live peer to a suspicion, which that peer can refute. A
     /// sender that was isolated will have declared every peer failed.
-    fn doubt(&self, update: Update<A>) -> Update<A> {
+    fn downgrade_failure(&self, update: Update<A>) -> Update<A> {
         let living = self.peers.get(update.peer).is_some_and(|held| is_living(held.life));
         let is_doubtful = living && !pogo_core::mutant::planted("who was away is believed");
         let life =
@@ -358,12 +360,12 @@ impl<A: Address> Swim<A> {
 
     /// Applies an update about another peer and returns whether it was new. Does nothing after
     /// leaving.
-    fn hear(&mut self, now: Timestamp, update: &Update<A>) -> bool {
+    fn apply_update(&mut self, now: Timestamp, update: &Update<A>) -> bool {
         let known = self.peers.get(update.peer).is_some_and(|held| !supersedes(update, held));
         if known || self.me.life == Life::Left {
             return false;
         }
-        self.hold(now, update.clone(), Evidence::Hearsay);
+        self.store(now, update.clone(), Evidence::Reported);
         let watched = update.life == Life::Suspect
             && self.peers.is_watcher(self.me.peer, update.peer)
             && !self.probes.is_open(update.peer);
@@ -374,9 +376,9 @@ impl<A: Address> Swim<A> {
     }
 
     /// Stores a peer's new state and queues it for gossip.
-    fn hold(&mut self, now: Timestamp, update: Update<A>, evidence: Evidence) {
+    fn store(&mut self, now: Timestamp, update: Update<A>, evidence: Evidence) {
         let before = self.peers.get(update.peer).map(|held| held.life);
-        self.peers.hold(update.clone(), &mut self.rng);
+        self.peers.store(update.clone(), &mut self.rng);
         self.suspicions.remove(&update.peer);
         if update.life == Life::Suspect {
             let suspicion = Suspicion::new(now, update.refutation, evidence);
@@ -387,11 +389,11 @@ impl<A: Address> Swim<A> {
         }
         if self.peers.living() == 0 {
             // With no live peers, queued updates would be stale before they could be sent.
-            self.rumours = Rumours::default();
+            self.gossip_queue = GossipQueue::default();
             self.urgent.clear();
         } else if before.is_some() || is_living(update.life) {
             // The failure of a previously unknown peer is not worth gossiping.
-            self.rumours.add(update.clone());
+            self.gossip_queue.add(update.clone());
         }
         self.outputs.push_back(SwimOutput::Changed { update, before });
     }
@@ -401,7 +403,7 @@ impl<A: Address> Swim<A> {
         let Some(held) = self.peers.get(peer).cloned() else { return };
         if held.life == Life::Alive {
             let update = Update { life: Life::Suspect, ..held };
-            self.hold(now, update.clone(), evidence);
+            self.store(now, update.clone(), evidence);
             self.urgent.push(update.clone());
             // Probe again to notify the suspect and to try different helpers.
             self.probe(now, &update);
@@ -415,22 +417,22 @@ impl<A: Address> Swim<A> {
     /// Returns when a suspicion next advances: to a confirming probe if none was sent, then to
     /// failure.
     fn next_step(&self, suspicion: &Suspicion) -> Timestamp {
-        suspicion.since + self.awareness.stretch(suspicion.patience(&self.timing))
+        suspicion.since + self.local_health.scale(suspicion.duration(&self.timing))
     }
 
     /// Returns when this peer should consider itself isolated: it has a suspect and has received
     /// nothing for two detection windows. A merely slow peer would have received something by then.
-    fn cut_off(&self) -> Option<Timestamp> {
+    fn isolation_deadline(&self) -> Option<Timestamp> {
         let in_vain = self.suspicions.values().any(|suspicion| self.heard <= suspicion.since);
-        let probe = self.awareness.stretch(self.timing.probe_interval);
+        let probe = self.local_health.scale(self.timing.probe_interval);
         in_vain.then(|| self.heard + probe.max(self.timing.detection * 2))
     }
 
     fn run_suspicions(&mut self, now: Timestamp) {
-        if self.cut_off().is_some_and(|due| due <= now) {
+        if self.isolation_deadline().is_some_and(|due| due <= now) {
             let living: Vec<PeerId> = self.peers.living_ids().to_vec();
             for peer in living {
-                self.declare(now, peer);
+                self.declare_failed(now, peer);
             }
         }
         let due: Vec<PeerId> = self
@@ -447,7 +449,7 @@ impl<A: Address> Swim<A> {
                 continue;
             };
             if suspicion.checked {
-                self.declare(now, peer);
+                self.declare_failed(now, peer);
             } else {
                 suspicion.checked = true;
                 self.probe(now, &held);
@@ -456,10 +458,10 @@ impl<A: Address> Swim<A> {
     }
 
     /// Declares a live peer failed.
-    fn declare(&mut self, now: Timestamp, peer: PeerId) {
+    fn declare_failed(&mut self, now: Timestamp, peer: PeerId) {
         let Some(held) = self.peers.get(peer).filter(|held| is_living(held.life)) else { return };
         let update = Update { life: Life::Dead, ..held.clone() };
-        self.hold(now, update.clone(), Evidence::Hearsay);
+        self.store(now, update.clone(), Evidence::Reported);
         self.urgent.push(update);
     }
 }

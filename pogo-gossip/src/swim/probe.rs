@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{random::Rng, time::Timestamp};
 
-use super::{Body, Evidence, Swim, peers::is_living, spread::Receiver};
+use super::{Body, Evidence, Swim, dissemination::Receiver, peers::is_living};
 use crate::{
     peer::{Address, Life, PeerId, Update},
     timing::Timing,
@@ -14,7 +14,7 @@ use crate::{
 const TURN_EVERY: u64 = 4;
 
 /// Maximum number of concurrent probes on behalf of other peers. Further requests are ignored.
-const RELAYS: usize = 1024;
+const MAX_RELAYS: usize = 1024;
 
 /// A probe initiated by this peer.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ struct Probe {
 #[derive(Debug)]
 struct Relay<A> {
     target: PeerId,
-    asker: Receiver<A>,
+    requester: Receiver<A>,
     /// The requester's probe number.
     number: u64,
     /// When to send a `Nack`, or to expire the probe if one was already sent.
@@ -106,7 +106,7 @@ impl<A: Address> Swim<A> {
         if now < self.probes.next {
             return;
         }
-        self.probes.next = now + self.awareness.stretch(self.timing.probe_interval);
+        self.probes.next = now + self.local_health.scale(self.timing.probe_interval);
         self.probes.begun += 1;
         let successor = self.peers.successor(self.me.peer);
         if let Some(peer) = &successor {
@@ -123,8 +123,8 @@ impl<A: Address> Swim<A> {
     /// Starts a probe of `target`.
     pub(super) fn probe(&mut self, now: Timestamp, target: &Update<A>) {
         let number = self.probes.take_number();
-        let whole = self.awareness.stretch(self.timing.probe_interval);
-        let direct = self.awareness.stretch(self.timing.probe_timeout);
+        let whole = self.local_health.scale(self.timing.probe_interval);
+        let direct = self.local_health.scale(self.timing.probe_timeout);
         let probe = Probe {
             target: target.peer,
             refutation: target.refutation,
@@ -152,7 +152,7 @@ impl<A: Address> Swim<A> {
             if let Some(then) = probe.then.take() {
                 probe.due = probe.due.max(now) + then;
                 let target = probe.target;
-                self.ask_others(now, number, target);
+                self.probe_indirectly(now, number, target);
             } else if let Some(probe) = self.probes.open.remove(&number) {
                 self.probe_failed(now, &probe);
             }
@@ -160,7 +160,7 @@ impl<A: Address> Swim<A> {
     }
 
     /// Retries a timed-out probe over the link and indirectly through other peers.
-    fn ask_others(&mut self, now: Timestamp, number: u64, target: PeerId) {
+    fn probe_indirectly(&mut self, now: Timestamp, number: u64, target: PeerId) {
         let ping = Body::Ping { to: target, probe: number };
         self.send(Receiver::link(target), ping, false);
         let mut helpers = self.peers.sample(usize::MAX, Some(target), &mut self.rng);
@@ -174,7 +174,7 @@ impl<A: Address> Swim<A> {
             self.send(Receiver::datagram(&helper), body, false);
         }
         // Probe the next peer too, so that simultaneous failures are detected in parallel.
-        if self.awareness.is_best() {
+        if self.local_health.is_best() {
             let next = self.peers.successor(target);
             if let Some(next) = next.filter(|next| !self.probes.is_open(next.peer)) {
                 self.probe(now, &next);
@@ -185,7 +185,7 @@ impl<A: Address> Swim<A> {
     fn probe_failed(&mut self, now: Timestamp, probe: &Probe) {
         // If no helper replied, the problem is more likely local.
         if probe.witnesses == 0 {
-            self.awareness.worsen(probe.asked);
+            self.local_health.worsen(probe.asked);
         }
         let held = self.peers.get(probe.target);
         if held.is_some_and(|held| held.refutation == probe.refutation && is_living(held.life)) {
@@ -225,18 +225,19 @@ impl<A: Address> Swim<A> {
     }
 
     /// Probes `target` on behalf of another peer.
-    fn relay(&mut self, now: Timestamp, asker: Receiver<A>, target: PeerId, number: u64) {
+    fn relay(&mut self, now: Timestamp, requester: Receiver<A>, target: PeerId, number: u64) {
         let Some(target) = self.peers.get(target).cloned() else {
-            self.send(asker, Body::Nack { probe: number }, false);
+            self.send(requester, Body::Nack { probe: number }, false);
             return;
         };
         let relays = &self.probes.relays;
-        let known = |relay: &Relay<A>| (relay.asker.peer, relay.number) == (asker.peer, number);
-        if relays.len() >= RELAYS || relays.values().any(known) {
+        let known =
+            |relay: &Relay<A>| (relay.requester.peer, relay.number) == (requester.peer, number);
+        if relays.len() >= MAX_RELAYS || relays.values().any(known) {
             return;
         }
         let due = now + self.timing.probe_timeout * 4 / 5;
-        let relay = Relay { target: target.peer, asker, number, due, nacked: false };
+        let relay = Relay { target: target.peer, requester, number, due, nacked: false };
         let probe = self.probes.take_number();
         self.probes.relays.insert(probe, relay);
         let ping = Body::Ping { to: target.peer, probe };
@@ -260,8 +261,8 @@ impl<A: Address> Swim<A> {
             }
             relay.nacked = true;
             relay.due = now + self.timing.probe_interval;
-            let (asker, probe) = (relay.asker.clone(), relay.number);
-            self.send(asker, Body::Nack { probe }, false);
+            let (requester, probe) = (relay.requester.clone(), relay.number);
+            self.send(requester, Body::Nack { probe }, false);
         }
     }
 
@@ -269,12 +270,12 @@ impl<A: Address> Swim<A> {
     fn acknowledged(&mut self, of: PeerId, number: u64) {
         if self.probes.open.get(&number).is_some_and(|probe| probe.target == of) {
             self.probes.open.remove(&number);
-            self.awareness.improve();
+            self.local_health.improve();
         }
         if self.probes.relays.get(&number).is_some_and(|relay| relay.target == of)
             && let Some(relay) = self.probes.relays.remove(&number)
         {
-            self.send(relay.asker, Body::Ack { of, probe: relay.number }, false);
+            self.send(relay.requester, Body::Ack { of, probe: relay.number }, false);
         }
     }
 

@@ -25,16 +25,16 @@ pub(super) struct Suspicion {
 
 impl Suspicion {
     pub(super) fn new(now: Timestamp, refutation: u64, evidence: Evidence) -> Self {
-        Self { since: now, refutation, evidence, checked: evidence != Evidence::Hearsay }
+        Self { since: now, refutation, evidence, checked: evidence != Evidence::Reported }
     }
 
     /// Returns the time until the next step. A second-hand suspicion triggers a probe shortly
     /// before it expires, in case the refutation was lost.
-    pub(super) fn patience(&self, timing: &Timing) -> Duration {
+    pub(super) fn duration(&self, timing: &Timing) -> Duration {
         if pogo_core::mutant::planted("suspicion is death") {
             return Duration::ZERO;
         }
-        let whole = self.evidence.patience(timing);
+        let whole = self.evidence.duration(timing);
         if self.checked { whole } else { whole.saturating_sub(timing.probe_timeout * 3 / 2) }
     }
 }
@@ -43,7 +43,7 @@ impl Suspicion {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Evidence {
     /// Another peer reported the suspicion.
-    Hearsay,
+    Reported,
     /// A probe from this peer failed.
     Probe {
         /// Number of peers asked to probe indirectly.
@@ -57,14 +57,14 @@ impl Evidence {
     /// Returns the stronger evidence.
     pub(super) fn or(self, other: Self) -> Self {
         let missing = |evidence| match evidence {
-            Self::Hearsay => usize::MAX,
+            Self::Reported => usize::MAX,
             Self::Probe { asked, witnesses } => asked.saturating_sub(witnesses),
         };
         if missing(other) < missing(self) { other } else { self }
     }
 
     /// Returns the suspicion timeout for this evidence.
-    fn patience(self, timing: &Timing) -> Duration {
+    fn duration(self, timing: &Timing) -> Duration {
         let (shortest, longest) = (timing.suspicion, timing.longest_suspicion());
         let Self::Probe { asked, witnesses } = self else { return longest };
         if witnesses >= asked {

@@ -48,7 +48,7 @@ fn tenth_of_a_large_cluster_is_known_to_be_dead_within_10s() {
     for victim in 0..large() / 10 {
         network.kill(victim * 10);
     }
-    let took = network.run_until(secs(10), Network::is_whole);
+    let took = network.run_until(secs(10), Network::is_converged);
     println!("{} of {} dead at once: known everywhere after {took:?}", large() / 10, large());
 }
 
@@ -58,7 +58,7 @@ fn half_of_a_small_cluster_is_known_to_be_dead_soon() {
     for victim in [0, 2, 4] {
         network.kill(victim);
     }
-    let took = network.run_until(secs(4), Network::is_whole);
+    let took = network.run_until(secs(4), Network::is_converged);
     println!("3 of 6 dead at once: known everywhere after {took:?}");
 }
 

@@ -18,7 +18,7 @@ fn ten_minutes_of_loss(count: usize, loss: usize, links: bool) {
     );
     assert_eq!(network.deaths().count(), 0);
     network.loss = 0;
-    network.run_until(secs(5), Network::is_whole);
+    network.run_until(secs(5), Network::is_converged);
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn refuted_suspicion_is_never_a_death() {
     network.split(&[4], &all, false);
     network.run(secs(30));
     assert_eq!(network.deaths().count(), 0);
-    assert!(network.is_whole());
+    assert!(network.is_converged());
     assert_eq!(network.swim(4).me().refutation, network.swim(0).peer(victim).unwrap().refutation);
     assert!(network.swim(4).me().refutation > 0);
 }
@@ -67,7 +67,7 @@ fn pause_of_2s_is_no_death() {
         network.pause(3, secs(2));
         network.run(secs(20));
         assert_eq!(network.deaths().count(), 0, "seed {seed}");
-        assert!(network.is_whole(), "seed {seed}");
+        assert!(network.is_converged(), "seed {seed}");
     }
 }
 
@@ -83,13 +83,13 @@ fn paused_peer_declares_nobody_dead() {
                 noticed.by == 3 && matches!(noticed.update.life, Life::Suspect | Life::Dead)
             });
             assert_eq!(judged.count(), 0, "seed {seed}");
-            assert!(network.is_whole(), "seed {seed}");
+            assert!(network.is_converged(), "seed {seed}");
         }
     }
 }
 
 #[test]
-fn cluster_that_stands_still_as_a_whole_loses_nobody() {
+fn cluster_wide_pause_causes_no_failures() {
     let mut network = Network::cluster(Timing::LOCAL, 5, 1);
     network.loss = 1000;
     network.links = false;
@@ -100,7 +100,7 @@ fn cluster_that_stands_still_as_a_whole_loses_nobody() {
     }
     network.run(secs(90));
     assert_eq!(network.deaths().count(), 0);
-    assert!(network.is_whole());
+    assert!(network.is_converged());
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn pause_of_30s_is_one_death_and_one_return() {
     let id = network.processes[3].id;
     network.pause(3, secs(30));
     network.run(secs(60));
-    assert!(network.is_whole());
+    assert!(network.is_converged());
     for other in network.running() {
         let of = |life: Life, before: Option<Life>| {
             let seen = network.noticed.iter().filter(move |noticed| {

@@ -67,7 +67,7 @@ fn peer_that_left_says_so_again_when_probed() {
 }
 
 #[test]
-fn suspected_peer_contradicts_at_once_with_its_last_number() {
+fn suspect_refutes_immediately_with_its_record_version() {
     for life in [Life::Suspect, Life::Dead] {
         let mut swim = alone();
         swim.set_owned(17);
@@ -127,7 +127,7 @@ fn old_suspicion_of_me_is_corrected_without_a_new_counter() {
 }
 
 #[test]
-fn worse_news_wins_at_one_counter_and_a_higher_counter_always() {
+fn higher_incarnation_wins_and_worse_state_breaks_ties() {
     use Life::{Alive, Dead, Left, Suspect};
     let cases = [
         ((0, Alive), (0, Suspect), true),
@@ -194,13 +194,13 @@ fn unknown_dead_peer_is_remembered_and_not_spread() {
 }
 
 #[test]
-fn stranger_that_probes_is_asked_who_it_is() {
+fn unknown_prober_is_asked_to_identify_itself() {
     let mut network = Network::cluster(Timing::LAN, 2, 1);
     let id = network.processes[1].id;
     network.input(0, |swim, now| swim.proof_of_death(now, id));
     network.input(0, |swim, _| swim.forget(id));
     assert_eq!(network.swim(0).peer(id), None);
-    network.run_until(secs(2), Network::is_whole);
+    network.run_until(secs(2), Network::is_converged);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn restart_at_the_same_address_is_a_new_peer_and_the_old_one_dies() {
     network.run(millis(500));
     let new = network.start_at(addr);
     network.dial(new, 0);
-    let took = network.run_until(secs(6), Network::is_whole);
+    let took = network.run_until(secs(6), Network::is_converged);
     println!("restarted at its address: only the new one is alive after {took:?}");
     assert_eq!(network.swim(new).me().refutation, 0);
     assert!(network.deaths().all(|death| death.update.peer == old));
@@ -228,5 +228,5 @@ fn peer_that_has_moved_is_known_at_its_new_address_everywhere() {
         assert_eq!(network.swim(other).peer(id).map(|held| held.addr), Some(addr));
     }
     network.run(secs(10));
-    assert!(network.is_whole() && network.deaths().next().is_none());
+    assert!(network.is_converged() && network.deaths().next().is_none());
 }

@@ -16,7 +16,7 @@ fn join_all(count: usize, seed: u64, seed_dies: bool) {
         network.run(secs(1));
         network.kill(0);
     }
-    let took = network.run_until(secs(15), Network::is_whole);
+    let took = network.run_until(secs(15), Network::is_converged);
     println!("{count} peers join at once, seed dies: {seed_dies}: full views after {took:?}");
     let false_deaths =
         network.deaths().filter(|death| death.update.peer != network.processes[0].id);
@@ -46,6 +46,6 @@ fn two_clusters_become_one_through_one_link() {
     }
     network.run(secs(5));
     network.dial(4, 15);
-    let took = network.run_until(secs(2), Network::is_whole);
+    let took = network.run_until(secs(2), Network::is_converged);
     println!("10 and 10 peers are one cluster after {took:?}");
 }

@@ -3,7 +3,7 @@
 //! Set `POGO_SWIM_PEERS=300` (or 1000) to change the size of the large-cluster tests. Such a run
 //! takes a minute or two, so use `--release`.
 
-mod anything;
+mod arbitrary_input;
 mod detection;
 mod faults;
 mod identity;

@@ -17,7 +17,7 @@ use pogo_gossip::{
 use super::{millis, secs};
 
 /// Encryption overhead per datagram: version, key id, nonce and tag.
-const SEAL: usize = 41;
+const ENCRYPTION_OVERHEAD: usize = 41;
 /// Number of packets that a paused process's socket buffer holds.
 const BACKLOG: usize = 500;
 
@@ -188,7 +188,7 @@ impl Network {
         let Some(swim) = self.processes[process].swim.as_mut() else { return };
         input(swim, now);
         while let Some(output) = self.processes[process].swim.as_mut().and_then(Swim::poll_output) {
-            self.carry_out(process, output);
+            self.execute(process, output);
         }
         let state = &mut self.processes[process];
         let wake = state.swim.as_ref().and_then(Swim::poll_timeout);
@@ -219,10 +219,10 @@ impl Network {
     pub(super) fn run_until(
         &mut self,
         within: Duration,
-        is_so: impl Fn(&Self) -> bool,
+        condition: impl Fn(&Self) -> bool,
     ) -> Duration {
         let start = self.now;
-        while !is_so(self) {
+        while !condition(self) {
             assert!(self.now.since(start) < within, "not within {within:?}: {}", self.views());
             self.run(millis(10));
         }
@@ -230,7 +230,7 @@ impl Network {
     }
 
     /// Returns whether every running process considers exactly the running processes alive.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_converged(&self) -> bool {
         let running = self.running();
         let ids: BTreeSet<PeerId> = running.iter().map(|each| self.processes[*each].id).collect();
         running.iter().all(|&process| {
@@ -335,10 +335,10 @@ impl Network {
         }
     }
 
-    fn carry_out(&mut self, by: usize, output: SwimOutput) {
+    fn execute(&mut self, by: usize, output: SwimOutput) {
         match output {
             SwimOutput::Datagram { to, packet } => {
-                let size = postcard::to_stdvec(&packet).unwrap().len() + SEAL;
+                let size = postcard::to_stdvec(&packet).unwrap().len() + ENCRYPTION_OVERHEAD;
                 assert!(size <= 1200, "a datagram of {size} bytes: {packet:?}");
                 self.largest = self.largest.max(size);
                 let sent = &mut self.processes[by].sent;

@@ -18,7 +18,7 @@ fn halves(timing: Timing, count: usize, seed: u64) {
     network.run(secs(60));
     let apart = network.deaths().count();
     network.split(&left, &right, false);
-    let took = network.run_until(secs(30), Network::is_whole);
+    let took = network.run_until(secs(30), Network::is_converged);
     let most = network.running().iter().map(|&each| network.swim(each).me().refutation).max();
     println!("{count} peers in halves for 60 s: whole {took:?} later, refutations <= {most:?}");
     assert!(most.unwrap() <= 20);
@@ -26,7 +26,7 @@ fn halves(timing: Timing, count: usize, seed: u64) {
 }
 
 #[test]
-fn halves_become_whole() {
+fn partition_heals() {
     for count in [2, 3, 10, 50] {
         halves(Timing::LOCAL, count, 1);
     }
@@ -34,12 +34,12 @@ fn halves_become_whole() {
 }
 
 #[test]
-fn halves_of_a_large_cluster_become_whole() {
+fn partition_of_a_large_cluster_heals() {
     halves(Timing::LAN, large(), 3);
 }
 
 #[test]
-fn halves_know_of_each_other_soon() {
+fn both_sides_detect_a_partition_quickly() {
     for (count, within) in [(2, secs(1)), (4, secs(2)), (10, secs(2)), (50, secs(4))] {
         for seed in 0..3 {
             let mut network = Network::cluster(Timing::LOCAL, count, seed);
@@ -76,7 +76,7 @@ fn cut_one_off(timing: Timing, count: usize, seed: u64) {
     let by_itself = by_others + time_to_notice(&mut network, &[0], &others, window * 5 / 2);
     network.cut.clear();
     let apart = network.deaths().count();
-    network.run_until(secs(10), Network::is_whole);
+    network.run_until(secs(10), Network::is_converged);
     assert_eq!(network.deaths().count(), apart, "the return of one killed somebody");
     println!(
         "one of {count} is cut off: noticed after {by_others:?}, notices it itself after {by_itself:?}"
@@ -98,7 +98,7 @@ fn one_way_cut_between_two_peers_harms_nobody() {
     network.run(secs(120));
     assert_eq!(network.deaths().count(), 0);
     network.cut.clear();
-    network.run_until(secs(10), Network::is_whole);
+    network.run_until(secs(10), Network::is_converged);
 }
 
 #[test]
@@ -115,11 +115,11 @@ fn deaf_peer_is_dead_and_returns() {
             .all(|death| network.index(death.update.peer) == 4)
     );
     network.cut.clear();
-    network.run_until(secs(30), Network::is_whole);
+    network.run_until(secs(30), Network::is_converged);
 }
 
 #[test]
-fn flapping_cut_heals_and_who_is_in_reach_is_back_within_a_window() {
+fn flapping_partition_heals_and_false_failures_end_within_a_window() {
     let mut network = Network::cluster(Timing::LAN, 10, 9);
     let (left, right) = ([0, 1, 2, 3, 4], [5, 6, 7, 8, 9]);
     for flap in 0..20 {
@@ -127,7 +127,7 @@ fn flapping_cut_heals_and_who_is_in_reach_is_back_within_a_window() {
         network.run(secs(3));
     }
     network.split(&left, &right, false);
-    let took = network.run_until(secs(30), Network::is_whole);
+    let took = network.run_until(secs(30), Network::is_converged);
     let side = |each: usize| left.contains(&each);
     let wrong: Vec<_> = network
         .deaths()

@@ -24,7 +24,7 @@ use super::{
     bind::look_up,
     knock::is_deserted,
     network::{Arrival, Patience},
-    ways::Ways,
+    ways::CallTransport,
 };
 use crate::{
     LOG,
@@ -38,7 +38,7 @@ use crate::{
 pub(super) struct Door {
     pub(super) tcp: TcpListener,
     pub(super) realm: Arc<Realm>,
-    pub(super) ways: Arc<Ways>,
+    pub(super) ways: Arc<CallTransport>,
     pub(super) patience: Duration,
     pub(super) counters: Arc<Counters>,
     pub(super) arrivals: mpsc::UnboundedSender<Arrival>,

@@ -25,7 +25,7 @@ use super::{
     bind::{Bound, SECOND_NAME_SERVER},
     moves::Whereabouts,
     open::{Gauges, open},
-    ways::Ways,
+    ways::CallTransport,
 };
 use crate::{
     LOG,
@@ -33,7 +33,7 @@ use crate::{
     config::{GossipConfig, NAME},
     driver::{
         self, Counters, Network, Opened, Settings,
-        link::{Link, LinkNews, SendError, Shared},
+        link::{Link, LinkEvent, SendError, Shared},
         random,
     },
     engine::{DialError, Input, LinkId, Target},
@@ -54,7 +54,7 @@ pub(super) enum Arrival {
     /// A dial made none.
     DialFailed { target: Target, error: DialError },
     /// News of a link.
-    Link(LinkNews<Message>),
+    Link(LinkEvent<Message>),
     /// The others reach this peer at another address from now on.
     Moved(SocketAddr),
 }
@@ -65,8 +65,8 @@ impl Arrival {
     }
 }
 
-impl From<LinkNews<Message>> for Arrival {
-    fn from(news: LinkNews<Message>) -> Self {
+impl From<LinkEvent<Message>> for Arrival {
+    fn from(news: LinkEvent<Message>) -> Self {
         Self::Link(news)
     }
 }
@@ -120,7 +120,7 @@ impl Network for Sockets {
         Some((config.data.as_deref()?, config.timing.detection))
     }
 
-    fn ways(gauges: &Gauges) -> Option<&dyn driver::Ways<SocketAddr>> {
+    fn ways(gauges: &Gauges) -> Option<&dyn driver::CallTransport<SocketAddr>> {
         Some(&*gauges.ways)
     }
 
@@ -226,7 +226,7 @@ impl Sockets {
         bound: Bound,
         realm: Realm,
         seeds: Vec<HostPort>,
-        ways: Arc<Ways>,
+        ways: Arc<CallTransport>,
         counters: Arc<Counters>,
     ) -> Self {
         let (realm, patience) = (Arc::new(realm), ways.patience);
@@ -287,7 +287,7 @@ impl Sockets {
             Arrival::DialFailed { target, error } => {
                 self.inputs.push_back(Input::DialFailed { target, error });
             }
-            Arrival::Link(LinkNews::Messages(delivery)) => {
+            Arrival::Link(LinkEvent::Messages(delivery)) => {
                 let link = delivery.link;
                 if self.links.contains_key(&link) {
                     let received = delivery.messages.into_iter();
@@ -295,7 +295,7 @@ impl Sockets {
                 }
                 drop(delivery.permit);
             }
-            Arrival::Link(LinkNews::Closed(link)) => self.broke(link),
+            Arrival::Link(LinkEvent::Closed(link)) => self.broke(link),
             Arrival::Moved(addr) => self.inputs.push_back(Input::Moved(addr)),
         }
     }

@@ -14,7 +14,7 @@ use super::{
     Registry, Settings, bind,
     moves::{Whereabouts, by_address},
     network::{Patience, Sockets},
-    ways::Ways,
+    ways::CallTransport,
 };
 use crate::{
     LOG,
@@ -32,7 +32,7 @@ use crate::{
 pub(crate) struct Gauges {
     addr: watch::Receiver<SocketAddr>,
     counters: Arc<Counters>,
-    pub(super) ways: Arc<Ways>,
+    pub(super) ways: Arc<CallTransport>,
 }
 
 /// The transports of this process.
@@ -87,7 +87,7 @@ pub(super) async fn open(
     let counters = Arc::new(Counters::default());
     let realm = Realm::new(&cluster, config.key.as_ref());
     let calls = realm.for_calls();
-    let ways = Arc::new(Ways { realm: calls, patience, switchboard: Arc::default() });
+    let ways = Arc::new(CallTransport { realm: calls, patience, switchboard: Arc::default() });
     let told = Arc::clone(&counters);
     let mut network = Sockets::listen(bound, realm, config.seeds, Arc::clone(&ways), told);
     if let Some(here) = here {

@@ -22,7 +22,7 @@ use super::{
     accept::Call,
     bind::{Bound, advertised, bind},
     network::{Patience, Sockets},
-    ways::Ways,
+    ways::CallTransport,
 };
 use crate::{
     address::HostPort,
@@ -58,7 +58,7 @@ async fn peer_of(realm: Realm, patience: Duration, seeds: Vec<HostPort>) -> Peer
     let bound = Bound { udp, tcp, addr };
     let counters = Arc::new(Counters::default());
     let patience = Patience { connect: patience, handshake: patience };
-    let ways = Ways { realm: realm.for_calls(), patience, switchboard: Arc::default() };
+    let ways = CallTransport { realm: realm.for_calls(), patience, switchboard: Arc::default() };
     let (ways, told) = (Arc::new(ways), Arc::clone(&counters));
     let network = Sockets::listen(bound, realm.clone(), seeds, ways, told);
     Peer { network, addr, counters, realm }

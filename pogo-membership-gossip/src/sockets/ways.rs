@@ -12,13 +12,13 @@ use crate::{driver, wire::Realm};
 
 /// The way to other members, and from them.
 #[derive(Debug)]
-pub(super) struct Ways {
+pub(super) struct CallTransport {
     pub(super) realm: Realm,
     pub(super) patience: Patience,
     pub(super) switchboard: Arc<Switchboard>,
 }
 
-impl driver::Ways<SocketAddr> for Ways {
+impl driver::CallTransport<SocketAddr> for CallTransport {
     fn open(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Stream>> {
         let (realm, patience) = (self.realm.clone(), self.patience);
         async move {

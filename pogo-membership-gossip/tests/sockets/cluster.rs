@@ -135,7 +135,9 @@ async fn one_address_serves_one_cluster_with_one_set_of_settings() {
     let error = shared(&other_timing).join(joining("pogo", "two")).await.unwrap_err();
     let text = error.to_string();
     assert!(
-        text.contains("already with other settings") && text.contains("the same URL"),
+        text.contains("already listens on")
+            && text.contains("with other settings")
+            && text.contains("the same URL"),
         "{text}"
     );
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 use libp2p::swarm::{ConnectionId, Stream};
 use pogo_gossip::{
     codec::Refusal,
-    driver::link::{Link, LinkNews},
+    driver::link::{Link, LinkEvent},
     engine::{DialError, Input, LinkId, Target},
     message::Message,
 };
@@ -164,9 +164,9 @@ impl Node {
         }
     }
 
-    pub(super) fn on_link(&mut self, news: LinkNews<Said>) {
+    pub(super) fn on_link(&mut self, news: LinkEvent<Said>) {
         match news {
-            LinkNews::Messages(delivery) => {
+            LinkEvent::Messages(delivery) => {
                 let link = delivery.link;
                 for said in delivery.messages {
                     // A word may end the link.
@@ -175,7 +175,7 @@ impl Node {
                 }
                 drop(delivery.permit);
             }
-            LinkNews::Closed(link) => {
+            LinkEvent::Closed(link) => {
                 if let Some(connection) = self.closing.remove(&link) {
                     self.swarm.close_connection(connection);
                 }

@@ -32,7 +32,7 @@ use pogo_core::membership::MembershipError;
 use pogo_gossip::{
     driver::{
         self, Counters, Network, Opened, Settings,
-        link::{Link, LinkNews, Shared},
+        link::{Link, LinkEvent, Shared},
     },
     engine::{Input, LinkId, Target},
     message::Message,
@@ -48,7 +48,7 @@ use tokio::{
 pub(crate) use self::open::has_port;
 use self::{
     behaviour::Behaviour, book::Book, calls::Calls, meeting::Greeted, nearby::Nearby,
-    places::Places, relays::Relays, ways::Ways,
+    places::Places, relays::Relays, ways::CallTransport,
 };
 use crate::{
     LOG,
@@ -64,7 +64,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) enum Arrival {
     /// News of a link.
-    Link(LinkNews<Said>),
+    Link(LinkEvent<Said>),
     /// Both ends of a stream have greeted each other, or parted.
     Greeted(Greeted),
     /// A name was looked up for a dial.
@@ -95,8 +95,8 @@ pub(crate) enum Arrival {
     Review,
 }
 
-impl From<LinkNews<Said>> for Arrival {
-    fn from(news: LinkNews<Said>) -> Self {
+impl From<LinkEvent<Said>> for Arrival {
+    fn from(news: LinkEvent<Said>) -> Self {
         Self::Link(news)
     }
 }
@@ -128,7 +128,7 @@ pub(crate) struct Node {
     next_link: u64,
     arrivals: mpsc::UnboundedReceiver<Arrival>,
     shared: Shared<Arrival>,
-    ways: Arc<Ways>,
+    ways: Arc<CallTransport>,
     inputs: VecDeque<Input<Identity>>,
     /// Dials, greetings, and what waits for its time.
     tasks: JoinSet<()>,
@@ -162,7 +162,7 @@ pub(crate) struct Gauges {
     /// The addresses that it gives to the others.
     pub(crate) told: watch::Receiver<Vec<Multiaddr>>,
     pub(crate) counters: Arc<Counters>,
-    ways: Arc<Ways>,
+    ways: Arc<CallTransport>,
 }
 
 impl Network for Node {
@@ -181,7 +181,7 @@ impl Network for Node {
         Some((config.data.as_deref()?, config.timing.detection))
     }
 
-    fn ways(gauges: &Gauges) -> Option<&dyn driver::Ways<Identity>> {
+    fn ways(gauges: &Gauges) -> Option<&dyn driver::CallTransport<Identity>> {
         Some(&*gauges.ways)
     }
 

@@ -31,7 +31,7 @@ use super::{
     meeting::GREETING,
     places::Places,
     relays::Relays,
-    ways::Ways,
+    ways::CallTransport,
 };
 use crate::{
     LOG,
@@ -164,7 +164,7 @@ async fn node(
     }
     let (sender, arrivals) = mpsc::unbounded_channel();
     let reviews = config.allow.is_some();
-    let ways = Arc::new(Ways::new(swarm.behaviour().calls.new_control()));
+    let ways = Arc::new(CallTransport::new(swarm.behaviour().calls.new_control()));
     let mut node = Node {
         swarm,
         key,

@@ -19,14 +19,14 @@ use crate::identity::Identity;
 const PROTOCOL: StreamProtocol = StreamProtocol::new("/pogo/calls/1");
 
 /// The way to other members, and from them.
-pub(super) struct Ways {
+pub(super) struct CallTransport {
     control: Control,
     /// Those that have proved to belong here.
     trusted: RwLock<BTreeSet<Identity>>,
     switchboard: Switchboard,
 }
 
-impl Ways {
+impl CallTransport {
     pub(super) fn new(control: Control) -> Self {
         Self { control, trusted: RwLock::default(), switchboard: Switchboard::default() }
     }
@@ -59,7 +59,7 @@ impl Ways {
     }
 }
 
-impl driver::Ways<Identity> for Ways {
+impl driver::CallTransport<Identity> for CallTransport {
     fn open(&self, to: Identity) -> BoxFuture<'static, io::Result<Stream>> {
         let mut control = self.control.clone();
         async move {
@@ -75,8 +75,10 @@ impl driver::Ways<Identity> for Ways {
     }
 }
 
-impl fmt::Debug for Ways {
+impl fmt::Debug for CallTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ways").field("switchboard", &self.switchboard).finish_non_exhaustive()
+        f.debug_struct("CallTransport")
+            .field("switchboard", &self.switchboard)
+            .finish_non_exhaustive()
     }
 }

@@ -18,7 +18,7 @@ use pogo_gossip::{
     codec::{MAX_MESSAGE, Refusal, decode, encode},
     driver::link::{Decoder, Encoder, FRAME_HEADER},
     message::Message,
-    owned::{Delta, Proof},
+    owned::{Delta, RecordSignature},
     peer::{PeerId, Update},
     swim::Packet,
 };
@@ -118,7 +118,7 @@ impl Encoder for Writer {
 impl<'a> Proofs<&'a [u8]> {
     fn of(delta: &'a Delta) -> Self {
         let (mut all, mut of) = (Vec::new(), Vec::new());
-        let mut last: Option<(&Proof, u32)> = None;
+        let mut last: Option<(&RecordSignature, u32)> = None;
         let mut known: BTreeMap<&[u8], u32> = BTreeMap::new();
         let changes = delta.members.iter().flat_map(|it| &it.changes).map(|it| &it.proof);
         for proof in std::iter::once(&delta.proof).chain(changes) {
@@ -184,7 +184,8 @@ pub(crate) fn read(frame: &[u8]) -> Result<Said, Refusal> {
 impl Proofs<Vec<u8>> {
     /// Puts each proof to its change.
     fn join(self, mut delta: Delta) -> Result<Delta, Refusal> {
-        let all: Vec<Proof> = self.all.iter().map(|bytes| Proof::new(bytes)).collect();
+        let all: Vec<RecordSignature> =
+            self.all.iter().map(|bytes| RecordSignature::new(bytes)).collect();
         let mut of = self.of.into_iter();
         let changes = delta.members.iter_mut().flat_map(|it| &mut it.changes);
         let changes = changes.map(|it| &mut it.proof);

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 
 use libp2p::identity::{Keypair, ed25519::PublicKey};
 use pogo_gossip::{
-    owned::{Delta, MemberChanges, Proof, Signer, Written},
+    owned::{Delta, MemberChanges, RecordSignature, Signer, Written},
     peer::PeerId,
 };
 use sha2::{Digest, Sha256};
@@ -38,12 +38,12 @@ pub(crate) struct Pen {
 }
 
 impl Signer for Pen {
-    fn sign(&self, owner: PeerId, number: u64, changes: &[Written<'_>]) -> Proof {
+    fn sign(&self, owner: PeerId, number: u64, changes: &[Written<'_>]) -> RecordSignature {
         let marks = changes.iter().flat_map(|change| mark(owner, change));
         let said: Vec<u8> = number.to_le_bytes().into_iter().chain(marks).collect();
         // An Ed25519 key signs anything; a proof without a signature would convince nobody.
         let signature = self.keypair.sign(&signed(owner, &said)).unwrap_or_default();
-        Proof::new(&[&self.me.key()[..], &signature, &said].concat())
+        RecordSignature::new(&[&self.me.key()[..], &signature, &said].concat())
     }
 }
 
@@ -60,13 +60,13 @@ fn mark(owner: PeerId, change: &Written<'_>) -> Mark {
 
 /// What a proof proves, once it is known to be its owner's.
 struct Proved {
-    by: Proof,
+    by: RecordSignature,
     number: u64,
     marks: BTreeSet<Mark>,
 }
 
 impl Proved {
-    fn new(owner: PeerId, proof: &Proof) -> Option<Self> {
+    fn new(owner: PeerId, proof: &RecordSignature) -> Option<Self> {
         let (key, rest) = proof.bytes().split_first_chunk::<KEY>()?;
         let (signature, said) = rest.split_first_chunk::<SIGNATURE>()?;
         let (number, marks) = said.split_first_chunk::<NUMBER>()?;

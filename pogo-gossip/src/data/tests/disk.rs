@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use crate::{
     data::{
         frames::{decode, read},
-        keeper::Keeper,
+        persister::Persister,
         writer::{Disk, Job, Writer},
     },
     engine::{CallId, Config, Engine, Form, Input, LinkId, Output, SessionId, Trust},
@@ -32,10 +32,10 @@ use crate::{
     timing::Timing,
 };
 
-const PATIENCE: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-struct Paper {
+struct DiskState {
     history: Vec<u8>,
     next: Vec<u8>,
     is_full: bool,
@@ -43,41 +43,41 @@ struct Paper {
     replaced: usize,
 }
 
-impl Paper {
-    fn room(&self) -> io::Result<()> {
+impl DiskState {
+    fn check_space(&self) -> io::Result<()> {
         if self.is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 }
 
 #[derive(Debug, Clone, Default)]
-struct Fake(Arc<Mutex<Paper>>);
+struct FakeDisk(Arc<Mutex<DiskState>>);
 
-impl Disk for Fake {
+impl Disk for FakeDisk {
     fn append(&mut self, frames: &[u8]) -> io::Result<()> {
-        let mut paper = self.0.lock().unwrap();
-        paper.room()?;
-        paper.appended += 1;
-        paper.history.extend_from_slice(frames);
+        let mut state = self.0.lock().unwrap();
+        state.check_space()?;
+        state.appended += 1;
+        state.history.extend_from_slice(frames);
         Ok(())
     }
 
     fn begin(&mut self) -> io::Result<()> {
-        let mut paper = self.0.lock().unwrap();
-        paper.next.clear();
-        paper.room()
+        let mut state = self.0.lock().unwrap();
+        state.next.clear();
+        state.check_space()
     }
 
     fn add(&mut self, frames: &[u8]) -> io::Result<()> {
-        let mut paper = self.0.lock().unwrap();
-        paper.room()?;
-        paper.next.extend_from_slice(frames);
+        let mut state = self.0.lock().unwrap();
+        state.check_space()?;
+        state.next.extend_from_slice(frames);
         Ok(())
     }
 
     fn replace(&mut self) -> io::Result<()> {
-        let mut paper = self.0.lock().unwrap();
-        paper.replaced += 1;
-        paper.history = std::mem::take(&mut paper.next);
+        let mut state = self.0.lock().unwrap();
+        state.replaced += 1;
+        state.history = std::mem::take(&mut state.next);
         Ok(())
     }
 
@@ -87,10 +87,10 @@ impl Disk for Fake {
 /// A single-member cluster with a fake disk.
 struct Member {
     engine: Engine,
-    keeper: Keeper,
-    writer: Writer<Fake>,
+    persister: Persister,
+    writer: Writer<FakeDisk>,
     jobs: blocking::Receiver<Job>,
-    disk: Fake,
+    disk: FakeDisk,
     now: Timestamp,
     calls: u64,
     answered: Vec<u64>,
@@ -112,13 +112,14 @@ impl Member {
         let now = Timestamp::ZERO;
         let mut engine = Engine::new(config, 1, Now { mono: now, wall: WallTime::from_millis(1) });
         engine.note_changes(true);
-        let disk = Fake::default();
-        let (tell, jobs) = blocking::channel();
+        let disk = FakeDisk::default();
+        let (submit, jobs) = blocking::channel();
         let (reporter, reports) = mpsc::unbounded_channel();
-        let keeper = Keeper::new(Path::new("data"), tell, reports, PATIENCE);
+        let persister = Persister::new(Path::new("data"), submit, reports, STALL_TIMEOUT);
         let writer = Writer::new(disk.clone(), 0, 0, reporter);
         let (calls, answered, health) = (0, Vec::new(), Vec::new());
-        let mut member = Self { engine, keeper, writer, jobs, disk, now, calls, answered, health };
+        let mut member =
+            Self { engine, persister, writer, jobs, disk, now, calls, answered, health };
         member.feed(Input::Join {
             session: SessionId(1),
             scope: Scope::new("s").unwrap(),
@@ -133,14 +134,14 @@ impl Member {
     fn feed(&mut self, input: Input) {
         let write = if let Input::Request { call, .. } = &input { Some(*call) } else { None };
         self.engine.handle(Now { mono: self.now, wall: WallTime::from_millis(1) }, input);
-        self.keeper.gather(&mut self.engine, write);
+        self.persister.collect_changes(&mut self.engine, write);
         while let Some(output) = self.engine.poll_output() {
-            let output = self.keeper.hold(output);
-            self.carry_out(output);
+            let output = self.persister.hold(output);
+            self.execute(output);
         }
     }
 
-    fn carry_out(&mut self, outputs: impl IntoIterator<Item = Output>) {
+    fn execute(&mut self, outputs: impl IntoIterator<Item = Output>) {
         for output in outputs {
             if let Output::Answer { call, answer: Answer::Put(_) } = output {
                 self.answered.push(call.0);
@@ -161,8 +162,8 @@ impl Member {
     }
 
     fn turn(&mut self) {
-        let turn = self.keeper.turn(&mut self.engine, self.now);
-        self.carry_out(turn.outputs);
+        let turn = self.persister.turn(&mut self.engine, self.now);
+        self.execute(turn.outputs);
         self.health.extend(turn.health);
     }
 
@@ -179,7 +180,7 @@ impl Member {
     }
 
     /// Returns the records that a restart would recover from the disk.
-    fn kept(&self) -> SharedStore {
+    fn recovered(&self) -> SharedStore {
         let mut store = SharedStore::default();
         let history = self.disk.0.lock().unwrap().history.clone();
         let extent = read(&history[..], |payload| {
@@ -190,8 +191,8 @@ impl Member {
         store
     }
 
-    fn assert_keeps_all(&self) {
-        assert_eq!(self.kept().root(), self.engine_root(), "the disk has something else");
+    fn assert_all_persisted(&self) {
+        assert_eq!(self.recovered().root(), self.engine_root(), "the disk has something else");
     }
 
     fn engine_root(&self) -> u64 {
@@ -222,11 +223,11 @@ fn write_is_answered_once_it_is_on_the_disk() {
     assert_eq!(member.answered, [first], "the second came when the disk was busy");
     member.write();
     assert_eq!(member.answered, [first, second]);
-    member.assert_keeps_all();
+    member.assert_all_persisted();
 }
 
 #[test]
-fn what_gathers_while_the_disk_is_busy_is_written_at_once() {
+fn queued_changes_share_one_disk_write() {
     let mut member = Member::new();
     for number in 0..500 {
         member.put(&format!("k{number}"), 10);
@@ -241,20 +242,20 @@ fn write_of_another_peer_is_acknowledged_once_it_is_on_the_disk() {
     let mut member = Member::new();
     let ack = || Output::Send { link: LinkId(1), message: Message::PutAck(7) };
     let other = || Output::Send { link: LinkId(1), message: Message::InStep };
-    assert!(member.keeper.hold(ack()).is_some(), "there is nothing to wait for");
+    assert!(member.persister.hold(ack()).is_some(), "there is nothing to wait for");
     member.put("a", 1);
-    assert!(member.keeper.hold(ack()).is_none());
-    assert!(member.keeper.hold(other()).is_some(), "it promises nothing");
+    assert!(member.persister.hold(ack()).is_none());
+    assert!(member.persister.hold(other()).is_some(), "it promises nothing");
     member.turn();
     let jobs: Vec<Job> = member.jobs.try_iter().collect();
     member.writer.work(jobs);
-    let turn = member.keeper.turn(&mut member.engine, member.now);
+    let turn = member.persister.turn(&mut member.engine, member.now);
     let acks = turn.outputs.iter().filter(|it| matches!(it, Output::Send { .. })).count();
     assert_eq!(acks, 1);
 }
 
 #[test]
-fn full_disk_shows_and_stops_nothing_and_gets_everything_once_it_has_room() {
+fn full_disk_degrades_health_without_blocking_and_catches_up_later() {
     let mut member = Member::new();
     member.put("a", 1);
     member.write();
@@ -263,52 +264,52 @@ fn full_disk_shows_and_stops_nothing_and_gets_everything_once_it_has_room() {
     member.write();
     assert!(member.answered.contains(&second));
     assert!(matches!(&member.health[..], [Health::Degraded { .. }]), "{:?}", member.health);
-    assert!(member.keeper.health().is_some(), "whoever joins now hears so");
+    assert!(member.persister.health().is_some(), "whoever joins now hears so");
     let third = member.put("c", 1);
     assert!(member.answered.contains(&third), "at once");
 
     for _ in 0..3 {
-        member.now = member.keeper.poll_timeout().expect("another try");
+        member.now = member.persister.poll_timeout().expect("another try");
         member.write();
     }
     assert_eq!(member.health.len(), 1, "it is said once");
     member.disk.0.lock().unwrap().is_full = false;
-    member.now = member.keeper.poll_timeout().expect("another try");
+    member.now = member.persister.poll_timeout().expect("another try");
     member.write();
     assert_eq!(member.health[1..], [Health::Healthy]);
-    member.assert_keeps_all();
+    member.assert_all_persisted();
     let last = member.put("d", 1);
     assert!(!member.answered.contains(&last), "it is waited for again");
     member.write();
     assert!(member.answered.contains(&last));
-    member.assert_keeps_all();
+    member.assert_all_persisted();
 }
 
 #[test]
-fn disk_that_hangs_is_waited_for_as_long_as_others_would_wait_for_this_member() {
+fn hung_disk_delays_writes_only_until_the_stall_timeout() {
     let mut member = Member::new();
     let first = member.put("a", 1);
     member.turn();
-    assert_eq!(member.keeper.poll_timeout(), Some(member.now + PATIENCE));
-    member.now = member.now + PATIENCE;
+    assert_eq!(member.persister.poll_timeout(), Some(member.now + STALL_TIMEOUT));
+    member.now = member.now + STALL_TIMEOUT;
     member.turn();
     assert_eq!((&member.answered[..], member.health.len()), (&[first][..], 1));
     let second = member.put("b", 1);
     assert_eq!(member.answered, [first, second]);
     member.turn();
-    assert_eq!(member.keeper.poll_timeout(), None, "it is told nothing that would pile up");
+    assert_eq!(member.persister.poll_timeout(), None, "it is told nothing that would pile up");
     // The disk recovers, and a full rewrite adds the changes that it missed.
     member.write();
     assert_eq!(member.health.len(), 1, "it lacks the second");
-    member.now = member.keeper.poll_timeout().expect("another try");
+    member.now = member.persister.poll_timeout().expect("another try");
     member.write();
     assert_eq!(member.health[1..], [Health::Healthy]);
-    member.assert_keeps_all();
+    member.assert_all_persisted();
 }
 
 /// Writes continue during compaction and end up in the new log.
 #[test]
-fn long_history_is_replaced_by_what_it_comes_to() {
+fn long_log_is_compacted() {
     let mut member = Member::new();
     for round in 0..400 {
         member.put(&format!("k{}", round % 7), 100_000);
@@ -319,18 +320,18 @@ fn long_history_is_replaced_by_what_it_comes_to() {
     member.write();
     assert_eq!(member.answered.len(), 400);
     let (length, replaced) = {
-        let paper = member.disk.0.lock().unwrap();
-        (paper.history.len(), paper.replaced)
+        let state = member.disk.0.lock().unwrap();
+        (state.history.len(), state.replaced)
     };
     assert!((5..40).contains(&replaced), "{replaced} times");
     assert!(length < 6_000_000, "{length} B for 0.7 MB");
-    member.assert_keeps_all();
+    member.assert_all_persisted();
 }
 
 #[test]
-fn full_disk_leaves_a_long_history_as_it_is() {
+fn failed_compaction_keeps_the_old_log() {
     let mut member = Member::new();
-    while !format!("{:?}", member.keeper).contains("copying: Some") {
+    while !format!("{:?}", member.persister).contains("copying: Some") {
         member.put("a", 100_000);
         member.turn();
         let jobs: Vec<Job> = member.jobs.try_iter().collect();
@@ -343,7 +344,7 @@ fn full_disk_leaves_a_long_history_as_it_is() {
     let last = member.put("b", 1);
     member.write();
     assert!(member.answered.contains(&last) && member.health.is_empty());
-    member.assert_keeps_all();
+    member.assert_all_persisted();
 }
 
 #[test]
@@ -356,10 +357,10 @@ fn write_between_stepping_clocks_is_answered_only_once_it_is_on_the_disk() {
     let mut member = Member::new();
     let handle = |member: &mut Member, wall: u64, write: Option<CallId>, input: Input| {
         member.engine.handle(Now { mono: member.now, wall: WallTime::from_millis(wall) }, input);
-        member.keeper.gather(&mut member.engine, write);
+        member.persister.collect_changes(&mut member.engine, write);
         while let Some(output) = member.engine.poll_output() {
-            let output = member.keeper.hold(output);
-            member.carry_out(output);
+            let output = member.persister.hold(output);
+            member.execute(output);
         }
     };
     let other = PeerId::from_random(2);

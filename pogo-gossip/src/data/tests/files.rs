@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::{
     data::{
-        folder::{Folder, FolderError},
+        dir::{DataDir, DataDirError},
         frames::encode,
         writer::Disk,
     },
@@ -40,18 +40,18 @@ fn change(number: usize) -> Change {
     )
 }
 
-fn open(path: &Path) -> Result<(Folder, SharedStore), FolderError> {
-    Folder::open(path, &cluster("pogo"))
+fn open(path: &Path) -> Result<(DataDir, SharedStore), DataDirError> {
+    DataDir::open(path, &cluster("pogo"))
 }
 
 /// Writes one frame per record and returns the end offset of each frame.
 fn write(path: &Path, records: std::ops::Range<usize>) -> Vec<u64> {
-    let (mut folder, _) = open(path).unwrap();
+    let (mut dir, _) = open(path).unwrap();
     let end = |number| {
         let mut frames = Vec::new();
         encode(&[change(number)], &mut frames);
-        folder.append(&frames).unwrap();
-        folder.length().unwrap()
+        dir.append(&frames).unwrap();
+        dir.length().unwrap()
     };
     records.map(end).collect()
 }
@@ -61,12 +61,12 @@ fn numbers(store: &SharedStore) -> Vec<usize> {
 }
 
 #[test]
-fn records_come_back_and_the_folder_is_for_its_user_alone() {
+fn records_are_restored_and_permissions_are_owner_only() {
     let base = TempDir::new().unwrap();
     let path = base.path().join("a/b");
     write(&path, 0..3);
     write(&path, 3..5);
-    let (_folder, store) = open(&path).unwrap();
+    let (_dir, store) = open(&path).unwrap();
     assert_eq!(numbers(&store), [0, 1, 2, 3, 4]);
     #[cfg(unix)]
     {
@@ -107,7 +107,7 @@ fn garbage_at_the_end_is_cut_off() {
 }
 
 #[test]
-fn damage_in_the_middle_costs_its_frame_and_the_file_is_put_aside() {
+fn corruption_loses_one_frame_and_backs_up_the_file() {
     let base = TempDir::new().unwrap();
     let file = base.path().join("records");
     let ends = write(base.path(), 0..9);
@@ -122,7 +122,7 @@ fn damage_in_the_middle_costs_its_frame_and_the_file_is_put_aside() {
 }
 
 #[test]
-fn damaged_head_costs_nothing_but_the_name_of_the_cluster() {
+fn corrupt_cluster_name_loses_no_records() {
     let base = TempDir::new().unwrap();
     let file = base.path().join("records");
     write(base.path(), 0..3);
@@ -131,18 +131,18 @@ fn damaged_head_costs_nothing_but_the_name_of_the_cluster() {
     fs::write(&file, &damaged).unwrap();
     assert_eq!(numbers(&open(base.path()).unwrap().1), [0, 1, 2]);
     assert!(matches!(
-        Folder::open(base.path(), &cluster("other")),
-        Err(FolderError::Cluster { .. })
+        DataDir::open(base.path(), &cluster("other")),
+        Err(DataDirError::Cluster { .. })
     ));
 }
 
 #[test]
-fn folder_of_others_is_refused_and_unchanged() {
+fn foreign_or_locked_directory_is_rejected_and_unchanged() {
     let base = TempDir::new().unwrap();
     let file = base.path().join("records");
     write(base.path(), 0..3);
     let ours = fs::read(&file).unwrap();
-    let error = Folder::open(base.path(), &cluster("blue")).unwrap_err().to_string();
+    let error = DataDir::open(base.path(), &cluster("blue")).unwrap_err().to_string();
     assert!(error.contains("belongs to cluster \"pogo\"") && error.contains("\"blue\""), "{error}");
 
     let mut newer = ours.clone();
@@ -166,27 +166,27 @@ fn folder_of_others_is_refused_and_unchanged() {
 }
 
 #[test]
-fn new_history_takes_the_place_of_the_old_one_whole() {
+fn log_replacement_is_atomic() {
     let base = TempDir::new().unwrap();
     write(base.path(), 0..9);
     {
-        let (mut folder, _) = open(base.path()).unwrap();
+        let (mut dir, _) = open(base.path()).unwrap();
         let mut frames = Vec::new();
         encode(&[change(1), change(2)], &mut frames);
-        folder.begin().unwrap();
-        folder.add(&frames).unwrap();
+        dir.begin().unwrap();
+        dir.add(&frames).unwrap();
     }
     assert_eq!(numbers(&open(base.path()).unwrap().1), (0..9).collect::<Vec<_>>(), "not finished");
     {
-        let (mut folder, _) = open(base.path()).unwrap();
+        let (mut dir, _) = open(base.path()).unwrap();
         let mut frames = Vec::new();
         encode(&[change(1), change(2)], &mut frames);
-        folder.begin().unwrap();
-        folder.add(&frames).unwrap();
-        folder.replace().unwrap();
+        dir.begin().unwrap();
+        dir.add(&frames).unwrap();
+        dir.replace().unwrap();
         frames.clear();
         encode(&[change(3)], &mut frames);
-        folder.append(&frames).unwrap();
+        dir.append(&frames).unwrap();
     }
     assert_eq!(numbers(&open(base.path()).unwrap().1), [1, 2, 3]);
 }

@@ -87,7 +87,7 @@ fn clock_that_is_ahead_alone_is_refused_until_it_is_set_right_or_the_others_foll
 }
 
 #[test]
-fn clock_that_was_behind_for_a_while_is_not_held_to_be_ahead() {
+fn corrected_slow_clock_is_accepted() {
     let mut net = formed(2);
     step_back(&mut net, [1]);
     assert!(write(&mut net, 1).is_ok());
@@ -96,7 +96,7 @@ fn clock_that_was_behind_for_a_while_is_not_held_to_be_ahead() {
 }
 
 #[test]
-fn few_of_many_are_asked_what_their_clocks_show() {
+fn only_five_peer_clocks_are_sampled() {
     let mut net = formed(20);
     let before = net.links(0);
     step_ahead(&mut net, 0..20);
@@ -111,7 +111,7 @@ fn few_of_many_are_asked_what_their_clocks_show() {
 }
 
 #[test]
-fn write_does_not_wait_for_ever_for_clocks_that_nobody_tells() {
+fn clock_sampling_times_out() {
     let mut net = formed(2);
     net.pause(1, true);
     step_ahead(&mut net, [0]);

@@ -137,7 +137,7 @@ fn member_that_misses_another_looks_its_seeds_up_again() {
 }
 
 #[test]
-fn looking_for_more_leaves_no_links_behind() {
+fn rediscovery_leaks_no_links() {
     let mut net = Net::formed(4);
     net.kill(3);
     net.run(Duration::from_secs(1));
@@ -178,7 +178,7 @@ fn members_that_take_any_suffix_get_different_names_even_at_once() {
 }
 
 #[test]
-fn restart_at_the_same_address_takes_the_place_of_the_old_start() {
+fn restart_at_the_same_address_replaces_the_old_process() {
     let mut net = Net::formed(3);
     net.ask(2, publish("report/old", Some("running")));
     net.kill(2);
@@ -261,7 +261,7 @@ fn seed_that_left_and_is_back_is_found_by_those_who_stayed() {
 
 /// Each new member first connects to the other new member, which has no records yet.
 #[test]
-fn newcomers_that_start_at_once_have_the_records_of_the_old_before_they_are_synced() {
+fn concurrent_joiners_receive_existing_records_before_synced() {
     let mut net = Net::formed(3);
     net.ask(0, put("spec/a", record(1, "v")));
     for (host, other) in [(1, 2), (2, 1)] {

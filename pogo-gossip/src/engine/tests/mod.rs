@@ -1,15 +1,15 @@
 //! Engines in a small virtual network.
 
 mod clocks;
-mod contacts;
+mod failures;
 mod joining;
-mod kept;
-mod loss;
+mod keepalive;
+mod merges;
 mod net;
-mod quiet;
-mod refusals;
-mod sparse;
-mod strangers;
+mod partial_mesh;
+mod persistence;
+mod quorum_probes;
+mod refused_dials;
 mod writing;
 
 use std::time::Duration;
@@ -22,7 +22,7 @@ use pogo_core::{
 use self::net::Net;
 
 /// Returns the time, name and reason of each `MemberDown` event on `host` after `since`.
-fn went(net: &Net, host: usize, since: Timestamp) -> Vec<(Duration, String, DownReason)> {
+fn departures(net: &Net, host: usize, since: Timestamp) -> Vec<(Duration, String, DownReason)> {
     let told = net.told(host, since).into_iter();
     let downs = told.filter_map(|(at, event)| {
         let Event::MemberDown(id, why) = event else { return None };

@@ -56,7 +56,7 @@ pub(super) struct Host {
     held: VecDeque<Input>,
 }
 
-enum Happening {
+enum NetEvent {
     To(usize, u64, Input),
     Dial(usize, u64, Target),
 }
@@ -65,14 +65,14 @@ enum Happening {
 pub(super) struct Net {
     pub(super) now: Timestamp,
     pub(super) hosts: Vec<Host>,
-    queue: BTreeMap<(Timestamp, u64), Happening>,
+    queue: BTreeMap<(Timestamp, u64), NetEvent>,
     /// Maps each link end to its host and the opposite end.
     ends: BTreeMap<LinkId, (usize, LinkId)>,
     cuts: BTreeSet<(usize, usize)>,
     /// `(from, to)` pairs whose connections are refused. If `true`, datagrams are refused too.
     refusals: BTreeMap<(usize, usize), bool>,
     /// Links that appear open but drop all traffic.
-    forgotten: BTreeSet<LinkId>,
+    blackholed: BTreeSet<LinkId>,
     /// Maps each host that changed address to its new address number.
     moved: BTreeMap<usize, usize>,
     /// A host whose links close right after the `Hello` exchange.
@@ -140,7 +140,7 @@ impl Net {
             ends: BTreeMap::new(),
             cuts: BTreeSet::new(),
             refusals: BTreeMap::new(),
-            forgotten: BTreeSet::new(),
+            blackholed: BTreeSet::new(),
             moved: BTreeMap::new(),
             closes: None,
             questions: 0,
@@ -257,7 +257,7 @@ impl Net {
 
     /// Closes a link and notifies the host at `end`.
     fn close(&mut self, end: LinkId) {
-        if self.forgotten.contains(&end) {
+        if self.blackholed.contains(&end) {
             return;
         }
         let Some((owner, other)) = self.ends.remove(&end) else { return };
@@ -280,8 +280,8 @@ impl Net {
         let end = self.ends.iter().find(|(_, (it, _))| *it == host).map(|(end, _)| *end);
         let end = end.expect("a link");
         let (_, other) = self.ends[&end];
-        let lost = |it: &Happening| {
-            matches!(it, Happening::To(_, _, Input::Received { link, .. })
+        let lost = |it: &NetEvent| {
+            matches!(it, NetEvent::To(_, _, Input::Received { link, .. })
                 if *link == end || *link == other)
         };
         self.queue.retain(|_, it| !lost(it));
@@ -307,18 +307,18 @@ impl Net {
     }
 
     /// Silently drops all further traffic on the existing links between two hosts.
-    pub(super) fn forget_links(&mut self, one: usize, other: usize) {
+    pub(super) fn blackhole_links(&mut self, one: usize, other: usize) {
         let ends = self.ends_between(one, other);
-        self.forgotten.extend(ends);
+        self.blackholed.extend(ends);
         let ends = self.ends_between(other, one);
-        self.forgotten.extend(ends);
+        self.blackholed.extend(ends);
     }
 
     /// Changes a host's address. Its links and its old address stop working.
     pub(super) fn move_to(&mut self, host: usize, number: usize) {
         self.moved.insert(host, number);
         for other in (0..self.hosts.len()).filter(|it| *it != host) {
-            self.forget_links(host, other);
+            self.blackhole_links(host, other);
         }
     }
 
@@ -359,7 +359,7 @@ impl Net {
     fn later(&mut self, after: Duration, host: usize, input: Input) {
         let (at, start) = (self.now + after, self.hosts[host].starts);
         let number = self.number();
-        self.queue.insert((at, number), Happening::To(host, start, input));
+        self.queue.insert((at, number), NetEvent::To(host, start, input));
     }
 
     /// Pauses or resumes a process. Inputs queue up while it is paused.
@@ -382,11 +382,11 @@ impl Net {
         engine.handle(now, input);
         let outputs: Vec<Output> = std::iter::from_fn(|| engine.poll_output()).collect();
         for output in outputs {
-            self.carry_out(host, output);
+            self.execute(host, output);
         }
     }
 
-    fn carry_out(&mut self, host: usize, output: Output) {
+    fn execute(&mut self, host: usize, output: Output) {
         match output {
             Output::Datagram { to, packet } => {
                 let (target, from) = (self.host_at(to), self.address(host));
@@ -397,7 +397,7 @@ impl Net {
             Output::Dial(target) => {
                 let (number, start) = (self.number(), self.hosts[host].starts);
                 let at = self.now + LATENCY;
-                self.queue.insert((at, number), Happening::Dial(host, start, target));
+                self.queue.insert((at, number), NetEvent::Dial(host, start, target));
             }
             Output::Send { link, message } => {
                 self.pulls += usize::from(matches!(message, Message::Sync(SyncMessage::Pull(_))));
@@ -406,7 +406,7 @@ impl Net {
                     usize::from(matches!(&message, Message::Swim(it) if is_question(it)));
                 let Some((_, other)) = self.ends.get(&link).copied() else { return };
                 let Some((to, _)) = self.ends.get(&other).copied() else { return };
-                if self.forgotten.contains(&link) {
+                if self.blackholed.contains(&link) {
                     return;
                 }
                 let input = Input::Received { link: other, message };
@@ -507,12 +507,12 @@ impl Net {
             (Some(at), due) if at <= until && due.is_none_or(|(due, _)| at <= due) => {
                 self.now = at;
                 match self.queue.pop_first() {
-                    Some((_, Happening::To(host, start, input)))
+                    Some((_, NetEvent::To(host, start, input)))
                         if self.hosts[host].starts == start =>
                     {
                         self.handle(host, input);
                     }
-                    Some((_, Happening::Dial(host, start, target)))
+                    Some((_, NetEvent::Dial(host, start, target)))
                         if self.hosts[host].starts == start =>
                     {
                         self.dial(host, target);

@@ -49,13 +49,13 @@ fn write_is_one_message_for_all_links() {
 }
 
 #[test]
-fn session_hears_of_the_records_of_its_scope_among_those_of_others() {
+fn session_receives_only_records_of_its_scope() {
     let mut net = Net::formed(1);
     let keys = [("s", "b"), ("z", "x"), ("a", "y"), ("s", "a")];
     let keys =
         keys.map(|(scope, key)| ScopedKey { scope: scope.parse().unwrap(), key: Key::new(key) });
     let engine = net.hosts[0].engine.as_mut().unwrap();
-    engine.tell_shared(keys.map(|key| (key, record(1, "v"))).into(), None);
+    engine.notify_shared(keys.map(|key| (key, record(1, "v"))).into(), None);
     net.handle(0, Input::Timeout);
     assert_eq!(records(&net, 0), ["b", "a"]);
 }
@@ -81,7 +81,7 @@ fn one_silent_peer_of_several_holds_a_write_up_for_a_tenth_of_a_second() {
 }
 
 #[test]
-fn mark_of_a_start_waits_for_a_silent_peer_until_that_has_it_or_a_window_is_over() {
+fn start_marker_waits_up_to_a_detection_window_for_a_silent_peer() {
     for (is_back, least, most) in [(true, 300, 400), (false, 400, 1_000)] {
         let mut net = Net::formed(3);
         let live = record(1, "v");
@@ -207,7 +207,7 @@ fn acknowledgement_counts_as_soon_as_its_member_is_active() {
 /// After an ambiguous result the record may still replicate, so the writer's session must see it
 /// too.
 #[test]
-fn writer_is_told_of_a_write_that_may_or_may_not_stand() {
+fn writer_receives_the_record_of_an_ambiguous_write() {
     let mut net = Net::formed(2);
     net.hosts.push(Net::new(2).hosts.remove(1));
     net.hosts[2].stays_joining = true;
@@ -221,7 +221,7 @@ fn writer_is_told_of_a_write_that_may_or_may_not_stand() {
 }
 
 #[test]
-fn older_write_is_stale_and_names_what_is_there() {
+fn stale_write_returns_the_current_record() {
     let mut net = Net::formed(2);
     net.ask(0, put("spec/a", record(5, "new")));
     let (_, answer) = net.ask(1, put("spec/a", record(4, "old")));
@@ -232,7 +232,7 @@ fn older_write_is_stale_and_names_what_is_there() {
 
 /// A member resuming from a pause must not start a temporary child that already ran elsewhere.
 #[test]
-fn mark_that_comes_second_is_stale_and_names_the_first() {
+fn second_start_marker_is_stale_and_returns_the_first() {
     let mut net = Net::formed(2);
     let live = record(1, "v");
     let marked = |stage| {
@@ -252,7 +252,7 @@ fn mark_that_comes_second_is_stale_and_names_the_first() {
 }
 
 #[test]
-fn reading_asks_every_live_peer_and_says_where_one_does_not_answer() {
+fn read_queries_every_live_peer_and_fails_if_one_is_silent() {
     let mut net = Net::formed(3);
     let keys = || MembershipRequest::Get(vec![Key::new("spec/none")]);
     let (took, answer) = net.ask(0, keys());
@@ -320,7 +320,7 @@ fn read_on_a_link_that_breaks_is_answered_over_the_next() {
 
 /// Order matters: a member that sees another one draining starts its unreported children (R23).
 #[test]
-fn status_is_told_behind_the_reports_that_came_with_it() {
+fn status_is_delivered_after_reports_of_the_same_batch() {
     let mut net = Net::formed(2);
     net.run(Duration::from_secs(2));
     let since = net.now;

@@ -27,7 +27,7 @@ fn is_copy(of: &OwnedStore, owner: usize, store: &OwnedStore) -> bool {
 }
 
 #[test]
-fn what_is_the_same_already_is_no_change() {
+fn unchanged_value_does_not_bump_the_version() {
     let mut owner = store(0);
     assert_eq!(owner.publish(vec![(key(1), None)]), 0);
     assert_eq!(owner.publish(vec![set(1, "a"), set(2, "a")]), 1);
@@ -40,7 +40,7 @@ fn what_is_the_same_already_is_no_change() {
 }
 
 #[test]
-fn delta_about_oneself_or_what_is_known_is_left_alone() {
+fn own_or_duplicate_delta_is_ignored() {
     let (mut owner, mut replica) = (store(0), store(1));
     owner.publish(vec![set(1, "a")]);
     let deltas = owner.deltas(&[]);
@@ -75,7 +75,7 @@ fn parts_are_bounded_and_take_effect_with_the_last() {
 }
 
 #[test]
-fn delta_that_lost_any_of_its_parts_changes_nothing_and_ends_in_one_question() {
+fn incomplete_delta_changes_nothing_and_reports_one_gap() {
     let mut owner = store(0);
     owner.publish((0..10).map(large).collect());
     let deltas = owner.deltas(&[]);
@@ -114,7 +114,7 @@ fn parts_of_different_links_or_deltas_are_never_mixed() {
 }
 
 #[test]
-fn delta_that_leads_from_further_on_asks_where_to_begin() {
+fn delta_from_a_later_version_reports_a_gap() {
     let (mut owner, mut replica) = (store(0), store(1));
     owner.publish(vec![set(1, "a")]);
     take(&mut replica, LINK, owner.deltas(&[]));
@@ -130,7 +130,7 @@ fn delta_that_leads_from_further_on_asks_where_to_begin() {
 }
 
 #[test]
-fn replica_leads_others_as_its_owner_would() {
+fn replica_builds_the_same_deltas_as_its_owner() {
     let (mut owner, mut replica, mut third) = (store(0), store(1), store(2));
     owner.publish(vec![set(1, "a"), set(2, "a")]);
     take(&mut replica, LINK, owner.deltas(&[]));
@@ -146,7 +146,7 @@ fn replica_leads_others_as_its_owner_would() {
 }
 
 #[test]
-fn who_is_behind_forgotten_removals_gets_everything() {
+fn replica_behind_pruned_removals_gets_a_snapshot() {
     let (mut owner, mut behind, mut near) = (store(0), store(1), store(2));
     owner.publish((0..9000).map(|n| set(n, "a")).collect());
     take(&mut behind, LINK, owner.deltas(&[]));
@@ -174,7 +174,7 @@ fn who_is_behind_forgotten_removals_gets_everything() {
 }
 
 #[test]
-fn owner_without_records_is_led_there_too() {
+fn empty_snapshot_advances_the_version() {
     let (mut owner, mut replica) = (store(0), store(1));
     owner.publish(vec![set(1, "a")]);
     owner.publish(vec![(key(1), None)]);
@@ -201,7 +201,7 @@ fn parts_of_an_endless_delta_are_dropped_at_a_bound() {
 }
 
 #[test]
-fn forgotten_owner_begins_at_nothing() {
+fn dropped_replica_restarts_at_version_zero() {
     let (mut owner, mut replica) = (store(0), store(1));
     owner.publish((0..4).map(large).collect());
     take(&mut replica, LINK, owner.deltas(&[]));

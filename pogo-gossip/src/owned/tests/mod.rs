@@ -1,7 +1,7 @@
 //! Tests replication of owned records.
 
 mod deltas;
-mod garbage;
+mod invalid_input;
 mod model;
 
 use bytes::Bytes;

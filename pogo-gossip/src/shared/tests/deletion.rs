@@ -16,7 +16,7 @@ fn delete(store: &mut SharedStore, text: &str, hlc: u64) {
 }
 
 /// Returns two synchronized replicas that hold `spec/0` to `spec/9`.
-fn in_step() -> Pair {
+fn in_sync() -> Pair {
     let mut pair = Pair::of(filled(10), filled(10));
     pair.round();
     assert_eq!(pair.finished, [true, true]);
@@ -25,7 +25,7 @@ fn in_step() -> Pair {
 
 #[test]
 fn delete_during_a_partition_stays_deleted() {
-    let mut pair = in_step();
+    let mut pair = in_sync();
     delete(&mut pair.stores[0], "spec/3", 2000);
     pair.settle(1);
     assert_eq!(pair.stores[1].get(&key("spec/3")).unwrap().value, None);
@@ -34,7 +34,7 @@ fn delete_during_a_partition_stays_deleted() {
 #[test]
 fn tombstone_stays_until_it_is_old_and_everybody_has_it() {
     let others = [Pair::peer(1)];
-    let mut pair = in_step();
+    let mut pair = in_sync();
     delete(&mut pair.stores[0], "spec/3", 2000);
     assert!(pair.stores[0].collect(at(2000 + 2 * DAY), &others).is_empty(), "not there yet");
     pair.settle(1);
@@ -53,7 +53,7 @@ fn tombstone_stays_until_it_is_old_and_everybody_has_it() {
 }
 
 #[test]
-fn tombstone_goes_after_a_week_whoever_lacks_it() {
+fn tombstone_is_collected_unconditionally_after_a_week() {
     let mut store = filled(3);
     delete(&mut store, "spec/1", 2000);
     let peers = [Pair::peer(1)];
@@ -63,7 +63,7 @@ fn tombstone_goes_after_a_week_whoever_lacks_it() {
 }
 
 #[test]
-fn record_written_anew_is_no_tombstone_any_more() {
+fn recreated_record_is_not_collected() {
     let mut store = filled(3);
     delete(&mut store, "spec/1", 2000);
     store.merge(key("spec/1"), record(3000, 1, Some("again")));
@@ -76,7 +76,7 @@ fn record_written_anew_is_no_tombstone_any_more() {
 #[test]
 fn member_away_past_the_age_of_tombstones_revives_and_loses_nothing() {
     for (first, second) in [(0, 1), (1, 0)] {
-        let mut pair = in_step();
+        let mut pair = in_sync();
         let [here, away] = &mut pair.stores;
         delete(here, "spec/3", 2000);
         delete(here, "spec/4", 2000);
@@ -105,13 +105,13 @@ fn member_away_past_the_age_of_tombstones_revives_and_loses_nothing() {
 /// The listing predates the record, but arrives after the replicas were found equal.
 #[test]
 fn late_listing_deletes_nothing_that_came_after_it() {
-    let mut pair = in_step();
+    let mut pair = in_sync();
     pair.stores[0].merge(key("new"), record(2000, 1, Some("v")));
     pair.begin(0);
-    while !matches!(pair.way.front(), Some((0, SyncMessage::Leaves { .. }))) {
+    while !matches!(pair.in_flight.front(), Some((0, SyncMessage::Leaves { .. }))) {
         assert!(pair.step());
     }
-    let (_, late) = pair.way.pop_front().unwrap();
+    let (_, late) = pair.in_flight.pop_front().unwrap();
     pair.stores[1].merge(key("new"), record(2000, 1, Some("v")));
     pair.round();
     assert!(pair.finished[0] && pair.is_equal());
@@ -123,7 +123,7 @@ fn late_listing_deletes_nothing_that_came_after_it() {
 
 /// A delayed `Same` must not count as confirmation of a tombstone written after the round began.
 #[test]
-fn late_same_tells_nothing_of_what_came_after_its_question() {
+fn delayed_same_reply_does_not_confirm_later_writes() {
     let mut pair = Pair::of(filled(10), filled(10));
     pair.begin(0);
     pair.step();
@@ -135,7 +135,7 @@ fn late_same_tells_nothing_of_what_came_after_its_question() {
 
 #[test]
 fn forgotten_peer_keeps_no_tombstone() {
-    let mut pair = in_step();
+    let mut pair = in_sync();
     pair.stores[0].forget(Pair::peer(1));
     delete(&mut pair.stores[0], "spec/3", 2000);
     assert_eq!(pair.stores[0].collect(at(2 * DAY), &[]), [key("spec/3")]);

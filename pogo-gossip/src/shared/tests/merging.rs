@@ -77,7 +77,7 @@ fn concurrent_writes_have_the_same_winner_on_both_sides() {
 }
 
 #[test]
-fn every_part_of_a_stamp_tells_in_the_root() {
+fn every_stamp_field_affects_the_root_hash() {
     let base = record(1, 1, Some("a"));
     let mut others = vec![base.clone(), record(2, 1, Some("a")), record(1, 2, Some("a"))];
     others.push(record(1, 1, Some("b")));

@@ -1,12 +1,12 @@
 //! Tests pairs of replicas whose messages can be lost, duplicated or delayed.
 
-mod copying;
-mod cuts;
+mod anti_entropy;
 mod deletion;
-mod garbage;
-mod graves;
+mod deletion_markers;
+mod invalid_input;
 mod merging;
-mod walk;
+mod message_loss;
+mod snapshots;
 
 use std::collections::VecDeque;
 
@@ -46,7 +46,7 @@ fn filled(count: usize) -> SharedStore {
 struct Pair {
     stores: [SharedStore; 2],
     /// In-flight messages with their receiving side.
-    way: VecDeque<(usize, SyncMessage)>,
+    in_flight: VecDeque<(usize, SyncMessage)>,
     messages: usize,
     /// Bytes sent for tree comparison, and bytes sent for records.
     walked: usize,
@@ -75,7 +75,7 @@ impl Pair {
         let moves = matches!(message, SyncMessage::Records { .. } | SyncMessage::Page { .. });
         *(if moves { &mut self.moved } else { &mut self.walked }) += bytes.len();
         self.messages += 1;
-        self.way.push_back((to, postcard::from_bytes(&bytes).unwrap()));
+        self.in_flight.push_back((to, postcard::from_bytes(&bytes).unwrap()));
     }
 
     fn deliver(&mut self, to: usize, message: SyncMessage) {
@@ -92,7 +92,7 @@ impl Pair {
     }
 
     fn step(&mut self) -> bool {
-        let Some((to, message)) = self.way.pop_front() else { return false };
+        let Some((to, message)) = self.in_flight.pop_front() else { return false };
         self.deliver(to, message);
         true
     }
@@ -136,7 +136,7 @@ fn check(store: &SharedStore) {
     assert_eq!((store.root(), store.len()), (again.root(), again.len()));
     assert_eq!(store.tombstones, again.tombstones);
     for (key, _) in contents(store) {
-        let leaf = super::tree::Place::of(&key).leaf();
+        let leaf = super::merkle_tree::KeyHash::of(&key).leaf();
         assert_eq!(store.in_leaf(leaf), again.in_leaf(leaf));
         assert_eq!(store.tree().below(3, leaf >> 4), again.tree().below(3, leaf >> 4));
     }

@@ -1,0 +1,100 @@
+//! Reads records from all live peers, so that a lagging replica does not report them as absent
+//! (R3).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pogo_core::{id::Scope, membership::MembershipError, node::Answer, record::Key};
+
+use super::{CallId, Engine, LinkId, Output, records::parts, timers::Timer};
+use crate::{
+    message::Message,
+    peer::{Address, PeerId},
+    shared::{ScopedKey, SyncMessage},
+};
+
+#[derive(Debug)]
+struct PendingRead {
+    call: CallId,
+    keys: Vec<ScopedKey>,
+    missing: BTreeSet<PeerId>,
+}
+
+/// Reads that are waiting for peer responses.
+#[derive(Debug, Default)]
+pub(super) struct PendingReads {
+    open: BTreeMap<u64, PendingRead>,
+    last: u64,
+}
+
+impl<A: Address> Engine<A> {
+    /// Requests `keys` from every live peer. The response contains the newest version of each.
+    pub(super) fn ask(&mut self, scope: &Scope, keys: Vec<Key>, call: CallId) {
+        let scoped = |key| ScopedKey { scope: scope.clone(), key };
+        let keys: Vec<ScopedKey> = keys.into_iter().map(scoped).collect();
+        let missing = self.expected_responders();
+        self.reads.last += 1;
+        let id = self.reads.last;
+        for peer in &missing {
+            if let Some(link) = self.links.subscribed(*peer) {
+                self.send(link, Message::Get { question: id, keys: keys.clone() });
+            }
+        }
+        self.reads.open.insert(id, PendingRead { call, keys, missing });
+        self.timers.arm(Timer::PendingRead(id), self.detected_by(self.now.mono));
+        self.check_read(id);
+    }
+
+    /// Resends unanswered reads on a new link, because they may have been lost or never sent.
+    pub(super) fn resend_reads(&mut self, peer: PeerId, link: LinkId) {
+        let open = self.reads.open.iter().filter(|(_, it)| it.missing.contains(&peer));
+        let open: Vec<_> =
+            open.map(|(id, it)| Message::Get { question: *id, keys: it.keys.clone() }).collect();
+        for message in open {
+            self.send(link, message);
+        }
+    }
+
+    /// Serves a read request from a peer.
+    pub(super) fn on_get(&mut self, link: LinkId, question: u64, keys: Vec<ScopedKey>) {
+        let found = keys.into_iter().filter_map(|key| Some((self.shared.get(&key)?.clone(), key)));
+        let found: Vec<_> = found.map(|(record, key)| (key, record)).collect();
+        for part in parts(found) {
+            self.send(link, Message::Sync(SyncMessage::Records { records: part, last: false }));
+        }
+        self.send(link, Message::Answered(question));
+    }
+
+    pub(super) fn on_read_response(&mut self, peer: PeerId, id: u64) {
+        if let Some(question) = self.reads.open.get_mut(&id) {
+            question.missing.remove(&peer);
+            self.check_read(id);
+        }
+    }
+
+    pub(super) fn forget_reads_from(&mut self, peer: PeerId) {
+        let waiting = self.reads.open.iter_mut();
+        let waiting = waiting.filter_map(|(id, it)| it.missing.remove(&peer).then_some(*id));
+        let waiting: Vec<u64> = waiting.collect();
+        for id in waiting {
+            self.check_read(id);
+        }
+    }
+
+    fn check_read(&mut self, id: u64) {
+        if !self.reads.open.get(&id).is_some_and(|it| it.missing.is_empty()) {
+            return;
+        }
+        self.timers.disarm(Timer::PendingRead(id));
+        let Some(question) = self.reads.open.remove(&id) else { return };
+        let records = question.keys.iter().map(|key| self.shared.get(key).cloned()).collect();
+        self.emit(Output::Answer { call: question.call, answer: Answer::Got(records) });
+    }
+
+    pub(super) fn time_out_read(&mut self, id: u64) {
+        let Some(question) = self.reads.open.remove(&id) else { return };
+        let backend = self.config.backend;
+        let reason =
+            format!("read timed out: {} live peer(s) did not respond", question.missing.len());
+        self.refuse(question.call, MembershipError::Unavailable { backend, reason });
+    }
+}
