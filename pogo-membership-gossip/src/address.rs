@@ -1,4 +1,4 @@
-//! Addresses as people write them, with the port that is gossip's.
+//! Host and port parsing with gossip's default port.
 
-/// A host by name or address, and perhaps a port; 7946 where there is none.
+/// A host name or IP address with an optional port, which defaults to 7946.
 pub(crate) type HostPort = pogo_core::backend::HostPort<7946>;

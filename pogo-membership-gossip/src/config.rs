@@ -9,7 +9,21 @@ use crate::{address::HostPort, engine::Form, key::Key, timing::Timing};
 /// The backend's name: its URL scheme.
 pub(crate) const NAME: &str = "gossip";
 
-/// How a process takes part in gossip. `Debug` does not show the key.
+/// Settings for the gossip backend. The `Debug` output omits the key.
+///
+/// # Examples
+///
+/// ```no_run
+/// use std::path::Path;
+///
+/// use pogo_membership_gossip::{GossipConfig, key::Key};
+///
+/// let config = GossipConfig::new("0.0.0.0:7946".parse()?)
+///     .seeds(["node-1", "node-2:7946"])?
+///     .key(Key::read(Path::new("/etc/pogo/cluster.key"))?)
+///     .data("/var/lib/pogo");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq)]
 pub struct GossipConfig {
     pub(crate) bind: SocketAddr,
@@ -22,43 +36,44 @@ pub struct GossipConfig {
     pub(crate) data: Option<PathBuf>,
 }
 
-/// Settings that do not go together, or make no sense. Nothing was opened.
+/// Invalid or conflicting gossip settings.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// Others than this machine could listen and speak.
+    /// The listen address is not loopback, and neither a key nor plaintext mode is set.
     #[error(
         "{bind} can be reached from other machines: set `key` to a file with a key, the same for \
-         all members, or say `plaintext=yes` where the network keeps strangers out"
+         all members, or set `plaintext=yes` if the network is trusted"
     )]
     Unprotected {
-        /// Where it would listen.
+        /// The configured listen address.
         bind: SocketAddr,
     },
-    /// A key, and the wish to do without one.
-    #[error("`key` and `plaintext=yes` exclude each other: remove one")]
+    /// Both a key and plaintext mode are set.
+    #[error("`key` and `plaintext=yes` are mutually exclusive: remove one")]
     KeyAndPlaintext,
-    /// A seed is no address.
+    /// A seed is not a valid address.
     #[error("`seeds` has {seed:?}, which {source}")]
     Seed {
-        /// The seed.
+        /// The invalid seed.
         seed: String,
-        /// What it should be.
+        /// The parse error.
         source: NoHostPort,
     },
-    /// The address to advertise is none.
+    /// The advertised address is invalid.
     #[error("`advertise` is {address:?}, which {source}")]
     Advertise {
-        /// What was given.
+        /// The invalid address.
         address: String,
-        /// What it should be.
+        /// The parse error.
         source: NoHostPort,
     },
 }
 
 impl GossipConfig {
-    /// Listens on `bind`, port 0 for one that is free; the timing is that of one machine on
-    /// loopback and of a local network elsewhere.
+    /// Creates settings that listen on `bind` for UDP and TCP. Port 0 picks a free port.
+    ///
+    /// Timing defaults to [`Timing::LOCAL`] on loopback and to [`Timing::LAN`] otherwise.
     pub const fn new(bind: SocketAddr) -> Self {
         let timing = if bind.ip().is_loopback() { Timing::LOCAL } else { Timing::LAN };
         Self {
@@ -73,10 +88,12 @@ impl GossipConfig {
         }
     }
 
-    /// Where others may be found: `host:port`, by name or address. Its own may be among them.
+    /// Adds seed addresses (`HOST` or `HOST:PORT`) for discovering the cluster. The list may
+    /// include this member's own address.
     ///
     /// # Errors
-    /// [`ConfigError::Seed`].
+    /// Returns [`ConfigError::Seed`] if an address is invalid.
+    #[doc(alias = "bootstrap")]
     pub fn seeds<S: AsRef<str>>(
         mut self,
         seeds: impl IntoIterator<Item = S>,
@@ -91,31 +108,33 @@ impl GossipConfig {
         Ok(self)
     }
 
-    /// The cluster's key.
+    /// Sets the pre-shared key that encrypts and authenticates traffic. All members need the same
+    /// key.
     #[must_use]
     pub fn key(mut self, key: Key) -> Self {
         self.key = Some(key);
         self
     }
 
-    /// Does without a key although other machines can reach it.
+    /// Allows running without a key on a non-loopback address. Traffic is then unencrypted and
+    /// unauthenticated.
     #[must_use]
     pub const fn plaintext(mut self) -> Self {
         self.plaintext = true;
         self
     }
 
-    /// How fast it notices what happens.
+    /// Sets the failure detection and gossip timing.
     #[must_use]
     pub fn timing(mut self, timing: Timing) -> Self {
         self.timing = timing;
         self
     }
 
-    /// The address that others reach it by, where that is not the one it listens on.
+    /// Sets the address that other members connect to, if it differs from the listen address.
     ///
     /// # Errors
-    /// [`ConfigError::Advertise`].
+    /// Returns [`ConfigError::Advertise`] if the address is invalid.
     pub fn advertise(mut self, address: &str) -> Result<Self, ConfigError> {
         let parsed = address
             .parse()
@@ -124,22 +143,23 @@ impl GossipConfig {
         Ok(self)
     }
 
-    /// Whether it may form a cluster alone when no seed answers (R12).
+    /// Sets whether this member may form a new cluster if no seed responds.
     #[must_use]
     pub const fn form(mut self, form: Form) -> Self {
         self.form = form;
         self
     }
 
-    /// Keeps the shared records in this folder, so that they outlive a stop of all members. It is made
-    /// where there is none, and is for one process alone.
+    /// Persists shared records in a directory, so that they survive a restart of all members. The
+    /// directory is created if needed. Each process needs its own.
     #[must_use]
+    #[doc(alias = "data_dir", alias = "persistence")]
     pub fn data(mut self, folder: impl Into<PathBuf>) -> Self {
         self.data = Some(folder.into());
         self
     }
 
-    /// Whether the settings go together.
+    /// Validates the combination of settings.
     pub(crate) const fn check(&self) -> Result<(), ConfigError> {
         match (&self.key, self.plaintext) {
             (Some(_), true) => Err(ConfigError::KeyAndPlaintext),

@@ -1,9 +1,9 @@
-//! What holds of every decoder, whatever bytes it is given: it does not panic, and what
-//! it understood it understands again after it was written anew. Each law panics where it is broken.
+//! Fuzz properties of the decoders: no input causes a panic, and decoded values survive a round
+//! trip. Each function panics if its property is violated.
 //!
-//! The fuzz targets in `fuzz/` call these, and a test calls them for each file of the corpus.
+//! The targets in `fuzz/` call these functions, and a test replays the corpus through them.
 
-#![expect(clippy::missing_panics_doc, reason = "a broken law is a panic, for each of them")]
+#![expect(clippy::missing_panics_doc, reason = "every property check panics on failure")]
 
 use std::fmt::Debug;
 
@@ -23,17 +23,17 @@ use crate::{
     },
 };
 
-/// The salts of streams in the corpus.
+/// Handshake salts used by the streams in the corpus.
 const SALTS: ([u8; 24], [u8; 24]) = ([1; 24], [2; 24]);
 
-/// A realm with a key, and one without.
+/// Returns one security context with a key and one without.
 fn realms() -> impl Iterator<Item = Realm> {
     let cluster = ClusterName::new("pogo").into_iter();
     let keys = [Some(Key::from_bytes([7; Key::BYTES])), None];
     cluster.flat_map(move |name| keys.clone().map(|key| Realm::new(&name, key.as_ref())))
 }
 
-/// Of a datagram, and of what is sealed in one.
+/// Checks decoding of `bytes` as a datagram and as a decrypted packet.
 pub fn datagram(bytes: &[u8]) {
     for realm in realms() {
         if let Ok(packet) = realm.open_datagram::<Packet>(&mut bytes.to_vec()) {
@@ -43,14 +43,14 @@ pub fn datagram(bytes: &[u8]) {
     let Ok(packet) = codec::decode::<Packet>(bytes) else { return };
     assert_stable(&packet);
     for realm in realms() {
-        // One that is too long is sent by nobody.
+        // Oversized packets cannot be sent.
         if let Ok(mut sealed) = realm.seal_datagram(&packet, &SALTS.0) {
             assert_eq!(realm.open_datagram(&mut sealed), Ok(packet.clone()));
         }
     }
 }
 
-/// Of a hello, and of the answer to one.
+/// Checks decoding of `bytes` as a handshake request and as a handshake response.
 pub fn handshake(bytes: &[u8]) {
     for realm in realms() {
         if let Some(head) = bytes.first_chunk() {
@@ -69,7 +69,7 @@ pub fn handshake(bytes: &[u8]) {
     }
 }
 
-/// Of a stream after its handshake, and of what is sealed in a frame.
+/// Checks decoding of `bytes` as a stream of frames and as a decrypted message.
 pub fn frame(bytes: &[u8]) {
     for realm in realms() {
         let Some((_, mut opener)) = stream(&realm) else { continue };
@@ -93,12 +93,12 @@ pub fn frame(bytes: &[u8]) {
     }
 }
 
-/// Of what members ask each other, once it is opened.
+/// Checks decoding of `bytes` as decrypted frames of calls between members.
 pub fn calls(bytes: &[u8]) {
     pogo_core::runtime::laws::frames(bytes);
 }
 
-/// Of the file that keeps shared records: what was read of it comes back from one that is whole.
+/// Checks reading `bytes` as a data file, and that the recovered changes survive a round trip.
 pub fn records(bytes: &[u8]) {
     let mut read = Vec::new();
     let extent = data::read(bytes, |payload| {
@@ -118,7 +118,7 @@ pub fn records(bytes: &[u8]) {
     assert_eq!(again, read);
 }
 
-/// Of a key's text.
+/// Checks parsing of `bytes` as a key file.
 pub fn key_file(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     if let Ok(key) = Key::from_text(text) {
@@ -126,7 +126,7 @@ pub fn key_file(bytes: &[u8]) {
     }
 }
 
-/// Of a URL. Those that name a key are not opened: its file would be read.
+/// Checks parsing of `bytes` as a URL. Skips URLs with a `key`, which would cause a file read.
 pub fn url(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     if let Ok(name) = text.parse::<HostPort>() {
@@ -142,7 +142,7 @@ pub fn url(bytes: &[u8]) {
     }
 }
 
-/// What a stream of the corpus is sealed with, from the one who accepted to the one who dialled.
+/// Runs the corpus handshake and returns the ciphers for the acceptor-to-dialler direction.
 fn stream(realm: &Realm) -> Option<(Sealer, Opener)> {
     let (hello, dialling) = realm.dial(SALTS.0).ok()?;
     let welcome = realm.accept(&hello, &SALTS.1).ok()?;
@@ -150,7 +150,7 @@ fn stream(realm: &Realm) -> Option<(Sealer, Opener)> {
     Some((welcome.sealer, opener))
 }
 
-/// What was understood is understood again.
+/// Asserts that `value` survives an encode-decode round trip.
 fn assert_stable<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) {
     let mut encoded = Vec::new();
     assert_eq!(codec::encode(value, &mut encoded), Ok(()));
@@ -225,7 +225,7 @@ mod tests {
         ]
     }
 
-    /// Real messages, as they are sent and as they are sealed, whole and cut.
+    /// Returns seed inputs: valid plain and encrypted messages, and truncated copies.
     fn seeds() -> Vec<(&'static str, Vec<u8>)> {
         let mut seeds = Vec::new();
         let probe = 1 << 20;
@@ -271,7 +271,7 @@ mod tests {
         seeds
     }
 
-    /// Frames of each kind of change.
+    /// Returns a log with one frame for each kind of change.
     fn history() -> Vec<u8> {
         let mut store = SharedStore::default();
         store.note_changes(true);
@@ -308,7 +308,7 @@ mod tests {
         }
     }
 
-    /// With `POGO_WRITE_CORPUS=1` it first writes the seeds, for when the format has changed.
+    /// After a format change, set `POGO_WRITE_CORPUS=1` to regenerate the seed files.
     #[test]
     fn laws_hold_for_the_corpus() {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");

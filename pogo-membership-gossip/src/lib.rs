@@ -1,22 +1,30 @@
-//! Native gossip: the backend that needs no other software.
+//! The gossip backend, which needs no external service.
 //!
-//! Everything that decides is in the engine, the crate `pogo-gossip`, whose modules are here as
-//! well, and so is what drives it. Around that stand UDP, TCP, encryption, and the URL.
+//! Members connect directly over UDP and TCP, with traffic encrypted under a pre-shared key.
+//! Configure the backend with a `gossip://` URL (see [`GossipOnly`]), or with [`GossipConfig`] and
+//! [`GossipMembership`].
+//!
+//! This crate provides the sockets and configuration. The protocol is implemented in `pogo-gossip`.
 
 mod address;
 mod config;
+#[doc(hidden)]
 pub mod laws;
 mod membership;
 mod sockets;
 mod url;
+#[doc(hidden)]
 pub mod wire;
 
 pub use pogo_core::backend::NoHostPort;
 use pogo_gossip::LOG;
+#[doc(hidden)]
+pub use pogo_gossip::{driver, engine, message, owned, peer, shared, swim};
+#[doc(inline)]
 pub use pogo_gossip::{
-    driver,
     driver::{Refusals, Traffic},
-    engine, key, message, owned, peer, shared, swim, timing,
+    engine::Form,
+    key, timing,
 };
 
 pub use self::{

@@ -1,4 +1,4 @@
-//! The backend.
+//! The `Membership` implementation for gossip.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -15,47 +15,62 @@ use crate::{
     sockets::{Registry, Settings, Transport, shared},
 };
 
-/// Native gossip. Supervisors of one process that use the same settings and cluster share one
-/// endpoint, whose sockets close when the last of their sessions is dropped.
+/// The gossip membership backend.
+///
+/// Supervisors in one process share an endpoint if they use the same settings and cluster. Its
+/// sockets open on the first join and close when the last session is dropped.
+///
+/// # Examples
+///
+/// ```
+/// use pogo_membership_gossip::{GossipConfig, GossipMembership};
+///
+/// let config = GossipConfig::new("127.0.0.1:0".parse()?).seeds(["127.0.0.1:7946"])?;
+/// let backend = GossipMembership::new(config)?;
+/// // No socket is open until a supervisor joins through the backend.
+/// assert!(backend.endpoints().is_empty());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct GossipMembership {
     config: GossipConfig,
     registry: Arc<Registry>,
 }
 
-/// An endpoint of this process.
+/// A snapshot of a running gossip endpoint in this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Endpoint {
-    /// The cluster that it takes part in.
+    /// The cluster that the endpoint belongs to.
     pub cluster: ClusterName,
-    /// The address that it gives to the others.
+    /// The address advertised to other members.
     pub addr: SocketAddr,
-    /// What went over its sockets.
+    /// Network statistics.
     pub traffic: Traffic,
 }
 
 impl GossipMembership {
-    /// A backend that shares its endpoint with all of the process that have the same settings.
+    /// Creates a backend that shares its endpoint with identically configured backends in this
+    /// process.
     ///
     /// # Errors
-    /// [`ConfigError`].
+    /// Returns a [`ConfigError`] if the key and plaintext settings are missing or conflict.
     pub fn new(config: GossipConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, registry: shared() })
     }
 
-    /// A backend whose endpoint is shared by its clones only, as for several members of a cluster
-    /// in one process.
+    /// Creates a backend that shares its endpoint only with its clones. Use it to run several
+    /// independent members in one process.
     ///
     /// # Errors
-    /// [`ConfigError`].
+    /// Returns a [`ConfigError`] if the key and plaintext settings are missing or conflict.
     pub fn isolated(config: GossipConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, registry: Arc::default() })
     }
 
-    /// The endpoints that stand now and may serve this backend's sessions.
+    /// Returns the running endpoints that use this backend's settings.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let running = self.registry.running().into_iter();
         let ours = running.filter(|(settings, _)| settings.config == self.config);
@@ -70,7 +85,7 @@ impl Endpoint {
     }
 }
 
-/// The endpoints of this process, isolated ones left out.
+/// Returns the running gossip endpoints in this process, except those of isolated backends.
 pub fn endpoints() -> Vec<Endpoint> {
     shared().running().into_iter().map(Endpoint::of).collect()
 }

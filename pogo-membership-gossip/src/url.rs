@@ -1,4 +1,4 @@
-//! The backend by URL.
+//! Parses `gossip://` URLs.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
@@ -20,29 +20,41 @@ use crate::{
     timing::Timing,
 };
 
-/// `gossip://BIND?PARAMETER=VALUE&...`, where `BIND` is the address to listen on, as `127.0.0.1`,
-/// `localhost`, `0.0.0.0:7946` (7946 is the default) or `[::1]:0` (a free port). All parameters are
-/// optional:
+/// Opens the gossip backend from a URL of the form `gossip://BIND?PARAMETER=VALUE&...`.
 ///
-/// | parameter | |
+/// `BIND` is the listen address, such as `127.0.0.1`, `localhost`, `0.0.0.0:7946` or `[::1]:0`. The
+/// default port is 7946, and port 0 picks a free one. A non-loopback address requires `key` or
+/// `plaintext=yes`. All other parameters are optional.
+///
+/// | Parameter | Meaning |
 /// |---|---|
-/// | `seeds=A,B` | where others may be found, `HOST` or `HOST:PORT`; one name may stand for many, its own address among them |
-/// | `key=FILE` | the cluster's key: 64 hex digits, or 32 bytes in base64 |
-/// | `plaintext=yes` | do without a key although other machines can reach `BIND` |
-/// | `cluster=NAME` | peers of other clusters are turned away; `pogo` |
-/// | `name=NAME` | the member's name; `auto` for the host's with a suffix where that is taken |
-/// | `preset=local`, `lan`, `wan` | how fast it notices what happens; `local` on loopback, else `lan` |
-/// | `advertise=HOST:PORT` | the address that others reach it by, where that is not the one on the way to them |
-/// | `form=alone`, `never` | whether it forms a cluster alone when no seed answers; `alone` |
-/// | `data=DIR` | a folder that keeps the shared records, so that they outlive a stop of all members |
+/// | `seeds=A,B` | Members to contact, as `HOST` or `HOST:PORT`. A name may resolve to many members, including this one. |
+/// | `key=FILE` | The cluster's pre-shared key: 64 hex digits, or 32 bytes in base64. |
+/// | `plaintext=yes` | Run without a key even if other machines can reach `BIND`. |
+/// | `cluster=NAME` | Cluster name. Peers of other clusters are rejected. Default: `pogo`. |
+/// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if that is taken. |
+/// | `preset=local`, `lan`, `wan` | Failure detection timing. Default: `local` on loopback, otherwise `lan`. |
+/// | `advertise=HOST:PORT` | The address that other members connect to. Default: detected automatically. |
+/// | `form=alone`, `never` | Whether to form a new cluster if no seed responds. Default: `alone`. |
+/// | `data=DIR` | Directory that persists shared records across a restart of all members. |
+///
+/// # Examples
+///
+/// ```
+/// use pogo_membership_gossip::GossipOnly;
+///
+/// let address = GossipOnly::bind("gossip://127.0.0.1?seeds=127.0.0.1:7000")?;
+/// assert_eq!(address.port(), 7946);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct GossipOnly;
 
 impl GossipOnly {
-    /// The address that a member with this URL listens on: what stands between `gossip://` and `?`.
+    /// Returns the listen address of a gossip URL, which is the part between `gossip://` and `?`.
     ///
     /// # Errors
-    /// [`BackendError::Setting`], which says what to write.
+    /// Returns [`BackendError::Setting`] if the address is missing or invalid.
     pub fn bind(url: &str) -> Result<SocketAddr, BackendError> {
         bind(BackendUrl::parse(url)?.rest())
     }
@@ -66,7 +78,7 @@ impl Backends for GossipOnly {
     }
 }
 
-/// What a URL says.
+/// The settings parsed from a URL.
 #[derive(Debug)]
 pub(crate) struct Parsed {
     pub(crate) config: GossipConfig,
@@ -91,7 +103,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let form = url.choice("form", &[("alone", Form::Alone), ("never", Form::Never)])?;
     let plaintext = url.choice("plaintext", &[("yes", true)])?;
     let data = url.take("data");
-    // Before the file of the key is opened: a typing error may be in the name of its parameter.
+    // Report misspelled parameters before trying to read the key file.
     url.finish()?;
 
     config = config.form(form.unwrap_or(Form::Alone));
@@ -102,7 +114,9 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
         config = config.plaintext();
     }
     match data {
-        Some(folder) if folder.is_empty() => return Err(setting(&"`data` names no folder")),
+        Some(folder) if folder.is_empty() => {
+            return Err(setting(&"`data` is empty: set it to a directory path"));
+        }
         Some(folder) => config = config.data(folder),
         None => {}
     }
@@ -118,23 +132,23 @@ const PRESETS: [(&str, Timing); 3] =
 
 fn bind(text: &str) -> Result<SocketAddr, BackendError> {
     let text = text.trim_end_matches('/');
-    check_port("where it listens", text)?;
+    check_port("listen address", text)?;
     let address = text.parse::<HostPort>().ok();
     let address = address.and_then(|it| Some((ip(&it.host)?, it.port())));
     address.map(SocketAddr::from).ok_or_else(|| {
         setting(
             &"after `gossip://` there must be the address to listen on, as in \
-              `gossip://127.0.0.1:7946` or, for all of this machine's, `gossip://0.0.0.0:7946`",
+              `gossip://127.0.0.1:7946` or, for all interfaces, `gossip://0.0.0.0:7946`",
         )
     })
 }
 
-/// An address; of names only that of loopback, which means the same on every machine.
+/// Parses an IP address or `localhost`, the only name that means the same on every machine.
 fn ip(host: &str) -> Option<IpAddr> {
     if !host.eq_ignore_ascii_case("localhost") {
         return host.parse().ok();
     }
-    // Seeds that are called `localhost` are tried in both families, so either will be found.
+    // Either family works, because `localhost` seeds are tried over both.
     let has_v4 = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).is_ok();
     Some(if has_v4 { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() })
 }
@@ -143,7 +157,7 @@ fn seeds_of(text: &str) -> Result<Vec<&str>, BackendError> {
     let mut seeds =
         BackendUrl::hosts(text).map_err(|fault| setting(&format!("`seeds`: {fault}")))?;
     if seeds.is_empty() {
-        // Whoever writes a list wants others to be found: the empty text is refused as a seed.
+        // An empty list is probably a mistake, so make it fail as an invalid seed.
         seeds.push("");
     }
     Ok(seeds)
@@ -242,7 +256,7 @@ mod tests {
         assert_eq!(open.config.timing, Timing::LAN);
         let file = key_file();
         let both = format!("gossip://127.0.0.1?plaintext=yes&key={}", file.path().display());
-        assert!(error(&both).contains("exclude each other"));
+        assert!(error(&both).contains("mutually exclusive"));
     }
 
     #[test]
@@ -264,7 +278,7 @@ mod tests {
             ("gossip://127.0.0.1?key=no/such.key", "cannot read the key file no/such.key"),
             ("gossip://127.0.0.1?cluster=", "cluster name is empty"),
             ("gossip://127.0.0.1?name=", "member name is empty"),
-            ("gossip://127.0.0.1?data=", "`data` names no folder"),
+            ("gossip://127.0.0.1?data=", "`data` is empty: set it to a directory path"),
             (
                 "gossip://127.0.0.1?date=d",
                 "gossip has no parameter \"date\"; expected one of: seeds, name, key, preset, cluster, \

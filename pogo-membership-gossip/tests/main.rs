@@ -1,4 +1,4 @@
-//! The gossip backend from outside.
+//! Integration tests of the gossip backend.
 
 #![cfg(test)]
 

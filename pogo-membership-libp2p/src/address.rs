@@ -1,4 +1,4 @@
-//! Where a member listens, and where others are: as people write it, or as multiaddresses.
+//! Parses listen and peer addresses, given as `HOST:PORT` or as multiaddresses.
 
 use std::{io, net::IpAddr, net::SocketAddr, str::FromStr};
 
@@ -8,13 +8,13 @@ use libp2p::{
 };
 use tokio::net::lookup_host;
 
-/// A host by name or address, and perhaps a port; 7947 where there is none.
+/// A host name or IP address with an optional port, which defaults to 7947.
 pub(crate) type HostPort = pogo_core::backend::HostPort<7947>;
 
-/// An address that is none.
+/// An invalid or unsupported address.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is no address{why}: write HOST:PORT, or a multiaddress as /ip4/10.0.0.1/tcp/7947 or \
+    "{text:?} is not a valid address{why}: write HOST:PORT, or a multiaddress such as /ip4/10.0.0.1/tcp/7947 or \
      /ip4/10.0.0.1/udp/7947/quic-v1"
 )]
 pub struct AddressError {
@@ -22,17 +22,17 @@ pub struct AddressError {
     why: String,
 }
 
-/// Where others may be found.
+/// The configured address of a bootstrap peer or relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Spot {
-    /// A name, which may stand for other addresses each time.
+    /// A DNS name, resolved again for each dial.
     Named {
-        /// The name, and the port.
+        /// The host name and port.
         host: HostPort,
-        /// What follows the address of the host.
+        /// The multiaddress components after the host.
         rest: Multiaddr,
     },
-    /// An address that stays.
+    /// An address with a literal IP.
     Fixed(Multiaddr),
 }
 
@@ -43,7 +43,7 @@ impl AddressError {
 }
 
 impl Spot {
-    /// Where it is now.
+    /// Resolves the address to multiaddresses with literal IPs.
     pub(crate) async fn find(&self) -> io::Result<Vec<Multiaddr>> {
         match self {
             Self::Fixed(addr) => Ok(vec![addr.clone()]),
@@ -81,7 +81,7 @@ impl FromStr for Spot {
             }
             Some(Protocol::Ip4(_) | Protocol::Ip6(_)) => return Ok(Self::Fixed(addr)),
             Some(_) | None => {
-                return Err(AddressError::new(text, ", as it begins with none of a host"));
+                return Err(AddressError::new(text, ", as it does not start with a host"));
             }
         };
         let rest: Multiaddr = parts.collect();
@@ -90,14 +90,14 @@ impl FromStr for Spot {
     }
 }
 
-/// The port of a way, TCP's or QUIC's.
+/// Returns the TCP or UDP port of `addr`.
 fn port(addr: &Multiaddr) -> Option<u16> {
     addr.iter().find_map(|part| {
         if let Protocol::Tcp(port) | Protocol::Udp(port) = part { Some(port) } else { None }
     })
 }
 
-/// The socket that an address leads to itself; `None` for one that leads there through a relay.
+/// Returns the socket address of a direct multiaddress, or `None` for a relayed one.
 pub(crate) fn socket(addr: &Multiaddr) -> Option<SocketAddr> {
     let is_direct = !is_relayed(addr);
     is_direct.then(|| Some(SocketAddr::new(addr.ip_addr()?, port(addr)?)))?
@@ -107,7 +107,7 @@ pub(crate) fn is_relayed(addr: &Multiaddr) -> bool {
     addr.iter().any(|part| part == Protocol::P2pCircuit)
 }
 
-/// Whether it leads to QUIC, which UDP carries.
+/// Returns whether `addr` uses QUIC, the only supported UDP transport.
 pub(crate) fn is_quic(addr: &Multiaddr) -> bool {
     addr.iter().any(|part| matches!(part, Protocol::Udp(_)))
 }
@@ -121,15 +121,13 @@ fn multiaddress(text: &str) -> Result<Multiaddr, AddressError> {
         [Protocol::Tcp(_)]
         | [Protocol::Tcp(_), Protocol::P2p(_)]
         | [Protocol::Udp(_), Protocol::QuicV1] => Ok(addr),
-        _ => Err(AddressError::new(
-            text,
-            ", as only TCP and QUIC (/udp/PORT/quic-v1) are spoken here",
-        )),
+        _ => {
+            Err(AddressError::new(text, ", as only TCP and QUIC (/udp/PORT/quic-v1) are supported"))
+        }
     }
 }
 
-/// Where to listen: addresses apart by commas, each for TCP and QUIC alike where it is not a
-/// multiaddress.
+/// Parses comma-separated listen addresses. `HOST:PORT` expands to both TCP and QUIC.
 pub(crate) fn listen(text: &str) -> Result<Vec<Multiaddr>, AddressError> {
     let texts = text.split(',').map(str::trim).filter(|text| !text.is_empty());
     let mut all = Vec::new();
@@ -137,7 +135,10 @@ pub(crate) fn listen(text: &str) -> Result<Vec<Multiaddr>, AddressError> {
         if text.starts_with('/') {
             let addr = multiaddress(text)?;
             if addr.ip_addr().is_none() || addr.iter().any(|it| matches!(it, Protocol::P2p(_))) {
-                return Err(AddressError::new(text, ", as an address of this machine is wanted"));
+                return Err(AddressError::new(
+                    text,
+                    ", as a local IP address without a peer id is required",
+                ));
             }
             all.push(addr);
             continue;
@@ -146,10 +147,10 @@ pub(crate) fn listen(text: &str) -> Result<Vec<Multiaddr>, AddressError> {
             text.trim_end_matches('/').parse().map_err(|_error| AddressError::new(text, ""))?;
         let ips: Vec<IpAddr> = match host.host.to_ascii_lowercase().as_str() {
             "localhost" => vec![[127, 0, 0, 1].into()],
-            // One socket has one family here.
+            // These sockets are not dual-stack, so listen on both families.
             "::" => vec![[0; 16].into(), [0; 4].into()],
             ip => vec![ip.parse().map_err(|_error| {
-                AddressError::new(text, ", as one of this machine's is wanted, 0.0.0.0 for all")
+                AddressError::new(text, ", as a local IP address is required (0.0.0.0 for all)")
             })?],
         };
         for ip in ips {
@@ -209,17 +210,17 @@ mod tests {
     #[test]
     fn what_is_no_address_is_refused_with_good_ones() {
         for (given, why) in [
-            ("", "is no address: write HOST:PORT"),
-            ("a:b:c", "is no address: write"),
+            ("", "is not a valid address: write HOST:PORT"),
+            ("a:b:c", "is not a valid address: write"),
             ("/ip4/10.0.0.1", "only TCP and QUIC"),
             ("/ip4/10.0.0.1/tcp/1/ws", "only TCP and QUIC"),
-            ("/ip4/10.0.0.300/tcp/1", "is no address, as"),
-            ("/unix/x/tcp/1", "is no address, as"),
+            ("/ip4/10.0.0.300/tcp/1", "is not a valid address, as"),
+            ("/unix/x/tcp/1", "is not a valid address, as"),
         ] {
             let error = given.parse::<Spot>().unwrap_err().to_string();
             assert!(error.contains(why), "{given}: {error}");
         }
         let error = listen("seed.example:1").unwrap_err().to_string();
-        assert!(error.contains("one of this machine's is wanted"), "{error}");
+        assert!(error.contains("a local IP address is required"), "{error}");
     }
 }

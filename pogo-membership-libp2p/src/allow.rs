@@ -1,4 +1,4 @@
-//! Who may take part, by peer id.
+//! The allow-list of peer ids.
 
 use std::{
     collections::BTreeMap,
@@ -11,60 +11,71 @@ use pogo_core::{backend::BackendUrl, id::MemberName};
 
 use crate::identity::{Identity, NoIdentity};
 
-/// What the file may have at most: a line for each of some ten thousand peers.
+/// Maximum file size, enough for about ten thousand peers.
 const FILE_BYTES: u64 = 1 << 20;
 
-/// The peers that may take part, and the names that belong to them alone.
+/// The peers that may join the cluster, each with an optional reserved member name.
+///
+/// # Examples
+///
+/// ```
+/// use pogo_membership_libp2p::{AllowList, Identity};
+///
+/// let peer: Identity = "12D3KooWEyoppNCUx8Yx66oV9fJnriXwCcXwDDUA2kj6vnc6iDEp".parse()?;
+/// let list = AllowList::of([(peer, None)]);
+/// assert!(list.admits(peer));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AllowList {
     peers: BTreeMap<Identity, Option<MemberName>>,
-    /// Its file, and when that was last changed.
+    /// The source file and its modification time.
     file: Option<(PathBuf, Option<SystemTime>)>,
 }
 
-/// A list that cannot be used.
+/// Error loading an allow-list.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AllowError {
     /// The file cannot be read.
     #[error("cannot read the allow-list {}: {source}", path.display())]
     Unreadable {
-        /// The file.
+        /// Path of the allow-list.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A line says something else than who may take part.
+    /// A line is invalid.
     #[error("line {line} of the allow-list {}: {fault}", path.display())]
     Line {
-        /// The file.
+        /// Path of the allow-list.
         path: PathBuf,
-        /// Which line, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// What is wrong with it.
+        /// A description of the error.
         fault: String,
     },
-    /// It names nobody.
-    #[error("the allow-list {} names nobody: write the peer id of each member on a line", path.display())]
+    /// The file lists no peers.
+    #[error("the allow-list {} is empty: add each member's peer id, one per line", path.display())]
     Empty {
-        /// The file.
+        /// Path of the allow-list.
         path: PathBuf,
     },
 }
 
 impl AllowList {
-    /// These peers, each with the name that belongs to it, where one does.
+    /// Creates a list from peers and their optional reserved member names.
     pub fn of(peers: impl IntoIterator<Item = (Identity, Option<MemberName>)>) -> Self {
         Self { peers: peers.into_iter().collect(), file: None }
     }
 
-    /// Reads a file: a peer id on each line, and behind it the name that no other member may have,
-    /// where one is to be kept for it. What follows a `#` is a comment.
+    /// Reads an allow-list file. Each line has a peer id, optionally followed by a member name to
+    /// reserve for that peer. `#` starts a comment.
     ///
     /// # Errors
-    /// [`AllowError`].
+    /// Returns an [`AllowError`] if the file is unreadable, invalid or empty.
     pub fn read(path: &Path) -> Result<Self, AllowError> {
-        // Before it is read: a change that comes now is noticed later.
+        // Get the modification time first, so that a concurrent edit triggers a later reload.
         let changed = changed(path);
         let text = BackendUrl::read_text(path, FILE_BYTES)
             .map_err(|source| AllowError::Unreadable { path: path.to_owned(), source })?;
@@ -79,24 +90,24 @@ impl AllowList {
         Ok(Self { peers, file: Some((path.to_owned(), changed)) })
     }
 
-    /// Whether a peer may take part.
+    /// Returns whether `peer` is on the list.
     pub fn admits(&self, peer: Identity) -> bool {
         self.peers.contains_key(&peer)
     }
 
-    /// Names with their owners.
+    /// Returns the reserved member names with their owners.
     pub(crate) fn names(&self) -> BTreeMap<MemberName, Identity> {
         self.peers.iter().filter_map(|(peer, name)| Some((name.clone()?, *peer))).collect()
     }
 
-    /// The list as its file has it now, where that was changed since it was read last.
+    /// Reloads the list if its file has changed since the last read.
     pub(crate) fn renewed(&mut self) -> Option<Result<Self, AllowError>> {
         let (path, last) = self.file.as_mut()?;
         let changed = changed(path);
         if changed == *last {
             return None;
         }
-        // What is broken is read again only after its next change.
+        // Do not retry an invalid file until it changes again.
         *last = changed;
         Some(Self::read(path))
     }
@@ -120,12 +131,12 @@ pub(crate) fn parse(text: &str) -> Result<BTreeMap<Identity, Option<MemberName>>
         let name = words.next().map(MemberName::new).transpose();
         let name = name.map_err(|fault| (line, fault.to_string()))?;
         if let Some(word) = words.next() {
-            return Err((line, format!("{word:?} is more than a peer id and a name")));
+            return Err((line, format!("unexpected {word:?} after the peer id and name")));
         }
         if let Some(name) = &name
             && owners.insert(name.clone(), peer).is_some_and(|owner| owner != peer)
         {
-            return Err((line, format!("{name} belongs to another peer already")));
+            return Err((line, format!("the name {name} already belongs to another peer")));
         }
         peers.insert(peer, name);
     }
@@ -158,10 +169,10 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (content, said) in [
             (format!("{one}\nweb-1\n"), "line 2 of"),
-            (format!("{one}\nweb-1\n"), "\"web-1\" is no peer id"),
-            (format!("{one} a b"), "\"b\" is more than"),
+            (format!("{one}\nweb-1\n"), "\"web-1\" is not a valid peer id"),
+            (format!("{one} a b"), "unexpected \"b\" after"),
             (format!("{one} a\n{two} a"), "belongs to another peer"),
-            ("# nobody yet\n".to_owned(), "names nobody"),
+            ("# nobody yet\n".to_owned(), "is empty"),
         ] {
             fs::write(&file, content).unwrap();
             let error = AllowList::read(file.path()).unwrap_err().to_string();

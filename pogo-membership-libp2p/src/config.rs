@@ -13,7 +13,21 @@ use crate::{
 /// The backend's name: its URL scheme.
 pub(crate) const NAME: &str = "libp2p";
 
-/// How a process takes part over libp2p. `Debug` does not show the pre-shared key.
+/// Settings for the libp2p backend. The `Debug` output omits the pre-shared key.
+///
+/// # Examples
+///
+/// ```no_run
+/// use std::path::Path;
+///
+/// use pogo_membership_libp2p::{AllowList, Libp2pConfig};
+///
+/// let config = Libp2pConfig::new("0.0.0.0:7947")?
+///     .bootstrap(["node-1:7947"])?
+///     .key_file("/var/lib/pogo/member.key")
+///     .allow(AllowList::read(Path::new("/etc/pogo/allowed-peers"))?);
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq)]
 pub struct Libp2pConfig {
     pub(crate) listen: Vec<Multiaddr>,
@@ -31,36 +45,38 @@ pub struct Libp2pConfig {
     pub(crate) data: Option<PathBuf>,
 }
 
-/// Settings that do not go together, or make no sense. Nothing was opened.
+/// Invalid or conflicting libp2p settings.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// Whoever reaches the member could take part.
+    /// A listen address is not loopback, and no access control is configured.
     #[error(
         "{listen} can be reached from other machines: set `allow` to a file with the peer ids of the \
-         members, or `psk` to one with a key, the same for all, or say `open=yes` where the network \
-         keeps strangers out"
+         members, set `psk` to a key file that all members share, or set `open=yes` if the network \
+         is trusted"
     )]
     Unprotected {
-        /// Where it would listen.
+        /// The exposed listen address.
         listen: String,
     },
-    /// An address is none.
+    /// An address is invalid.
     #[error("`{setting}`: {source}")]
     Address {
-        /// Which setting has it.
+        /// Name of the setting that contains the address.
         setting: &'static str,
-        /// What it should be.
+        /// The parse error.
         source: AddressError,
     },
-    /// An address that others are to be told must be one, not a name.
-    #[error("`advertise` is a name, and others are told addresses: write the address itself")]
+    /// An advertised address uses a host name instead of an IP address.
+    #[error("`advertise` is a host name, which is not supported: use an IP address")]
     Name,
 }
 
 impl Libp2pConfig {
-    /// The timing of one machine: a silent peer is noticed within 2 s. Gossip needs 1 s; but TCP repeats
-    /// what was lost later and later, so that after a short cut it is silent for as long again.
+    /// Timing for a cluster on one machine: a silent peer is detected within 2 s.
+    ///
+    /// The gossip backend needs only 1 s. Here probes travel over TCP, whose retransmission backoff
+    /// can double the length of a short outage.
     pub const LOCAL: Timing = Timing {
         probe_timeout: Duration::from_millis(250),
         suspicion: Duration::from_secs(1),
@@ -68,15 +84,16 @@ impl Libp2pConfig {
         ..Timing::LOCAL
     };
 
-    /// Listens where `addresses` say: `HOST:PORT` for TCP and QUIC alike, or multiaddresses, apart by
-    /// commas; port 0 for one that is free. The timing is that of one machine on loopback and of a
-    /// local network elsewhere.
+    /// Creates settings that listen on comma-separated `addresses`. Each is a multiaddress, or
+    /// `HOST:PORT` for both TCP and QUIC. Port 0 picks a free port.
+    ///
+    /// Timing defaults to [`Self::LOCAL`] on loopback and to [`Timing::LAN`] otherwise.
     ///
     /// # Errors
-    /// [`ConfigError::Address`].
+    /// Returns [`ConfigError::Address`] if an address is invalid.
     pub fn new(addresses: &str) -> Result<Self, ConfigError> {
         let listen = listen(addresses)
-            .map_err(|source| ConfigError::Address { setting: "where it listens", source })?;
+            .map_err(|source| ConfigError::Address { setting: "listen address", source })?;
         let is_local = listen.iter().all(is_loopback);
         Ok(Self {
             listen,
@@ -95,10 +112,12 @@ impl Libp2pConfig {
         })
     }
 
-    /// Where others may be found: `HOST:PORT` or multiaddresses. Its own may be among them.
+    /// Sets the peers to contact first, as `HOST:PORT` or multiaddresses. The list may include this
+    /// member's own address.
     ///
     /// # Errors
-    /// [`ConfigError::Address`].
+    /// Returns [`ConfigError::Address`] if an address is invalid.
+    #[doc(alias = "seeds")]
     pub fn bootstrap<S: AsRef<str>>(
         mut self,
         spots: impl IntoIterator<Item = S>,
@@ -107,47 +126,47 @@ impl Libp2pConfig {
         Ok(self)
     }
 
-    /// The file with the key that this member is known by, made where there is none. Without one it is
-    /// somebody else after each start.
+    /// Sets the file that stores this member's identity key, which is created if needed. Without
+    /// it, the member gets a new peer id on every start.
     #[must_use]
     pub fn key_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.key = Some(file.into());
         self
     }
 
-    /// Who may take part.
+    /// Restricts the cluster to the peers on `list`.
     #[must_use]
     pub fn allow(mut self, list: AllowList) -> Self {
         self.allow = Some(list);
         self
     }
 
-    /// A key that all who take part have.
+    /// Requires every peer to prove that it has this key.
     #[must_use]
     pub fn pre_shared_key(mut self, key: Key) -> Self {
         self.psk = Some(key);
         self
     }
 
-    /// Lets everybody take part who reaches it.
+    /// Allows running without access control, so that any peer that can connect may join.
     #[must_use]
     pub const fn open(mut self) -> Self {
         self.open = true;
         self
     }
 
-    /// Finds others on the local network, and is found there, by mDNS. Without a key or a list that
-    /// network is open to the cluster.
+    /// Enables mDNS discovery. Without a pre-shared key or allow-list, any peer on the local
+    /// network may join.
     #[must_use]
     pub const fn mdns(mut self) -> Self {
         self.mdns = true;
         self
     }
 
-    /// Members through which others reach this one, which stands behind NAT.
+    /// Sets the relay members through which peers can reach this member behind NAT.
     ///
     /// # Errors
-    /// [`ConfigError::Address`].
+    /// Returns [`ConfigError::Address`] if an address is invalid.
     pub fn relays<S: AsRef<str>>(
         mut self,
         spots: impl IntoIterator<Item = S>,
@@ -156,17 +175,17 @@ impl Libp2pConfig {
         Ok(self)
     }
 
-    /// Passes on what members say to each other that cannot reach each other.
+    /// Relays traffic between members that cannot connect directly.
     #[must_use]
     pub const fn serve_as_relay(mut self) -> Self {
         self.serves = true;
         self
     }
 
-    /// The addresses that others reach it by, where those are not its own.
+    /// Sets the addresses that other members connect to, if they differ from the listen addresses.
     ///
     /// # Errors
-    /// [`ConfigError`].
+    /// Returns a [`ConfigError`] if an address is invalid or uses a host name.
     pub fn advertise<S: AsRef<str>>(
         mut self,
         addresses: impl IntoIterator<Item = S>,
@@ -180,29 +199,30 @@ impl Libp2pConfig {
         Ok(self)
     }
 
-    /// How fast it notices what happens.
+    /// Sets the failure detection and gossip timing.
     #[must_use]
     pub fn timing(mut self, timing: Timing) -> Self {
         self.timing = timing;
         self
     }
 
-    /// Whether it may form a cluster alone when nobody answers (R12).
+    /// Sets whether this member may form a new cluster if no peer responds.
     #[must_use]
     pub const fn form(mut self, form: Form) -> Self {
         self.form = form;
         self
     }
 
-    /// Keeps the shared records in this folder, so that they outlive a stop of all members. It is made
-    /// where there is none, and is for one process alone.
+    /// Persists shared records in a directory, so that they survive a restart of all members. The
+    /// directory is created if needed. Each process needs its own.
     #[must_use]
+    #[doc(alias = "data_dir", alias = "persistence")]
     pub fn data(mut self, folder: impl Into<PathBuf>) -> Self {
         self.data = Some(folder.into());
         self
     }
 
-    /// Whether the settings go together.
+    /// Validates the combination of settings.
     pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let is_guarded = self.allow.is_some() || self.psk.is_some() || self.open || self.mdns;
         match self.listen.iter().find(|addr| !is_loopback(addr)) {
@@ -211,7 +231,7 @@ impl Libp2pConfig {
         }
     }
 
-    /// Whether whoever reaches it takes part.
+    /// Returns whether neither an allow-list nor a pre-shared key is set.
     pub(crate) const fn is_open(&self) -> bool {
         self.allow.is_none() && self.psk.is_none()
     }

@@ -1,4 +1,4 @@
-//! What a peer is known by: its public key.
+//! Peer identities based on public keys.
 
 use std::{fmt, str::FromStr};
 
@@ -6,45 +6,45 @@ use libp2p::identity::Keypair;
 use pogo_gossip::peer::{Address, PeerId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-/// What a libp2p peer id begins with that holds an Ed25519 key itself: no hash, 36 bytes; Ed25519, 32
-/// bytes.
+/// Prefix of a libp2p peer id that embeds an Ed25519 key: identity multihash of 36 bytes, key type
+/// Ed25519, key length 32.
 const HEAD: [u8; 6] = [0x00, 0x24, 0x08, 0x01, 0x12, 0x20];
 
-/// The bits of an engine's id that say which start of its peer it is; the others are its key's.
+/// Mask for the per-run random bits of an engine id. The other bits come from the public key.
 const START: u128 = (1 << 48) - 1;
 
-/// A peer's Ed25519 key, by which others know and dial it. As text it is the libp2p peer id,
+/// A peer's Ed25519 public key, which identifies it. Its text form is the libp2p peer id,
 /// `12D3Koo...`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity(libp2p::PeerId);
 
-/// A text or a key that names no peer of ours.
+/// Error converting a string or key into an [`Identity`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NoIdentity {
-    /// The text is no peer id.
-    #[error("is no peer id: `pogo peer-id` prints that of a member, 12D3Koo...")]
+    /// The string is not a valid peer id.
+    #[error("is not a valid peer id: `pogo peer-id` prints a member's id (12D3Koo...)")]
     Malformed,
-    /// It is that of a key of another kind.
-    #[error("is the peer id of a key that is not Ed25519, and all of Pogo's are")]
+    /// The key type is not Ed25519.
+    #[error("is not an Ed25519 peer id; Pogo supports only Ed25519 keys")]
     OtherKey,
 }
 
 impl Identity {
-    /// That of a key.
+    /// Returns the identity of a key pair.
     ///
     /// # Errors
-    /// [`NoIdentity::OtherKey`].
+    /// Returns [`NoIdentity::OtherKey`] if the key is not Ed25519.
     pub fn of(key: &Keypair) -> Result<Self, NoIdentity> {
         Self::of_node(key.public().to_peer_id())
     }
 
-    /// That of a libp2p peer id.
+    /// Converts a libp2p peer id, which must embed an Ed25519 key.
     pub(crate) fn of_node(node: libp2p::PeerId) -> Result<Self, NoIdentity> {
         if node.to_bytes().starts_with(&HEAD) { Ok(Self(node)) } else { Err(NoIdentity::OtherKey) }
     }
 
-    /// As libp2p names it.
+    /// Returns the libp2p peer id.
     pub(crate) const fn node(self) -> libp2p::PeerId {
         self.0
     }
@@ -54,24 +54,25 @@ impl Identity {
         node.map(Self).map_err(|_error| NoIdentity::Malformed)
     }
 
-    /// The public key.
+    /// Returns the raw public key.
     pub(crate) fn key(self) -> [u8; 32] {
         let bytes = self.0.to_bytes();
-        // Both constructors see to it that there is one.
+        // Both constructors guarantee that the id ends with a 32-byte key.
         bytes.last_chunk().copied().unwrap_or_default()
     }
 
-    /// Names a start of its engine: nobody else can have that name, for they lack the key.
+    /// Returns the engine id for one run. It embeds part of the key, so that other peers cannot
+    /// claim it.
     pub(crate) fn engine(self, start: u128) -> PeerId {
         PeerId::from_random(self.mark() | start & START)
     }
 
-    /// Whether an engine's id is one of its own.
+    /// Returns whether the engine id belongs to this identity.
     pub(crate) fn has(self, engine: PeerId) -> bool {
         engine.bits() & !START == self.mark()
     }
 
-    /// The first 80 bits of its key.
+    /// Returns the first 80 bits of the public key.
     fn mark(self) -> u128 {
         let first = self.key().first_chunk().copied().unwrap_or_default();
         u128::from_be_bytes(first) & !START

@@ -1,4 +1,4 @@
-//! The key that a peer is known by: in a file of its own, which only it can read.
+//! A peer's private identity key, stored in a file that only its owner can read.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},
@@ -15,104 +15,104 @@ use crate::{
     identity::{Identity, NoIdentity},
 };
 
-/// What the text begins with: a key that a whole cluster shares is never taken for that of one peer.
+/// Prefix that distinguishes an identity key from a cluster's pre-shared key.
 const KIND: &str = "ed25519:";
 
-/// What a key file may have at most, white space included.
+/// Maximum size of a key file, including whitespace.
 const FILE_BYTES: u64 = 1024;
 
-/// A peer's key that cannot be had. The message shows none of it.
+/// Error loading or creating an identity key. Messages never contain key material.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerKeyError {
     /// The file cannot be read.
     #[error("cannot read the key file {}: {source}", path.display())]
     Unreadable {
-        /// The file.
+        /// Path of the key file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// There was no file, and none could be made.
-    #[error("cannot make the key file {}: {source}", path.display())]
+    /// The file did not exist and could not be created.
+    #[error("cannot create the key file {}: {source}", path.display())]
     Unwritable {
-        /// The file.
+        /// Path of the key file.
         path: PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The file holds something else.
-    #[error("the key file {} holds no peer's key: `pogo keygen --libp2p` makes one", path.display())]
+    /// The file does not contain an identity key.
+    #[error("the key file {} does not contain an identity key: create one with `pogo keygen --libp2p`", path.display())]
     Malformed {
-        /// The file.
+        /// Path of the key file.
         path: PathBuf,
     },
-    /// The file holds a key that others have as well.
+    /// The file contains a pre-shared cluster key instead of an identity key.
     #[error(
-        "the key file {} holds a key that a cluster shares: that is for `psk`, and each member has a \
-         key of its own, which is made where there is none", path.display()
+        "the key file {} contains a pre-shared cluster key: pass it as `psk`, and set `key` to a \
+         separate file for each member, which is created if needed", path.display()
     )]
     Shared {
-        /// The file.
+        /// Path of the key file.
         path: PathBuf,
     },
-    /// Another member has it open.
-    #[error("the key file {} is in use by another member: give each its own", path.display())]
+    /// Another member has locked the file.
+    #[error("the key file {} is in use by another member: give each member its own file", path.display())]
     InUse {
-        /// The file.
+        /// Path of the key file.
         path: PathBuf,
     },
-    /// The operating system gave no random bytes.
+    /// The operating system's random number generator failed.
     #[error(transparent)]
     NoRandomness(#[from] KeyError),
-    /// It is no key that can be used.
+    /// The key type is unsupported.
     #[error(transparent)]
     NoIdentity(#[from] NoIdentity),
 }
 
-/// A new key as the text for its file.
+/// Generates an identity key and returns the contents for its key file.
 ///
 /// # Errors
-/// [`PeerKeyError::NoRandomness`].
+/// Returns [`PeerKeyError::NoRandomness`] if the random number generator fails.
 pub fn generate() -> Result<String, PeerKeyError> {
     Ok(format!("{KIND}{}\n", Key::generate()?.to_text()))
 }
 
-/// Who has the key in this file.
+/// Reads a key file and returns its public identity. The file is not modified.
 ///
 /// # Errors
-/// [`PeerKeyError`]; the file is as it was.
+/// Returns a [`PeerKeyError`] if the file is unreadable or does not contain an identity key.
 pub fn identity(path: &Path) -> Result<Identity, PeerKeyError> {
     Ok(Identity::of(&read(path)?)?)
 }
 
-/// A peer's key, held for as long as the peer stands.
+/// The identity key of a running peer.
 #[derive(Debug)]
 pub(crate) struct PeerKey {
     pub(crate) keypair: Keypair,
-    /// Nobody else holds the file's key while this is open.
+    /// File lock that keeps other members from using the same key.
     _held: Option<File>,
 }
 
 impl PeerKey {
-    /// Takes the key in a file, and makes one where there is no file.
+    /// Loads and locks a key file, creating it if needed.
     pub(crate) fn hold(path: &Path) -> Result<Self, PeerKeyError> {
         if !path.exists() {
             write_new(path, &generate()?)
                 .map_err(|source| PeerKeyError::Unwritable { path: path.to_owned(), source })?;
-            tracing::info!(target: LOG, file = %path.display(), "made a key for this member");
+            tracing::info!(target: LOG, file = %path.display(), "generated an identity key for this member");
         }
         let keypair = read(path)?;
         let file = File::open(path)
             .map_err(|source| PeerKeyError::Unreadable { path: path.to_owned(), source })?;
-        // Where a file system knows no locks there is no such guard.
+        // Continue without a lock if the file system does not support locking.
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => Err(PeerKeyError::InUse { path: path.to_owned() }),
             Ok(()) | Err(TryLockError::Error(_)) => Ok(Self { keypair, _held: Some(file) }),
         }
     }
 
-    /// A key for one start alone.
+    /// Generates a key that lasts only for this run.
     pub(crate) fn passing() -> Self {
         Self { keypair: Keypair::generate_ed25519(), _held: None }
     }
@@ -143,7 +143,7 @@ fn read(path: &Path) -> Result<Keypair, PeerKeyError> {
         .map_err(|_error| PeerKeyError::Malformed { path: path() })
 }
 
-/// Makes the file whole or not at all, also where another process does the same just now.
+/// Creates the file atomically, even if another process does so concurrently.
 fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
@@ -155,12 +155,12 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let mut file = options.open(&draft)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     let linked = written.and_then(|()| match fs::hard_link(&draft, path) {
-        // Somebody was first, and that key is as good.
+        // Another process created the file first, so use its key.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::Unsupported => fs::rename(&draft, path),
         linked => linked,
     });
-    // Where it was renamed it is gone.
+    // The temporary file is already gone if it was renamed.
     drop(fs::remove_file(&draft));
     linked
 }
@@ -197,9 +197,9 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let shared = Key::generate().unwrap().to_text();
         for (content, said) in [
-            (shared.as_str(), "a key that a cluster shares"),
-            ("", "holds no peer's key"),
-            ("ed25519:00", "holds no peer's key"),
+            (shared.as_str(), "a pre-shared cluster key"),
+            ("", "does not contain an identity key"),
+            ("ed25519:00", "does not contain an identity key"),
         ] {
             fs::write(&file, content).unwrap();
             let error = PeerKey::hold(file.path()).unwrap_err().to_string();
@@ -208,7 +208,10 @@ mod tests {
             assert_eq!(fs::read_to_string(&file).unwrap(), content);
         }
         let error = PeerKey::hold(Path::new("no/such/folder/member.key")).unwrap_err().to_string();
-        assert!(error.starts_with("cannot make the key file no/such/folder/member.key"), "{error}");
+        assert!(
+            error.starts_with("cannot create the key file no/such/folder/member.key"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! What holds of every decoder, whatever bytes it is given: it does not panic, and what
-//! it understood it understands again after it was written anew. Each law panics where it is broken.
+//! Fuzz properties of the decoders: no input causes a panic, and decoded values survive a round
+//! trip. Each function panics if its property is violated.
 //!
-//! The fuzz targets in `fuzz/` call these, and a test calls them for each file of the corpus.
+//! The targets in `fuzz/` call these functions, and a test replays the corpus through them.
 
-#![expect(clippy::missing_panics_doc, reason = "a broken law is a panic, for each of them")]
+#![expect(clippy::missing_panics_doc, reason = "every property check panics on failure")]
 
 use pogo_core::runtime::BackendUrl;
 use pogo_gossip::driver::link::{Decoder, Encoder, FRAME_HEADER};
@@ -16,10 +16,10 @@ use crate::{
     wire::{self, Reader, Said, Writer, hello},
 };
 
-/// Who speaks in the corpus.
+/// Public key of the peer that sends the fuzzed frames.
 const SPEAKER: [u8; 32] = [7; 32];
 
-/// Of a stream after its greeting, and of what is in a frame.
+/// Checks decoding of `bytes` as a stream of frames and as one frame body.
 pub fn frame(bytes: &[u8]) {
     let Ok(peer) = Identity::from_key(SPEAKER) else { return };
     let mut reader = Reader { peer };
@@ -42,12 +42,12 @@ pub fn frame(bytes: &[u8]) {
     assert_eq!(again.as_ref(), Some(&Ok(said)));
 }
 
-/// Of the messages that a stream begins with.
+/// Checks decoding of `bytes` as a handshake message.
 pub fn greeting(bytes: &[u8]) {
     hello::assert_stable(bytes);
 }
 
-/// Of an allow-list.
+/// Checks parsing of `bytes` as an allow-list.
 pub fn allow_list(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     let Ok(peers) = allow::parse(text) else { return };
@@ -59,7 +59,7 @@ pub fn allow_list(bytes: &[u8]) {
     assert_eq!(allow::parse(&again), Ok(peers));
 }
 
-/// Of a URL. Those that name a file to read are not opened.
+/// Checks parsing of `bytes` as a URL. Skips URLs that would cause a file read.
 pub fn url(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     drop(text.parse::<Spot>());
@@ -82,7 +82,7 @@ mod tests {
     const LAWS: [(&str, Law); 4] =
         [("frame", frame), ("greeting", greeting), ("allow_list", allow_list), ("url", url)];
 
-    /// Real messages, whole and cut.
+    /// Returns seed inputs: valid messages and truncated copies.
     fn seeds() -> Vec<(&'static str, Vec<u8>)> {
         let mut seeds = Vec::new();
         let mut stream = Vec::new();
@@ -129,7 +129,7 @@ mod tests {
         }
     }
 
-    /// With `POGO_WRITE_CORPUS=1` it first writes the seeds, for when the format has changed.
+    /// After a format change, set `POGO_WRITE_CORPUS=1` to regenerate the seed files.
     #[test]
     fn laws_hold_for_the_corpus() {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");

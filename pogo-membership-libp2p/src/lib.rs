@@ -1,28 +1,32 @@
-//! libp2p: the backend for clusters across networks, without a store.
+//! The libp2p backend, for clusters that span networks without an external store.
 //!
-//! Peers are known by their keys, find each other through any of them or on the local network, and
-//! reach each other behind NAT. libp2p is transport, identity and discovery here; who is there, and
-//! what all of them share, is up to gossip's engine, the crate `pogo-gossip`, over links that are
-//! streams of one protocol.
+//! Peers are identified by public keys, discover each other through any member or by mDNS, and can
+//! connect through NAT. Configure the backend with a `libp2p://` URL (see [`Libp2pOnly`]), or with
+//! [`Libp2pConfig`] and [`Libp2pMembership`].
+//!
+//! libp2p provides transport, identity and discovery. Membership and replication are handled by the
+//! `pogo-gossip` engine, which runs over libp2p streams.
 
 mod address;
 mod allow;
 mod config;
 mod identity;
 pub mod key;
+#[doc(hidden)]
 pub mod laws;
 mod membership;
 mod node;
 mod url;
 mod wire;
 
+#[doc(inline)]
 pub use pogo_gossip::{
     driver::{Refusals, Traffic},
     engine::Form,
     timing::Timing,
 };
 
-/// The `tracing` target of what this crate logs; its engine has that of gossip.
+/// The `tracing` target of this crate. The engine logs under `pogo::gossip`.
 const LOG: &str = "pogo::libp2p";
 
 pub use self::{

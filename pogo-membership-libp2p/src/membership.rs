@@ -1,4 +1,4 @@
-//! The backend.
+//! The `Membership` implementation for libp2p.
 
 use std::sync::{Arc, OnceLock};
 
@@ -20,50 +20,65 @@ use crate::{
 
 type Registry = driver::Registry<Node>;
 
-/// Membership over libp2p. Supervisors of one process that use the same settings and cluster share one
-/// endpoint, which closes when the last of their sessions is dropped.
+/// The libp2p membership backend.
+///
+/// Supervisors in one process share an endpoint if they use the same settings and cluster. It opens
+/// on the first join and closes when the last session is dropped.
+///
+/// # Examples
+///
+/// ```
+/// use pogo_membership_libp2p::{Libp2pConfig, Libp2pMembership};
+///
+/// let config = Libp2pConfig::new("127.0.0.1:0")?.bootstrap(["127.0.0.1:7947"])?;
+/// let backend = Libp2pMembership::new(config)?;
+/// // No socket is open until a supervisor joins through the backend.
+/// assert!(backend.endpoints().is_empty());
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone)]
 pub struct Libp2pMembership {
     config: Libp2pConfig,
     registry: Arc<Registry>,
 }
 
-/// An endpoint of this process.
+/// A snapshot of a running libp2p endpoint in this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Endpoint {
-    /// The cluster that it takes part in.
+    /// The cluster that the endpoint belongs to.
     pub cluster: ClusterName,
-    /// Who it is.
+    /// The endpoint's peer id.
     pub identity: Identity,
-    /// The addresses that it gives to the others, as multiaddresses.
+    /// The multiaddresses advertised to other members.
     pub addresses: Vec<String>,
-    /// What went over its streams.
+    /// Network statistics.
     pub traffic: Traffic,
     has_chosen_ports: bool,
 }
 
 impl Libp2pMembership {
-    /// A backend that shares its endpoint with all of the process that have the same settings.
+    /// Creates a backend that shares its endpoint with identically configured backends in this
+    /// process.
     ///
     /// # Errors
-    /// [`ConfigError`].
+    /// Returns [`ConfigError::Unprotected`] if a non-loopback address has no access setting.
     pub fn new(config: Libp2pConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, registry: shared() })
     }
 
-    /// A backend whose endpoint is shared by its clones only, as for several members of a cluster
-    /// in one process.
+    /// Creates a backend that shares its endpoint only with its clones. Use it to run several
+    /// independent members in one process.
     ///
     /// # Errors
-    /// [`ConfigError`].
+    /// Returns [`ConfigError::Unprotected`] if a non-loopback address has no access setting.
     pub fn isolated(config: Libp2pConfig) -> Result<Self, ConfigError> {
         config.check()?;
         Ok(Self { config, registry: Arc::default() })
     }
 
-    /// The endpoints that stand now and may serve this backend's sessions.
+    /// Returns the running endpoints that use this backend's settings.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         let running = self.registry.running().into_iter();
         let ours = running.filter(|(settings, _)| settings.config == self.config);
@@ -72,7 +87,7 @@ impl Libp2pMembership {
 }
 
 impl Endpoint {
-    /// Whether the system chose a port that it listens on: then its addresses say more than its URL.
+    /// Returns whether the OS chose a listen port. If so, only `addresses` shows the actual port.
     pub const fn has_chosen_ports(&self) -> bool {
         self.has_chosen_ports
     }
@@ -90,7 +105,7 @@ impl Endpoint {
     }
 }
 
-/// The endpoints of this process, isolated ones left out.
+/// Returns the running libp2p endpoints in this process, except those of isolated backends.
 pub fn endpoints() -> Vec<Endpoint> {
     shared().running().into_iter().map(Endpoint::of).collect()
 }

@@ -1,4 +1,4 @@
-//! Who may take part, and what becomes of who may not.
+//! Tests access control and the rejection of invalid connections.
 
 use std::{fs, path::Path, time::Duration};
 
@@ -12,7 +12,7 @@ use tokio::{
 
 use super::members::{Member, WITHIN, assert_works, eventually, loopback, pair};
 
-/// A key file for each of some members, and who they are.
+/// Creates a key file per name and returns each member's settings and identity.
 fn keys(folder: &Path, names: &[&str]) -> Vec<(Libp2pConfig, Identity)> {
     let made = names.iter().map(|name| {
         let file = folder.join(format!("{name}.key"));
@@ -22,7 +22,7 @@ fn keys(folder: &Path, names: &[&str]) -> Vec<(Libp2pConfig, Identity)> {
     made.collect()
 }
 
-/// The reason why a member is not let in.
+/// Attempts a join that must be denied, and returns the reason.
 async fn denied(config: Libp2pConfig, name: &str) -> String {
     match Member::try_join(config, name).await {
         Err(MembershipError::Denied { reason, .. }) => reason,
@@ -56,7 +56,7 @@ async fn peer_that_is_not_on_the_list_is_told_so_and_let_in_once_it_is() {
     one.sees_up(&two.session.me).await;
     assert_works(&one, &two).await;
 
-    // Whoever is taken off the list is cut off.
+    // Removing a peer from the list disconnects it.
     fs::write(&list, format!("{first}\n")).unwrap();
     eventually("the link closes", || one.traffic().links == 0).await;
     eventually("it is gone", || one.sees().is_empty()).await;
@@ -98,7 +98,7 @@ async fn member_that_bears_the_name_of_another_peer_is_seen_by_nobody_who_has_th
     let names = names.map(|(name, id)| (id, Some(MemberName::new(name).unwrap())));
     let list = AllowList::of(names);
     let mut one = Member::join(one.0.allow(list.clone()), "one").await;
-    // It has no list, and so takes the name.
+    // The impostor has no allow-list, so its own join succeeds under the reserved name.
     let impostor = Member::join(one.seeds(three.0), "two").await;
     assert_works(&one, &impostor).await;
     assert!(one.sees().is_empty(), "{:?}", one.sees());
@@ -106,7 +106,7 @@ async fn member_that_bears_the_name_of_another_peer_is_seen_by_nobody_who_has_th
     one.sees_up(&two.session.me).await;
 }
 
-/// A proxy that keeps what goes to a member.
+/// Starts a proxy that records the traffic to a member.
 async fn record(to: String) -> (String, tokio::task::JoinHandle<Vec<u8>>) {
     let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = proxy.local_addr().unwrap();
@@ -140,7 +140,7 @@ async fn conversation_that_is_replayed_is_refused_and_harms_nobody() {
 
     let before = one.traffic().refused_streams.total();
     let mut replay = TcpStream::connect(socket(&one)).await.unwrap();
-    // It may be refused before all is said.
+    // The member may close the connection early.
     drop(replay.write_all(&said).await);
     eventually("the refusal counts", || one.traffic().refused_streams.total() > before).await;
     assert_works(&one, &two).await;
@@ -156,7 +156,7 @@ async fn five_hundred_silent_connections_from_one_address_harm_no_member() {
     eventually("most are turned away", || one.traffic().crowded_out >= 400).await;
     assert_works(&one, &two).await;
     drop(strangers);
-    // There is room for others again.
+    // New connections are accepted again.
     let mut three = Member::join(two.seeds(loopback()), "three").await;
     three.sees_up(&one.session.me).await;
 }

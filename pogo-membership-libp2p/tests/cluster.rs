@@ -1,4 +1,4 @@
-//! What the seam promises, over libp2p.
+//! Tests the `Membership` contract over libp2p.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::members::{Member, WITHIN, assert_works, eventually, joining, loopback, pair};
 
-/// Members of the large cluster, the children of each, and the changes of the burst.
+/// Sizes for the large-cluster test: members, children per member, and updates in the burst.
 const MANY: usize = 30;
 const CHILDREN: usize = 1_000;
 const BURST: usize = 10_000;
@@ -110,11 +110,11 @@ async fn one_backend_gives_all_its_sessions_one_endpoint_and_refuses_a_port_in_u
     eventually("the endpoint ends", || backend.endpoints().is_empty()).await;
 }
 
-/// The times are printed; how long it may take is up to a benchmark.
+/// Timings are printed but not asserted; the benchmarks cover performance.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thirty_members_see_each_other_all_their_children_and_every_change() {
     let began = Instant::now();
-    // Nobody is to be given up because the processors are busy.
+    // Use longer timeouts so that CPU load causes no false failures.
     let config = loopback().timing(Timing::LAN);
     let first = Member::join(config.clone(), "m0").await;
     let join = |number| {
@@ -154,7 +154,7 @@ async fn thirty_members_see_each_other_all_their_children_and_every_change() {
     let (writer, readers) = members.split_first_mut().unwrap();
     let presence = &writer.session.presence;
     let publish = |change| presence.publish(vec![report(format!("r/{change}"), b"")]);
-    // Whether others have acknowledged one in time is another question than whether it arrives.
+    // Ignore acknowledgement timeouts, because this test checks only delivery.
     drop(join_all((0..BURST).map(publish)).await);
     for reader in readers {
         let all = (MANY - 1) * CHILDREN + BURST;

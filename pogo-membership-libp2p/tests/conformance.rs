@@ -1,5 +1,5 @@
-//! The suite that every backend passes, over libp2p on loopback. Cases that cut members off from each
-//! other run between network namespaces: `pogo-cli/tests/network`.
+//! Runs the backend conformance suite over libp2p on loopback. Partition cases run in network
+//! namespaces, in `pogo-cli/tests/network`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,11 +23,11 @@ use super::members::loopback;
 #[derive(Debug)]
 struct Libp2p;
 
-/// Processes that find each other by the first of them.
+/// Simulated processes that use earlier ones as seeds.
 struct Processes {
     key: Option<Key>,
     members: Mutex<BTreeMap<Process, Libp2pMembership>>,
-    /// Where each cluster may be found, the oldest first.
+    /// Seed addresses per cluster, oldest first.
     seeds: Mutex<BTreeMap<ClusterName, Vec<String>>>,
 }
 
@@ -41,13 +41,13 @@ impl Harness for Libp2p {
         [Means::Intruder, Means::OtherWire].into()
     }
 
-    /// Each is a thread: more would measure the machine. The tests of the engine join many, in virtual
-    /// time.
+    /// Each member needs a thread, so more would overload the machine. The engine's tests cover
+    /// large clusters in virtual time.
     fn crowd(&self) -> usize {
         16
     }
 
-    /// The thread of a peer may have to wait for a processor among many.
+    /// Allows for scheduling delays on a busy machine.
     fn slack(&self) -> Duration {
         Duration::from_secs(3)
     }
@@ -80,7 +80,7 @@ impl Cluster for Processes {
             seeds.push(format!("127.0.0.1:{port}"));
             seeds[..seeds.len() - 1].to_vec()
         };
-        // Whoever comes later does not form a cluster of its own.
+        // Only the first process may form a cluster.
         let form = if before.is_empty() { Form::Alone } else { Form::Never };
         let member = Libp2pMembership::isolated(config.bootstrap(before)?.form(form))?;
         self.members.lock().unwrap().insert(process.clone(), member.clone());

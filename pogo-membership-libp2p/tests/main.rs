@@ -1,4 +1,4 @@
-//! The libp2p backend from outside: several members in one process, each on libp2p by itself.
+//! Integration tests of the libp2p backend, with several independent members in one process.
 
 #![cfg(test)]
 

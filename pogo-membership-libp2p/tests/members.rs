@@ -23,7 +23,7 @@ use pogo_core::{
 use pogo_membership_libp2p::{Endpoint, Form, Libp2pConfig, Libp2pMembership, Traffic};
 use tokio::time::{Instant, timeout};
 
-/// No condition here takes that long unless something is broken.
+/// A generous timeout that expires only if something is broken.
 pub(crate) const WITHIN: Duration = Duration::from_secs(30);
 
 /// A member with an endpoint of its own.
@@ -76,7 +76,7 @@ impl Member {
         self.backend.endpoints().remove(0)
     }
 
-    /// Where it takes TCP.
+    /// Returns the member's TCP multiaddress.
     pub(crate) fn addr(&self) -> String {
         let addresses = self.endpoint().addresses;
         addresses.into_iter().find(|addr| addr.contains("/tcp/")).expect("TCP")
@@ -86,7 +86,7 @@ impl Member {
         self.endpoint().traffic
     }
 
-    /// Settings of one that looks for others here, and does not form a cluster alone.
+    /// Makes `config` bootstrap from this member and forbids forming a cluster alone.
     pub(crate) fn seeds(&self, config: Libp2pConfig) -> Libp2pConfig {
         config.bootstrap([self.addr()]).unwrap().form(Form::Never)
     }
@@ -109,7 +109,7 @@ impl Member {
         self.hears("member up", is_up).await;
     }
 
-    /// Whom it sees now, beside itself.
+    /// Returns the names of the other members in the current view.
     pub(crate) fn sees(&mut self) -> BTreeSet<String> {
         while let Some(Some(event)) = self.session.events.next().now_or_never() {
             self.seen.push(event);
@@ -139,7 +139,7 @@ impl Member {
     }
 }
 
-/// A record that is newer than all before.
+/// Returns a record with a higher version than all earlier ones.
 pub(crate) fn record(value: &[u8]) -> Record {
     static WRITES: AtomicU64 = AtomicU64::new(1);
     let wall = SystemClock::start_now().now().wall.as_millis();
@@ -148,7 +148,7 @@ pub(crate) fn record(value: &[u8]) -> Record {
     Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(value.to_vec().into()) }
 }
 
-/// What is put at either is read at the other.
+/// Asserts that each member can read the other's writes.
 pub(crate) async fn assert_works(one: &Member, other: &Member) {
     for (number, (from, to)) in [(one, other), (other, one)].into_iter().enumerate() {
         let value = format!("{number} from {:?}", from.session.me.name);
@@ -167,7 +167,7 @@ pub(crate) async fn pair(config: Libp2pConfig) -> (Member, Member) {
     (one, two)
 }
 
-/// Waits until something holds.
+/// Waits until the condition is true.
 pub(crate) async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
     while !holds() {

@@ -1,4 +1,4 @@
-//! Taking connections in, whoever makes them.
+//! A TCP accept loop that limits unauthenticated connections.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,18 +8,18 @@ use tokio::{
     time::sleep,
 };
 
-/// How many connections may be in their handshake; above that the oldest makes way, for one of a
-/// peer lasts milliseconds.
+/// Maximum number of concurrent handshakes. Beyond it the oldest is aborted, since a real peer
+/// finishes within milliseconds.
 pub const MAX_STRANGERS: usize = 64;
 
-/// Pause where the system gives no connection, as without free file descriptors.
+/// Delay after an accept error, such as running out of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
-/// Gives each connection its handshake, for as long as it is polled. Where there are too many, one ends and
-/// `crowded_out` hears of it; `failed` hears why the system gives none.
+/// Accepts connections forever and spawns `handshake` for each. Calls `crowded_out` when the limit
+/// aborts a handshake, and `failed` on an accept error.
 ///
 /// # Cancel safety
-/// Dropping the future ends the handshakes that are under way.
+/// Dropping the future aborts all pending handshakes.
 pub async fn accept_all<H>(
     tcp: &TcpListener,
     handshake: impl Fn(TcpStream) -> H,

@@ -1,10 +1,15 @@
-//! Connections of Pogo's own, for backends that need some: what goes over them, and this machine's address.
+//! Encrypted connections and local address selection for Pogo's backends.
 //!
-//! Gossip lives from them. Over a store, where members know nothing of each other's addresses, they carry what
-//! children are asked from other members ([`calls`]).
+//! The gossip backend uses this transport for all its traffic. Store-based backends use it for
+//! direct [`calls`] between members. The other modules are internal and hidden from the
+//! documentation.
 
+#[doc(hidden)]
 pub mod accept;
 pub mod calls;
+#[doc(hidden)]
 pub mod machine;
+#[doc(hidden)]
 pub mod stream;
+#[doc(hidden)]
 pub mod wire;

@@ -1,66 +1,66 @@
-//! Which of this machine's addresses the others reach it by, where it listens on all of them.
+//! Selects the local IP address to advertise when listening on all interfaces.
 //!
-//! Never a loopback one while there is another, nor one of a family that it does not listen on.
+//! Loopback is used only if there is no other address. The address family must match the listener.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// Addresses of nobody: the way there is the default route. Nothing is sent to them.
+/// Reserved documentation addresses, used to look up the default route. Nothing is sent to them.
 const ANYWHERE: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
 
-/// Any port will do to ask for a way.
+/// An arbitrary port for route lookups.
 const PORT: u16 = 9;
 
-/// What a machine knows of its addresses.
+/// Access to a machine's routes and interfaces, replaceable in tests.
 #[derive(Debug)]
 pub struct Machine {
-    /// Its own address on the way to another.
+    /// Returns the source address of the route to a destination.
     pub way: fn(SocketAddr) -> Option<IpAddr>,
-    /// Those of all its interfaces that are up, in order.
+    /// Returns the addresses of all interfaces that are up, in order.
     pub addresses: fn() -> Vec<IpAddr>,
 }
 
-/// The one that this runs on.
+/// The local machine.
 pub const THIS: Machine = Machine { way, addresses };
 
-/// What speaks for an address that nothing else speaks for.
-pub const STOPGAP: &str = "it is this machine's first";
+/// The reason reported for a fallback address that no route selected.
+pub const STOPGAP: &str = "it is this machine's first usable address";
 
-/// An address of a machine, and what speaks for it.
+/// A selected address and the reason for selecting it.
 pub type Choice = (IpAddr, &'static str);
 
 impl Machine {
-    /// Its address on the way to somebody else, if there is one that others can use.
+    /// Returns the source address of the route to the remote host `other`, if peers can use it.
     pub fn towards(&self, bound: SocketAddr, other: SocketAddr) -> Option<IpAddr> {
         (self.way)(other).filter(|ip| *ip != other.ip() && suits(bound, *ip))
     }
 
-    /// The address by which others reach it; `None` where it has no other than loopback.
+    /// Selects the address to advertise. Returns `None` if only loopback is available.
     pub fn chosen(&self, bound: SocketAddr, others: &[SocketAddr]) -> Option<Choice> {
         let first = || {
             let mut all = (self.addresses)();
             all.retain(|ip| suits(bound, *ip));
-            // Those that a machine gives itself where nobody else does.
+            // Put self-assigned link-local addresses last.
             all.sort_by_key(|ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local()));
             all.first().copied()
         };
         self.leading(bound, others).or_else(|| Some((first()?, STOPGAP)))
     }
 
-    /// Its address on a way that leads to others; `None` while it has none, as before its network is up.
+    /// Selects an address from the routing table. Returns `None` if there is no usable route yet.
     fn leading(&self, bound: SocketAddr, others: &[SocketAddr]) -> Option<Choice> {
         let towards = |other: &SocketAddr| self.towards(bound, *other);
         let named = |other: &SocketAddr| self.owns(bound, other.ip()).then(|| other.ip());
         let anywhere = ANYWHERE.map(|ip| SocketAddr::new(ip, PORT));
-        None.or_else(|| Some((others.iter().find_map(towards)?, "it leads to the others")))
+        None.or_else(|| Some((others.iter().find_map(towards)?, "it is on the route to the seeds")))
             .or_else(|| Some((others.iter().find_map(named)?, "it is among the seeds")))
             .or_else(|| Some((anywhere.iter().find_map(towards)?, "it has the default route")))
     }
 
-    /// The address to tell the others from now on, where `advertise` is not set: the `present` one
-    /// for as long as the machine has it. Looks up no name, so it may be asked every few seconds.
+    /// Re-evaluates an automatically selected address. Keeps `present` while the machine still has
+    /// it, unless it was a fallback. Performs no DNS lookup, so it is cheap to poll.
     pub fn chosen_now(
         &self,
         bound: SocketAddr,
@@ -75,7 +75,7 @@ impl Machine {
         choice.map_or(present, |(ip, _)| SocketAddr::new(ip, present.port()))
     }
 
-    /// Whether it is this very process, listening on `bound`, that is found at an address.
+    /// Returns whether `addr` leads to this process, which listens on `bound`.
     pub fn is_here(&self, bound: SocketAddr, addr: SocketAddr) -> bool {
         let is_own = || addr.ip().is_loopback() || (self.way)(addr) == Some(addr.ip());
         addr.port() == bound.port()
@@ -87,8 +87,8 @@ impl Machine {
     }
 }
 
-/// Whether others can reach who listens on `bound` by an address of its machine. Who listens on all
-/// IPv6 addresses takes IPv4 too; a link-local IPv6 address means another machine on each link.
+/// Returns whether remote peers can reach a listener on `bound` through `ip`. An IPv6 wildcard also
+/// accepts IPv4. Link-local IPv6 addresses are ambiguous across links and are excluded.
 const fn suits(bound: SocketAddr, ip: IpAddr) -> bool {
     let is_reachable = match ip {
         IpAddr::V4(_) => true,
@@ -97,7 +97,7 @@ const fn suits(bound: SocketAddr, ip: IpAddr) -> bool {
     is_reachable && !ip.is_loopback() && !ip.is_unspecified()
 }
 
-/// The routing table says that; nothing is sent.
+/// Looks up the source address for `to` by connecting a UDP socket, which sends nothing.
 fn way(to: SocketAddr) -> Option<IpAddr> {
     let any: IpAddr = match to {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -117,7 +117,8 @@ fn addresses() -> Vec<IpAddr> {
 mod tests {
     use super::*;
 
-    /// `10.0.0.5` and `fd00::5` on a network of its own, `192.168.1.5` with the default route.
+    /// A host with `10.0.0.5` and `fd00::5` on a private network, and a default route on
+    /// `192.168.1.5`.
     const HOST: Machine = Machine {
         way: |to| {
             let text = match to.ip().to_string() {
@@ -133,7 +134,7 @@ mod tests {
         addresses: || vec![],
     };
 
-    /// Behind no router, as in a laboratory.
+    /// A host with interfaces but no routes.
     const ISLAND: Machine = Machine {
         way: |to| to.ip().is_loopback().then_some(to.ip()),
         addresses: || {
@@ -158,13 +159,14 @@ mod tests {
     fn others_reach_a_machine_by_its_address_on_the_way_to_them() {
         for (bound, others, wanted) in [
             ("0.0.0.0", &["10.0.0.1"][..], "10.0.0.5"),
-            // Debian's line for the machine's own name, and the machine itself.
+            // Seeds that point at this host, including Debian's 127.0.1.1 entry, do not count as
+            // routes.
             ("0.0.0.0", &["127.0.1.1", "10.0.0.1"], "10.0.0.5"),
             ("0.0.0.0", &["10.0.0.5", "172.16.0.1"], "192.168.1.5"),
             ("0.0.0.0", &["127.0.1.1"], "192.168.1.5"),
             ("0.0.0.0", &["127.0.1.1", "10.0.0.5"], "10.0.0.5"),
             ("0.0.0.0", &[], "192.168.1.5"),
-            // IPv6 is of no use to who listens on IPv4.
+            // An IPv4 listener cannot use an IPv6 route.
             ("0.0.0.0", &["fd00::1"], "192.168.1.5"),
             ("::", &["fd00::1"], "fd00::5"),
             ("::", &["fe80::1", "10.0.0.1"], "10.0.0.5"),
@@ -212,7 +214,7 @@ mod tests {
         assert_eq!(HOST.chosen_now(bound, bound, false, &[]), bound);
     }
 
-    /// `eth0` 10.0.0.5 is gone for a moment; the bridge of containers stays.
+    /// `eth0` (10.0.0.5) goes down briefly while a container bridge stays up.
     #[test]
     fn address_is_the_same_after_its_interface_was_gone_for_a_moment() {
         const GONE: Machine = Machine {

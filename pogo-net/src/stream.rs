@@ -1,4 +1,4 @@
-//! Streams over TCP whose both sides have proved that they belong together.
+//! Mutually authenticated, encrypted streams over TCP.
 
 use std::{
     fmt, io,
@@ -21,57 +21,58 @@ use crate::wire::{
     Reject, Sealer, check_answer_head, check_hello_head, is_for_calls,
 };
 
-/// What is sealed at once.
+/// Maximum plaintext size of one frame.
 const PART: usize = 64 * 1024;
-/// What is read at once.
+/// Size of the read buffer.
 const SPACE: usize = 16 * 1024;
 
-/// A connection after its handshake, and what its frames are made with.
+/// An authenticated connection with its ciphers.
 #[derive(Debug)]
 pub struct Proved {
     /// The connection.
     pub tcp: TcpStream,
-    /// Seals what is sent over it.
+    /// Encrypts outgoing frames.
     pub sealer: Sealer,
-    /// Opens what comes over it.
+    /// Decrypts incoming frames.
     pub opener: Opener,
 }
 
-/// Who may open a stream to this process.
+/// The security contexts that a listener accepts, by connection type.
 #[derive(Debug, Clone, Copy)]
 pub struct Realms<'a> {
-    /// For links of gossip, where there are any.
+    /// The context for gossip connections, or `None` to reject them.
     pub links: Option<&'a Realm>,
-    /// For calls.
+    /// The context for call connections.
     pub calls: &'a Realm,
 }
 
-/// What a stream is for.
+/// The type of an accepted connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(clippy::exhaustive_enums, reason = "whoever accepts streams has to know each")]
+#[expect(clippy::exhaustive_enums, reason = "listeners must handle every connection type")]
 pub enum Purpose {
-    /// Links of gossip.
+    /// A gossip connection between peers.
     Links,
-    /// What children are asked.
+    /// A connection for calls to children.
     Calls,
 }
 
-/// Why a handshake made no stream.
+/// The failure of an outbound handshake.
 #[derive(Debug, thiserror::Error)]
-#[expect(clippy::exhaustive_enums, reason = "there are two sides to it")]
+#[expect(clippy::exhaustive_enums, reason = "a handshake fails by rejection or by I/O error")]
 pub enum Failed {
-    /// The other side does not belong here, or says that this one does not.
+    /// One side rejected the other.
     #[error(transparent)]
     Rejected(#[from] Reject),
-    /// The connection broke.
-    #[error("the handshake broke off: {0}")]
+    /// An I/O error occurred.
+    #[error("the handshake failed: {0}")]
     Broke(#[from] io::Error),
 }
 
-/// The acceptor's side of the handshake; the error is `None` where the connection broke.
+/// Performs the accepting side of the handshake.
 ///
 /// # Errors
-/// Why the other side was turned away, and was told so if it could understand.
+/// Returns the reason for rejecting the peer, or `None` after an I/O error. The peer is sent the
+/// reason if the protocol allows it.
 ///
 /// # Cancel safety
 /// Dropping the future closes the connection.
@@ -109,24 +110,23 @@ pub async fn welcome(
 
 async fn turn_away(mut tcp: TcpStream, (refusal, answer): Refused) -> Option<Refusal> {
     if let Some(answer) = answer {
-        // Who has gone already needs no answer.
+        // The peer may already have disconnected.
         drop(tcp.write_all(&answer).await);
         drop(tcp.shutdown().await);
     }
     Some(refusal)
 }
 
-/// A connection that ends in the middle of its handshake; a broken one says nothing of its other
-/// side.
-#[expect(clippy::needless_pass_by_value, reason = "it is made to stand in `map_err`")]
+/// Maps an early end of stream to `Truncated`. Other I/O errors are not counted against the peer.
+#[expect(clippy::needless_pass_by_value, reason = "passed directly to `map_err`")]
 fn broke(error: io::Error) -> Option<Refusal> {
     (error.kind() == io::ErrorKind::UnexpectedEof).then_some(Refusal::Truncated)
 }
 
-/// The dialler's side of the handshake.
+/// Performs the dialling side of the handshake.
 ///
 /// # Errors
-/// [`Failed`].
+/// Returns [`Failed`] after a rejection or an I/O error.
 ///
 /// # Cancel safety
 /// Dropping the future closes the connection.
@@ -146,32 +146,32 @@ pub async fn introduce(mut tcp: TcpStream, realm: &Realm) -> Result<Proved, Fail
     Ok(Proved { tcp, sealer, opener })
 }
 
-const _: () = assert!(size_of::<Nonce>() == 24, "salts are drawn by the length of a nonce");
+const _: () = assert!(size_of::<Nonce>() == 24, "salts must have the length of a nonce");
 
-/// Bytes over a connection, sealed part by part.
+/// A byte stream that is transmitted as encrypted frames.
 pub struct Sealed {
     proved: Proved,
-    /// Where the system puts what comes.
+    /// Scratch buffer for socket reads.
     space: Box<[u8]>,
-    /// What has come, sealed.
+    /// Received ciphertext that has not been decrypted yet.
     came: BytesMut,
-    /// The same, opened and not read yet.
+    /// Plaintext that has not been read yet.
     opened: BytesMut,
-    /// What is to go out, sealed.
+    /// Ciphertext that has not been written yet.
     out: BytesMut,
 }
 
 impl Sealed {
-    /// Nothing but the handshake went over the connection.
+    /// Wraps a connection that has just completed its handshake.
     pub fn new(proved: Proved) -> Self {
         let (empty, space) = (BytesMut::new, vec![0; SPACE].into());
         Self { proved, space, came: empty(), opened: empty(), out: empty() }
     }
 
-    /// Leaves this thread's runtime for that of whoever reads it.
+    /// Detaches the stream from the current runtime so that another runtime can adopt it.
     ///
     /// # Errors
-    /// Where the connection broke.
+    /// Fails if the socket cannot be deregistered.
     pub fn pass(self) -> io::Result<Incoming> {
         let Self { proved: Proved { tcp, sealer, opener }, space, came, opened, out } = self;
         let tcp = tcp.into_std()?;
@@ -192,7 +192,7 @@ impl Sealed {
         Poll::Ready(Ok(()))
     }
 
-    /// Opens the next part where it is there whole.
+    /// Decrypts the next frame if it is complete. Returns whether it was.
     fn open_next(&mut self) -> Result<bool, Refusal> {
         let Some(header) = self.came.first_chunk::<FRAME_HEADER>() else { return Ok(false) };
         let length = self.proved.opener.length(*header)?;
@@ -222,7 +222,7 @@ impl AsyncRead for Sealed {
             let mut read = ReadBuf::new(&mut this.space);
             ready!(Pin::new(&mut this.proved.tcp).poll_read(cx, &mut read))?;
             if read.filled().is_empty() {
-                // What breaks off in the middle is as good as nothing.
+                // Treat a truncated final frame as the end of the stream.
                 return Poll::Ready(Ok(()));
             }
             this.came.extend_from_slice(read.filled());
@@ -245,7 +245,7 @@ impl AsyncWrite for Sealed {
         let mut sealed = Vec::with_capacity(part.len() + 32);
         this.proved.sealer.seal_bytes(part, &mut sealed).map_err(io::Error::other)?;
         this.out.extend_from_slice(&sealed);
-        // It is taken; the rest of it goes out with the next write, or a flush.
+        // The data is now buffered. The next write or flush sends any remainder.
         match this.write_out(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             Poll::Ready(Ok(())) | Poll::Pending => Poll::Ready(Ok(part.len())),
@@ -265,6 +265,6 @@ impl AsyncWrite for Sealed {
 
 impl fmt::Debug for Sealed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sealed").field("proved", &self.proved).finish_non_exhaustive()
+        f.debug_struct("SecureStream").field("connection", &self.proved).finish_non_exhaustive()
     }
 }

@@ -1,4 +1,4 @@
-//! The beginning of streams: dialling, being dialled, and who does not belong here.
+//! Establishes and authenticates inbound and outbound TCP connections.
 
 use std::{
     collections::BTreeSet,
@@ -34,7 +34,7 @@ use crate::{
     wire::Realm,
 };
 
-/// Takes streams in for as long as it is polled.
+/// The accept loop for inbound connections.
 pub(super) struct Door {
     pub(super) tcp: TcpListener,
     pub(super) realm: Arc<Realm>,
@@ -51,7 +51,7 @@ impl Door {
         accept_all(&self.tcp, |tcp| self.handshake(tcp), crowded_out, failed).await;
     }
 
-    /// Lets a stream in that proves to belong here.
+    /// Authenticates an inbound connection and routes it to the engine or to a member.
     fn handshake(&self, tcp: TcpStream) -> impl Future<Output = ()> + Send + use<> {
         let (realm, patience) = (Arc::clone(&self.realm), self.patience);
         let ways = Arc::clone(&self.ways);
@@ -60,16 +60,16 @@ impl Door {
             let realms = Realms { links: Some(&realm), calls: &ways.realm };
             match timeout(patience, welcome(tcp, realms)).await {
                 Ok(Ok((proved, Purpose::Calls))) => {
-                    // Whoever asked for a member that is not here was told.
+                    // If the requested member is not here, the caller has already been told.
                     drop(ways.switchboard.connect(Sealed::new(proved), Sealed::pass).await);
                 }
                 Ok(Ok((stream, Purpose::Links))) => {
                     let made = Arrival::Made { dialled: None, stream: Box::new(stream) };
-                    // Nobody listens any more where that fails.
+                    // Sending fails only after the network has shut down.
                     drop(arrivals.send(made));
                 }
                 Ok(Err(Some(refusal))) => {
-                    tracing::debug!(target: LOG, %refusal, "turned a connection away");
+                    tracing::debug!(target: LOG, %refusal, "rejected an inbound connection");
                     counters.note(|it| it.refused_streams.count(refusal));
                 }
                 Ok(Err(None)) => {}
@@ -79,29 +79,28 @@ impl Door {
     }
 }
 
-/// How many addresses of one name are dialled, all at once.
+/// Maximum number of a seed's addresses to dial concurrently.
 const AT_ONCE: usize = 16;
 
-/// A name under which any number of peers may be found.
+/// A dial of one seed, whose name may resolve to many peers.
 pub(super) struct Call {
     pub(super) name: HostPort,
-    /// Where this peer listens: others must be able to answer its datagrams.
+    /// The local listen address. Peers need a compatible address family to answer datagrams.
     pub(super) ours: SocketAddr,
-    /// Whom it has dialled and has a link to.
+    /// Addresses that already have an outbound link.
     pub(super) linked: BTreeSet<SocketAddr>,
     pub(super) realm: Arc<Realm>,
     pub(super) patience: Patience,
 }
 
 impl Call {
-    /// Makes a stream to everybody who is found under the name. The error is that of somebody who
-    /// did not answer, whoever else did.
+    /// Resolves the seed and connects to its addresses. Fails if any of them fails.
     pub(super) async fn dial_all(
         self,
         answered: impl Fn(SocketAddr, Proved, bool),
     ) -> Result<(), DialError> {
-        // No patience but the resolver's: it has further name servers to ask, and one look-up that
-        // lasts is better than several.
+        // Rely on the resolver's timeouts. It may still try other name servers, and restarting
+        // would only pile up lookups.
         let found = look_up(&self.name).await.and_then(|found| self.worth_dialling(found));
         let found =
             found.map_err(|error| DialError::Unreachable(format!("{}: {error}", self.name)))?;
@@ -111,8 +110,8 @@ impl Call {
         self.dial_each(found, answered).await
     }
 
-    /// Dials all at once, each with a patience of its own. `answered` gets every stream as soon as
-    /// it stands, and whether nobody else is waited for or was missed.
+    /// Dials `addrs` concurrently, each with its own timeout. Calls `answered` for each connection,
+    /// with `true` for the last one if all succeeded.
     pub(super) async fn dial_each(
         &self,
         addrs: Vec<SocketAddr>,
@@ -130,8 +129,8 @@ impl Call {
         missed.map_or(Ok(()), Err)
     }
 
-    /// The addresses that may lead to somebody new; this peer's own only where there is no other.
-    /// Of very many others each time.
+    /// Selects the addresses that may lead to new peers, choosing randomly if there are too many.
+    /// Keeps this peer's own address only if there is no other.
     pub(super) fn worth_dialling(&self, mut found: Vec<SocketAddr>) -> io::Result<Vec<SocketAddr>> {
         let takes_both = self.ours.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED);
         let suits = |addr: &SocketAddr| takes_both || addr.is_ipv4() == self.ours.is_ipv4();
@@ -151,7 +150,7 @@ impl Call {
     }
 }
 
-/// Which of two errors says more: refused is only who was refused everywhere.
+/// Returns the more informative error. The result is `Refused` only if every address refused.
 fn worse(one: Option<DialError>, other: DialError) -> DialError {
     match (one, &other) {
         (None | Some(DialError::Refused), _)
@@ -160,7 +159,7 @@ fn worse(one: Option<DialError>, other: DialError) -> DialError {
     }
 }
 
-/// Makes a stream to a peer. That is refused only where it `knocks`, and nobody takes datagrams either.
+/// Connects to a peer. Reports `Refused` only if `knocks` is set and the UDP port is closed too.
 pub(super) async fn dial_peer(
     to: SocketAddr,
     realm: &Realm,
@@ -174,10 +173,10 @@ pub(super) async fn dial_peer(
     if knocks && within(patience.connect, is_deserted(to, realm)).await.unwrap_or(false) {
         return Err(DialError::Refused);
     }
-    Err(DialError::Unreachable(format!("{to}: streams are refused")))
+    Err(DialError::Unreachable(format!("{to}: TCP connection refused")))
 }
 
-/// Makes a stream to one address.
+/// Connects to one address and performs the handshake.
 pub(super) async fn dial(
     to: SocketAddr,
     realm: &Realm,
@@ -210,8 +209,8 @@ fn late(patience: Duration) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, why)
 }
 
-/// Where nobody listens on a port that the system also gives to those who dial, it may give that
-/// very port, and the connection meets itself.
+/// Detects a TCP self-connection, which can occur when dialling an unused port in the ephemeral
+/// range.
 fn is_oneself(tcp: &TcpStream) -> bool {
     matches!((tcp.local_addr(), tcp.peer_addr()), (Ok(local), Ok(peer)) if local == peer)
 }

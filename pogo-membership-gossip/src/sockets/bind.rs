@@ -1,4 +1,4 @@
-//! The one port of a transport, and the address under which the others reach it.
+//! Binds the gossip port and selects the address to advertise.
 
 use std::{
     io,
@@ -16,13 +16,13 @@ use tokio::{
 
 use crate::{LOG, address::HostPort, config::NAME};
 
-/// How often another port is tried where the system chose one that is free for TCP alone.
+/// Attempts to find an ephemeral port that is free for both TCP and UDP.
 const TRIES: usize = 16;
 
-/// How many names are looked up at once.
+/// Maximum number of concurrent DNS lookups.
 const LOOK_UPS: usize = 8;
 
-/// Resolvers give the first name server 5 s before they ask the next.
+/// DNS timeout. It allows for a second name server, which resolvers try after 5 s.
 pub(super) const SECOND_NAME_SERVER: Duration = Duration::from_secs(7);
 
 /// Sockets for datagrams and links on the same port.
@@ -54,28 +54,31 @@ async fn open(addr: SocketAddr) -> io::Result<Bound> {
     Ok(Bound { udp, tcp, addr })
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the system has errors without number")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only a few I/O error kinds have specific advice"
+)]
 fn why_not(addr: SocketAddr, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "{addr} is in use by another program, perhaps another member: stop that one or \
-             give this one another port"
+            "{addr} is in use by another program, perhaps another member: stop that program or \
+             choose another port"
         ),
         io::ErrorKind::AddrNotAvailable => format!(
-            "{} is no address of this machine: listen on one of its own, or on {} for all, and \
-             set `advertise` to the address that others reach it by",
+            "{} is not an address of this machine: listen on a local address, or on {} for all, and \
+             set `advertise` to the address that other members should use",
             addr.ip(),
             if addr.is_ipv4() { "0.0.0.0" } else { "[::]" }
         ),
         io::ErrorKind::PermissionDenied => {
-            format!("the system does not let this user listen on {addr}: take a port above 1023")
+            format!("no permission to listen on {addr}: use a port above 1023")
         }
         _ => format!("cannot listen on {addr}: {error}"),
     }
 }
 
-/// The address to tell the others: as set, else the one that is bound, else the one that this
-/// machine is reached by.
+/// Returns the address to advertise, and whether it is only a fallback. Prefers the configured
+/// address, then a specific bind address, then an interface address.
 pub(super) async fn advertised(
     bound: SocketAddr,
     set: Option<&HostPort>,
@@ -89,7 +92,7 @@ pub(super) async fn advertised(
             tracing::warn!(
                 target: LOG,
                 %bound,
-                "members on other machines cannot reach this one on loopback"
+                "listening on loopback, so members on other machines cannot connect: listen on another address"
             );
         }
         return Ok((bound, false));
@@ -98,7 +101,7 @@ pub(super) async fn advertised(
     let Some((ip, because)) = THIS.chosen(bound, &others) else {
         tracing::warn!(
             target: LOG,
-            "this machine has no address but loopback, so members on others cannot reach it: \
+            "this machine has only a loopback address, so remote members cannot reach it: \
              connect it to their network, or set `advertise`"
         );
         return Ok((SocketAddr::new(Ipv4Addr::LOCALHOST.into(), bound.port()), true));
@@ -108,7 +111,7 @@ pub(super) async fn advertised(
         target: LOG,
         %addr,
         because,
-        "others reach this member there; `advertise` would change that"
+        "selected an address to advertise; set `advertise` to override it"
     );
     Ok((addr, because == STOPGAP))
 }
@@ -117,33 +120,33 @@ async fn as_set(bound: SocketAddr, set: &HostPort) -> Result<SocketAddr, Members
     let port = set.port.unwrap_or_else(|| bound.port());
     let set = HostPort { host: set.host.clone(), port: Some(port) };
     let mut found = look_up(&set).await.map_err(|error| {
-        misconfigured(format!("`advertise` is {set}, which cannot be looked up: {error}"))
+        misconfigured(format!("`advertise` is {set}, which cannot be resolved: {error}"))
     })?;
     found.sort_by_key(|addr| addr.is_ipv4() != bound.is_ipv4());
     found
         .first()
         .copied()
-        .ok_or_else(|| misconfigured(format!("`advertise` is {set}, which stands for no address")))
+        .ok_or_else(|| misconfigured(format!("`advertise` is {set}, which resolves to no address")))
 }
 
-/// Whether a seed that is given by its address is on another machine.
+/// Returns whether `seed` is an IP literal that belongs to another machine.
 fn is_elsewhere(bound: SocketAddr, seed: &HostPort) -> bool {
     let ip = seed.host.parse().ok();
     ip.is_some_and(|ip| THIS.towards(bound, SocketAddr::new(ip, seed.port())).is_some())
 }
 
-/// Where seeds are, up to the first that is not this machine. A name server that does not answer
-/// ends nothing: seeds are looked up again when they are dialled.
+/// Resolves seeds until one is on another machine. DNS failures are not fatal, because each dial
+/// resolves its seed again.
 async fn others_at(bound: SocketAddr, seeds: &[HostPort]) -> Vec<SocketAddr> {
     let mut seeds: Vec<&HostPort> = seeds.iter().collect();
-    // Who is given by address needs no name server.
+    // Try IP literals first, since they need no DNS.
     seeds.sort_by_key(|seed| seed.host.parse::<IpAddr>().is_err());
     let mut others = Vec::new();
     let looking = async {
         let mut answers = stream::iter(seeds).map(look_up).buffered(LOOK_UPS);
         while let Some(answer) = answers.next().await {
             let mut found = answer.unwrap_or_default();
-            // Members that listen on IPv4 alone can use that only, and all others can too.
+            // Prefer IPv4, which both IPv4-only and dual-stack members can use.
             found.sort_by_key(SocketAddr::is_ipv6);
             others.extend(found);
             if others.iter().any(|other| THIS.towards(bound, *other).is_some()) {
@@ -154,13 +157,13 @@ async fn others_at(bound: SocketAddr, seeds: &[HostPort]) -> Vec<SocketAddr> {
     if timeout(SECOND_NAME_SERVER, looking).await.is_err() {
         tracing::warn!(
             target: LOG,
-            "no name server answers: the address to tell others is chosen without seeds"
+            "DNS lookup of the seeds timed out; selecting the address to advertise without them"
         );
     }
     others
 }
 
-/// The addresses that a name stands for now.
+/// Resolves `name` to its current addresses.
 pub(super) async fn look_up(name: &HostPort) -> io::Result<Vec<SocketAddr>> {
     Ok(lookup_host((name.host.as_str(), name.port())).await?.collect())
 }

@@ -1,4 +1,4 @@
-//! Knocking where a stream was refused, with what every peer answers.
+//! Confirms a refused TCP connection by probing the peer's UDP port.
 
 use std::{io, net::SocketAddr};
 
@@ -9,12 +9,12 @@ use crate::{
     wire::Realm,
 };
 
-/// Whether nobody takes datagrams at an address; silence takes for ever.
+/// Returns whether the UDP port is closed. Never completes if nothing comes back, so use a timeout.
 pub(super) async fn is_deserted(addr: SocketAddr, realm: &Realm) -> io::Result<bool> {
     refuses_datagrams(addr, &question(realm)?).await
 }
 
-/// Every peer answers at once that it does not know whom this is about.
+/// Builds a `PingReq` for a random peer id, which any live peer immediately answers with `Nack`.
 fn question(realm: &Realm) -> io::Result<Vec<u8>> {
     let nobody = || Ok::<_, io::Error>(PeerId::from_random(u128::from_le_bytes(random()?)));
     let body = Body::PingReq { target: nobody()?, probe: 0 };

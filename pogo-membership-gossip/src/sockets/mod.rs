@@ -1,12 +1,12 @@
-//! Sockets as an engine's network: UDP for probes, TCP for links, on one port.
+//! The engine's socket transport: UDP for probes and TCP for peer connections (links), on one port.
 //!
 //! ```text
-//!   driver <--inputs-- sockets <--- readers (one task a link)
-//!          --outputs->         ---> writers (one task a link)
+//!   driver <--inputs-- sockets <--- readers (one task per link)
+//!          --outputs->         ---> writers (one task per link)
 //! ```
 //!
-//! Everything that decides is in the engine; everything here is bounded: what waits to be written to
-//! a link, what was read and not yet taken in, who has not proved yet to belong here.
+//! All protocol decisions are made in the engine. This layer bounds its send queues, its receive
+//! buffers and the number of unauthenticated connections.
 
 mod accept;
 mod bind;
@@ -21,7 +21,7 @@ mod ways;
 pub(crate) use self::open::shared;
 use crate::{config::GossipConfig, driver};
 
-/// What makes two transports over sockets the same one.
+/// The settings that identify a socket transport.
 pub(crate) type Settings = driver::Settings<GossipConfig>;
 /// Transports over sockets, by their settings.
 pub(crate) type Registry = driver::Registry<network::Sockets>;

@@ -1,4 +1,4 @@
-//! Noticing that this machine has another address, as when a lease of DHCP ends or a laptop moves.
+//! Detects changes of the local IP address, such as after a new DHCP lease or a network switch.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -11,22 +11,23 @@ use tokio::{
 use super::network::Arrival;
 use crate::address::HostPort;
 
-/// A member that listens on all addresses, and tells others one that it has found out itself.
+/// Watches the automatically selected address of a member that listens on all interfaces.
 #[derive(Debug)]
 pub(super) struct Whereabouts {
     pub(super) machine: Machine,
-    /// Where it listens.
+    /// The listen address.
     pub(super) bound: SocketAddr,
-    /// Seeds that are given by their addresses: the way to them counts.
+    /// Seeds given as IP literals. The route to them determines the address to advertise.
     pub(super) others: Vec<SocketAddr>,
-    /// Whether nothing speaks for the address that it tells them, as before its network is up.
+    /// Whether the current address is only a fallback, for example because the network is not up
+    /// yet.
     pub(super) is_stopgap: bool,
-    /// What it tells the others.
+    /// Publishes the advertised address.
     pub(super) told: watch::Sender<SocketAddr>,
 }
 
 impl Whereabouts {
-    /// Looks so often whether the machine still has the address, for as long as it is polled.
+    /// Checks the address at the interval `every` and reports changes. Runs until dropped.
     pub(super) async fn follow(
         mut self,
         every: Duration,
@@ -41,14 +42,14 @@ impl Whereabouts {
             if now != present {
                 self.is_stopgap = false;
                 self.told.send_replace(now);
-                // Nobody listens any more where that fails.
+                // Sending fails only after the network has shut down.
                 drop(arrivals.send(Arrival::Moved(now)));
             }
         }
     }
 }
 
-/// Where seeds are that need no name server.
+/// Returns the seeds that are IP literals.
 pub(super) fn by_address(seeds: &[HostPort]) -> Vec<SocketAddr> {
     let addr = |seed: &HostPort| Some(SocketAddr::new(seed.host.parse().ok()?, seed.port()));
     seeds.iter().filter_map(addr).collect()
@@ -58,7 +59,7 @@ pub(super) fn by_address(seeds: &[HostPort]) -> Vec<SocketAddr> {
 mod tests {
     use super::*;
 
-    /// A machine that has the second address alone.
+    /// A machine whose only address is 10.0.0.2.
     const MOVED: Machine = Machine {
         way: |to| (!to.ip().is_loopback()).then(|| [10, 0, 0, 2].into()),
         addresses: || vec![[10, 0, 0, 2].into()],

@@ -1,5 +1,4 @@
-//! The sockets as the engine's driver sees them: inputs come out, outputs go in, nothing waits but
-//! [`Network::ready`].
+//! Implements [`Network`] over UDP and TCP sockets. Sending and polling never block.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -43,19 +42,19 @@ use crate::{
     wire::{Decoder, Encoder, MAX_DATAGRAM, Realm},
 };
 
-/// How many datagrams are refused before something else is looked at.
+/// Maximum number of consecutive invalid datagrams to read before yielding to other work.
 const REFUSED_IN_A_ROW: usize = 64;
 
-/// What the tasks of a network tell it.
+/// An event from one of the network's background tasks.
 #[derive(Debug)]
 pub(super) enum Arrival {
-    /// A stream stands.
+    /// A connection was established and authenticated.
     Made { dialled: Option<Target>, stream: Box<Proved> },
-    /// A dial made none.
+    /// A connection attempt failed.
     DialFailed { target: Target, error: DialError },
-    /// News of a link.
+    /// A link received messages or closed.
     Link(LinkEvent<Message>),
-    /// The others reach this peer at another address from now on.
+    /// The advertised address changed.
     Moved(SocketAddr),
 }
 
@@ -71,12 +70,12 @@ impl From<LinkEvent<Message>> for Arrival {
     }
 }
 
-/// How long making a stream may take.
+/// Timeouts for establishing a connection.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Patience {
-    /// Until somebody answers.
+    /// TCP connect timeout.
     pub(super) connect: Duration,
-    /// For the handshake.
+    /// Handshake timeout.
     pub(super) handshake: Duration,
 }
 
@@ -84,25 +83,25 @@ pub(super) struct Patience {
 #[derive(Debug)]
 pub(crate) struct Sockets {
     udp: UdpSocket,
-    /// Whether that is of IPv6.
+    /// Whether the UDP socket is IPv6.
     is_v6: bool,
     realm: Arc<Realm>,
     seeds: Vec<HostPort>,
     patience: Patience,
     links: BTreeMap<LinkId, Link<Encoder>>,
-    /// Where the others of those links are that were dialled.
+    /// Remote addresses of outbound links.
     dialled: BTreeMap<LinkId, SocketAddr>,
     next_link: u64,
     arrivals: mpsc::UnboundedReceiver<Arrival>,
     shared: Shared<Arrival>,
     inputs: VecDeque<Input>,
-    /// One byte longer than what is taken, so that longer ones are told from those.
+    /// Receive buffer, one byte larger than the limit so that oversized datagrams are detected.
     datagram: Box<[u8; MAX_DATAGRAM + 1]>,
-    /// The door, and dials.
+    /// The accept loop, dial tasks and address watcher.
     calls: JoinSet<()>,
     /// The last dial of each seed.
     seed_calls: BTreeMap<usize, AbortHandle>,
-    /// Readers and writers.
+    /// Reader and writer tasks of the links.
     streams: JoinSet<()>,
 }
 
@@ -136,9 +135,9 @@ impl Network for Sockets {
             return;
         }
         tokio::select! {
-            // Never `None`: one sender is kept here.
+            // Never `None`, because `self.shared` holds a sender.
             Some(arrival) = self.arrivals.recv() => self.arrived(arrival),
-            // An error shows itself at the next read.
+            // Any error is reported by the next read.
             _ = self.udp.readable() => {}
         }
     }
@@ -195,7 +194,7 @@ impl Network for Sockets {
     fn send_to_all(&mut self, links: &[LinkId], message: &Message) {
         let mut bytes = Vec::new();
         let encoded = codec::encode(message, &mut bytes);
-        // Each link has a key of its own.
+        // Encode once, but encrypt per link, because each link has its own key.
         let seal = |Encoder(sealer): &mut Encoder, out: &mut Vec<u8>| {
             encoded.and_then(|()| sealer.seal_bytes(&bytes, out))
         };
@@ -214,14 +213,14 @@ impl Network for Sockets {
         self.calls.shutdown().await;
         self.links.clear();
         let closed = async { while self.streams.join_next().await.is_some() {} };
-        // Who does not read what is sent to it does not get it.
+        // Data for peers that do not read in time is discarded.
         drop(timeout(within, closed).await);
         self.streams.shutdown().await;
     }
 }
 
 impl Sockets {
-    /// Opens the door.
+    /// Starts accepting connections on the bound sockets.
     pub(super) fn listen(
         bound: Bound,
         realm: Realm,
@@ -260,7 +259,7 @@ impl Sockets {
         }
     }
 
-    /// Looks so often whether this machine has another address.
+    /// Starts checking for local address changes at the interval `every`.
     pub(super) fn follow(&mut self, here: Whereabouts, every: Duration) {
         self.calls.spawn(here.follow(every, self.shared.arrivals.clone()));
     }
@@ -300,20 +299,20 @@ impl Sockets {
         }
     }
 
-    /// Sends over a link, which closes where that fails.
+    /// Sends on a link, and closes the link if that fails.
     fn over(
         &mut self,
         link: LinkId,
         send: impl FnOnce(&mut Link<Encoder>) -> Result<(), SendError>,
     ) {
         if let Some(Err(error)) = self.links.get_mut(&link).map(send) {
-            tracing::warn!(target: LOG, link = link.0, %error, "closed a link to a peer");
+            tracing::warn!(target: LOG, link = link.0, %error, "closed a peer connection after a send error");
             self.shared.counters.note(|it| it.overflows += 1);
             self.broke(link);
         }
     }
 
-    /// Reports the end of a link that was not closed here, once.
+    /// Removes a failed link and reports it to the engine once.
     fn broke(&mut self, link: LinkId) {
         if let Some(mut broken) = self.links.remove(&link) {
             broken.forget();
@@ -328,8 +327,8 @@ impl Sockets {
         self.shared.counters.note(|it| it.links = links);
     }
 
-    /// The next datagram that holds a packet of this realm. After many that do not, the others get
-    /// their turn.
+    /// Returns the next valid datagram. Stops after a run of invalid ones, to avoid starving other
+    /// work.
     fn receive(&mut self) -> Option<Input> {
         for _ in 0..REFUSED_IN_A_ROW {
             let (length, from) = self.udp.try_recv_from(&mut self.datagram[..]).ok()?;
@@ -350,7 +349,7 @@ impl Sockets {
         None
     }
 
-    /// The address in the family of the socket.
+    /// Converts `to` to the UDP socket's address family.
     const fn route(&self, to: SocketAddr) -> SocketAddr {
         match (self.is_v6, to.ip()) {
             (true, IpAddr::V4(ip)) => SocketAddr::new(IpAddr::V6(ip.to_ipv6_mapped()), to.port()),
@@ -371,24 +370,25 @@ impl Sockets {
                 Ok(stream) => Arrival::made(target, stream),
                 Err(error) => Arrival::DialFailed { target, error },
             };
-            // Nobody listens any more where that fails.
+            // Sending fails only after the network has shut down.
             drop(arrivals.send(arrival));
         });
     }
 
-    /// Dials everybody whom a seed's name stands for. Whoever answers before the last does so as a
-    /// peer at its address. A look-up that takes long is told as a failure, and goes on.
+    /// Dials every address of a seed. Only the last connection completes the seed dial; earlier
+    /// ones are reported as peer dials. A slow DNS lookup is reported as a failure but keeps
+    /// running.
     fn dial_seed(&mut self, seed: usize) -> Result<(), &'static str> {
         let name = self.seeds.get(seed).cloned().ok_or("there is no such seed")?;
         let ours = self.udp.local_addr().map_err(|_error| "the socket has no address")?;
         if self.seed_calls.get(&seed).is_some_and(|call| !call.is_finished()) {
-            return Err("its name is still being looked up");
+            return Err("the previous DNS lookup of this seed is still running");
         }
         let linked = self.dialled.values().copied().collect();
         let (realm, patience) = (Arc::clone(&self.realm), self.patience);
         let call = Call { name, ours, linked, realm, patience };
         let (target, arrivals) = (Target::Seed(seed), self.shared.arrivals.clone());
-        // Nobody listens any more where that fails.
+        // Sending fails only after the network has shut down.
         let tell = move |arrival| drop(arrivals.send(arrival));
         let handle = self.spawn_call(async move {
             let answered = |addr, stream, is_last| {
@@ -398,7 +398,7 @@ impl Sockets {
             let mut dialling = pin!(call.dial_all(answered));
             let mut ended = timeout(SECOND_NAME_SERVER, &mut dialling).await;
             if ended.is_err() {
-                let error = DialError::Unreachable("no name server answers".to_owned());
+                let error = DialError::Unreachable("DNS lookup timed out".to_owned());
                 tell(Arrival::DialFailed { target, error });
                 ended = Ok(dialling.await);
             }

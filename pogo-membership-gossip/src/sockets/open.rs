@@ -1,4 +1,4 @@
-//! The opening: one port, the address that the others are told, and what can be read from outside.
+//! Starts the socket transport and builds the engine's configuration.
 
 use std::{
     net::SocketAddr,
@@ -27,7 +27,7 @@ use crate::{
     wire::Realm,
 };
 
-/// What can be read of open sockets.
+/// Transport state that other threads can read.
 #[derive(Debug)]
 pub(crate) struct Gauges {
     addr: watch::Receiver<SocketAddr>,
@@ -35,14 +35,14 @@ pub(crate) struct Gauges {
     pub(super) ways: Arc<CallTransport>,
 }
 
-/// The transports of this process.
+/// Returns the process-wide transport registry.
 pub(crate) fn shared() -> Arc<Registry> {
     static SHARED: OnceLock<Arc<Registry>> = OnceLock::new();
     Arc::clone(SHARED.get_or_init(Arc::default))
 }
 
 impl Gauges {
-    /// Where the others reach it.
+    /// Returns the advertised address.
     pub(crate) fn addr(&self) -> SocketAddr {
         *self.addr.borrow()
     }
@@ -61,7 +61,7 @@ pub(super) async fn open(
     let bound = bind::bind(config.bind).await?;
     let (addr, is_stopgap) =
         bind::advertised(bound.addr, config.advertise.as_ref(), &config.seeds).await?;
-    tracing::info!(target: LOG, %cluster, listens = %bound.addr, %addr, ?me, "gossip begins");
+    tracing::info!(target: LOG, %cluster, listens = %bound.addr, %addr, ?me, "gossip started");
 
     let patience = patience(&config.timing);
     let (told, tells) = watch::channel(addr);
@@ -96,7 +96,8 @@ pub(super) async fn open(
     Ok(Opened { network, engine, gauges: Gauges { addr: tells, counters, ways } })
 }
 
-/// 250 ms, 1 s and 3 s with the three presets: who is cut off is dialled again soon after.
+/// Returns connection timeouts. The presets give 250 ms, 1 s and 3 s to connect, so that a healed
+/// partition is noticed soon.
 fn patience(timing: &Timing) -> Patience {
     let connect = (timing.detection / 5).max(Duration::from_millis(250));
     Patience { connect, handshake: Duration::from_secs(2) }

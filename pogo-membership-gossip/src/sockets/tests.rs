@@ -39,7 +39,7 @@ use crate::{
 const LONG: Duration = Duration::from_secs(20);
 const PATIENCE: Duration = Duration::from_millis(300);
 
-/// A network, where it listens, and what it counts.
+/// A socket transport under test, with its address and counters.
 struct Peer {
     network: Sockets,
     addr: SocketAddr,
@@ -90,7 +90,7 @@ impl Peer {
         let next = async {
             loop {
                 match self.network.poll() {
-                    // That a long message is on its way, where the machine is slow.
+                    // Skip the keepalives that a large message causes on a slow machine.
                     Some(Input::Received { message: Message::OwnedAck(0), .. }) => {}
                     Some(input) => return input,
                     None => self.network.ready().await,
@@ -114,12 +114,12 @@ impl Peer {
         error
     }
 
-    /// Waits until the counts are as they should be.
+    /// Waits until the traffic counters satisfy `wanted`.
     async fn counts(&mut self, wanted: impl Fn(&Traffic) -> bool) {
         let waiting = async {
             while !wanted(&self.counters.read()) {
                 assert!(self.network.poll().is_none(), "nothing of this has an effect");
-                // Not `ready`: what is counted by tasks wakes nobody.
+                // `ready` would hang, because counter updates do not wake it.
                 tokio::task::yield_now().await;
             }
         };
@@ -136,7 +136,7 @@ async fn linked() -> (Peer, LinkId, Peer, LinkId) {
     (one, here, other, there)
 }
 
-/// Two peers still talk to each other.
+/// Asserts that `peer` still accepts connections and datagrams.
 async fn assert_works(peer: &mut Peer) {
     let mut fresh = peer_of(peer.realm.clone(), LONG, Vec::new()).await;
     fresh.network.dial(Target::Peer(peer.addr));
@@ -196,7 +196,8 @@ fn call(to: &[SocketAddr], linked: &[SocketAddr]) -> (Call, Vec<SocketAddr>) {
     (call, to.to_vec())
 }
 
-/// Who answers, whether that was the last of all, and how it ends.
+/// Runs a seed dial. Returns each connected address with its `is_last` flag, and the overall
+/// result.
 async fn dialled(
     (call, to): (Call, Vec<SocketAddr>),
 ) -> (Vec<(SocketAddr, bool)>, Result<(), DialError>) {
@@ -206,7 +207,7 @@ async fn dialled(
     (answered.into_inner(), ended)
 }
 
-/// A first address that never answers held all others back.
+/// An unresponsive first address must not delay the others.
 #[tokio::test]
 async fn all_who_share_a_name_are_dialled_whoever_of_them_is_silent() {
     let (one, other) = (peer().await, peer().await);
@@ -257,7 +258,7 @@ async fn end_of_a_peer_is_one_link_down_and_a_refused_dial() {
     let (mut one, here, other, there) = linked().await;
     let Peer { mut network, addr, .. } = other;
     network.send(there, &put(4));
-    // What was sent before the end arrives before the end does.
+    // Queued messages must arrive before the link closes.
     network.shut_down(LONG).await;
     assert!(matches!(one.next().await, Input::Received { message, .. } if message == put(4)));
     assert!(matches!(one.next().await, Input::LinkDown(link) if link == here));
@@ -266,7 +267,8 @@ async fn end_of_a_peer_is_one_link_down_and_a_refused_dial() {
     assert!(one.network.poll().is_none(), "a link goes down once");
 }
 
-/// The peer may have come to life for the engine while it was dialled.
+/// The engine may learn during the dial that the peer is alive, so an unverified refusal must not
+/// count.
 #[tokio::test]
 async fn refused_stream_without_a_knock_proves_nothing() {
     let mut one = peer().await;
@@ -293,7 +295,7 @@ async fn link_closed_here_is_reported_there_alone_and_after_what_was_sent() {
 #[tokio::test]
 async fn link_that_does_not_keep_up_is_closed() {
     let (mut one, here, other, _) = linked().await;
-    // Nobody takes in what `other` reads, so its room fills up, then the system's, then ours.
+    // `other` is never polled, so its buffer fills, then the kernel's, then our send queue.
     let mut sent = 0;
     let down = loop {
         one.network.send(here, &put(1024 * 1024));
@@ -317,7 +319,7 @@ async fn dial_where_nobody_answers_gives_up_in_time() {
     let error = one.dial_error(addr).await;
     assert_eq!(
         error,
-        DialError::Unreachable(format!("{addr}: the handshake broke off: no answer within 300 ms"))
+        DialError::Unreachable(format!("{addr}: the handshake failed: no answer within 300 ms"))
     );
 }
 
@@ -372,7 +374,7 @@ async fn bad_beginnings_of_streams_are_counted_and_closed() {
         stranger.write_all(bad).await.unwrap();
         stranger.shutdown().await.unwrap();
         let mut answer = Vec::new();
-        // Closing may be a reset, for not all that was sent was read.
+        // The close may be a reset, because the listener did not read everything.
         drop(timeout(LONG, stranger.read_to_end(&mut answer)).await.expect("it is closed"));
     }
     peer.counts(|it| it.refused_streams.total() == 5).await;
@@ -419,7 +421,7 @@ async fn bad_frames_close_their_link_alone() {
 async fn who_does_not_speak_is_closed_in_time() {
     let mut peer = peer_of(realm("pogo", Some(7)), PATIENCE, Vec::new()).await;
     let mut silent = TcpStream::connect(peer.addr).await.unwrap();
-    // One byte now and then is no handshake either.
+    // A partial handshake must time out too.
     silent.write_all(b"p").await.unwrap();
     peer.counts(|it| it.late_handshakes == 1).await;
     assert_eq!(silent.read(&mut [0; 8]).await.unwrap(), 0);
@@ -454,11 +456,11 @@ async fn port_in_use_is_named_with_what_to_do() {
 async fn address_of_another_machine_is_refused_with_what_to_do() {
     let elsewhere = SocketAddr::from(([192, 0, 2, 1], 0));
     let error = bind(elsewhere).await.unwrap_err().to_string();
-    assert!(error.contains("192.0.2.1 is no address of this machine"), "{error}");
+    assert!(error.contains("192.0.2.1 is not an address of this machine"), "{error}");
     assert!(error.contains("`advertise`"), "{error}");
 }
 
-/// Where it listens on all addresses, the tests of `machine` say what follows.
+/// Wildcard bind addresses are covered by the tests of `pogo_net::machine`.
 #[tokio::test]
 async fn advertised_address_is_the_one_set_or_bound() {
     let any = SocketAddr::from(([0, 0, 0, 0], 7000));

@@ -1,5 +1,4 @@
-//! Streams for what members ask each other, over the port of the links and under the same key, but on
-//! connections of their own.
+//! Streams for calls between members. They use the gossip port and key, but separate connections.
 
 use std::{io, net::SocketAddr, sync::Arc};
 
@@ -10,7 +9,7 @@ use pogo_net::stream::Sealed;
 use super::{accept::dial_peer, network::Patience};
 use crate::{driver, wire::Realm};
 
-/// The way to other members, and from them.
+/// Opens outbound call streams and routes inbound ones.
 #[derive(Debug)]
 pub(super) struct CallTransport {
     pub(super) realm: Realm,

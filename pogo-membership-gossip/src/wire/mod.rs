@@ -1,4 +1,4 @@
-//! What goes over the wire, which [`pogo_net`] knows: here with the packets and messages of gossip.
+//! Applies the wire format of [`pogo_net`] to gossip messages.
 
 #[cfg(test)]
 mod tests;
@@ -14,11 +14,11 @@ pub use pogo_net::wire::{
 
 use crate::message::Message;
 
-/// Makes frames of gossip's messages.
+/// Encodes gossip messages as encrypted frames.
 #[derive(Debug)]
 pub(crate) struct Encoder(pub(crate) Sealer);
 
-/// Makes messages of gossip of frames.
+/// Decodes encrypted frames into gossip messages.
 #[derive(Debug)]
 pub(crate) struct Decoder(pub(crate) Opener);
 
@@ -51,4 +51,4 @@ impl link::Decoder for Decoder {
 }
 
 const _: () =
-    assert!(FRAME_HEADER == link::FRAME_HEADER, "links and streams have one form of frames");
+    assert!(FRAME_HEADER == link::FRAME_HEADER, "links and streams must use the same framing");

@@ -20,7 +20,7 @@ fn realm(cluster: &str, key: Option<u8>) -> Realm {
     Realm::new(&ClusterName::new(cluster).unwrap(), key.as_ref())
 }
 
-/// With a key and without.
+/// Returns one security context with a key and one without.
 fn realms() -> [Realm; 2] {
     [realm("pogo", Some(7)), realm("pogo", None)]
 }
@@ -57,7 +57,7 @@ fn hello() -> Message {
     })
 }
 
-/// Both ends of a stream between two realms.
+/// The ciphers at both ends of a connection.
 struct Stream {
     dialler: (Sealer, Opener),
     acceptor: (Sealer, Opener),
@@ -77,7 +77,7 @@ fn stream(dialler: &Realm, acceptor: &Realm, salt: u8) -> Result<Stream, (Refusa
     Ok(Stream { dialler: (sealer, opener), acceptor })
 }
 
-/// Cuts a stream into frames.
+/// Splits a byte stream into frame bodies.
 fn frames(opener: &Opener, mut bytes: &[u8]) -> Vec<Vec<u8>> {
     let mut frames = Vec::new();
     while let Some((header, rest)) = bytes.split_first_chunk() {
@@ -212,7 +212,7 @@ fn frame_above_the_limit_is_neither_sent_nor_expected() {
     let mut bytes = vec![1, 2, 3];
     assert_eq!(stream.dialler.0.seal(&put(MAX_MESSAGE), &mut bytes), Err(Refusal::Oversized));
     assert_eq!(bytes, [1, 2, 3]);
-    // The stream goes on.
+    // The stream remains usable.
     bytes.clear();
     stream.dialler.0.seal(&put(1), &mut bytes).unwrap();
     let opener = &mut stream.acceptor.1;
@@ -228,7 +228,7 @@ fn nothing_longer_than_the_proof_is_expected_before_it() {
     let (hello, _) = realm.dial([1; 24]).unwrap();
     let mut welcome = realm.accept(&hello, &[2; 24]).unwrap();
     assert_eq!(welcome.opener.length(17_u32.to_le_bytes()), Err(Refusal::Oversized));
-    // Who repeats another's hello cannot prove that it has the key.
+    // Replaying another peer's hello does not prove possession of the key.
     assert_eq!(welcome.opener.check_proof(&mut [0; 16]), Err(Refusal::Seal));
 }
 
@@ -267,7 +267,7 @@ fn answer_without_the_key_is_not_believed() {
     let mut answer = realm.accept(&hello, &[2; 24]).unwrap().answer;
     answer[20] ^= 1;
     assert_eq!(dialling.welcomed(&answer).map(drop), Err(Reject::Foreign));
-    // Nor one to another hello.
+    // A valid response to a different hello is rejected too.
     let (_, dialling) = realm.dial([3; 24]).unwrap();
     let answer = realm.accept(&hello, &[2; 24]).unwrap().answer;
     assert_eq!(dialling.welcomed(&answer).map(drop), Err(Reject::Foreign));
@@ -275,11 +275,11 @@ fn answer_without_the_key_is_not_believed() {
 
 #[test]
 fn lengths_that_lie_inside_a_message_allocate_nothing() {
-    // `Put` with 2^63 records, of which none is there.
+    // A `Put` that announces 2^63 records but contains none.
     let mut bytes = vec![6, 1];
     bytes.extend([0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f]);
     assert_eq!(codec::decode::<Message>(&bytes), Err(Refusal::Malformed));
-    // A kind of message that is not known, and bytes behind one that is.
+    // An unknown message type, and a valid message with trailing bytes.
     assert_eq!(codec::decode::<Message>(&[99]), Err(Refusal::Malformed));
     assert_eq!(codec::decode::<Message>(&[4, 0]), Err(Refusal::Malformed));
     assert_eq!(codec::decode::<Message>(&[4]), Ok(Message::InStep));

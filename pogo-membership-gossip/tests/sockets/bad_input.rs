@@ -1,5 +1,5 @@
-//! Whoever sends what it should not, or does not belong here: a clear error or a counted drop, and
-//! the cluster works on.
+//! Invalid or unauthorized input yields a clear error or a counted drop, and the cluster keeps
+//! working.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -59,7 +59,7 @@ async fn key_where_the_others_have_none_is_told() {
     let (one, two) = pair(loopback()).await;
     let joined = Member::try_join(seeded(keyed(), two.addr()), "stranger").await;
     let error = joined.map(drop).unwrap_err().to_string();
-    assert!(error.contains("the peer there uses no key"), "{error}");
+    assert!(error.contains("the remote peer uses no key"), "{error}");
     assert_works(&one, &two).await;
 }
 
@@ -75,7 +75,7 @@ async fn garbage_is_counted_and_the_cluster_works_on() {
             }
             udp.send_to(&bytes, one.addr()).await.unwrap();
             let mut tcp = TcpStream::connect(one.addr()).await.unwrap();
-            // It closes as soon as it knows.
+            // The listener may close the connection before reading everything.
             drop(tcp.write_all(&bytes).await);
             drop(tcp.shutdown().await);
             drop(tcp.read_to_end(&mut Vec::new()).await);
@@ -95,7 +95,7 @@ async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     let tcp = TcpListener::bind(free_address().unwrap()).await.unwrap();
     let addr = tcp.local_addr().unwrap();
     let udp = UdpSocket::bind(addr).await.unwrap();
-    // The others reach it through the proxy alone.
+    // Member two is reachable only through the proxy.
     let bound = free_address().unwrap();
     let config = GossipConfig::new(bound).key(key(7)).advertise(&addr.to_string()).unwrap();
     let proxy = Proxy::to(bound, tcp, udp);
@@ -131,12 +131,12 @@ async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     }
 }
 
-/// What a dial with this hello is answered, up to its end.
+/// Sends `hello` and returns everything received until the connection closes.
 async fn answered(to: SocketAddr, hello: &[u8]) -> Vec<u8> {
     let mut tcp = TcpStream::connect(to).await.unwrap();
     tcp.write_all(hello).await.unwrap();
     let mut answer = Vec::new();
-    // Whoever is refused is told and let go of; one that is welcome would be waited for.
+    // A rejected connection is closed promptly, whereas an accepted one would stay open.
     drop(timeout(Duration::from_secs(5), tcp.read_to_end(&mut answer)).await.expect("it closes"));
     answer
 }
@@ -151,7 +151,7 @@ async fn stream_for_calls_needs_the_key_and_is_none_for_links() {
         let (hello, _) = stranger.for_calls().dial([1; 24]).unwrap();
         assert_eq!(answered(one.addr(), &hello).await.len(), HEAD_BYTES, "it is turned away");
     }
-    // The hello of a link, said to begin calls, and the reverse.
+    // Swap the magic bytes of a gossip hello and a calls hello.
     for (realm, begin) in [(ours.clone(), b"pogc"), (ours.for_calls(), b"pogo")] {
         let (mut hello, _) = realm.dial([2; 24]).unwrap();
         hello[..4].copy_from_slice(begin);

@@ -1,4 +1,4 @@
-//! What the seam promises, over sockets.
+//! Tests the `Membership` contract over real sockets.
 
 use std::{sync::Arc, time::Duration};
 
@@ -95,7 +95,7 @@ async fn last_part_of_all_sessions_closes_the_sockets() {
     assert!(TcpListener::bind(addr).await.is_err(), "it listens no more");
     drop(records);
     assert_eq!(backend.endpoints(), []);
-    // The same address at once: a transport that begins waits for the one that ends.
+    // Rebind the same address as soon as the old transport has closed.
     let again = GossipMembership::isolated(GossipConfig::new(addr)).unwrap();
     timeout(WITHIN, async {
         while let Err(error) = Member::join_by(again.clone(), "again").await {
@@ -144,7 +144,7 @@ async fn one_address_serves_one_cluster_with_one_set_of_settings() {
     let error = shared(&fixed).join(joining("other", "two")).await.unwrap_err();
     assert!(error.to_string().contains("give cluster \"other\" another port"), "{error}");
 
-    // Another value with the same settings shares the endpoint, and the name is taken there.
+    // A backend with equal settings shares the endpoint, where the name is already taken.
     let error = shared(&fixed).join(joining("pogo", "one")).await.unwrap_err();
     assert!(matches!(error, MembershipError::NameTaken { .. }), "{error}");
     assert!(pogo_membership_gossip::endpoints().iter().any(|it| it.traffic.links == 0));
@@ -174,7 +174,7 @@ async fn peer_whose_seeds_do_not_answer_forms_a_cluster_alone_when_its_time_is_o
     assert_eq!(session.me.name.as_str(), "one");
 }
 
-/// The endpoint leaves with its last session: who joins meanwhile is not to end up on it, alone.
+/// An endpoint leaves with its last session, so a concurrent join must get a new endpoint.
 #[tokio::test]
 async fn join_as_the_last_session_ends_is_seen_by_the_others() {
     let mut one = Member::join(loopback(), "one").await;

@@ -1,4 +1,4 @@
-//! The suite that every backend passes, over loopback sockets: each process has an endpoint.
+//! Runs the backend conformance suite over loopback, with one endpoint per simulated process.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,12 +22,12 @@ use super::{key, loopback, relay::Relays};
 #[derive(Debug)]
 struct Gossip;
 
-/// Processes that find each other by the first of them.
+/// Simulated processes that use earlier ones as seeds.
 struct Processes {
     key: Option<Key>,
     relays: Relays,
     members: Mutex<BTreeMap<Process, GossipMembership>>,
-    /// Where each cluster may be found, the oldest first.
+    /// Seed addresses per cluster, oldest first.
     seeds: Mutex<BTreeMap<ClusterName, Vec<SocketAddr>>>,
 }
 
@@ -47,13 +47,13 @@ impl Harness for Gossip {
         [Means::CutOff, Means::Intruder, Means::OtherWire].into()
     }
 
-    /// Each is a thread, and one more has the relays of all: more would measure the machine. The
-    /// tests of the engine join many, in virtual time.
+    /// Each member needs a thread and all relays share one, so more members would overload the
+    /// machine. The engine's tests cover large clusters in virtual time.
     fn crowd(&self) -> usize {
         16
     }
 
-    /// The thread of a peer may have to wait for a processor among many.
+    /// Allows for scheduling delays on a busy machine.
     fn slack(&self) -> Duration {
         Duration::from_secs(3)
     }
@@ -75,7 +75,7 @@ impl Cluster for Processes {
                 let (bound, advertised) = self.relays.add(&process.member).await?;
                 (GossipConfig::new(bound).advertise(&advertised.to_string())?, advertised)
             }
-            // A relay cannot read what is sealed.
+            // Skip the relay, which cannot identify the sender of an encrypted stream.
             Some(key) => {
                 let addr = free_address()?;
                 (GossipConfig::new(addr).key(key.clone()), addr)
@@ -87,7 +87,7 @@ impl Cluster for Processes {
             seeds.push(addr);
             seeds[..seeds.len() - 1].to_vec()
         };
-        // Whoever comes later does not form a cluster of its own.
+        // Only the first process may form a cluster.
         let form = if before.is_empty() { Form::Alone } else { Form::Never };
         let config = config.seeds(before.iter().map(ToString::to_string))?.form(form);
         let member = GossipMembership::isolated(config)?;

@@ -1,5 +1,4 @@
-//! Records on disks: what a stop of all members leaves behind, and the suite that every backend
-//! passes with a folder for each process.
+//! Tests persistence across a full restart, and runs the conformance suite with data directories.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +28,7 @@ use tempfile::TempDir;
 
 use super::{Member, eventually, joining, keyed, loopback, seeded, wall};
 
-/// Waits until the process that uses a folder has ended.
+/// Waits until the data directory is unlocked.
 async fn becomes_free(folder: &Path) {
     let lock = folder.join("lock");
     eventually("the folder is free", || File::open(&lock).is_ok_and(|it| it.try_lock().is_ok()))
@@ -97,13 +96,14 @@ async fn folder_is_for_one_process_and_one_cluster() {
 #[derive(Debug)]
 struct Kept;
 
-/// Processes with a folder each. Once all have gone, the next have the folders of the first.
+/// Simulated processes with one data directory each. The directories are reused after all have
+/// stopped.
 struct Processes {
     base: TempDir,
     state: Mutex<State>,
 }
 
-/// A backend that remembers whether it was ever joined by.
+/// A backend that records whether a join has succeeded.
 #[derive(Debug)]
 struct Known {
     backend: GossipMembership,
@@ -129,7 +129,7 @@ impl Membership for Known {
 
 #[derive(Default)]
 struct State {
-    /// With the number of its folder.
+    /// Each process's directory number and backend.
     members: BTreeMap<Process, (usize, Arc<Known>)>,
     seeds: BTreeMap<ClusterName, Vec<SocketAddr>>,
 }
@@ -139,7 +139,7 @@ impl Processes {
         self.base.path().join(number.to_string())
     }
 
-    /// Forgets the processes where all have been there and none is.
+    /// Resets the process list once every process has joined and stopped.
     async fn forget_the_gone(&self) {
         let members = self.state.lock().unwrap().members.clone();
         for (number, member) in members.values() {

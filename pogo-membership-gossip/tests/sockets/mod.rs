@@ -1,4 +1,4 @@
-//! Whole backends over loopback sockets: several members in one process, an endpoint each.
+//! Tests complete backends over loopback, with several members in one process.
 
 mod bad_input;
 mod cluster;
@@ -30,7 +30,7 @@ use pogo_core::{
 use pogo_membership_gossip::{GossipConfig, GossipMembership, Traffic, engine::Form, key::Key};
 use tokio::time::{Instant, timeout};
 
-/// No condition here takes that long unless something is broken.
+/// A generous timeout that expires only if something is broken.
 const WITHIN: Duration = Duration::from_secs(20);
 
 /// A member with an endpoint of its own.
@@ -52,15 +52,15 @@ fn keyed() -> GossipConfig {
     loopback().key(key(7))
 }
 
-/// Settings with this seed, which do not form a cluster alone.
+/// Adds `seed` and forbids forming a cluster alone.
 fn seeded(config: GossipConfig, seed: SocketAddr) -> GossipConfig {
     config.seeds([seed.to_string()]).unwrap().form(Form::Never)
 }
 
-/// Process starts so far.
+/// Counter for unique boot ids.
 static BOOTS: AtomicU64 = AtomicU64::new(1);
 
-/// Records written so far.
+/// Counter that keeps record versions increasing.
 static WRITES: AtomicU64 = AtomicU64::new(1);
 
 fn joining(cluster: &str, name: &str) -> Join {
@@ -113,14 +113,14 @@ impl Member {
         }
     }
 
-    /// Hears what there is.
+    /// Collects pending events without waiting.
     fn catches_up(&mut self) {
         while let Some(Some(event)) = self.session.events.next().now_or_never() {
             self.seen.push(event);
         }
     }
 
-    /// Forgets what it has heard so far.
+    /// Discards all events received so far.
     fn forgets(&mut self) {
         self.catches_up();
         self.seen.clear();
@@ -152,7 +152,7 @@ impl Member {
     }
 }
 
-/// A record that is newer than all before.
+/// Returns a record with a higher version than all earlier ones.
 fn record(value: &[u8]) -> Record {
     let version = Version::of(
         wall() + WRITES.fetch_add(1, Ordering::Relaxed),
@@ -166,7 +166,7 @@ fn wall() -> u64 {
     SystemClock::start_now().now().wall.as_millis()
 }
 
-/// What is put at either is read at the other.
+/// Asserts that each member can read the other's writes.
 async fn assert_works(one: &Member, other: &Member) {
     for (number, (from, to)) in [(one, other), (other, one)].into_iter().enumerate() {
         let value = format!("{number} from {:?}", from.session.me.name);
@@ -185,7 +185,7 @@ async fn pair(config: GossipConfig) -> (Member, Member) {
     (one, two)
 }
 
-/// Waits until something holds.
+/// Waits until the condition is true.
 async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let began = Instant::now();
     while !holds() {

@@ -1,4 +1,4 @@
-//! Something in the middle that passes on what it hears, remembers it, and can say it again.
+//! A proxy that records traffic and can replay it.
 
 use std::{
     net::SocketAddr,
@@ -20,7 +20,7 @@ pub(super) struct Proxy {
     _tasks: JoinSet<()>,
 }
 
-/// What others said to the peer.
+/// Recorded traffic to the peer.
 #[derive(Default)]
 struct Heard {
     datagrams: Vec<Vec<u8>>,
@@ -28,7 +28,7 @@ struct Heard {
 }
 
 impl Proxy {
-    /// Listens on `tcp` and passes on to `peer`.
+    /// Starts forwarding from `tcp` and `udp` to `peer`.
     pub(super) fn to(peer: SocketAddr, tcp: TcpListener, udp: UdpSocket) -> Self {
         let addr = tcp.local_addr().unwrap();
         let (heard, udp) = (Arc::new(Mutex::new(Heard::default())), Arc::new(udp));
@@ -38,13 +38,13 @@ impl Proxy {
         Self { addr, heard, udp, peer, _tasks: tasks }
     }
 
-    /// How many datagrams and streams it has heard.
+    /// Returns the numbers of recorded datagrams and streams.
     pub(super) fn heard(&self) -> (usize, usize) {
         let heard = self.heard.lock().unwrap();
         (heard.datagrams.len(), heard.streams.len())
     }
 
-    /// Says all datagrams again.
+    /// Replays all recorded datagrams.
     pub(super) async fn repeat_datagrams(&self) {
         let datagrams = self.heard.lock().unwrap().datagrams.clone();
         for datagram in datagrams {
@@ -52,12 +52,12 @@ impl Proxy {
         }
     }
 
-    /// Says all streams again, each over a connection of its own, until the peer closes it.
+    /// Replays each recorded stream on a new connection and waits for the peer to close it.
     pub(super) async fn repeat_streams(&self) {
         let streams = self.heard.lock().unwrap().streams.clone();
         for stream in streams {
             let mut tcp = TcpStream::connect(self.peer).await.unwrap();
-            // The peer may close it before all is said.
+            // The peer may close the connection early.
             drop(tcp.write_all(&stream).await);
             drop(tcp.read_to_end(&mut Vec::new()).await);
         }

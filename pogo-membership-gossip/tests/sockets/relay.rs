@@ -1,8 +1,9 @@
-//! A network that a test can cut: the members of a cluster reach each other through relays alone.
+//! Relays that carry all traffic between members, so that tests can partition them.
 //!
-//! Each member advertises the address of a relay in front of it. A datagram tells by its source who
-//! sent it; a stream tells by its first message, which names the address that its dialler
-//! advertises. So the members have no key. What is cut is neither refused nor closed: it waits.
+//! Each member advertises its relay's address. The relay identifies a datagram's sender by its
+//! source address, and a stream's sender by the address in its first message. Members must
+//! therefore run in plaintext mode. A partition stalls connections without refusing or closing
+//! them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,10 +21,10 @@ use tokio::{
     task::JoinSet,
 };
 
-/// What an acceptor says before it knows who dials.
+/// Size of the handshake response, which is forwarded before the dialler is identified.
 const ANSWER: usize = 46;
 
-/// What a dialler says before its first message.
+/// Size of the handshake request that precedes the dialler's first message.
 const HELLO: usize = 49;
 
 /// All relays of one cluster.
@@ -36,11 +37,11 @@ pub(super) struct Relays {
 #[derive(Debug)]
 struct Network {
     places: Mutex<BTreeMap<SocketAddr, Place>>,
-    /// Who is cut off.
+    /// The isolated members.
     cut: watch::Sender<BTreeSet<MemberName>>,
 }
 
-/// A member behind its relay, by the address that it advertises.
+/// A member and its relay socket.
 #[derive(Debug, Clone)]
 struct Place {
     member: MemberName,
@@ -54,7 +55,7 @@ impl Relays {
         Self { network: Arc::new(network), tasks: Mutex::default() }
     }
 
-    /// A relay for a member: the address to listen on, and the one to advertise.
+    /// Starts a relay for `member`. Returns the addresses to listen on and to advertise.
     pub(super) async fn add(&self, member: &MemberName) -> io::Result<(SocketAddr, SocketAddr)> {
         let bound = free_address()?;
         let streams = TcpListener::bind(free_address()?).await?;
@@ -94,13 +95,13 @@ impl Network {
     async fn pass_datagrams(self: Arc<Self>, to: Place) {
         let mut buffer = [0; 2_000];
         loop {
-            // An error is that of a datagram sent before.
+            // A receive error refers to an earlier send, so ignore it.
             let Ok((length, source)) = to.datagrams.recv_from(&mut buffer).await else { continue };
             let from = lock(&self.places).values().find(|it| it.bound == source).cloned();
             let Some(from) = from.filter(|from| self.passes(&from.member, &to.member)) else {
                 continue;
             };
-            // Where nobody listens any more it is lost, as it would be.
+            // If the member has stopped, the datagram is simply lost.
             drop(from.datagrams.send_to(&buffer[..length], to.bound).await);
         }
     }
@@ -172,7 +173,7 @@ impl Network {
         }
     }
 
-    /// Passes on what comes, and the end, where the way is open.
+    /// Forwards data and end of stream, pausing while either member is isolated.
     async fn pass(
         &self,
         mut read: OwnedReadHalf,
@@ -191,7 +192,7 @@ impl Network {
         }
     }
 
-    /// The member whose advertised address comes first in what a dialler said.
+    /// Returns the member whose advertised address appears first in the dialler's bytes.
     fn named_in(&self, said: &[u8]) -> Option<MemberName> {
         let places = lock(&self.places);
         let at = |addr: &SocketAddr| {
@@ -203,8 +204,7 @@ impl Network {
     }
 }
 
-/// An address of loopback as it stands in a message: the family, four bytes, and the port with
-/// seven bits a byte.
+/// Encodes a loopback address as on the wire: family, four octets and a varint port.
 fn encoded(addr: SocketAddr) -> Vec<u8> {
     let mut bytes = vec![0, 127, 0, 0, 1];
     let mut port = addr.port();

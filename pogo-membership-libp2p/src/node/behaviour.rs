@@ -1,4 +1,4 @@
-//! All protocols of a member: its own, and those of libp2p for who is where and how to get there.
+//! The swarm's protocols: Pogo's own, plus libp2p discovery and NAT traversal.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,20 +13,20 @@ use pogo_gossip::driver::Counters;
 
 use super::streams;
 
-/// More links than this to one peer come of no ordinary dials.
+/// Maximum number of connections per peer. Normal dialling stays below it.
 const LINKS_OF_ONE: u32 = 16;
 
-/// A reservation is asked for anew before this has passed.
+/// Lifetime of a relay reservation. Clients renew it before it expires.
 const RESERVED: Duration = Duration::from_secs(3600);
 
-/// What goes through a relay lasts as long as the members do.
+/// Maximum lifetime of a relayed connection, which is effectively unlimited.
 const CIRCUIT: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// What a member's swarm does.
+/// The combined libp2p behaviour of a member.
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
     pub(super) streams: streams::Behaviour,
-    /// For what members ask each other.
+    /// Streams for calls between members.
     pub(super) calls: libp2p_stream::Behaviour,
     limits: connection_limits::Behaviour,
     relayed: relay::client::Behaviour,
@@ -36,18 +36,20 @@ pub(super) struct Behaviour {
     mdns: Toggle<mdns::tokio::Behaviour>,
 }
 
-/// Which of them are wanted.
+/// Selects the optional protocols.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wanted {
-    /// How it looks from outside, and ways through a NAT: none of that is there on loopback.
+    /// Enables external address discovery and hole punching, which loopback does not need.
     pub(super) outside: bool,
     pub(super) relay: bool,
     pub(super) mdns: bool,
 }
 
 impl Behaviour {
+    /// Creates the behaviour with the selected protocols.
+    ///
     /// # Errors
-    /// Where the system does not say which networks there are, as mDNS needs to know.
+    /// Fails if mDNS is enabled and the network interfaces cannot be listed.
     pub(super) fn new(
         key: &Keypair,
         relayed: relay::client::Behaviour,
@@ -72,7 +74,8 @@ impl Behaviour {
     }
 }
 
-/// Only members have connections that last, so a relay need not guard itself from others.
+/// Returns generous relay limits. Unauthenticated connections are closed quickly, so only members
+/// can keep using the relay.
 fn relay_config() -> relay::Config {
     relay::Config {
         max_reservations: 1024,

@@ -1,4 +1,4 @@
-//! Where peers are: what each says of itself, and where it was met.
+//! The address book: advertised and observed addresses of peers.
 
 use std::{collections::BTreeMap, net::IpAddr};
 
@@ -6,30 +6,30 @@ use libp2p::Multiaddr;
 
 use crate::{address::is_relayed, identity::Identity, wire::place::Place};
 
-/// More peers than any cluster has.
+/// Maximum number of address records, far above any expected cluster size.
 const MOST: usize = 8192;
 
-/// What is known of where peers are.
+/// The known addresses of other peers.
 #[derive(Debug, Default)]
 pub(super) struct Book {
     places: BTreeMap<Identity, Place>,
-    /// Where the last direct connection with each came from or went to.
+    /// The remote IP of the last direct connection to each peer.
     met: BTreeMap<Identity, IpAddr>,
 }
 
-/// What became of a place that was told.
+/// The result of merging an address record.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Told {
-    /// It is news, to be passed on.
+    /// The record is new and should be forwarded.
     News,
-    /// It is known, or older than what is.
+    /// The record is a duplicate or outdated.
     Known,
-    /// Its peer did not say that.
+    /// The record failed verification.
     Forged,
 }
 
 impl Book {
-    /// Takes what somebody says of a peer.
+    /// Verifies and stores an address record if it is newer than the known one.
     pub(super) fn learn(&mut self, place: Place) -> Told {
         let known = self.places.get(&place.peer);
         if known.is_some_and(|it| {
@@ -63,14 +63,14 @@ impl Book {
         self.met.contains_key(&peer)
     }
 
-    /// The direct ways to a peer, and those through relays.
+    /// Returns a peer's direct addresses and its relayed addresses.
     pub(super) fn ways(&self, peer: Identity) -> (Vec<Multiaddr>, Vec<Multiaddr>) {
         let told = self.places.get(&peer).into_iter().flat_map(Place::addresses);
         told.partition(|addr| !is_relayed(addr))
     }
 
-    /// The direct ways that lead to the machine where a peer was met: if nobody listens there any more,
-    /// the peer is gone. Elsewhere a router may refuse, or a machine that has the same address.
+    /// Returns the direct addresses whose IP matches the last connection to `peer`. Only a refusal
+    /// there proves that it exited; other addresses may lead to a router or an unrelated machine.
     pub(super) fn ways_home(&self, peer: Identity) -> Vec<Multiaddr> {
         let Some(met) = self.met.get(&peer) else { return Vec::new() };
         let (direct, _) = self.ways(peer);

@@ -1,4 +1,4 @@
-//! Dials: what the engine asks for, and the connections that are tried for it.
+//! Executes the engine's dials, each of which may try several connections.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
@@ -27,30 +27,31 @@ use crate::{
     identity::Identity,
 };
 
-/// How long and how often a dial waits for those who knock: it may be one of them.
+/// Delay and retry limit for postponing a dial while an inbound connection may be from the same
+/// peer.
 const KNOCKING: Duration = Duration::from_millis(100);
 const PUT_OFF: u32 = 5;
 
-/// So much earlier than others the direct ways to a peer behind NAT are tried: mostly they lead nowhere.
+/// Head start of direct addresses over relays. It is short because they usually fail behind NAT.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// One dial of the engine's, or of somebody whom mDNS has found.
+/// One dial, requested by the engine or triggered by mDNS.
 #[derive(Debug, Default)]
 pub(super) struct Call {
-    /// What the engine calls it.
+    /// The engine's target, or `None` for a dial that the engine did not request.
     pub(super) target: Option<Target<Identity>>,
-    /// Connections that may still come of it.
+    /// Pending connection attempts.
     open: BTreeSet<ConnectionId>,
-    /// Ways to try where those before them lead to nobody.
+    /// Fallback address groups, in the order to try them.
     others: VecDeque<Vec<Multiaddr>>,
-    /// Somebody answered, and others were still waited for.
+    /// Whether a peer was reached while other attempts were pending.
     answered: bool,
-    /// This member itself was found there.
+    /// Whether an address led back to this member.
     is_self: bool,
     missed: Option<DialError>,
-    /// It was looked for where it was met last.
+    /// Whether the peer's last known ports have been probed.
     is_looked_for: bool,
-    /// How often it was put off.
+    /// Number of times the dial was postponed.
     waited: u32,
 }
 
@@ -69,7 +70,7 @@ impl Calls {
         self.last
     }
 
-    /// The connection of a dial stands and belongs here; answers whom the engine takes it for.
+    /// Records that a dialled connection authenticated. Returns the target to report to the engine.
     pub(super) fn answer(
         &mut self,
         connection: ConnectionId,
@@ -89,7 +90,7 @@ impl Calls {
         call.target
     }
 
-    /// A connection that somebody else has begun may be the answer.
+    /// Makes a dial wait for an existing connection that is still in its handshake.
     fn wait_for(&mut self, number: u64, connection: ConnectionId) {
         if let (Some(call), Entry::Vacant(place)) =
             (self.all.get_mut(&number), self.by_connection.entry(connection))
@@ -99,14 +100,14 @@ impl Calls {
         }
     }
 
-    /// Whoever may be found there has a link.
+    /// Records that the dial's peers are already connected.
     pub(super) fn note_answered(&mut self, number: u64) {
         if let Some(call) = self.all.get_mut(&number) {
             call.answered = true;
         }
     }
 
-    /// Only this member itself is found there.
+    /// Records that the dial found only this member.
     pub(super) fn note_self(&mut self, number: u64) {
         if let Some(call) = self.all.get_mut(&number) {
             call.is_self = true;
@@ -122,7 +123,7 @@ impl Calls {
 }
 
 impl Call {
-    /// Whether nothing else is waited for, and nobody was missed.
+    /// Returns whether all attempts have finished without error.
     fn is_done(&self) -> bool {
         self.open.is_empty() && self.missed.is_none()
     }
@@ -139,8 +140,8 @@ impl Call {
 }
 
 impl Node {
-    /// Dials a peer where it says that it is: over TCP, for a system says at once where a process is
-    /// gone; then over QUIC, and then through its relays.
+    /// Dials a peer's advertised addresses: TCP first, because it fails fast if the process is
+    /// gone, then QUIC, then relays.
     pub(super) fn dial_peer(&mut self, peer: Identity) {
         let (direct, relayed) = self.book.ways(peer);
         let (quic, tcp): (Vec<_>, Vec<_>) = direct.into_iter().partition(is_quic);
@@ -154,7 +155,7 @@ impl Node {
         if let Some(call) = self.calls.all.get_mut(&number) {
             call.others = [tcp, quic, relayed].into_iter().filter(|it| !it.is_empty()).collect();
         }
-        // It may have been quicker.
+        // The peer may have connected to us first.
         let begun =
             self.connections.iter().find(|(_, it)| it.is_new && !it.is_stalled && it.peer == peer);
         if let Some(connection) = begun.map(|(connection, _)| *connection) {
@@ -163,7 +164,7 @@ impl Node {
         self.go_on(number);
     }
 
-    /// Tries all ways that are left at once.
+    /// Dials all remaining fallback addresses concurrently.
     pub(super) fn on_hurry(&mut self, number: u64) {
         let Some(call) = self.calls.all.get_mut(&number) else { return };
         let Some(Target::Peer(peer)) = call.target else { return };
@@ -173,14 +174,14 @@ impl Node {
         self.go_on(number);
     }
 
-    /// Tries all of these ways to a peer at once.
+    /// Dials the given addresses of `peer` concurrently.
     pub(super) fn try_peer(&mut self, number: u64, peer: Identity, ways: Vec<Multiaddr>) {
         let opts = DialOpts::peer_id(peer.node()).condition(PeerCondition::Always);
-        // A port of its own: that of the last connection may be held up by what was lost of it.
+        // Use a new source port, because a stalled earlier connection may still occupy the old one.
         self.try_dial(number, opts.addresses(ways).allocate_new_port().build());
     }
 
-    /// Dials whoever is at these addresses.
+    /// Dials addresses whose peer ids are unknown.
     pub(super) fn dial_spots(&mut self, number: u64, ways: Vec<Multiaddr>) {
         let linked: BTreeSet<&Multiaddr> = self.connections.values().map(|it| &it.addr).collect();
         let (known, ways): (Vec<_>, Vec<_>) = ways.into_iter().partition(|it| linked.contains(it));
@@ -204,7 +205,7 @@ impl Node {
         self.later(self.patience, Arrival::Late(number));
     }
 
-    /// A dial made no connection.
+    /// Handles a failed connection attempt.
     pub(super) fn on_missed(&mut self, connection: ConnectionId, error: &SwarmError) {
         if let Some(number) = self.note_miss(connection, error) {
             self.go_on(number);
@@ -213,7 +214,7 @@ impl Node {
 
     fn note_miss(&mut self, connection: ConnectionId, error: &SwarmError) -> Option<u64> {
         let (number, call) = self.calls.call(connection)?;
-        // Its own addresses are taken out before anybody is dialled.
+        // The swarm filters out its own addresses, so a self-dial can fail with `NoAddresses`.
         let is_self = matches!(error, SwarmError::LocalPeerId { .. } | SwarmError::NoAddresses);
         if is_self && matches!(call.target, Some(Target::Seed(_))) {
             call.is_self = true;
@@ -226,13 +227,13 @@ impl Node {
         Some(number)
     }
 
-    /// What came of a connection is no link.
+    /// Handles a connection that closed or failed its handshake.
     pub(super) fn on_no_link(&mut self, connection: ConnectionId, error: DialError) {
         let Some((number, call)) = self.calls.call(connection) else { return };
         let is_nearby = matches!(call.target, Some(Target::Seed(it)) if it >= self.bootstrap.len());
         if let (DialError::Rejected(why), true) = (&error, is_nearby) {
-            // Others may be on that network as well: they keep nobody from beginning.
-            tracing::warn!(target: LOG, %why, "somebody nearby does not belong to this cluster");
+            // Other clusters may share the local network, and must not make this join fail.
+            tracing::warn!(target: LOG, %why, "ignoring a peer found by mDNS: the handshake was rejected");
             call.is_self = true;
         } else {
             call.miss(error);
@@ -240,7 +241,7 @@ impl Node {
         self.go_on(number);
     }
 
-    /// A name stands for nobody.
+    /// Handles a failed DNS lookup.
     pub(super) fn on_lost(&mut self, number: u64, error: DialError) {
         if let Some(call) = self.calls.all.get_mut(&number) {
             call.miss(error);
@@ -248,7 +249,7 @@ impl Node {
         }
     }
 
-    /// Those who have not answered by now are waited for no more; if they still do, that is a link, too.
+    /// Times out the dial's pending attempts. One that connects later still becomes a link.
     pub(super) fn on_late(&mut self, number: u64) {
         let Some(call) = self.calls.all.get_mut(&number) else { return };
         let connections = &self.connections;
@@ -265,8 +266,9 @@ impl Node {
         self.go_on(number);
     }
 
-    /// A division may have cut a greeting short. The peer is dialled anew, or it would stay away for as long
-    /// as a greeting may take; one that still ends makes a link, too.
+    /// Fails a dial whose handshake stalled, for example during a partition, so that the engine
+    /// retries without waiting for the handshake timeout. The handshake may still complete and
+    /// become a link.
     pub(super) fn on_stalled(&mut self, connection: ConnectionId) {
         let Some(there) = self.connections.get_mut(&connection).filter(|it| it.is_new) else {
             return;
@@ -274,19 +276,19 @@ impl Node {
         there.is_stalled = true;
         let call = self.calls.by_connection.get(&connection).and_then(|it| self.calls.all.get(it));
         if call.is_some_and(|it| matches!(it.target, Some(Target::Peer(_)))) {
-            let why = format!("{}: the greeting does not end", there.addr);
+            let why = format!("{}: the handshake stalled", there.addr);
             self.on_no_link(connection, DialError::Unreachable(why));
         }
     }
 
-    /// Tries what is left to try, or tells the engine what came of it.
+    /// Tries the next fallback addresses, or reports the dial's result to the engine.
     pub(super) fn go_on(&mut self, number: u64) {
         let Some(call) = self.calls.all.get_mut(&number) else { return };
         if !call.open.is_empty() {
             return;
         }
         if let Some(Target::Peer(peer)) = call.target {
-            // Of two that hear of each other the lower begins. Where many do at once, that may take a while.
+            // The peer with the lower id dials first, which can be slow if many peers join at once.
             let may_knock = self.me > peer && !self.knocking.is_empty();
             if may_knock && !self.book.has_met(peer) && call.waited < PUT_OFF {
                 call.waited += 1;
@@ -313,12 +315,12 @@ impl Node {
             Some(error) => error,
             None if answered => DialError::Met,
             None if is_self => return self.meet_oneself(target),
-            None => DialError::Unreachable("nobody has said yet where it is".to_owned()),
+            None => DialError::Unreachable("no address is known for this peer yet".to_owned()),
         };
         self.inputs.push_back(Input::DialFailed { target, error });
     }
 
-    /// Looks whether nobody is left where a peer was.
+    /// Probes whether the peer's last known ports are closed.
     fn look_who_is_home(&mut self, number: u64, peer: Identity) {
         let home = self.book.ways_home(peer);
         let (patience, arrivals) = (self.patience, self.shared.arrivals.clone());
@@ -328,17 +330,17 @@ impl Node {
                 let refused = timeout(patience, asked).await.unwrap_or_default();
                 !refused.is_empty() && refused.into_iter().all(|it| it.unwrap_or(false))
             };
-            // Nobody listens any more where that fails.
+            // Sending fails only after the network has shut down.
             drop(arrivals.send(Arrival::Home { number, is_deserted }));
         });
     }
 
-    /// Nobody is left where a peer was, or there may be.
+    /// Handles the result of a port probe. Closed ports fail the dial as refused.
     pub(super) fn on_home(&mut self, number: u64, is_deserted: bool) {
         if !is_deserted {
             return self.go_on(number);
         }
-        // Ways that are still tried lead nowhere, or make a link by themselves.
+        // Detach the pending attempts. Any that succeed still become links.
         if let Some(Call { target: Some(target), open, .. }) = self.calls.all.remove(&number) {
             for connection in &open {
                 self.calls.by_connection.remove(connection);
@@ -356,11 +358,11 @@ impl Node {
     }
 }
 
-/// Whether nobody listens at an address.
+/// Returns whether the port at this address is closed.
 async fn refuses(way: &Multiaddr) -> io::Result<bool> {
     let Some(addr) = socket(way) else { return Ok(false) };
     if is_quic(way) {
-        // Who listens there is silent: it is no packet of QUIC.
+        // A live listener ignores this datagram, because it is not a QUIC packet.
         return refuses_datagrams(addr, &[0]).await;
     }
     match TcpStream::connect(addr).await {
@@ -369,19 +371,19 @@ async fn refuses(way: &Multiaddr) -> io::Result<bool> {
     }
 }
 
-/// What a failed dial means, in one line.
+/// Formats a dial error as one line.
 fn why(error: &SwarmError) -> String {
     if let SwarmError::Transport(tried) = error {
         let each = tried.iter().map(|(addr, error)| format!("{addr}: {}", root(error)));
         return each.collect::<Vec<_>>().join("; ");
     }
     if let SwarmError::WrongPeerId { obtained, address } = error {
-        return format!("{address}: {obtained} answers there");
+        return format!("{address}: reached a different peer, {obtained}");
     }
     error.to_string()
 }
 
-/// The error that led to all others.
+/// Returns the message of the root cause.
 fn root(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {

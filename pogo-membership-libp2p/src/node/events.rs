@@ -1,4 +1,4 @@
-//! What the swarm tells.
+//! Handles libp2p swarm events.
 
 use libp2p::{
     Multiaddr, PeerId,
@@ -70,13 +70,13 @@ impl Node {
                 Ok(_) => tracing::info!(
                     target: LOG,
                     peer = %punched.remote_peer_id,
-                    "found a direct way to a peer behind NAT"
+                    "hole punching succeeded; connected directly to a peer behind NAT"
                 ),
                 Err(error) => tracing::info!(
                     target: LOG,
                     peer = %punched.remote_peer_id,
                     %error,
-                    "found no direct way to a peer: the relay goes on"
+                    "hole punching failed; continuing through the relay"
                 ),
             },
             BehaviourEvent::Limits(never) => match never {},
@@ -91,7 +91,7 @@ impl Node {
         self.knocking.remove(&connection);
         let addr = bare(point.get_remote_address());
         self.on_relay_answers(connection, node, &addr);
-        // Who has no such key has no stream either.
+        // A peer without an Ed25519 key never gets a link.
         let Ok(peer) = Identity::of_node(node) else { return };
         let is_relayed = point.is_relayed();
         if let Some(ip) = addr.ip_addr().filter(|_| !is_relayed) {
@@ -104,14 +104,14 @@ impl Node {
     }
 
     fn on_turned_away(&self, from: &Multiaddr, error: &ListenError) {
-        // Those denied are counted by who denies them, and this member may dial itself.
+        // Count only transport errors. Denials are counted elsewhere, and self-dials are harmless.
         if let ListenError::Transport(error) = error {
-            tracing::debug!(target: LOG, %from, %error, "turned a connection away");
+            tracing::debug!(target: LOG, %from, %error, "rejected an inbound connection");
             self.shared.counters.note(|it| it.refused_streams.count(Refusal::Foreign));
         }
     }
 
-    /// Names looked up for a dial.
+    /// Handles the DNS result of a seed dial.
     pub(super) fn on_found(&mut self, number: u64, found: Result<Vec<Multiaddr>, String>) {
         match found {
             Ok(found) => self.dial_spots(number, self.worth_dialling(found)),
@@ -119,7 +119,8 @@ impl Node {
         }
     }
 
-    /// The addresses in families that this member has; its own only where there is no other.
+    /// Prefers addresses in the families that this member listens on. Keeps its own addresses only
+    /// if there are no others.
     fn worth_dialling(&self, mut found: Vec<Multiaddr>) -> Vec<Multiaddr> {
         let families: Vec<bool> =
             self.swarm.listeners().filter_map(|addr| Some(addr.ip_addr()?.is_ipv4())).collect();
@@ -135,7 +136,7 @@ impl Node {
         found
     }
 
-    /// Looks at the allow-list again, and closes links to those who are no longer on it.
+    /// Reloads the allow-list and disconnects peers that were removed from it.
     pub(super) fn review(&mut self) {
         self.later(super::open::REVIEW, Arrival::Review);
         if !self.refresh_list() {
@@ -152,7 +153,7 @@ impl Node {
     }
 }
 
-/// An address without the id of who is there.
+/// Strips the trailing peer id from an address.
 fn bare(addr: &Multiaddr) -> Multiaddr {
     let mut addr = addr.clone();
     if matches!(addr.iter().last(), Some(Protocol::P2p(_))) {

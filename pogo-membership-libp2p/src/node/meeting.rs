@@ -1,4 +1,4 @@
-//! From a stream to a link: both ends greet each other, and say where peers are.
+//! Turns streams into links: runs the handshake, exchanges address records and dispatches frames.
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
@@ -27,13 +27,13 @@ use crate::{
     },
 };
 
-/// How long a connection may take to prove that it belongs here.
+/// Time allowed for a connection to authenticate.
 pub(super) const GREETING: Duration = Duration::from_secs(5);
 
-/// How long both ends have to find out that they have a direct link, before that through a relay closes.
+/// Delay before closing a relayed link, so that both ends can switch to the direct one.
 const HAND_OVER: Duration = Duration::from_secs(2);
 
-/// What came of a greeting.
+/// The result of a handshake.
 #[derive(Debug)]
 pub(crate) struct Greeted {
     peer: Identity,
@@ -42,7 +42,7 @@ pub(crate) struct Greeted {
 }
 
 impl Node {
-    /// A connection has its stream: the two greet each other.
+    /// Starts the handshake on a connection's new stream.
     pub(super) fn on_opened(&mut self, Opened { peer, connection, stream }: Opened) {
         let Ok(peer) = Identity::of_node(peer) else {
             return self.part(connection, Refusal::Foreign, NoStream::Foreign.to_string());
@@ -67,12 +67,12 @@ impl Node {
             let late = |_elapsed| Err(Parted::Broke(io::ErrorKind::TimedOut.into()));
             let greeted = timeout(GREETING, greeting).await.unwrap_or_else(late);
             let stream = greeted.map(|()| stream);
-            // Nobody listens any more where that fails.
+            // Sending fails only after the network has shut down.
             drop(arrivals.send(Arrival::Greeted(Greeted { peer, connection, stream })));
         });
     }
 
-    /// Ends a connection to whoever does not belong here.
+    /// Counts and closes a rejected connection.
     fn part(&mut self, connection: ConnectionId, refusal: Refusal, why: String) {
         self.shared.counters.note(|it| it.refused_streams.count(refusal));
         self.on_no_link(connection, DialError::Rejected(why));
@@ -86,7 +86,7 @@ impl Node {
             Ok(stream) => self.link(peer, connection, *stream),
             Err(Parted::Refused(objection)) => {
                 let why = objection.told_of(peer);
-                tracing::debug!(target: LOG, %there, %why, "turned a connection away");
+                tracing::debug!(target: LOG, %there, %why, "rejected a connection");
                 self.on_foreign(peer);
                 self.part(connection, objection.refusal(), format!("{there}: {why}"));
             }
@@ -103,7 +103,7 @@ impl Node {
                 if error.kind() == io::ErrorKind::TimedOut {
                     self.shared.counters.note(|it| it.late_handshakes += 1);
                 }
-                let why = format!("{there}: the greeting broke off: {error}");
+                let why = format!("{there}: the handshake failed: {error}");
                 self.on_no_link(connection, DialError::Unreachable(why));
                 self.swarm.close_connection(connection);
             }
@@ -141,14 +141,14 @@ impl Node {
         LinkId(self.next_link)
     }
 
-    /// Gives the engine a link to itself, so that it knows whom it has dialled.
+    /// Gives the engine a loopback link, from which it learns that it dialled itself.
     pub(super) fn meet_oneself(&mut self, target: Target<Identity>) {
         let link = self.new_link();
         self.mirrors.insert(link);
         self.inputs.push_back(Input::LinkUp { link, dialled: Some(target) });
     }
 
-    /// A link through a relay closes where a direct one has taken its place.
+    /// Closes a relayed link if a direct link to the same peer exists.
     pub(super) fn on_replaced(&mut self, link: LinkId) {
         let Some(peer) = self.links.get(&link).map(|it| it.peer) else { return };
         let has_direct = self.by_peer.get(&peer).into_iter().flatten().any(|(relayed, _)| !relayed);
@@ -169,7 +169,7 @@ impl Node {
             LinkEvent::Messages(delivery) => {
                 let link = delivery.link;
                 for said in delivery.messages {
-                    // A word may end the link.
+                    // An earlier frame may have caused the link to close.
                     let Some(from) = self.links.get(&link).map(|it| it.peer) else { break };
                     self.on_said(link, from, said);
                 }
@@ -186,7 +186,8 @@ impl Node {
 
     fn on_said(&mut self, link: LinkId, from: Identity, said: Said) {
         match said {
-            // Who has a link to a peer hears its records from itself, whole and in their order.
+            // Ignore relayed deltas if their owner is connected, since it sends them complete and
+            // in order.
             Said::Message(Message::Owned(delta))
                 if !from.has(delta.owner) && self.by_peer.keys().any(|it| it.has(delta.owner)) => {}
             Said::Message(message) => self.inputs.push_back(Input::Received { link, message }),
@@ -209,7 +210,7 @@ impl Node {
                 Told::News => news.push(place),
                 Told::Known => {}
                 Told::Forged => {
-                    tracing::warn!(target: LOG, link = link.0, "a peer forges where others are");
+                    tracing::warn!(target: LOG, link = link.0, "disconnecting a peer that sent a forged address record");
                     self.shared.counters.note(|it| it.refused_streams.count(Refusal::Seal));
                     return self.broke(link);
                 }

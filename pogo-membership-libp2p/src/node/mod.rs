@@ -1,8 +1,7 @@
-//! The swarm as the engine's driver sees it: inputs come out, outputs go in, nothing waits but
-//! [`Network::ready`].
+//! Implements [`Network`] over a libp2p swarm. Sending and polling never block.
 //!
-//! A connection has one stream of Pogo's protocol, and that is one link. Datagrams go over it as well,
-//! ahead of what else waits, and are lost where there is none.
+//! Each connection carries one Pogo stream, which the engine sees as a link. Datagrams are sent as
+//! priority frames on that stream, and are dropped if there is no link.
 
 mod behaviour;
 mod book;
@@ -60,38 +59,38 @@ use crate::{
     wire::{self, Said, Writer, hello::Realm},
 };
 
-/// What the tasks of a node tell it.
+/// An event from one of the node's background tasks or timers.
 #[derive(Debug)]
 pub(crate) enum Arrival {
-    /// News of a link.
+    /// A link received messages or closed.
     Link(LinkEvent<Said>),
-    /// Both ends of a stream have greeted each other, or parted.
+    /// A handshake succeeded or failed.
     Greeted(Greeted),
-    /// A name was looked up for a dial.
+    /// The DNS lookup for a dial finished.
     Found(u64, Result<Vec<Multiaddr>, String>),
-    /// A dial of a peer behind NAT has found no direct way at once.
+    /// The head start of a dial's direct addresses expired, so relays should be tried.
     Hurry(u64),
-    /// A dial has taken long.
+    /// A dial timed out.
     Late(u64),
-    /// Whether nobody is left where a dialled peer was.
+    /// The result of probing a dialled peer's last known ports.
     Home { number: u64, is_deserted: bool },
-    /// A connection has had the time that a greeting takes where nothing is lost.
+    /// A handshake is taking longer than it would without packet loss.
     Stalled(ConnectionId),
-    /// A connection has not said in time that it belongs here.
+    /// A connection's authentication deadline expired.
     Overdue(ConnectionId),
-    /// There was time enough for a direct link to take the place of this one.
+    /// This relayed link can now be closed in favour of a direct one.
     Replaced(LinkId),
-    /// Nobody was found on the local network for this dial.
+    /// mDNS found no peers in time for this dial.
     Alone(u64),
-    /// Those found on the local network are to be tried again.
+    /// Redial the unconnected peers found by mDNS.
     LookNearby,
-    /// Somebody on the local network may belong here by now.
+    /// A rejected mDNS peer may be tried again.
     Forgiven(Identity),
-    /// A relay is to be tried again.
+    /// Reconnect to a relay.
     Relay(usize),
-    /// The name of a relay was looked up.
+    /// The DNS lookup for a relay finished.
     RelayFound(usize, Vec<Multiaddr>),
-    /// The allow-list may have changed.
+    /// Check the allow-list file for changes.
     Review,
 }
 
@@ -101,7 +100,7 @@ impl From<LinkEvent<Said>> for Arrival {
     }
 }
 
-/// A member on libp2p.
+/// The libp2p network layer of one peer.
 pub(crate) struct Node {
     swarm: Swarm<Behaviour>,
     key: PeerKey,
@@ -116,34 +115,34 @@ pub(crate) struct Node {
     nearby: Nearby,
     relays: Relays,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// Connections of which it is not known yet from whom they are.
+    /// Inbound connections whose peer id is not yet known.
     knocking: BTreeSet<ConnectionId>,
     links: BTreeMap<LinkId, Open>,
     /// The links of each peer, direct ones first.
     by_peer: BTreeMap<Identity, BTreeSet<(bool, LinkId)>>,
-    /// Connections whose links are to say their last words.
+    /// Connections to close once their links have been flushed.
     closing: BTreeMap<LinkId, ConnectionId>,
-    /// Links to this very peer: what is said over them comes back.
+    /// Loopback links, which echo every message back to the engine.
     mirrors: BTreeSet<LinkId>,
     next_link: u64,
     arrivals: mpsc::UnboundedReceiver<Arrival>,
     shared: Shared<Arrival>,
     ways: Arc<CallTransport>,
     inputs: VecDeque<Input<Identity>>,
-    /// Dials, greetings, and what waits for its time.
+    /// Dial, handshake and timer tasks.
     tasks: JoinSet<()>,
-    /// Readers and writers.
+    /// Reader and writer tasks of the links.
     streams: JoinSet<()>,
 }
 
 #[derive(Debug)]
 struct Connection {
     peer: Identity,
-    /// Whether it may still become a link.
+    /// Whether the handshake is still pending.
     is_new: bool,
-    /// Whether its greeting takes so long that no dial of its peer waits for it.
+    /// Whether the handshake is so slow that dials no longer wait for it.
     is_stalled: bool,
-    /// Where the other end is, without its id.
+    /// The remote address, without the peer id.
     addr: Multiaddr,
     is_relayed: bool,
 }
@@ -155,11 +154,11 @@ struct Open {
     is_relayed: bool,
 }
 
-/// What can be read of it from other threads.
+/// Node state that other threads can read.
 #[derive(Debug)]
 pub(crate) struct Gauges {
     pub(crate) identity: Identity,
-    /// The addresses that it gives to the others.
+    /// The advertised addresses.
     pub(crate) told: watch::Receiver<Vec<Multiaddr>>,
     pub(crate) counters: Arc<Counters>,
     ways: Arc<CallTransport>,
@@ -197,7 +196,7 @@ impl Network for Node {
             return;
         }
         tokio::select! {
-            // Never `None`: one sender is kept here.
+            // Never `None`, because `self.shared` holds a sender.
             Some(arrival) = self.arrivals.recv() => self.arrived(arrival),
             event = self.swarm.select_next_some() => self.on_event(event),
         }
@@ -243,11 +242,11 @@ impl Network for Node {
                     let arrivals = self.shared.arrivals.clone();
                     self.spawn(async move {
                         let found = spot.find().await.map_err(|error| error.to_string());
-                        // Nobody listens any more where that fails.
+                        // Sending fails only after the network has shut down.
                         drop(arrivals.send(Arrival::Found(number, found)));
                     });
                 }
-                // Behind the last of them is the local network.
+                // The seed index after the bootstrap peers represents mDNS.
                 None => self.dial_nearby(target),
             },
         }
@@ -260,7 +259,7 @@ impl Network for Node {
         }
         let Some(open) = self.links.get_mut(&link) else { return };
         if let Err(error) = open.link.send(message) {
-            tracing::warn!(target: LOG, link = link.0, %error, "closed a link to a peer");
+            tracing::warn!(target: LOG, link = link.0, %error, "closed a peer connection after a send error");
             self.shared.counters.note(|it| it.overflows += 1);
             self.broke(link);
         }
@@ -269,7 +268,7 @@ impl Network for Node {
     fn close(&mut self, link: LinkId) {
         self.mirrors.remove(&link);
         if let Some(open) = self.take(link) {
-            // Its reader tells when all is said.
+            // Close the connection later, when the link's reader finishes.
             self.closing.insert(link, open.connection);
         }
     }
@@ -284,7 +283,7 @@ impl Network for Node {
                 swarm.select_next_some().await;
             }
         };
-        // Who does not read what is sent to it does not get it.
+        // Data for peers that do not read in time is discarded.
         tokio::select! {
             () = closed => {}
             () = goes_on => {}
@@ -323,7 +322,7 @@ impl Node {
         self.by_peer.contains_key(&peer)
     }
 
-    /// Takes a link out.
+    /// Removes a link from the link tables.
     fn take(&mut self, link: LinkId) -> Option<Open> {
         let open = self.links.remove(&link)?;
         if let Some(links) = self.by_peer.get_mut(&open.peer) {
@@ -336,7 +335,7 @@ impl Node {
         Some(open)
     }
 
-    /// Reports the end of a link that was not closed here, once.
+    /// Removes a failed link and reports it to the engine once.
     fn broke(&mut self, link: LinkId) {
         if let Some(mut open) = self.take(link) {
             open.link.forget();

@@ -1,6 +1,4 @@
-//! Members on the local network, as mDNS finds them.
-//!
-//! To the engine that network is one more seed: whoever answers on it.
+//! Peer discovery by mDNS. The engine treats the local network as one additional seed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,28 +11,28 @@ use pogo_gossip::engine::Target;
 use super::{Arrival, Node};
 use crate::identity::Identity;
 
-/// Whoever is there answers within this time.
+/// How long to wait for mDNS responses.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// Pause between dials of those who were found and did not answer.
+/// Interval between dials of discovered but unconnected peers.
 const AGAIN: Duration = Duration::from_secs(10);
 
-/// How long those who do not belong here are left alone: an allow-list may change.
+/// How long to skip a rejected peer. It is retried because an allow-list may change.
 const FORGIVEN: Duration = Duration::from_secs(60);
 
-/// Who was found.
+/// The peers discovered by mDNS.
 #[derive(Debug, Default)]
 pub(super) struct Nearby {
     all: BTreeMap<Identity, Vec<Multiaddr>>,
-    /// Those who do not belong here.
+    /// Peers whose handshake was rejected.
     foreign: BTreeSet<Identity>,
-    /// The engine's dial that waits for somebody to be found.
+    /// The engine's dial that is waiting for a first discovery.
     waiting: Option<u64>,
     comes_back: bool,
 }
 
 impl Node {
-    /// Dials whoever was found and has no link, or waits for somebody to be.
+    /// Dials all discovered peers that have no link, or waits for a discovery.
     pub(super) fn dial_nearby(&mut self, target: Target<Identity>) {
         let number = self.calls.begin(Some(target));
         if self.nearby.all.is_empty() {
@@ -62,7 +60,7 @@ impl Node {
         missing.map(|(peer, ways)| (*peer, ways.clone())).collect()
     }
 
-    /// Nobody was found in time: the network stands for this member alone, for now.
+    /// Handles a discovery timeout as if the seed resolved only to this member.
     pub(super) fn on_alone(&mut self, number: u64) {
         if self.nearby.waiting == Some(number) {
             self.nearby.waiting = None;
@@ -106,7 +104,7 @@ impl Node {
         }
     }
 
-    /// Somebody has said that the two do not belong together.
+    /// Suspends dials of a discovered peer after a rejected handshake.
     pub(super) fn on_foreign(&mut self, peer: Identity) {
         if self.nearby.all.contains_key(&peer) && self.nearby.foreign.insert(peer) {
             self.later(FORGIVEN, Arrival::Forgiven(peer));
@@ -119,7 +117,7 @@ impl Node {
         }
     }
 
-    /// Dials those again who were found and have no link: they may have been about to begin.
+    /// Redials discovered peers that have no link, since they may have been starting up.
     pub(super) fn look_nearby(&mut self) {
         self.nearby.comes_back = false;
         let missing = self.missing_nearby();

@@ -1,4 +1,4 @@
-//! The opening: the key, the ports, and who may take part.
+//! Starts a node: loads its key, opens its listeners and sets up access control.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -43,16 +43,16 @@ use crate::{
     wire::{hello::Realm, proof::Pen},
 };
 
-/// How long whoever has the key may take to let go of it: a member of this process may end just now.
+/// How long to wait for the key file lock, which a stopping member may still hold.
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
-/// How long the system may take to say which addresses it listens on.
+/// How long to wait for the first listen address.
 const LISTENING: Duration = Duration::from_secs(5);
 
-/// Pause between looks at the allow-list.
+/// Interval between checks of the allow-list file.
 pub(super) const REVIEW: Duration = Duration::from_secs(5);
 
-/// Peers reach each other by links alone, so each has one to each other, whatever their number.
+/// Always use a full mesh, because probes can travel only over links.
 const MESH: usize = usize::MAX;
 
 /// Opens the ports of a peer; `start` is a new random id.
@@ -90,10 +90,10 @@ pub(super) async fn open(
     Ok(Opened { network, engine, gauges: Gauges { identity: me, told, counters, ways } })
 }
 
-/// The first random number of TLS takes tens of milliseconds of a processor, which a busy machine stretches
-/// to seconds. Left to the first dial over QUIC, it would silence this peer just when it looks for others.
+/// Seeds the TLS random number generator early. Seeding takes tens of milliseconds of CPU time, or
+/// seconds on a busy machine, and would otherwise stall this peer during its first QUIC dial.
 fn gather_entropy() {
-    // Where that fails, so does the dial, and says why.
+    // If this fails, the first QUIC dial reports the error.
     let _ = rustls::crypto::aws_lc_rs::default_provider().secure_random.fill(&mut [0]);
 }
 
@@ -147,7 +147,7 @@ async fn node(
     cluster: ClusterName,
     counters: Arc<Counters>,
 ) -> Result<Node, MembershipError> {
-    // Others can be told an address only once there is one.
+    // Wait until there is an address to advertise.
     let listening = async {
         while !matches!(swarm.select_next_some().await, SwarmEvent::NewListenAddr { .. }) {}
     };
@@ -155,11 +155,11 @@ async fn node(
         misconfigured("the system has no address to listen on: is its network up?".to_owned())
     })?;
     let listens: Vec<String> = config.listen.iter().map(ToString::to_string).collect();
-    tracing::info!(target: LOG, %cluster, ?listens, peer = %me, "libp2p begins");
+    tracing::info!(target: LOG, %cluster, ?listens, peer = %me, "libp2p started");
     if config.is_open() && !config.listen.iter().all(is_loopback) {
         tracing::warn!(
             target: LOG,
-            "whoever reaches this member may take part: set `allow` or `psk` to keep strangers out"
+            "any peer that can connect may join the cluster: set `allow` or `psk` to restrict access"
         );
     }
     let (sender, arrivals) = mpsc::unbounded_channel();
@@ -200,8 +200,8 @@ async fn node(
     Ok(node)
 }
 
-/// How long a peer may take to answer a dial: who is cut off is dialled again soon after. TCP says
-/// hello a second time after a second, so a dial that is younger still has its use.
+/// Returns the dial timeout. It is short so that a healed partition is noticed soon, but allows for
+/// TCP's first SYN retransmission after one second.
 fn patience(timing: &Timing) -> Duration {
     (timing.detection / 4).max(Duration::from_millis(1100))
 }
@@ -210,8 +210,8 @@ pub(crate) fn has_port(addr: &Multiaddr) -> bool {
     socket(addr).is_some_and(|it| it.port() != 0)
 }
 
-/// Whether the port is free: libp2p shares those of its listeners, and so would take one that another
-/// process has.
+/// Checks that the port is free. libp2p enables port reuse, so it would silently share the port
+/// with another process.
 fn reserve(addr: &Multiaddr) -> io::Result<()> {
     let Some(socket) = socket(addr).filter(|it| it.port() != 0) else { return Ok(()) };
     let socket: SocketAddr = socket;
@@ -227,7 +227,7 @@ fn misconfigured(reason: String) -> MembershipError {
 }
 
 impl Node {
-    /// Whether a peer may take part, as the list has it now.
+    /// Returns whether the allow-list admits `peer`, reloading the list before rejecting.
     pub(super) fn admits(&mut self, peer: Identity) -> bool {
         if self.allow.as_ref().is_some_and(|list| !list.admits(peer)) {
             self.refresh_list();
@@ -235,7 +235,8 @@ impl Node {
         self.allow.as_ref().is_none_or(|list| list.admits(peer))
     }
 
-    /// Reads the allow-list again where its file has changed; a broken one changes nothing.
+    /// Reloads the allow-list if its file changed, and returns whether it did. Ignores an invalid
+    /// file.
     pub(super) fn refresh_list(&mut self) -> bool {
         let Some(list) = self.allow.as_mut() else { return false };
         match list.renewed() {
@@ -245,7 +246,7 @@ impl Node {
                 true
             }
             Some(Err(error)) => {
-                tracing::warn!(target: LOG, %error, "the allow-list stays as it was");
+                tracing::warn!(target: LOG, %error, "cannot reload the allow-list; keeping the previous one");
                 false
             }
         }

@@ -1,4 +1,4 @@
-//! Where this member is, as it tells the others, and what it passes on.
+//! Advertises this member's addresses and forwards the address records of other peers.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -15,22 +15,22 @@ use crate::{
     wire::{self, place::Place},
 };
 
-/// So many places are told at once.
+/// Number of address records per frame.
 const AT_ONCE: usize = 32;
 
-/// Addresses that others have seen it at, beside its own.
+/// Maximum number of externally observed addresses to advertise.
 const SEEN: usize = 8;
 
-/// What it says of itself.
+/// This member's own addresses.
 #[derive(Debug)]
 pub(super) struct Places {
-    /// Set by whoever knows better.
+    /// Configured addresses, which override the detected ones.
     pub(super) advertised: Vec<Multiaddr>,
-    /// Where others saw it, as behind a NAT.
+    /// Addresses observed by peers, such as the public side of a NAT.
     seen: BTreeSet<Multiaddr>,
     mine: Option<Place>,
     pub(super) told: watch::Sender<Vec<Multiaddr>>,
-    /// Whether it is a relay: those who ask for a place there are told its addresses.
+    /// Whether this member is a relay, whose addresses must be included in reservations.
     pub(super) serves: bool,
 }
 
@@ -42,14 +42,14 @@ impl Places {
 }
 
 impl Node {
-    /// Others see this member at an address.
+    /// Adds an address at which a peer observed this member.
     pub(super) fn on_seen(&mut self, addr: Multiaddr) {
         if self.places.seen.len() < SEEN && self.places.seen.insert(addr) {
             self.tell_place();
         }
     }
 
-    /// Its addresses, as others may reach them.
+    /// Returns the addresses to advertise.
     fn addresses(&self) -> Vec<Multiaddr> {
         let (relayed, own): (Vec<&Multiaddr>, Vec<&Multiaddr>) =
             self.swarm.listeners().partition(|addr| is_relayed(addr));
@@ -64,7 +64,7 @@ impl Node {
         direct.into_iter().chain(relayed.into_iter().cloned()).collect()
     }
 
-    /// Tells all others where this member is, if that is news.
+    /// Publishes a new address record if this member's addresses have changed.
     pub(super) fn tell_place(&mut self) {
         let addresses = self.addresses();
         if *self.places.told.borrow() == addresses {
@@ -81,7 +81,8 @@ impl Node {
         self.say_anew(now.max(last + 1));
     }
 
-    /// Somebody has later words of this member than these: its clock was ahead in an earlier life.
+    /// Republishes with a higher version if a peer holds a newer record for this member. That
+    /// happens if the clock was ahead during an earlier run.
     pub(super) fn outdo(&mut self, theirs: &Place) {
         let is_older = self.places.mine.as_ref().is_some_and(|mine| {
             mine.version < theirs.version || (mine.version == theirs.version && mine != theirs)
@@ -93,12 +94,12 @@ impl Node {
 
     fn say_anew(&mut self, version: u64) {
         let place = Place::new(self.keypair(), self.me, version, &self.places.told.borrow());
-        tracing::debug!(target: LOG, addresses = ?*self.places.told.borrow(), "tells where it is");
+        tracing::debug!(target: LOG, addresses = ?*self.places.told.borrow(), "advertising addresses");
         self.places.mine.clone_from(&place);
         self.pass_on(place.as_slice(), None);
     }
 
-    /// Tells the other end of a new link where everybody is.
+    /// Sends all known address records over a new link.
     pub(super) fn say_places(&mut self, link: LinkId) {
         let all: Vec<Place> = self.places.mine.iter().chain(self.book.places()).cloned().collect();
         for places in all.chunks(AT_ONCE) {
@@ -106,7 +107,7 @@ impl Node {
         }
     }
 
-    /// Passes news on to all but the one who told it.
+    /// Forwards address records on every link except `from`.
     pub(super) fn pass_on(&mut self, places: &[Place], from: Option<LinkId>) {
         if places.is_empty() {
             return;
@@ -125,7 +126,8 @@ impl Node {
         }
     }
 
-    /// Warns where somebody else may have the same key: it is taken for this very member.
+    /// Warns if a non-local address responds with this member's peer id, which suggests a copied
+    /// key.
     pub(super) fn warn_of_double(&self, addr: &Multiaddr) {
         let here: BTreeSet<IpAddr> =
             self.swarm.listeners().filter_map(Multiaddr::ip_addr).collect();
@@ -133,14 +135,14 @@ impl Node {
             tracing::warn!(
                 target: LOG,
                 %addr,
-                "this member's own peer id answers there; if that is another machine, it has a copy of \
+                "a remote address has this member's peer id; if that is another machine, it has a copy of \
                  the key file and needs one of its own"
             );
         }
     }
 }
 
-/// Whether others could use it.
+/// Returns whether the address is usable by peers: neither unspecified nor link-local.
 fn is_reachable(addr: &Multiaddr) -> bool {
     match addr.ip_addr() {
         Some(IpAddr::V4(ip)) => !ip.is_unspecified() && !ip.is_link_local(),

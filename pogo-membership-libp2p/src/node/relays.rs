@@ -1,4 +1,4 @@
-//! Relays: members through which others reach this one.
+//! Maintains reservations at circuit relays, through which peers can reach this member.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,11 +12,11 @@ use libp2p::{
 use super::{Arrival, Node};
 use crate::{LOG, address::Spot};
 
-/// Pauses between two tries to get a place at a relay.
+/// Initial and maximum delay between reservation attempts.
 const AGAIN: Duration = Duration::from_secs(1);
 const SELDOM: Duration = Duration::from_secs(30);
 
-/// The relays of the settings.
+/// The configured relays.
 #[derive(Debug)]
 pub(super) struct Relays {
     all: Vec<Relay>,
@@ -38,7 +38,7 @@ impl Relays {
 }
 
 impl Node {
-    /// Looks for all relays.
+    /// Starts connecting to all configured relays.
     pub(super) fn begin_relays(&mut self) {
         for relay in 0..self.relays.all.len() {
             self.find_relay(relay);
@@ -54,7 +54,7 @@ impl Node {
         });
     }
 
-    /// Dials a relay: only who answers has an id, which its address needs.
+    /// Dials a relay to learn its peer id, which the circuit address must contain.
     pub(super) fn dial_relay(&mut self, relay: usize, found: Vec<Multiaddr>) {
         let ways = found.into_iter().map(|way| DialOpts::unknown_peer_id().address(way).build());
         let mut is_tried = false;
@@ -70,7 +70,7 @@ impl Node {
         }
     }
 
-    /// A connection stands: if it is one to a relay, a place there is asked for.
+    /// Requests a reservation if the new connection leads to a configured relay.
     pub(super) fn on_relay_answers(
         &mut self,
         connection: ConnectionId,
@@ -86,7 +86,7 @@ impl Node {
         match self.swarm.listen_on(way) {
             Ok(listener) => relay.listener = Some(listener),
             Err(error) => {
-                tracing::warn!(target: LOG, relay = %addr, %error, "a relay cannot be used");
+                tracing::warn!(target: LOG, relay = %addr, %error, "cannot listen through a relay; retrying");
                 self.relay_again(number);
             }
         }
@@ -98,7 +98,7 @@ impl Node {
         }
     }
 
-    /// A listener has an address: if it is a place at a relay, that is what others are told.
+    /// Resets a relay's backoff once its reservation yields a listen address.
     pub(super) fn on_relayed(&mut self, listener: ListenerId, addr: &Multiaddr) {
         let relay = self.relays.all.iter_mut().find(|it| it.listener == Some(listener));
         if let Some(relay) = relay {
@@ -107,12 +107,12 @@ impl Node {
         }
     }
 
-    /// A listener has ended.
+    /// Schedules a reconnect if the closed listener was a relay reservation.
     pub(super) fn on_listener_closed(&mut self, listener: ListenerId) {
         let relay = self.relays.all.iter().position(|it| it.listener == Some(listener));
         if let Some(number) = relay {
             if let Some(relay) = self.relays.all.get_mut(number) {
-                tracing::warn!(target: LOG, relay = ?relay.spot, "a relay is gone; it is looked for");
+                tracing::warn!(target: LOG, relay = ?relay.spot, "lost a relay reservation; reconnecting");
                 relay.listener = None;
             }
             self.relay_again(number);

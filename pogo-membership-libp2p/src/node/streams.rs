@@ -1,7 +1,7 @@
-//! One stream for each connection, of Pogo's own protocol, and who may connect at all.
+//! Opens one Pogo stream per connection and limits unauthenticated connections.
 //!
-//! The end with the lower peer id opens it: so it is whoever dialled, also where both did, as through a
-//! NAT.
+//! The side with the lower peer id opens the stream. That is unambiguous even if both sides
+//! dialled, as in hole punching.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -27,11 +27,11 @@ use crate::address::is_relayed;
 
 const PROTOCOL: StreamProtocol = StreamProtocol::new("/pogo/1");
 
-/// So many connections from one address may be there that have not proved yet to belong here: one of a
-/// peer does so within milliseconds.
+/// Maximum number of unauthenticated connections per IP address. A real peer authenticates within
+/// milliseconds.
 pub(super) const STRANGERS: usize = 64;
 
-/// Opens the streams.
+/// The libp2p behaviour that opens Pogo's stream on each connection.
 #[derive(Debug)]
 pub(super) struct Behaviour {
     me: PeerId,
@@ -40,7 +40,7 @@ pub(super) struct Behaviour {
     counters: Arc<Counters>,
 }
 
-/// A connection has its stream, or will not have one.
+/// The result of opening a connection's stream.
 #[derive(Debug)]
 pub(super) struct Opened {
     pub(super) peer: PeerId,
@@ -48,17 +48,17 @@ pub(super) struct Opened {
     pub(super) stream: Result<Stream, NoStream>,
 }
 
-/// Why there is no stream.
+/// Error opening a connection's stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoStream {
-    #[error("it speaks libp2p, and not Pogo's protocol")]
+    #[error("the remote libp2p node does not support Pogo's protocol")]
     Foreign,
-    #[error("the connection broke as it began")]
+    #[error("the connection failed during protocol negotiation")]
     Broke,
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("too many connections from one address that have not proved to belong here")]
+#[error("too many unauthenticated connections from one address")]
 struct Crowded;
 
 impl Behaviour {
@@ -66,7 +66,7 @@ impl Behaviour {
         Self { me, opened: VecDeque::new(), strangers: BTreeMap::new(), counters }
     }
 
-    /// A connection has proved that it belongs here.
+    /// Marks a connection as authenticated.
     pub(super) fn trust(&mut self, connection: ConnectionId) {
         self.strangers.remove(&connection);
     }
@@ -86,7 +86,7 @@ impl NetworkBehaviour for Behaviour {
         _local: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<(), ConnectionDenied> {
-        // What comes through a relay has the relay's address.
+        // Skip relayed connections, which all have the relay's address.
         let Some(ip) = remote.ip_addr().filter(|_| !is_relayed(remote)) else { return Ok(()) };
         if self.strangers.values().filter(|it| **it == ip).count() >= STRANGERS
             && !pogo_core::mutant::planted("strangers are not counted")
@@ -140,7 +140,7 @@ impl NetworkBehaviour for Behaviour {
         &mut self,
         _cx: &mut Context<'_>,
     ) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
-        // What is pushed while nobody polls comes from the swarm, which polls afterwards.
+        // No waker is needed: only the swarm adds events, and it polls afterwards.
         self.opened.pop_front().map_or(Poll::Pending, |it| Poll::Ready(ToSwarm::GenerateEvent(it)))
     }
 }
@@ -148,7 +148,7 @@ impl NetworkBehaviour for Behaviour {
 /// Opens the stream of one connection, or takes the one that the other end opens.
 #[derive(Debug)]
 pub(super) struct Handler {
-    /// Whether this end is to open it, and has not yet.
+    /// Whether this side still has to open the stream.
     opens: bool,
     made: Option<Result<Stream, NoStream>>,
 }
@@ -182,7 +182,7 @@ impl ConnectionHandler for Handler {
             let protocol = Self::protocol();
             return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
         }
-        // What happens to the connection is told before it is polled again.
+        // No waker is needed: the handler is polled after every connection event.
         Poll::Pending
     }
 

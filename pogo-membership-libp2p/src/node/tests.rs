@@ -1,4 +1,4 @@
-//! A peer that may take part and does not keep to the rules.
+//! Tests against an authenticated peer that violates the protocol.
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,7 +45,7 @@ fn traffic(member: &Libp2pMembership) -> Traffic {
     member.endpoints().remove(0).traffic
 }
 
-/// A network without an engine.
+/// A bare node without an engine, which can send arbitrary messages.
 struct Rogue {
     network: Node,
     me: Identity,
@@ -78,7 +78,7 @@ impl Rogue {
         timeout(LONG, hearing).await.unwrap()
     }
 
-    /// Makes a link, and introduces itself as it should.
+    /// Connects to the seed and sends a valid `Hello`.
     async fn link(&mut self) -> LinkId {
         self.network.dial(Target::Seed(0));
         let link = self
@@ -94,7 +94,7 @@ impl Rogue {
         link
     }
 
-    /// Says something, and waits until the link closes for it.
+    /// Sends `message` and waits for the remote peer to close the link.
     async fn is_cut_off_for(&mut self, message: &Message<Identity>) {
         let link = self.link().await;
         self.network.send(link, message);
@@ -127,7 +127,7 @@ async fn forged_records_cost_the_forger_its_link_and_harm_nobody() {
 async fn dials_of_a_peer_do_not_wait_out_a_greeting_that_was_cut_short() {
     let Rogue { network: mute, me: peer, .. } = Rogue::open(loopback()).await;
     let ways = mute.swarm.listeners().cloned().collect();
-    // It keeps each stream, and says nothing on it.
+    // The peer keeps its streams open but never starts the handshake.
     tokio::spawn(mute.swarm.collect::<Vec<_>>());
     let mut caller = Rogue::open(loopback()).await;
     let number = caller.network.calls.begin(None);
@@ -135,7 +135,7 @@ async fn dials_of_a_peer_do_not_wait_out_a_greeting_that_was_cut_short() {
     while caller.network.connections.is_empty() {
         timeout(LONG, caller.network.ready()).await.unwrap();
     }
-    // Nobody else waits for that connection.
+    // Detach the connection from the dial that opened it.
     caller.network.calls = super::Calls::default();
 
     for _ in 0..2 {

@@ -1,4 +1,4 @@
-//! Streams for what members ask each other: of a protocol of their own, over the connections that stand.
+//! Streams for calls between members. They use a separate protocol on existing connections.
 
 use std::{
     collections::BTreeSet,
@@ -18,10 +18,10 @@ use crate::identity::Identity;
 
 const PROTOCOL: StreamProtocol = StreamProtocol::new("/pogo/calls/1");
 
-/// The way to other members, and from them.
+/// Opens outbound call streams and routes inbound ones.
 pub(super) struct CallTransport {
     control: Control,
-    /// Those that have proved to belong here.
+    /// Authenticated peers.
     trusted: RwLock<BTreeSet<Identity>>,
     switchboard: Switchboard,
 }
@@ -31,7 +31,7 @@ impl CallTransport {
         Self { control, trusted: RwLock::default(), switchboard: Switchboard::default() }
     }
 
-    /// Lets these ask from now on, and nobody else.
+    /// Replaces the set of peers that may open call streams.
     pub(super) fn trust(&self, peers: impl Iterator<Item = Identity>) {
         *self.trusted.write().unwrap_or_else(PoisonError::into_inner) = peers.collect();
     }
@@ -40,9 +40,9 @@ impl CallTransport {
         self.trusted.read().unwrap_or_else(PoisonError::into_inner).contains(&peer)
     }
 
-    /// Takes streams of others to the members that they are for.
+    /// Accepts inbound call streams and routes each to its member.
     pub(super) async fn keep(self: Arc<Self>) {
-        // The protocol is registered here and nowhere else.
+        // This cannot fail, because the protocol is registered only here.
         let Ok(mut streams) = self.control.clone().accept(PROTOCOL) else { return };
         let mut connecting = JoinSet::new();
         while let Some((node, stream)) = streams.next().await {
@@ -51,7 +51,7 @@ impl CallTransport {
                 let ways = Arc::clone(&self);
                 connecting.spawn(async move {
                     let pass = |it| Ok(Box::new(move || Ok(Box::new(it) as Stream)) as Incoming);
-                    // Whoever asked for a member that is not here was told.
+                    // If the requested member is not here, the caller has already been told.
                     drop(ways.switchboard.connect(stream.compat(), pass).await);
                 });
             }

@@ -1,13 +1,13 @@
-//! The first words of a stream: whether both ends belong together, and why not.
+//! The symmetric handshake that checks version, cluster name, allow-list and pre-shared key.
 //!
 //! ```text
-//! one end      greeting ->          <- greeting      version, cluster, whether there is a key, a nonce
-//!              answer ->            <- answer        welcome with the proof of that key, or why not
-//!              verdict ->           <- verdict       welcome, or that the proof is wrong
+//! hello   ->   <- hello     version, cluster name, whether a key is set, nonce
+//! answer  ->   <- answer    acceptance with an HMAC under the key, or a rejection reason
+//! verdict ->   <- verdict   acceptance, or rejection of the HMAC
 //! ```
 //!
-//! Both ends know by then who the other is. The proof is bound to both of them and to both nonces, so it
-//! is of no use to anybody else, nor a second time.
+//! libp2p has already authenticated both peer ids. The HMAC covers both ids and both nonces, so it
+//! cannot be replayed or used by another peer.
 
 use std::io;
 
@@ -24,19 +24,19 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::identity::Identity;
 
-/// The version of all that peers say.
+/// The wire protocol version.
 pub(crate) const VERSION: u32 = 1;
 
-/// The longest of these messages.
+/// Maximum size of a handshake message, in bytes.
 const LONGEST: usize = 1024;
 
-/// Sets these proofs apart from all else that is made with the key.
+/// Domain separation label for the handshake HMAC. Part of the wire protocol.
 const PURPOSE: &[u8] = b"pogo libp2p hello 1";
 
 type Nonce = [u8; 32];
 type Proof = [u8; 32];
 
-/// Who belongs to the cluster, as far as everybody knows it.
+/// The cluster name and optional pre-shared key that peers must match.
 #[derive(Debug, Clone)]
 pub(crate) struct Realm {
     pub(crate) cluster: ClusterName,
@@ -57,34 +57,34 @@ enum Answer {
     No(Objection),
 }
 
-/// Why one end does not want the other.
+/// The reason for rejecting a peer during the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Objection {
-    /// It speaks another version.
+    /// The protocol versions differ.
     Version,
-    /// It is of another cluster.
+    /// The cluster names differ.
     Cluster,
-    /// It has another key, or none, or one where there is none.
+    /// The pre-shared keys differ, or only one side has a key.
     Key,
-    /// Its peer id is on no list.
+    /// The peer id is not on the allow-list.
     Stranger,
 }
 
-/// Why a stream makes no link.
+/// A handshake failure.
 #[derive(Debug)]
 pub(crate) enum Parted {
-    /// This end does not want the other.
+    /// This side rejected the remote peer.
     Refused(Objection),
-    /// The other end does not want this one.
+    /// The remote peer rejected this side.
     Rejected(Objection),
-    /// The other end says what is no greeting.
+    /// The remote peer sent an invalid handshake message.
     Foreign(Refusal),
-    /// The stream broke.
+    /// An I/O error occurred.
     Broke(io::Error),
 }
 
 impl Objection {
-    /// What it counts as.
+    /// Returns the category for the traffic counters.
     pub(crate) const fn refusal(self) -> Refusal {
         match self {
             Self::Version => Refusal::Version(0),
@@ -93,22 +93,24 @@ impl Objection {
         }
     }
 
-    /// What it means to the one who has it.
+    /// Returns the error message for the side that rejected `other`.
     pub(crate) fn told_of(self, other: Identity) -> String {
         match self {
-            Self::Stranger => format!("{other}, who is there, is not on the allow-list here"),
+            Self::Stranger => format!("peer {other} is not on this member's allow-list"),
             Self::Version | Self::Cluster | Self::Key => self.told_to(other),
         }
     }
 
-    /// What it means to the peer that it is about, and what to do.
+    /// Returns the error message and remedy for the side that was rejected.
     pub(crate) fn told_to(self, me: Identity) -> String {
         match self {
-            Self::Version => "it speaks another version of the format".to_owned(),
-            Self::Cluster => "it belongs to another cluster: see `cluster`".to_owned(),
-            Self::Key => "it has another pre-shared key: see `psk`".to_owned(),
+            Self::Version => {
+                "the peer uses another protocol version: run compatible Pogo versions".to_owned()
+            }
+            Self::Cluster => "the peer belongs to another cluster: see `cluster`".to_owned(),
+            Self::Key => "the peer has another pre-shared key: see `psk`".to_owned(),
             Self::Stranger => {
-                format!("{me}, this member, is not on its allow-list: add a line with that there")
+                format!("this member is not on the peer's allow-list: add {me} to that list")
             }
         }
     }
@@ -120,13 +122,13 @@ impl From<io::Error> for Parted {
     }
 }
 
-/// Greets the other end of a stream. It says no where `admits` does.
+/// Performs the handshake. Rejects the remote peer if `admits` is `false`.
 ///
 /// # Errors
-/// [`Parted`]; the other end has been told where it was refused.
+/// Returns [`Parted`] on failure. A rejected peer has been sent the reason.
 ///
 /// # Cancel safety
-/// The stream is of no use where the future is dropped.
+/// Not cancel safe: discard the stream if the future is dropped.
 pub(crate) async fn greet(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     realm: &Realm,
@@ -180,7 +182,7 @@ fn objection(mine: &Greeting, theirs: &Greeting, admits: bool) -> Option<Objecti
     }
 }
 
-/// What one peer proves the key to another with.
+/// Builds the HMAC by which `prover` shows that it has the pre-shared key, if one is set.
 fn mac(
     realm: &Realm,
     (prover, its): (Identity, &Nonce),
@@ -233,7 +235,7 @@ async fn hear<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> Res
     decode(&said).map_err(Parted::Foreign)
 }
 
-/// What is understood as one of these messages is understood again after it was written anew.
+/// Asserts that any handshake message decoded from the bytes survives a round trip.
 pub(crate) fn assert_stable(said: &[u8]) {
     fn again<T: Serialize + DeserializeOwned>(said: &[u8]) {
         let Ok(message) = decode::<T>(said) else { return };
@@ -247,7 +249,7 @@ pub(crate) fn assert_stable(said: &[u8]) {
     again::<Answer>(said);
 }
 
-/// One of each of these messages.
+/// Returns one encoded sample of each handshake message.
 #[cfg(test)]
 pub(crate) fn samples() -> Vec<Vec<u8>> {
     let greeting =

@@ -1,8 +1,8 @@
-//! What goes over the streams: frames, each with its length and one thing that a peer says.
+//! The wire format: length-prefixed frames on a libp2p stream.
 //!
-//! The stream itself is encrypted, and its ends know each other by their keys. So what a frame claims
-//! is checked against who sent it: an engine's id belongs to one key, and whoever passes on another
-//! peer's owned records has that peer's proofs of them.
+//! libp2p encrypts the stream and authenticates both ends, so each frame is validated against its
+//! sender. An engine id must match its peer's key, and forwarded owned records must carry their
+//! owner's signatures.
 
 pub(crate) mod hello;
 pub(crate) mod place;
@@ -27,18 +27,18 @@ use serde::{Deserialize, Serialize};
 use self::{place::Place, proof::check};
 use crate::identity::Identity;
 
-/// What a peer says.
+/// The decoded contents of a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Said {
-    /// Its engine, over the link.
+    /// A reliable engine message.
     Message(Message<Identity>),
-    /// Its engine, as a datagram: it is no loss where there was no room for it.
+    /// A best-effort SWIM packet, which the sender drops if its queue is full.
     Datagram(Packet<Identity>),
-    /// Where peers are.
+    /// Signed address records of peers.
     Places(Vec<Place>),
 }
 
-/// A frame as it is read. The order of these is the format.
+/// A frame for deserialization. The variant order is part of the wire format.
 #[derive(Debug, Deserialize)]
 enum Frame {
     Message(Message<Identity>),
@@ -47,7 +47,7 @@ enum Frame {
     Owned(Delta, Proofs<Vec<u8>>),
 }
 
-/// A frame as it is written: the same.
+/// The borrowed form of `Frame`, for serialization. The variants must match.
 #[derive(Debug, Serialize)]
 enum FrameRef<'a> {
     Message(&'a Message<Identity>),
@@ -56,12 +56,12 @@ enum FrameRef<'a> {
     Owned(&'a Delta, Proofs<&'a [u8]>),
 }
 
-/// The proofs of a delta's changes.
+/// The signatures of a delta and its changes.
 #[derive(Debug, Serialize, Deserialize)]
 struct Proofs<B> {
-    /// Each once.
+    /// The distinct signatures.
     all: Vec<B>,
-    /// Which of them, from 1, the delta itself has, and then each change, in their order; 0 for none.
+    /// One-based indices into `all`: first for the delta, then for each change. 0 means unsigned.
     of: Vec<u32>,
 }
 
@@ -91,12 +91,12 @@ pub(crate) fn datagram(packet: &Packet<Identity>, out: &mut Vec<u8>) -> Result<(
     frame(&FrameRef::Datagram(packet), out)
 }
 
-/// Appends a frame that says where peers are.
+/// Appends a frame of address records.
 pub(crate) fn places(places: &[Place], out: &mut Vec<u8>) -> Result<(), Refusal> {
     frame(&FrameRef::Places(places), out)
 }
 
-/// Writes what an engine says over its links.
+/// Encodes engine messages as frames.
 #[derive(Debug)]
 pub(crate) struct Writer;
 
@@ -126,7 +126,7 @@ impl<'a> Proofs<&'a [u8]> {
                 of.push(0);
                 continue;
             };
-            // Those that were proved together mostly stand together.
+            // Changes that share a signature are usually adjacent, so try the previous one first.
             let number = match last.filter(|(it, _)| it.is(proof)) {
                 Some((_, number)) => number,
                 None => *known.entry(proof.bytes()).or_insert_with(|| {
@@ -141,10 +141,10 @@ impl<'a> Proofs<&'a [u8]> {
     }
 }
 
-/// Reads what one peer says, and refuses what it cannot say.
+/// Decodes one peer's frames and rejects those that impersonate another peer.
 #[derive(Debug)]
 pub(crate) struct Reader {
-    /// Who is at the other end.
+    /// The authenticated remote peer.
     pub(crate) peer: Identity,
 }
 
@@ -169,10 +169,10 @@ impl Decoder for Reader {
     }
 }
 
-/// What a frame says, given without its header.
+/// Decodes a frame body.
 pub(crate) fn read(frame: &[u8]) -> Result<Said, Refusal> {
     Ok(match decode::<Frame>(frame)? {
-        // They have a frame of their own.
+        // Deltas must use `Frame::Owned`, which carries their signatures.
         Frame::Message(Message::Owned(_)) => return Err(Refusal::Malformed),
         Frame::Message(message) => Said::Message(message),
         Frame::Datagram(packet) => Said::Datagram(packet),
@@ -182,7 +182,7 @@ pub(crate) fn read(frame: &[u8]) -> Result<Said, Refusal> {
 }
 
 impl Proofs<Vec<u8>> {
-    /// Puts each proof to its change.
+    /// Attaches the signatures to the delta and its changes.
     fn join(self, mut delta: Delta) -> Result<Delta, Refusal> {
         let all: Vec<RecordSignature> =
             self.all.iter().map(|bytes| RecordSignature::new(bytes)).collect();
@@ -202,7 +202,7 @@ impl Proofs<Vec<u8>> {
 }
 
 impl Reader {
-    /// Whether the other end can say that, being who it is.
+    /// Returns whether the remote peer is authorized to send this payload.
     pub(crate) fn can_say(&self, said: &Said) -> bool {
         match said {
             Said::Datagram(packet) | Said::Message(Message::Swim(packet)) => {
@@ -212,7 +212,8 @@ impl Reader {
                 hello.addr == self.peer && self.is(hello.peer) && are_who_they_are(&hello.peers)
             }
             Said::Message(Message::Owned(delta)) => self.is(delta.owner) || check(delta),
-            // Whatever else is said is its own word, or everybody's.
+            // Any peer may send the other messages. Address records are verified when they are
+            // merged.
             Said::Message(_) | Said::Places(_) => true,
         }
     }
@@ -222,7 +223,7 @@ impl Reader {
     }
 }
 
-/// Whether each engine is at the peer whose key it belongs to.
+/// Returns whether each update's engine id matches the public key given as its address.
 fn are_who_they_are(updates: &[Update<Identity>]) -> bool {
     updates.iter().all(|update| update.addr.has(update.peer))
 }

@@ -1,4 +1,4 @@
-//! Where a peer is, in its own words: signed, so that it may be passed on by anybody.
+//! Address records, signed by their peer so that any other peer can forward them.
 
 use libp2p::{
     Multiaddr,
@@ -8,26 +8,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::Identity;
 
-/// Sets these apart from all else that is signed with a peer's key.
+/// Domain separation label for address record signatures. Part of the wire protocol.
 const PURPOSE: &[u8] = b"pogo place 1";
 
-/// The most addresses that a peer tells, and the longest of them in bytes.
+/// Maximum number of addresses per record, and maximum size of each in bytes.
 pub(crate) const MOST: usize = 32;
 const LONGEST: usize = 256;
 
-/// The addresses of a peer.
+/// A signed list of one peer's addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Place {
-    /// Whose.
+    /// The peer that signed the record.
     pub(crate) peer: Identity,
-    /// Of two the higher one is the later: milliseconds since 1970, or one more than the last.
+    /// Orders a peer's records: Unix milliseconds or the previous version plus one, whichever is
+    /// greater.
     pub(crate) version: u64,
     addresses: Vec<Vec<u8>>,
     signature: Vec<u8>,
 }
 
 impl Place {
-    /// What a peer says of itself; `None` where its key cannot sign.
+    /// Creates and signs a record. Returns `None` if signing fails.
     pub(crate) fn new(
         key: &Keypair,
         peer: Identity,
@@ -41,7 +42,7 @@ impl Place {
         Some(place)
     }
 
-    /// Whether it is that peer's word, and within bounds.
+    /// Returns whether the record is within the size limits and has a valid signature.
     pub(crate) fn is_genuine(&self) -> bool {
         let is_bounded = self.addresses.len() <= MOST
             && self.addresses.iter().all(|address| address.len() <= LONGEST);
@@ -52,7 +53,7 @@ impl Place {
             })
     }
 
-    /// The addresses that make sense here.
+    /// Returns the addresses, skipping any that cannot be parsed.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = Multiaddr> {
         self.addresses.iter().filter_map(|bytes| Multiaddr::try_from(bytes.clone()).ok())
     }

@@ -1,13 +1,12 @@
-//! Proofs of owned records: signed by their owner, so that a third peer can pass them on and not alter
-//! them.
+//! Signs and verifies owned records, so that other peers can forward them but not alter them.
 //!
 //! ```text
-//! proof   key (32)  signature (64)  number (8)  mark (16) ...
+//! public key (32)  signature (64)  version (8)  digest (16) ...
 //! ```
 //!
-//! A mark stands for one change, and the signature for the number that the owner comes to with all of
-//! them: what is published at once is signed once. A delta comes with a proof of where it leads, or it
-//! could say that there is nothing new up to a number that the owner never had.
+//! Each digest covers one change. One signature covers a batch of digests and the resulting
+//! version. A delta must also carry a signature for its target version. Otherwise a forwarder could
+//! suppress updates by sending an empty delta to a version that the owner never reached.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +19,7 @@ use sha2::{Digest, Sha256};
 
 use crate::identity::Identity;
 
-/// Sets these apart from all else that is signed with a peer's key.
+/// Domain separation label for record signatures. Part of the wire protocol.
 const PURPOSE: &[u8] = b"pogo owned records 1";
 
 const KEY: usize = 32;
@@ -30,7 +29,7 @@ const MARK: usize = 16;
 
 type Mark = [u8; MARK];
 
-/// Signs what this peer publishes.
+/// Signs the records that this peer publishes.
 #[derive(Debug)]
 pub(crate) struct Pen {
     pub(crate) keypair: Keypair,
@@ -41,7 +40,7 @@ impl Signer for Pen {
     fn sign(&self, owner: PeerId, number: u64, changes: &[Written<'_>]) -> RecordSignature {
         let marks = changes.iter().flat_map(|change| mark(owner, change));
         let said: Vec<u8> = number.to_le_bytes().into_iter().chain(marks).collect();
-        // An Ed25519 key signs anything; a proof without a signature would convince nobody.
+        // Ed25519 signing cannot fail, and an empty signature would fail verification anyway.
         let signature = self.keypair.sign(&signed(owner, &said)).unwrap_or_default();
         RecordSignature::new(&[&self.me.key()[..], &signature, &said].concat())
     }
@@ -58,7 +57,7 @@ fn mark(owner: PeerId, change: &Written<'_>) -> Mark {
     hash.first_chunk().copied().unwrap_or_default()
 }
 
-/// What a proof proves, once it is known to be its owner's.
+/// The version and change digests covered by a verified signature.
 struct Proved {
     by: RecordSignature,
     number: u64,
@@ -84,7 +83,7 @@ impl Proved {
     }
 }
 
-/// Whether the owner of these changes has made each of them, and has come to where they lead.
+/// Returns whether the owner signed the delta's target version and every change in it.
 pub(crate) fn check(delta: &Delta) -> bool {
     let reached = delta.proof.as_ref().and_then(|proof| Proved::new(delta.owner, proof));
     if reached.as_ref().is_none_or(|it| it.number != delta.to) {

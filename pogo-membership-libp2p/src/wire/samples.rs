@@ -1,4 +1,4 @@
-//! One of each thing that peers say.
+//! Sample messages for tests and fuzz seeds.
 
 use libp2p::{Multiaddr, identity::Keypair};
 use pogo_core::{
@@ -17,7 +17,7 @@ use pogo_gossip::{
 use super::{place::Place, proof::Pen};
 use crate::identity::Identity;
 
-/// The keys of some peers, the same each time.
+/// Returns the deterministic key pair of test peer `number`.
 pub(crate) fn keypair(number: u8) -> Keypair {
     Keypair::ed25519_from_bytes([number; 32]).unwrap()
 }
@@ -46,7 +46,7 @@ pub(crate) fn packet(body: Body) -> Packet<Identity> {
     Packet { from: speaker().engine(5), body, updates: (1..4).map(update).collect() }
 }
 
-/// What a peer has published, as it tells it.
+/// Returns a delta signed by test peer `number`.
 pub(crate) fn delta(number: u8) -> Delta {
     let me = peer(number);
     let pen = std::sync::Arc::new(Pen { keypair: keypair(number), me });

@@ -1,4 +1,4 @@
-//! Who may say what.
+//! Tests frame encoding and sender authorization.
 
 use pogo_gossip::{
     codec::{MAX_MESSAGE, Refusal},
@@ -38,7 +38,7 @@ fn nobody_speaks_as_another_peer() {
     for message in &messages()[..2] {
         assert_eq!(heard(peer(2), message), Err(Refusal::Seal), "{message:?}");
     }
-    // Nor says that an engine is where it is not.
+    // An engine id paired with another peer's key is rejected too.
     let Message::Hello(mut hello) = messages().remove(0) else { panic!("no hello") };
     hello.peers[1].addr = peer(9);
     assert_eq!(heard(speaker(), &Message::Hello(hello)), Err(Refusal::Seal));
@@ -56,7 +56,7 @@ fn records_are_believed_with_their_owners_signature_alone() {
         owned(&forged)
     };
     let forgeries: [fn(&mut Delta); 9] = [
-        // That there is nothing new, up to where the owner never was.
+        // An empty delta to a version that the owner never reached.
         |it| (it.to, it.members) = (u64::MAX, Vec::new()),
         |it| it.to += 1,
         |it| it.proof = None,
@@ -70,7 +70,7 @@ fn records_are_believed_with_their_owners_signature_alone() {
     for (number, forge) in forgeries.into_iter().enumerate() {
         assert_eq!(altered(forge), Err(Refusal::Seal), "forgery {number}");
     }
-    // With a signature of one's own it is no better.
+    // The forwarder's own signature is not accepted either.
     let mut forged = delta(3);
     forged.owner = real.owner;
     assert_eq!(owned(&forged), Err(Refusal::Seal));

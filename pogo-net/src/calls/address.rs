@@ -1,4 +1,4 @@
-//! The address that a member tells the others.
+//! Selects the address that a member advertises for calls.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -11,28 +11,29 @@ use tokio::{net::lookup_host, time::timeout};
 use super::{LOG, PORT};
 use crate::machine::{STOPGAP, THIS};
 
-/// How long a name server may take to say where the store is.
+/// Timeout for resolving the store's servers.
 const LOOK_UP: Duration = Duration::from_secs(2);
 
-/// Where a process is reached.
+/// The advertised address of this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Address {
-    /// As set, by name or number.
+    /// A configured host name or IP address.
     Set(HostPort<PORT>),
-    /// Found out by this machine.
+    /// An automatically selected address.
     Found {
-        /// Where it listens.
+        /// The listen address.
         bound: SocketAddr,
         told: SocketAddr,
-        /// Whether nothing speaks for it, as before the network is up.
+        /// Whether the address is only a fallback, for example because the network is not up yet.
         is_stopgap: bool,
-        /// Where the store is.
+        /// Addresses of the store's servers.
         servers: Vec<SocketAddr>,
     },
 }
 
 impl Address {
-    /// As set, else the one that is bound, else the one on the way to the store.
+    /// Selects the configured address, else a specific bind address, else the source address of the
+    /// route to the store.
     pub(super) async fn of(
         bound: SocketAddr,
         set: Option<&HostPort<PORT>>,
@@ -55,13 +56,13 @@ impl Address {
             tracing::warn!(
                 target: LOG,
                 %told,
-                "members on other machines cannot ask this one on loopback: set `calls` to another address"
+                "members on other machines cannot call a loopback address: set `calls` to another address"
             );
         }
         Self::Found { bound, told, is_stopgap, servers }
     }
 
-    /// The same as it is now; `None` where it has not changed. Asks no name server.
+    /// Returns the new address if it has changed. Performs no DNS lookup.
     pub(super) fn moved(&self) -> Option<Self> {
         let Self::Found { bound, told, is_stopgap, servers } = self else { return None };
         let now = THIS.chosen_now(*bound, *told, *is_stopgap, servers);
@@ -84,7 +85,8 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// Where servers are, as far as that is known soon; without them the default route decides.
+/// Resolves as many servers as the timeout allows. With none, the default route selects the
+/// address.
 async fn places(servers: &[String]) -> Vec<SocketAddr> {
     let mut places = Vec::new();
     let looking = async {
@@ -93,7 +95,7 @@ async fn places(servers: &[String]) -> Vec<SocketAddr> {
         }
     };
     let _late = timeout(LOOK_UP, looking).await;
-    // Members that listen on IPv4 alone can use that only, and all others can too.
+    // Prefer IPv4, which both IPv4-only and dual-stack members can use.
     places.sort_by_key(SocketAddr::is_ipv6);
     places
 }

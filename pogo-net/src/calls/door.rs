@@ -1,4 +1,4 @@
-//! The port of a process for calls, and who may come in.
+//! The TCP listener that accepts and authenticates call connections.
 
 use std::{
     fmt, io,
@@ -21,18 +21,18 @@ use crate::{
 /// How long a handshake may take.
 const HANDSHAKE: Duration = Duration::from_secs(2);
 
-/// An open port, which closes when this is dropped.
+/// A running listener. Dropping it closes the port.
 pub(super) struct Door {
-    /// Where it listens.
+    /// The bound address.
     pub(super) addr: SocketAddr,
     pub(super) realm: Realm,
     pub(super) switchboard: Arc<Switchboard>,
-    /// Ends the thread when it is dropped.
+    /// Dropping this sender stops the listener thread.
     open: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// A port that is shared by all of this process who ask for the same.
+/// A registry entry, by which members with equal settings share a listener.
 struct Shared {
     config: CallsConfig,
     cluster: ClusterName,
@@ -42,7 +42,8 @@ struct Shared {
 static OPEN: OnceLock<Mutex<Vec<Shared>>> = OnceLock::new();
 
 impl Door {
-    /// The port with these settings. One that another member of this process has just given up may still be closing.
+    /// Returns the listener for these settings, starting it if needed. May fail while a previous
+    /// listener on the port is still closing.
     pub(super) fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Self>> {
         let mut open = lock(OPEN.get_or_init(Mutex::default));
         open.retain(|it| it.door.strong_count() > 0);
@@ -58,7 +59,7 @@ impl Door {
         Ok(door)
     }
 
-    /// A thread of its own, so that it is open whatever runtimes come and go.
+    /// Starts the listener on its own thread, so that it does not depend on any member's runtime.
     fn start(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Self> {
         let listener = TcpListener::bind(config.bind)?;
         listener.set_nonblocking(true)?;
@@ -71,14 +72,14 @@ impl Door {
             let kept = Builder::new_current_thread().enable_all().build().and_then(|runtime| {
                 runtime.block_on(async {
                     tokio::select! {
-                        // Its sender says nothing: it goes.
+                        // Completes when the sender is dropped.
                         _ = closed => Ok(()),
                         kept = keep => kept,
                     }
                 })
             });
             if let Err(error) = kept {
-                tracing::error!(target: LOG, %addr, %error, "cannot be asked for children");
+                tracing::error!(target: LOG, %addr, %error, "the listener for calls from other members failed");
             }
         })?;
         Ok(Self { addr, realm, switchboard, open: Some(open), thread: Some(thread) })
@@ -88,19 +89,19 @@ impl Door {
 impl Drop for Door {
     fn drop(&mut self) {
         drop(self.open.take());
-        // It waits for nothing, so that the port is free from here on.
+        // Join the thread so that the port is free on return. It exits promptly.
         let ended = self.thread.take().map(JoinHandle::join);
-        debug_assert!(!matches!(ended, Some(Err(_))), "the door does not panic");
+        debug_assert!(!matches!(ended, Some(Err(_))), "the listener thread panicked");
     }
 }
 
 impl fmt::Debug for Door {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Door").field("addr", &self.addr).finish_non_exhaustive()
+        f.debug_struct("Listener").field("addr", &self.addr).finish_non_exhaustive()
     }
 }
 
-/// Takes streams in for as long as it is polled.
+/// Runs the accept loop until dropped.
 async fn keep(listener: TcpListener, realm: Realm, board: Arc<Switchboard>) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
     let realm = Arc::new(realm);
@@ -108,12 +109,12 @@ async fn keep(listener: TcpListener, realm: Realm, board: Arc<Switchboard>) -> i
         let (realm, board) = (Arc::clone(&realm), Arc::clone(&board));
         async move {
             match timeout(HANDSHAKE, welcome(tcp, Realms { links: None, calls: &realm })).await {
-                // Whoever asked for a member that is not here was told.
+                // If the requested member is not here, the caller has already been told.
                 Ok(Ok((proved, Purpose::Calls))) => {
                     drop(board.connect(Sealed::new(proved), Sealed::pass).await);
                 }
                 Ok(Err(Some(refusal))) => {
-                    tracing::debug!(target: LOG, %refusal, "turned a connection away");
+                    tracing::debug!(target: LOG, %refusal, "rejected an inbound connection");
                 }
                 Ok(Ok((_, Purpose::Links)) | Err(None)) | Err(_) => {}
             }
@@ -124,17 +125,20 @@ async fn keep(listener: TcpListener, realm: Realm, board: Arc<Switchboard>) -> i
     Ok(())
 }
 
-/// Why a port cannot be had, for people.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the system has errors without number")]
+/// Formats a bind error with a suggested remedy.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only a few I/O error kinds have specific advice"
+)]
 pub(super) fn why_not(addr: SocketAddr, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
-            "`calls` is {addr}, which is in use by another program, perhaps another member: stop that one or give \
-             this one another port"
+            "`calls` is {addr}, which is in use by another program, perhaps another member: stop that program \
+             or choose another port"
         ),
         io::ErrorKind::AddrNotAvailable => format!(
-            "`calls` is {addr}, which is no address of this machine: listen on one of its own, and set \
-             `calls_advertise` to the address that others reach it by"
+            "`calls` is {addr}, which is not an address of this machine: listen on a local address, and set \
+             `calls_advertise` to the address that other members should use"
         ),
         _ => format!("cannot listen on {addr} for `calls`: {error}"),
     }

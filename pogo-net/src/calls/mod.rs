@@ -1,7 +1,7 @@
-//! Calls between members that meet at a store, and know nothing of each other's addresses.
+//! Direct calls between members of a store-based backend, such as etcd or Redis.
 //!
-//! A process listens on a port for that, and each of its members says where among its own records. Whoever asks
-//! for a child looks there when it first needs the way.
+//! Each process listens on a TCP port, and each member publishes that address in the store. A
+//! caller looks the address up when it first connects to that member.
 
 mod address;
 mod door;
@@ -32,15 +32,28 @@ use self::{
     presence::Reachable,
 };
 
-/// Under which its lines of the log stand.
+/// The `tracing` target of this module.
 const LOG: &str = "pogo::calls";
-/// How long a port may be taken by a member of this process that has gone.
+/// How long to wait for a stopped member in this process to release the port.
 const CLOSES_WITHIN: Duration = Duration::from_millis(400);
 
-/// The port where none is given.
+/// The default port for calls.
 pub const PORT: u16 = 7947;
 
-/// Where a process is reached for calls. `Debug` does not show the key.
+/// Listener settings for calls between members. The `Debug` output omits the key.
+///
+/// # Examples
+///
+/// ```no_run
+/// use std::path::Path;
+///
+/// use pogo_core::backend::key::Key;
+/// use pogo_net::calls::CallsConfig;
+///
+/// let key = Key::read(Path::new("/etc/pogo/calls.key"))?;
+/// let config = CallsConfig::new("0.0.0.0:7947".parse()?, Some(key))?.advertise("node-1")?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug, Clone, PartialEq)]
 pub struct CallsConfig {
     bind: SocketAddr,
@@ -48,33 +61,33 @@ pub struct CallsConfig {
     advertise: Option<HostPort<PORT>>,
 }
 
-/// Settings that do not go together, or make no sense. Nothing was opened.
+/// Invalid settings for calls between members.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallsConfigError {
-    /// Others than this machine could ask its children.
+    /// The listen address is not loopback and no key is set, so any host could call the children.
     #[error(
         "`calls` is {bind}, which other machines can reach: set `calls_key` to a file with a key, the same for all \
-         members, as `pogo keygen` makes one"
+         members (create one with `pogo keygen`)"
     )]
     Unprotected {
-        /// Where it would listen.
+        /// The configured listen address.
         bind: SocketAddr,
     },
-    /// The address to tell the others is none.
+    /// The advertised address is invalid.
     #[error("`calls_advertise` is {address:?}, which is not `HOST`, `HOST:PORT` or `[IPV6]:PORT`")]
     Advertise {
-        /// What was given.
+        /// The invalid address.
         address: String,
     },
 }
 
 impl CallsConfig {
-    /// Listens on `bind`, port 0 for one that is free. All members need the same key; only where it listens on
-    /// loopback may there be none.
+    /// Creates settings that listen on `bind`. Port 0 picks a free port. All members need the same
+    /// key.
     ///
     /// # Errors
-    /// [`CallsConfigError::Unprotected`].
+    /// Returns [`CallsConfigError::Unprotected`] if `key` is `None` and `bind` is not loopback.
     pub const fn new(bind: SocketAddr, key: Option<Key>) -> Result<Self, CallsConfigError> {
         if key.is_none() && !bind.ip().is_loopback() {
             return Err(CallsConfigError::Unprotected { bind });
@@ -82,10 +95,11 @@ impl CallsConfig {
         Ok(Self { bind, key, advertise: None })
     }
 
-    /// The address that others reach it by, where that is not the one it listens on; by name or number.
+    /// Sets the host name or IP address that other members connect to, if it differs from the
+    /// listen address.
     ///
     /// # Errors
-    /// [`CallsConfigError::Advertise`].
+    /// Returns [`CallsConfigError::Advertise`] if the address is invalid.
     pub fn advertise(mut self, address: &str) -> Result<Self, CallsConfigError> {
         let otherwise = |_fault| CallsConfigError::Advertise { address: address.to_owned() };
         self.advertise = Some(address.parse().map_err(otherwise)?);
@@ -93,37 +107,40 @@ impl CallsConfig {
     }
 }
 
-/// The way between members of a backend over a store.
+/// Adds calls between members to a store-based backend.
 #[derive(Debug)]
 pub struct Calls {
     backend: &'static str,
-    /// Open for as long as this is there, so that a member comes back under the same address.
+    /// Listeners stay open between sessions, so that a rejoining member keeps its address.
     doors: Mutex<BTreeMap<ClusterName, Arc<Door>>>,
 }
 
-/// A way that is open for one session.
+/// A call endpoint that is ready to be attached to a session.
 #[derive(Debug)]
 pub struct Way {
     backend: &'static str,
-    /// With the address to tell others, where that is set, and the servers of the store.
+    /// The listener, the configured address to advertise, and the store's servers.
     door: Option<(Arc<Door>, Option<HostPort<PORT>>, Vec<String>)>,
 }
 
 impl Calls {
-    /// The backend's name for people; nothing is opened before [`open`](Self::open).
+    /// Creates an instance that names `backend` in its errors. No port is bound until
+    /// [`open`](Self::open).
     pub const fn new(backend: &'static str) -> Self {
         Self { backend, doors: Mutex::new(BTreeMap::new()) }
     }
 
-    /// Opens the port for a cluster, where it is not open yet. `servers` are those of the store, as `HOST:PORT`: the
-    /// address on the way to them is what others are told of a process that listens on all. Without settings members
-    /// cannot ask each other, and are told what to set.
+    /// Starts the cluster's listener unless it is already running.
+    ///
+    /// `servers` lists the store's servers as `HOST:PORT`. With a wildcard bind address, the route
+    /// to them selects the address to advertise. If `config` is `None`, remote calls fail with an
+    /// error that names the missing settings.
     ///
     /// # Errors
-    /// [`MembershipError::Misconfigured`] where the port cannot be had.
+    /// Returns [`MembershipError::Misconfigured`] if the port cannot be bound.
     ///
     /// # Cancel safety
-    /// Dropping the future leaves the port open for the next try.
+    /// A port that is already bound stays open for the next attempt.
     pub async fn open(
         &self,
         config: Option<&CallsConfig>,
@@ -147,7 +164,7 @@ impl Calls {
     }
 }
 
-/// Opens the port, or waits until another member of this process has closed it.
+/// Binds the port, retrying briefly in case another member in this process is releasing it.
 async fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Door>> {
     let until = Instant::now() + CLOSES_WITHIN;
     loop {
@@ -161,10 +178,10 @@ async fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Doo
 }
 
 impl Way {
-    /// Has a session told where it is reached, and reach the others.
+    /// Publishes the call address and enables `session` to open and accept call streams.
     ///
     /// # Errors
-    /// [`MembershipError`] where the store did not take the address; the session has left then.
+    /// Returns a [`MembershipError`] if publishing fails. The session then leaves the cluster.
     pub async fn lead_to(self, mut session: Session) -> Result<Session, MembershipError> {
         session.presence = Reachable::over(session.presence, &session.me, self).await?;
         Ok(session)

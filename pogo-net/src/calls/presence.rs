@@ -1,4 +1,4 @@
-//! A member's presence at a store, with the way to the others.
+//! Wraps a store's `Presence` to add call streams.
 
 use std::{
     collections::BTreeMap,
@@ -35,18 +35,19 @@ use crate::{
     wire::{Realm, Reject},
 };
 
-/// How long it may take until somebody answers at an address, and has proved to belong here.
+/// Timeout for connecting to a member and authenticating.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// How often this machine's address is looked at, which may change.
+/// Interval between checks for a change of the local address.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// So long an address that was read is not read again: all that a member has said comes with it.
+/// Cache lifetime of a member's address. A lookup is costly, because it fetches all of the member's
+/// records.
 const FRESH: Duration = Duration::from_secs(10);
-/// The same of one that was not there: its member may just have joined.
+/// Cache lifetime of a missing address. It is short because the member may have just joined.
 const MISSING: Duration = Duration::from_secs(1);
-/// What an error is about: not the store.
-const WAY: &str = "its address for calls";
+/// Replaces the backend name in errors, to show that the store is not at fault.
+const WAY: &str = "the member's call endpoint";
 
-/// What the store's own presence does, and streams.
+/// Delegates to the store's `Presence` and adds call streams.
 #[derive(Debug)]
 pub(super) struct Reachable {
     store: Arc<dyn Presence>,
@@ -54,15 +55,15 @@ pub(super) struct Reachable {
     boot: BootId,
     door: Option<Arc<Door>>,
     known: Arc<Known>,
-    /// Tells the others where this machine has moved to.
+    /// The task that republishes the address when it changes.
     following: Option<AbortHandle>,
 }
 
-/// Where members say that they are reached, and when that was read.
+/// Cached call addresses of members, with the time of each lookup.
 type Known = Mutex<BTreeMap<BootId, (Option<String>, Instant)>>;
 
 impl Reachable {
-    /// Tells the others the address.
+    /// Publishes this member's call address and wraps `store`.
     pub(super) async fn over(
         store: Arc<dyn Presence>,
         me: &MemberId,
@@ -73,11 +74,11 @@ impl Reachable {
         if let Some((door, set, servers)) = door {
             let address = Address::of(door.addr, set.as_ref(), &servers).await;
             if let Err(error) = tell(&*store, &address).await {
-                // Nothing of the attempt is to stay; where this fails too, its lease ends.
+                // Undo the join. If the leave fails too, the lease expires instead.
                 drop(store.leave().await);
                 return Err(error);
             }
-            tracing::info!(target: LOG, listens = %door.addr, %address, "others ask for children there");
+            tracing::info!(target: LOG, listens = %door.addr, %address, "listening for calls from other members");
             following = Some(tokio::spawn(follow(Arc::downgrade(&store), address)).abort_handle());
             open = Some(door);
         }
@@ -99,7 +100,7 @@ async fn tell(store: &dyn Presence, address: &Address) -> Result<(), MembershipE
     store.publish(vec![OwnedUpdate { key: Key::new(CALLS_ADDRESS), value }]).await
 }
 
-/// Tells the others when this machine has another address, for as long as the session lasts.
+/// Republishes the address whenever it changes, until the session ends.
 async fn follow(store: Weak<dyn Presence>, mut address: Address) {
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -109,7 +110,7 @@ async fn follow(store: Weak<dyn Presence>, mut address: Address) {
         if let Some(moved) = address.moved()
             && tell(&*store, &moved).await.is_ok()
         {
-            tracing::info!(target: LOG, address = %moved, "others ask for children there now");
+            tracing::info!(target: LOG, address = %moved, "the advertised address for calls changed");
             address = moved;
         }
     }
@@ -153,8 +154,8 @@ impl Presence for Reachable {
         let backend = self.backend;
         let Some(door) = &self.door else {
             let reason =
-                "members that meet at a store need an address and a key to ask each other: set \
-                          `calls=HOST:PORT` and `calls_key=FILE` in the URL of each"
+                "calls between members need a listen address and a key on this backend: set \
+                          `calls=HOST:PORT` and `calls_key=FILE` in each member's URL"
                     .to_owned();
             return ready(Err(MembershipError::Misconfigured { backend, reason })).boxed();
         };
@@ -162,9 +163,11 @@ impl Presence for Reachable {
         let known = Arc::clone(&self.known);
         async move {
             let unavailable = |reason| MembershipError::Unavailable { backend: WAY, reason };
-            let address = address(store, &to, &known)
-                .await?
-                .ok_or_else(|| unavailable("it says none: set `calls` in its URL".to_owned()))?;
+            let address = address(store, &to, &known).await?.ok_or_else(|| {
+                unavailable(
+                    "the member has published no address: set `calls` in its URL".to_owned(),
+                )
+            })?;
             let opened = timeout(PATIENCE, open(&address, &realm, to.boot)).await;
             let opened = opened.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into()));
             opened.map_err(|error| unavailable(format!("{address}: {error}")))
@@ -181,7 +184,7 @@ impl Presence for Reachable {
     }
 }
 
-/// Where a member says that it is reached.
+/// Returns a member's published call address, from the cache if it is fresh.
 async fn address(
     store: Weak<dyn Presence>,
     member: &MemberId,
@@ -206,7 +209,7 @@ async fn open(address: &str, realm: &Realm, member: BootId) -> io::Result<Stream
     let tcp = TcpStream::connect(address).await?;
     let proved = introduce(tcp, realm).await.map_err(|failed| match failed {
         Failed::Rejected(Reject::Key | Reject::KeyMissing | Reject::KeyUnwanted) => {
-            io::Error::other("it has another `calls_key`: give every member the same file")
+            io::Error::other("the member has another `calls_key`: give every member the same file")
         }
         Failed::Rejected(reject) => io::Error::other(reject),
         Failed::Broke(error) => error,

@@ -34,7 +34,7 @@ fn config(key: Option<u8>) -> CallsConfig {
     CallsConfig::new("127.0.0.1:0".parse().unwrap(), key).unwrap()
 }
 
-/// A member of a store, which `memory://` stands for, and where it is reached.
+/// A member with a call endpoint, using the in-memory backend as its store.
 struct Member {
     me: MemberId,
     presence: Arc<dyn Presence>,
@@ -106,14 +106,14 @@ async fn who_cannot_be_reached_is_told_why() {
     let store = MemoryBackend::isolated();
     let one = Member::join(&store, 1, Some(config(Some(1)))).await;
     let other_key = Member::join(&store, 2, Some(config(Some(2)))).await;
-    assert!(one.refusal(&other_key.me).await.contains("it has another `calls_key`"));
+    assert!(one.refusal(&other_key.me).await.contains("the member has another `calls_key`"));
     let without_key = Member::join(&store, 3, Some(config(None))).await;
-    assert!(one.refusal(&without_key.me).await.contains("it has another `calls_key`"));
+    assert!(one.refusal(&without_key.me).await.contains("the member has another `calls_key`"));
     let without = Member::join(&store, 4, None).await;
     assert!(one.refusal(&without.me).await.contains("set `calls` in its URL"));
     assert!(without.refusal(&one.me).await.contains("`calls=HOST:PORT` and `calls_key=FILE`"));
     assert!(without.presence.incoming_streams().is_none());
-    // Its process is there, and takes no streams for it.
+    // The listener is running, but this member never accepts streams.
     let deaf = Member::join(&store, 5, Some(config(Some(1)))).await;
     assert!(one.refusal(&deaf.me).await.contains("no longer at this address"));
 }
@@ -127,7 +127,7 @@ async fn strangers_are_turned_away_and_the_door_stays_open() {
     for said in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 100], b"pogo\x01 and no key", b"pogc\x01"] {
         let mut stranger = TcpStream::connect(other.address()).unwrap();
         stranger.write_all(said).unwrap();
-        // It may be told why, or be cut off already; nothing more comes.
+        // The listener sends at most a rejection, and may already have closed the connection.
         drop(stranger.shutdown(std::net::Shutdown::Write));
         drop(stranger.read_to_end(&mut Vec::new()));
     }

@@ -1,4 +1,4 @@
-//! The settings of calls in a backend's URL.
+//! Parses the call settings in a backend URL.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -6,7 +6,7 @@ use pogo_core::backend::{BackendError, BackendUrl, HostPort, key::Key};
 
 use super::{CallsConfig, PORT};
 
-/// `calls=HOST:PORT`, `calls_key=FILE` and `calls_advertise=HOST:PORT`, as they stand in a URL.
+/// The raw URL parameters `calls=HOST:PORT`, `calls_key=FILE` and `calls_advertise=HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallsUrl {
     calls: Option<String>,
@@ -15,7 +15,7 @@ pub struct CallsUrl {
 }
 
 impl CallsUrl {
-    /// Takes the parameters of a URL.
+    /// Removes the call parameters from `url` and returns them.
     pub fn take(url: &mut BackendUrl) -> Self {
         Self {
             calls: url.take("calls"),
@@ -24,10 +24,10 @@ impl CallsUrl {
         }
     }
 
-    /// Reads the file of the key; `None` where nothing is said of calls.
+    /// Validates the parameters and reads the key file. Returns `None` if calls are not configured.
     ///
     /// # Errors
-    /// [`BackendError::Setting`].
+    /// Returns [`BackendError::Setting`] if a parameter is invalid or the key cannot be read.
     pub fn read(self, scheme: &str) -> Result<Option<CallsConfig>, BackendError> {
         let setting = |reason: &dyn ToString| BackendError::setting(scheme, &reason.to_string());
         let Some(calls) = self.calls else {
@@ -62,7 +62,8 @@ impl CallsUrl {
     }
 }
 
-/// An address; of names only that of loopback, which means the same on every machine.
+/// Parses a listen address: an IP or `localhost`, the only name that means the same on every
+/// machine.
 fn bind(text: &str) -> Option<SocketAddr> {
     let parsed: HostPort<PORT> = text.parse().ok()?;
     let is_local = parsed.host.eq_ignore_ascii_case("localhost");

@@ -1,6 +1,6 @@
-//! Datagrams: one sealed packet each.
+//! Encrypted datagrams, each containing one packet.
 //!
-//! One that is repeated by others opens again: what packets say is harmless when said twice.
+//! There is no replay protection, because duplicate packets are harmless.
 
 use serde::{Serialize, de::DeserializeOwned};
 
@@ -12,10 +12,10 @@ use super::{
 const HEADER: usize = 1 + KEY_ID + NONCE;
 
 impl Realm {
-    /// The datagram that holds `packet`; `nonce` is random and never used again.
+    /// Encrypts `packet` into a datagram. `nonce` must be random and never reused.
     ///
     /// # Errors
-    /// [`Refusal::Oversized`].
+    /// Returns [`Refusal::Oversized`] if the packet does not fit.
     pub fn seal_datagram<P: Serialize>(
         &self,
         packet: &P,
@@ -36,10 +36,10 @@ impl Realm {
         Ok(datagram)
     }
 
-    /// The packet that a datagram holds; the datagram is decrypted in place.
+    /// Authenticates and decrypts a datagram in place, and decodes its packet.
     ///
     /// # Errors
-    /// [`Refusal`].
+    /// Returns a [`Refusal`] if the datagram is malformed or fails authentication.
     pub fn open_datagram<P: DeserializeOwned>(&self, datagram: &mut [u8]) -> Result<P, Refusal> {
         if datagram.len() > MAX_DATAGRAM {
             return Err(Refusal::Oversized);

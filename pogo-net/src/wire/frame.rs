@@ -1,4 +1,4 @@
-//! Frames of a stream: one sealed message each, in their order.
+//! Encrypted, sequenced stream frames, each containing one message.
 
 use std::fmt;
 
@@ -9,20 +9,20 @@ use super::{
     seal::{Seal, TAG},
 };
 
-/// The length of a frame's header, which says how long the rest is: four bytes of which the least comes first.
+/// Size of a frame header, which is the body length as a little-endian `u32`.
 pub const FRAME_HEADER: usize = 4;
 
-/// Seals what is sent in one direction of a stream.
+/// Encrypts the outgoing frames of a stream.
 pub struct Sealer {
     seal: Seal,
     count: u64,
 }
 
-/// Opens what comes from one direction of a stream.
+/// Authenticates and decrypts the incoming frames of a stream.
 pub struct Opener {
     seal: Seal,
     count: u64,
-    /// The longest frame that is taken now.
+    /// The current frame size limit, which is minimal until the peer has authenticated.
     most: usize,
 }
 
@@ -31,20 +31,21 @@ impl Sealer {
         Self { seal, count: 0 }
     }
 
-    /// Appends the empty frame that proves to the one who accepted that the key is here.
+    /// Appends the empty frame by which the dialler proves that it has the key.
     ///
     /// # Errors
-    /// [`Refusal`]; impossible, for nothing here is long.
+    /// Never fails in practice, because the frame is empty.
     pub fn prove(&mut self, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let start = out.len();
         out.extend_from_slice(&[0; FRAME_HEADER]);
         self.close(out, start)
     }
 
-    /// Appends the frame of a message.
+    /// Encodes and encrypts `message`, and appends its frame to `out`.
     ///
     /// # Errors
-    /// [`Refusal::Oversized`]; nothing was appended and the stream may go on.
+    /// Returns [`Refusal::Oversized`] if it is too large. Nothing is appended, and the stream
+    /// remains usable.
     pub fn seal<M: Serialize>(&mut self, message: &M, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let start = out.len();
         out.extend_from_slice(&[0; FRAME_HEADER]);
@@ -55,10 +56,11 @@ impl Sealer {
         closed
     }
 
-    /// Appends a frame of bytes as they are.
+    /// Encrypts raw bytes and appends their frame to `out`.
     ///
     /// # Errors
-    /// [`Refusal::Oversized`]; nothing was appended and the stream may go on.
+    /// Returns [`Refusal::Oversized`] if they are too large. Nothing is appended, and the stream
+    /// remains usable.
     pub fn seal_bytes(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Refusal> {
         let start = out.len();
         out.reserve(FRAME_HEADER + bytes.len() + TAG);
@@ -71,7 +73,7 @@ impl Sealer {
         closed
     }
 
-    /// Seals what was appended from `start` on.
+    /// Finishes the frame at offset `start`: sets its length, encrypts it and appends the tag.
     fn close(&mut self, out: &mut Vec<u8>, start: usize) -> Result<(), Refusal> {
         let framed = out.get_mut(start..).and_then(|it| it.split_first_chunk_mut::<FRAME_HEADER>());
         let (header, message) = framed.ok_or(Refusal::Truncated)?;
@@ -88,21 +90,21 @@ impl Sealer {
 }
 
 impl Opener {
-    /// Opens what an acceptor sends, who has proved itself by its answer.
+    /// Creates the dialler's opener. The acceptor was authenticated by its handshake response.
     pub(super) const fn proved(seal: Seal) -> Self {
         Self { seal, count: 0, most: MAX_MESSAGE + TAG }
     }
 
-    /// Opens what somebody sends whose first frame must be the proof.
+    /// Creates the acceptor's opener, which first expects the dialler's authentication frame.
     pub(super) const fn unproved(seal: Seal) -> Self {
         Self { seal, count: 0, most: TAG }
     }
 
-    /// How many bytes follow a header.
+    /// Returns the body length encoded in `header`.
     ///
     /// # Errors
-    /// [`Refusal`]: too few for a seal, or more than the limit. Before the proof only the proof
-    /// itself is short enough.
+    /// Returns a [`Refusal`] if the length is shorter than a tag or exceeds the limit. Before
+    /// authentication, only an empty message is allowed.
     pub fn length(&self, header: [u8; FRAME_HEADER]) -> Result<usize, Refusal> {
         match usize::try_from(u32::from_le_bytes(header)) {
             Ok(length) if length < TAG => Err(Refusal::Truncated),
@@ -111,10 +113,10 @@ impl Opener {
         }
     }
 
-    /// Checks the first frame of the one who dialled, without its header.
+    /// Verifies the body of the dialler's authentication frame and lifts the size limit.
     ///
     /// # Errors
-    /// [`Refusal`].
+    /// Returns a [`Refusal`] if the frame fails authentication or is not empty.
     pub fn check_proof(&mut self, frame: &mut [u8]) -> Result<(), Refusal> {
         match self.unseal(frame)? {
             [] => {
@@ -125,18 +127,18 @@ impl Opener {
         }
     }
 
-    /// The message of the next frame, given without its header and decrypted in place.
+    /// Decrypts the next frame body in place and decodes its message.
     ///
     /// # Errors
-    /// [`Refusal`]; nothing that follows on this stream will open.
+    /// Returns a [`Refusal`] if the frame is invalid. The stream must then be closed.
     pub fn open<M: DeserializeOwned>(&mut self, frame: &mut [u8]) -> Result<M, Refusal> {
         codec::decode(self.unseal(frame)?)
     }
 
-    /// The bytes of the next frame, given without its header and decrypted in place.
+    /// Decrypts the next frame body in place and returns the plaintext.
     ///
     /// # Errors
-    /// [`Refusal`]; nothing that follows on this stream will open.
+    /// Returns a [`Refusal`] if the frame is invalid. The stream must then be closed.
     pub fn open_bytes<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Refusal> {
         self.unseal(frame)
     }
@@ -149,7 +151,7 @@ impl Opener {
     }
 }
 
-/// The nonce of a frame: no two frames of one seal have the same number.
+/// Returns the nonce for frame number `count`, which is unique under the stream's key.
 fn counted(count: u64) -> Nonce {
     let mut nonce = Nonce::default();
     for (place, byte) in nonce.iter_mut().zip(count.to_le_bytes()) {

@@ -1,6 +1,6 @@
-//! The beginning of a stream: who dials proves to have the key, who accepts proves it too, and both
-//! get the seals of this one stream. What is wrong is said in the clear, so that the one who
-//! dialled can tell its operator.
+//! The stream handshake: both sides prove that they have the pre-shared key and derive per-stream
+//! keys. Rejection reasons are sent in plaintext, so that the dialler can report them to the
+//! operator.
 
 use super::{
     Nonce, Opener, Realm, Refusal, Sealer, VERSION,
@@ -8,50 +8,51 @@ use super::{
 };
 
 const MAGIC: &[u8; 4] = b"pogo";
-/// What a hello begins with whose stream is for calls. Who does not know it takes the dial for a stranger's.
+/// Magic bytes of a call connection. Peers without call support reject it as an unknown protocol.
 const CALLS_MAGIC: &[u8; 4] = b"pogc";
 
-/// What every version of a hello, and of its answer, begins with: magic, version, and the first
-/// byte of the rest.
+/// Size of the version-independent prefix of a hello or response: magic, version and one more byte.
 pub const HEAD_BYTES: usize = 6;
-/// The length of a hello.
+/// Size of a hello (the handshake request), in bytes.
 pub const HELLO_BYTES: usize = MAGIC.len() + 1 + KEY_ID + NONCE + TAG;
-/// The length of the answer that welcomes; one that rejects is [`HEAD_BYTES`] long.
+/// Size of an accepting response, in bytes. A rejection is [`HEAD_BYTES`] long.
 pub const ANSWER_BYTES: usize = HEAD_BYTES + NONCE + TAG;
 
 const WELCOME: u8 = 0;
 
-/// Why a dial is turned away.
+/// The reason an outbound connection was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Reject {
-    /// The other side has another version of the format.
+    /// The remote peer uses another protocol version.
     #[error(
-        "the peer there speaks version {0} of the protocol and this one {VERSION}: run the same \
+        "the remote peer uses protocol version {0}, but this member uses {VERSION}: run the same \
          version of pogo on both"
     )]
     Version(u8),
-    /// The other side has another key.
-    #[error("the peer there uses another key: give every member the same `key` file")]
+    /// The remote peer uses a different key.
+    #[error("the remote peer uses another key: give every member the same `key` file")]
     Key,
-    /// The other side has a key, this one none.
-    #[error("the peer there uses a key and this one none: set `key` to the same file here")]
-    KeyMissing,
-    /// The other side has no key, this one does.
+    /// The remote peer uses a key, but this side has none.
     #[error(
-        "the peer there uses no key and this one does: set `key` to the same file there, or \
+        "the remote peer uses a key, but this member has none: set `key` to the same file here"
+    )]
+    KeyMissing,
+    /// This side uses a key, but the remote peer has none.
+    #[error(
+        "the remote peer uses no key, but this member has one: set `key` to the same file there, or \
          `plaintext=yes` in place of `key` here"
     )]
     KeyUnwanted,
-    /// The other side is of another cluster.
-    #[error("the peer there is of another cluster: use the same `cluster` everywhere")]
+    /// The remote peer has a different cluster name.
+    #[error("the remote peer belongs to another cluster: use the same `cluster` everywhere")]
     Cluster,
-    /// What answers does not speak this protocol, or does not prove that it has the key.
-    #[error("what listens there is no peer of this cluster: check address and port")]
+    /// The remote side does not use this protocol or failed to authenticate.
+    #[error("the remote service is not a peer of this cluster: check the address and port")]
     Foreign,
 }
 
 impl Reject {
-    /// The code in the answer.
+    /// Returns the status code on the wire.
     const fn code(self) -> u8 {
         match self {
             Self::Version(_) => 1,
@@ -63,39 +64,40 @@ impl Reject {
         }
     }
 
-    /// The answer that turns a dial away.
+    /// Encodes the rejection response.
     fn answer(self) -> [u8; HEAD_BYTES] {
         let [m, a, g, i] = *MAGIC;
         [m, a, g, i, VERSION, self.code()]
     }
 }
 
-/// Why a hello is refused, and the answer to send, if any.
+/// The reason for rejecting a hello, and the response to send, if any.
 pub type Refused = (Refusal, Option<[u8; HEAD_BYTES]>);
 
-/// A dial that waits for its answer.
+/// The dialler's state while it waits for the handshake response.
 #[derive(Debug)]
 pub struct Dialling {
     seals: Seals,
     salt: Nonce,
 }
 
-/// A hello that is accepted.
+/// The result of accepting a hello.
 #[derive(Debug)]
 pub struct Welcome {
-    /// The answer to send.
+    /// The response to send.
     pub answer: [u8; ANSWER_BYTES],
-    /// Seals what is sent over the stream.
+    /// Encrypts outgoing frames.
     pub sealer: Sealer,
-    /// Opens what comes over it; its first frame must be the dialler's proof.
+    /// Decrypts incoming frames, starting with the dialler's authentication frame.
     pub opener: Opener,
 }
 
 impl Realm {
-    /// Begins a stream: the hello to send, and what reads the answer. `salt` is random.
+    /// Starts a handshake. Returns the hello to send and the state for verifying the response.
+    /// `salt` must be random.
     ///
     /// # Errors
-    /// [`Refusal`]; impossible, for nothing here is long.
+    /// Never fails in practice, because the encrypted message is empty.
     pub fn dial(&self, salt: Nonce) -> Result<([u8; HELLO_BYTES], Dialling), Refusal> {
         let seals = self.current().clone();
         let tag = seals.streams.seal(&salt, &mut [])?;
@@ -105,10 +107,10 @@ impl Realm {
         Ok((hello, Dialling { seals, salt }))
     }
 
-    /// Answers a hello. `salt` is random.
+    /// Verifies a hello and builds the response. `salt` must be random.
     ///
     /// # Errors
-    /// Why it is refused, and the answer to send, if any.
+    /// Returns the reason for rejecting the hello, and the response to send, if any.
     pub fn accept(&self, hello: &[u8; HELLO_BYTES], salt: &Nonce) -> Result<Welcome, Refused> {
         let silently = |refusal| (refusal, None);
         let (head, _) = hello.split_first_chunk().ok_or((Refusal::Truncated, None))?;
@@ -134,15 +136,15 @@ impl Realm {
     }
 }
 
-/// Whether a hello that begins so asks for a stream for calls.
+/// Returns whether a hello with this prefix requests a call connection.
 pub fn is_for_calls(head: [u8; HEAD_BYTES]) -> bool {
     head.starts_with(CALLS_MAGIC)
 }
 
-/// Looks at the beginning of a hello, which may be of another version and length.
+/// Checks a hello's magic and version before reading the rest, whose length depends on the version.
 ///
 /// # Errors
-/// Why it is refused, and the answer to send, if any.
+/// Returns the reason for rejecting the hello, and the response to send, if any.
 pub fn check_hello_head(head: [u8; HEAD_BYTES]) -> Result<(), Refused> {
     match version_of(head) {
         None => Err((Refusal::Foreign, None)),
@@ -151,10 +153,10 @@ pub fn check_hello_head(head: [u8; HEAD_BYTES]) -> Result<(), Refused> {
     }
 }
 
-/// Looks at the beginning of an answer: whether the rest of a welcome follows.
+/// Checks a response's prefix. On success, the rest of an accepting response follows.
 ///
 /// # Errors
-/// [`Reject`].
+/// Returns a [`Reject`] if the response is a rejection or is invalid.
 pub fn check_answer_head(head: [u8; HEAD_BYTES]) -> Result<(), Reject> {
     let version = version_of(head).ok_or(Reject::Foreign)?;
     let [.., code] = head;
@@ -170,10 +172,11 @@ pub fn check_answer_head(head: [u8; HEAD_BYTES]) -> Result<(), Reject> {
 }
 
 impl Dialling {
-    /// Reads the answer. The sealer's first frame must be [`Sealer::prove`].
+    /// Verifies the response and returns the stream's ciphers. The first frame sent must come from
+    /// [`Sealer::prove`].
     ///
     /// # Errors
-    /// [`Reject`].
+    /// Returns a [`Reject`] if the response is a rejection or fails authentication.
     pub fn welcomed(self, answer: &[u8; ANSWER_BYTES]) -> Result<(Sealer, Opener), Reject> {
         let (head, rest) = answer.split_first_chunk().ok_or(Reject::Foreign)?;
         check_answer_head(*head)?;
@@ -186,7 +189,7 @@ impl Dialling {
     }
 }
 
-/// The seals of a stream: what the one who dialled sends, and what it receives.
+/// Derives the dialler's send and receive ciphers. The labels are part of the wire protocol.
 fn directions(joint: &Seal, acceptor: &Nonce) -> (Seal, Seal) {
     let stream = joint.derive(acceptor);
     (stream.derive(b"pogo dialler to acceptor"), stream.derive(b"pogo acceptor to dialler"))
@@ -205,7 +208,7 @@ fn parts(hello: &[u8; HELLO_BYTES]) -> Option<(KeyId, Nonce, Tag)> {
     Some((*id, *salt, *rest.first_chunk()?))
 }
 
-/// Fills `bytes` with the parts, which have its length.
+/// Concatenates `parts` into `bytes`, which must have their total length.
 fn put(bytes: &mut [u8], parts: &[&[u8]]) {
     for (place, byte) in bytes.iter_mut().zip(parts.iter().copied().flatten()) {
         *place = *byte;

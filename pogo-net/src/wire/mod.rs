@@ -1,23 +1,21 @@
-//! What goes over the wire: versioned, sealed, and bounded before anything is allocated.
+//! The versioned, encrypted wire format. Lengths are checked before anything is allocated.
 //!
 //! ```text
-//! datagram   version  key id  nonce                            sealed packet     tag
-//! hello      "pogo"   version key id  salt                                       tag
-//! answer     "pogo"   version code    salt                                       tag
-//! frame      length                                            sealed message    tag
+//! datagram   version  key id   nonce   encrypted packet    tag
+//! hello      "pogo"   version  key id  salt                tag
+//! response   "pogo"   version  code    salt                tag
+//! frame      length                    encrypted message   tag
 //! ```
 //!
-//! A stream for calls begins with "pogc", and its frames have bytes of the core's.
+//! A call connection starts with "pogc", and `pogo-core` defines the contents of its frames.
 //!
-//! A [`Realm`] is who may take part: a cluster's name and its key. With a key, seals are
-//! XChaCha20-Poly1305: datagrams under random nonces; each direction of a stream under a key of
-//! its own, made from both sides' salts, with the frame's number as its nonce. So whatever is
-//! altered, repeated, left out, reordered or brought from another stream does not open. Without a
-//! key the seal is a checksum over the same bytes, which tells mistakes from messages and keeps
-//! nobody out.
+//! A [`Realm`] holds the cluster name and pre-shared key. With a key, messages are encrypted with
+//! XChaCha20-Poly1305. Datagrams use random nonces. Each direction of a stream has its own key,
+//! derived from both salts, and uses the frame number as the nonce. Altered, replayed, dropped,
+//! reordered or spliced frames therefore fail authentication. Without a key, the tag is a checksum
+//! that detects accidents but provides no security.
 //!
-//! Nothing here does I/O or draws randomness: nonces and salts are arguments. What packets and messages are
-//! is their senders' matter.
+//! This module performs no I/O. Callers supply the nonces, salts and message types.
 
 mod datagram;
 mod frame;
@@ -36,8 +34,8 @@ pub use self::{
     seal::{Nonce, Realm},
 };
 
-/// The version of the format; peers of different ones do not understand each other.
+/// The wire format version. Peers with different versions cannot communicate.
 pub const VERSION: u8 = 1;
 
-/// The longest datagram, seal included: below every usual MTU but jumbo-frame and loopback ones.
+/// Maximum datagram size, including header and tag. It fits within common MTUs.
 pub const MAX_DATAGRAM: usize = 1400;

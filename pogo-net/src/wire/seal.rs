@@ -1,4 +1,6 @@
-//! Seals: who may take part, and how that is proved.
+//! Key derivation and authenticated encryption (AEAD).
+//!
+//! The byte-string labels in this file look like prose but are part of the wire protocol.
 
 use std::{fmt, hash::Hasher};
 
@@ -8,25 +10,25 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::{Refusal, VERSION};
 
-/// What makes two seals under one key differ; never used twice.
+/// An AEAD nonce. It must never be reused with the same key.
 pub type Nonce = [u8; NONCE];
-/// What proves a seal.
+/// An authentication tag, or a checksum in plaintext mode.
 pub(super) type Tag = [u8; TAG];
-/// Names a key without telling it; all zero where there is none.
+/// A key fingerprint that does not reveal the key. All zero in plaintext mode.
 pub(super) type KeyId = [u8; KEY_ID];
 
 pub(super) const NONCE: usize = 24;
 pub(super) const TAG: usize = 16;
 pub(super) const KEY_ID: usize = 4;
 
-/// Who may take part: a cluster's name, and its key where it has one.
+/// The ciphers derived from a cluster's name and optional pre-shared key.
 #[derive(Debug, Clone)]
 pub struct Realm {
     current: Seals,
     is_for_calls: bool,
 }
 
-/// The seals under one key.
+/// The datagram and stream ciphers derived from one key.
 #[derive(Debug, Clone)]
 pub(super) struct Seals {
     pub(super) id: KeyId,
@@ -34,7 +36,7 @@ pub(super) struct Seals {
     pub(super) streams: Seal,
 }
 
-/// Seals messages in one context, so that a message of one never opens in another.
+/// A cipher with associated data that binds messages to a protocol version and cluster.
 #[derive(Clone)]
 pub(super) struct Seal {
     cipher: Cipher,
@@ -44,20 +46,19 @@ pub(super) struct Seal {
 #[derive(Clone)]
 enum Cipher {
     Keyed(XChaCha20Poly1305),
-    /// A checksum.
+    /// Plaintext mode, which only adds a seeded checksum.
     Plain {
         seed: u64,
     },
 }
 
 impl Realm {
-    /// The cluster of this name, with its key or in plain text.
+    /// Creates the context for `cluster`. Without a key, traffic is sent in plaintext.
     pub fn new(cluster: &ClusterName, key: Option<&Key>) -> Self {
         Self { current: Seals::new(cluster, key), is_for_calls: false }
     }
 
-    /// The same cluster, for streams over which members ask for each other's children: neither kind of
-    /// stream opens what was said on the other.
+    /// Derives the context for call connections. Its stream keys are independent of gossip's.
     #[must_use]
     pub fn for_calls(&self) -> Self {
         let mut calls = Self { current: self.current.clone(), is_for_calls: true };
@@ -65,22 +66,22 @@ impl Realm {
         calls
     }
 
-    /// Whether its streams are for calls.
+    /// Returns whether this context is for call connections.
     pub(super) const fn is_for_calls(&self) -> bool {
         self.is_for_calls
     }
 
-    /// What new messages are sealed with.
+    /// Returns the ciphers for outgoing messages.
     pub(super) const fn current(&self) -> &Seals {
         &self.current
     }
 
-    /// What a message was sealed with that names its key so.
+    /// Returns the ciphers for the key with fingerprint `id`.
     pub(super) fn find(&self, id: KeyId) -> Result<&Seals, Refusal> {
         if self.current.id == id { Ok(&self.current) } else { Err(Refusal::Key) }
     }
 
-    /// Whether it has a key.
+    /// Returns whether a pre-shared key is set.
     pub(super) fn is_keyed(&self) -> bool {
         self.current.id != KeyId::default()
     }
@@ -98,7 +99,7 @@ impl Seals {
         let mut id = KeyId::default();
         if let Cipher::Keyed(cipher) = &root {
             id.copy_from_slice(&keystream(cipher, b"pogo: the id of this key")[..KEY_ID]);
-            // All zero means that there is no key.
+            // Set one bit, because an all-zero id means plaintext mode.
             id[0] |= 1;
         }
         Self {
@@ -110,12 +111,12 @@ impl Seals {
 }
 
 impl Seal {
-    /// A seal for one purpose, which no other purpose's messages open.
+    /// Derives an independent cipher for `purpose`.
     pub(super) fn derive(&self, purpose: &Nonce) -> Self {
         Self { cipher: self.cipher.derive(purpose), context: self.context.clone() }
     }
 
-    /// Seals `message` in place; `nonce` must never be used again with this seal.
+    /// Encrypts `message` in place and returns its tag. Never reuse `nonce` with this cipher.
     pub(super) fn seal(&self, nonce: &Nonce, message: &mut [u8]) -> Result<Tag, Refusal> {
         match &self.cipher {
             Cipher::Keyed(cipher) => cipher
@@ -126,7 +127,7 @@ impl Seal {
         }
     }
 
-    /// Opens `message` in place; where that fails it is not to be looked at.
+    /// Authenticates and decrypts `message` in place. On failure, its contents must not be used.
     pub(super) fn open(&self, nonce: &Nonce, message: &mut [u8], tag: &Tag) -> Result<(), Refusal> {
         let opened = match &self.cipher {
             Cipher::Keyed(cipher) => {
@@ -140,7 +141,9 @@ impl Seal {
 }
 
 impl Cipher {
-    /// A cipher that tells nothing of this one, and of which nothing tells.
+    /// Derives a subkey by encrypting 32 zero bytes with `label` as the nonce and discarding the
+    /// tag. Never encrypt a non-empty message with this key and that nonce: its keystream is the
+    /// subkey. In plaintext mode, derives a checksum seed.
     fn derive(&self, label: &Nonce) -> Self {
         match self {
             Self::Keyed(cipher) => {
@@ -155,10 +158,10 @@ impl Cipher {
     }
 }
 
-/// Bytes that follow from the key and the label, and from which neither follows.
+/// Returns 32 bytes of keystream for the nonce `label`. They do not reveal the key.
 fn keystream(cipher: &XChaCha20Poly1305, label: &Nonce) -> [u8; Key::BYTES] {
     let mut bytes = [0; Key::BYTES];
-    // Fails for messages of gigabytes only.
+    // Encryption fails only for messages of many gigabytes.
     let sealed = cipher.encrypt_in_place_detached(XNonce::from_slice(label), &[], &mut bytes);
     debug_assert!(sealed.is_ok(), "32 bytes can be sealed");
     bytes
@@ -174,6 +177,6 @@ fn checksum(seed: u64, parts: &[&[u8]]) -> Tag {
 
 impl fmt::Debug for Seal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Seal(..)")
+        f.write_str("CipherContext(..)")
     }
 }
