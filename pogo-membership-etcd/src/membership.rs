@@ -80,6 +80,6 @@ impl Membership for EtcdMembership {
         let servers = &self.config.endpoints;
         let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, servers).await?;
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
-        way.lead_to(Box::pin(attempt.join()).await?).await
+        way.attach(Box::pin(attempt.join()).await?).await
     }
 }

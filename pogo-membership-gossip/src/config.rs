@@ -154,8 +154,8 @@ impl GossipConfig {
     /// directory is created if needed. Each process needs its own.
     #[must_use]
     #[doc(alias = "data_dir", alias = "persistence")]
-    pub fn data(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.data = Some(folder.into());
+    pub fn data(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.data = Some(dir.into());
         self
     }
 

@@ -9,7 +9,7 @@
 mod address;
 mod config;
 #[doc(hidden)]
-pub mod laws;
+pub mod fuzz;
 mod membership;
 mod sockets;
 mod url;
@@ -32,3 +32,7 @@ pub use self::{
     membership::{Endpoint, GossipMembership, endpoints},
     url::GossipOnly,
 };
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `fuzz`")]
+pub use self::fuzz as laws;

@@ -114,10 +114,10 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
         config = config.plaintext();
     }
     match data {
-        Some(folder) if folder.is_empty() => {
+        Some(dir) if dir.is_empty() => {
             return Err(setting(&"`data` is empty: set it to a directory path"));
         }
-        Some(folder) => config = config.data(folder),
+        Some(dir) => config = config.data(dir),
         None => {}
     }
     if let Some(file) = key {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn url_is_taken_as_people_write_it() {
+    fn url_tolerates_case_quotes_and_spaces() {
         let plain = parsed("gossip://127.0.0.1:7946?seeds=a:1,b&preset=wan").unwrap();
         for url in [
             "GOSSIP://127.0.0.1:7946/?seeds=a:1, b&preset=WAN",
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn every_parameter_is_taken() {
+    fn every_parameter_is_parsed() {
         let file = key_file();
         let url = format!(
             "gossip://0.0.0.0?seeds=a,b:1&name=one&key={}&preset=wan&cluster=blue\
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn reachable_address_needs_a_key_or_the_word_that_it_does_not() {
+    fn non_loopback_address_requires_a_key_or_plaintext() {
         let text = error("gossip://0.0.0.0:7946?seeds=a");
         assert!(text.contains("set `key`") && text.contains("`plaintext=yes`"), "{text}");
         let open = parsed("gossip://0.0.0.0:7946?plaintext=yes").unwrap();
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_what_would_be_right() {
+    fn invalid_url_error_names_the_remedy() {
         for (url, said) in [
             ("gossip://", "must be the address to listen on"),
             ("gossip://seed.example", "must be the address to listen on"),

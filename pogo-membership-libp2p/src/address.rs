@@ -24,7 +24,7 @@ pub struct AddressError {
 
 /// The configured address of a bootstrap peer or relay.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Spot {
+pub(crate) enum PeerAddress {
     /// A DNS name, resolved again for each dial.
     Named {
         /// The host name and port.
@@ -42,7 +42,7 @@ impl AddressError {
     }
 }
 
-impl Spot {
+impl PeerAddress {
     /// Resolves the address to multiaddresses with literal IPs.
     pub(crate) async fn find(&self) -> io::Result<Vec<Multiaddr>> {
         match self {
@@ -59,7 +59,7 @@ fn at(ip: IpAddr, rest: &Multiaddr) -> Multiaddr {
     rest.iter().fold(Multiaddr::from(ip), Multiaddr::with)
 }
 
-impl FromStr for Spot {
+impl FromStr for PeerAddress {
     type Err = AddressError;
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn member_listens_where_people_say() {
+    fn listen_addresses_are_parsed() {
         for (given, wanted) in [
             ("127.0.0.1:5", &["/ip4/127.0.0.1/tcp/5", "/ip4/127.0.0.1/udp/5/quic-v1"][..]),
             ("localhost", &["/ip4/127.0.0.1/tcp/7947", "/ip4/127.0.0.1/udp/7947/quic-v1"]),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn others_are_found_by_name_by_address_and_by_key() {
+    async fn peer_addresses_are_parsed_and_resolved() {
         let id = "12D3KooWEyoppNCUx8Yx66oV9fJnriXwCcXwDDUA2kj6vnc6iDEp";
         for (given, wanted) in [
             ("10.0.0.1", "/ip4/10.0.0.1/tcp/7947".to_owned()),
@@ -202,13 +202,13 @@ mod tests {
                 format!("/ip4/10.0.0.1/udp/3/quic-v1/p2p/{id}"),
             ),
         ] {
-            let found = given.parse::<Spot>().unwrap().find().await.unwrap();
+            let found = given.parse::<PeerAddress>().unwrap().find().await.unwrap();
             assert!(text(&found).contains(&wanted), "{given}: {found:?}");
         }
     }
 
     #[test]
-    fn what_is_no_address_is_refused_with_good_ones() {
+    fn invalid_address_error_shows_valid_forms() {
         for (given, why) in [
             ("", "is not a valid address: write HOST:PORT"),
             ("a:b:c", "is not a valid address: write"),
@@ -217,7 +217,7 @@ mod tests {
             ("/ip4/10.0.0.300/tcp/1", "is not a valid address, as"),
             ("/unix/x/tcp/1", "is not a valid address, as"),
         ] {
-            let error = given.parse::<Spot>().unwrap_err().to_string();
+            let error = given.parse::<PeerAddress>().unwrap_err().to_string();
             assert!(error.contains(why), "{given}: {error}");
         }
         let error = listen("seed.example:1").unwrap_err().to_string();

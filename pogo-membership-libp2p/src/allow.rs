@@ -117,9 +117,9 @@ fn changed(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).ok()?.modified().ok()
 }
 
-pub(crate) type Fault = (usize, String);
+pub(crate) type LineError = (usize, String);
 
-pub(crate) fn parse(text: &str) -> Result<BTreeMap<Identity, Option<MemberName>>, Fault> {
+pub(crate) fn parse(text: &str) -> Result<BTreeMap<Identity, Option<MemberName>>, LineError> {
     let mut peers = BTreeMap::new();
     let mut owners = BTreeMap::new();
     for (line, text) in (1..).zip(text.lines()) {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn list_is_read_as_people_write_it() {
+    fn list_tolerates_comments_and_whitespace() {
         let (one, two) = (peer(), peer());
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, format!("# ours\r\n\r\n{one} web-1  # the first\r\n\t{two}\r\n")).unwrap();
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_name_the_file_the_line_and_what_is_wrong() {
+    fn errors_name_the_file_line_and_cause() {
         let (one, two) = (peer(), peer());
         let file = tempfile::NamedTempFile::new().unwrap();
         for (content, said) in [

@@ -6,7 +6,7 @@ use libp2p::Multiaddr;
 use pogo_gossip::{engine::Form, key::Key, timing::Timing};
 
 use crate::{
-    address::{AddressError, Spot, is_relayed, listen},
+    address::{AddressError, PeerAddress, is_relayed, listen},
     allow::AllowList,
 };
 
@@ -31,13 +31,13 @@ pub(crate) const NAME: &str = "libp2p";
 #[derive(Debug, Clone, PartialEq)]
 pub struct Libp2pConfig {
     pub(crate) listen: Vec<Multiaddr>,
-    pub(crate) bootstrap: Vec<Spot>,
+    pub(crate) bootstrap: Vec<PeerAddress>,
     pub(crate) key: Option<PathBuf>,
     pub(crate) allow: Option<AllowList>,
     pub(crate) psk: Option<Key>,
     pub(crate) open: bool,
     pub(crate) mdns: bool,
-    pub(crate) relays: Vec<Spot>,
+    pub(crate) relays: Vec<PeerAddress>,
     pub(crate) serves: bool,
     pub(crate) advertise: Vec<Multiaddr>,
     pub(crate) timing: Timing,
@@ -120,9 +120,9 @@ impl Libp2pConfig {
     #[doc(alias = "seeds")]
     pub fn bootstrap<S: AsRef<str>>(
         mut self,
-        spots: impl IntoIterator<Item = S>,
+        peer_addresses: impl IntoIterator<Item = S>,
     ) -> Result<Self, ConfigError> {
-        self.bootstrap = all("bootstrap", spots)?;
+        self.bootstrap = all("bootstrap", peer_addresses)?;
         Ok(self)
     }
 
@@ -169,9 +169,9 @@ impl Libp2pConfig {
     /// Returns [`ConfigError::Address`] if an address is invalid.
     pub fn relays<S: AsRef<str>>(
         mut self,
-        spots: impl IntoIterator<Item = S>,
+        peer_addresses: impl IntoIterator<Item = S>,
     ) -> Result<Self, ConfigError> {
-        self.relays = all("relay", spots)?;
+        self.relays = all("relay", peer_addresses)?;
         Ok(self)
     }
 
@@ -190,10 +190,10 @@ impl Libp2pConfig {
         mut self,
         addresses: impl IntoIterator<Item = S>,
     ) -> Result<Self, ConfigError> {
-        let spots = all("advertise", addresses)?.into_iter();
-        let fixed = spots.map(|spot| match spot {
-            Spot::Fixed(addr) => Ok(addr),
-            Spot::Named { .. } => Err(ConfigError::Name),
+        let peer_addresses = all("advertise", addresses)?.into_iter();
+        let fixed = peer_addresses.map(|peer_address| match peer_address {
+            PeerAddress::Fixed(addr) => Ok(addr),
+            PeerAddress::Named { .. } => Err(ConfigError::Name),
         });
         self.advertise = fixed.collect::<Result<_, _>>()?;
         Ok(self)
@@ -217,8 +217,8 @@ impl Libp2pConfig {
     /// directory is created if needed. Each process needs its own.
     #[must_use]
     #[doc(alias = "data_dir", alias = "persistence")]
-    pub fn data(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.data = Some(folder.into());
+    pub fn data(mut self, dir: impl Into<PathBuf>) -> Self {
+        self.data = Some(dir.into());
         self
     }
 
@@ -243,8 +243,8 @@ pub(crate) fn is_loopback(addr: &Multiaddr) -> bool {
 
 fn all<S: AsRef<str>>(
     setting: &'static str,
-    spots: impl IntoIterator<Item = S>,
-) -> Result<Vec<Spot>, ConfigError> {
-    let parsed = spots.into_iter().map(|spot| spot.as_ref().parse());
+    peer_addresses: impl IntoIterator<Item = S>,
+) -> Result<Vec<PeerAddress>, ConfigError> {
+    let parsed = peer_addresses.into_iter().map(|peer_address| peer_address.as_ref().parse());
     parsed.collect::<Result<_, _>>().map_err(|source| ConfigError::Address { setting, source })
 }

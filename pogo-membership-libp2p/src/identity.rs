@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn identity_survives_its_text_and_its_bytes() {
+    fn identity_round_trips_as_text_and_bytes() {
         let one = identity();
         assert!(one.to_string().starts_with("12D3Koo"), "{one}");
         assert_eq!(one.to_string().parse(), Ok(one));
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn engines_of_a_peer_differ_and_are_nobody_elses() {
+    fn engine_ids_are_distinct_and_bound_to_their_key() {
         let (one, other) = (identity(), identity());
         let starts = [one.engine(1), one.engine(u128::MAX)];
         assert_ne!(starts[0], starts[1]);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_names_no_peer_is_refused_with_the_reason() {
+    fn invalid_peer_id_is_rejected_with_the_reason() {
         for (text, error) in [
             ("", NoIdentity::Malformed),
             ("node-1", NoIdentity::Malformed),

@@ -113,7 +113,7 @@ impl PeerKey {
     }
 
     /// Generates a key that lasts only for this run.
-    pub(crate) fn passing() -> Self {
+    pub(crate) fn ephemeral() -> Self {
         Self { keypair: Keypair::generate_ed25519(), _held: None }
     }
 }
@@ -172,9 +172,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn key_is_made_once_for_its_owner_alone_and_is_the_same_ever_after() {
-        let folder = tempdir().unwrap();
-        let path = folder.path().join("member.key");
+    fn key_is_created_once_with_owner_only_permissions() {
+        let dir = tempdir().unwrap();
+        let path = dir.path().join("member.key");
         let first = PeerKey::hold(&path).unwrap();
         #[cfg(unix)]
         {
@@ -183,7 +183,7 @@ mod tests {
             );
             assert_eq!(mode & 0o777, 0o600);
         }
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1, "a draft is left");
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "a draft is left");
         let error = PeerKey::hold(&path).unwrap_err();
         assert!(error.to_string().contains("in use by another member"), "{error}");
         let before = Identity::of(&first.keypair).unwrap();
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn file_that_holds_something_else_is_left_alone_and_said_to() {
+    fn invalid_key_file_is_reported_and_unchanged() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let shared = Key::generate().unwrap().to_text();
         for (content, said) in [

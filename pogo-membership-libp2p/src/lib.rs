@@ -10,10 +10,10 @@
 mod address;
 mod allow;
 mod config;
+#[doc(hidden)]
+pub mod fuzz;
 mod identity;
 pub mod key;
-#[doc(hidden)]
-pub mod laws;
 mod membership;
 mod node;
 mod url;
@@ -37,3 +37,7 @@ pub use self::{
     membership::{Endpoint, Libp2pMembership, endpoints},
     url::Libp2pOnly,
 };
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `fuzz`")]
+pub use self::fuzz as laws;

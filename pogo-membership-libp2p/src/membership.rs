@@ -99,7 +99,7 @@ impl Endpoint {
             has_chosen_ports: !fixed,
             cluster: settings.cluster,
             identity: gauges.identity,
-            addresses: gauges.told.borrow().iter().map(ToString::to_string).collect(),
+            addresses: gauges.published.borrow().iter().map(ToString::to_string).collect(),
             traffic: gauges.counters.read(),
         }
     }

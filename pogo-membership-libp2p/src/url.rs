@@ -74,8 +74,8 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
         ));
     }
     let mut config = Libp2pConfig::new(url.rest()).map_err(|error| setting(&error))?;
-    if let Some(spots) = url.take("bootstrap").or_else(|| url.take("seeds")) {
-        config = config.bootstrap(parts(&spots)).map_err(|error| setting(&error))?;
+    if let Some(peer_addresses) = url.take("bootstrap").or_else(|| url.take("seeds")) {
+        config = config.bootstrap(parts(&peer_addresses)).map_err(|error| setting(&error))?;
     }
     let (name, naming) = url.member()?;
     let files = [url.take("key"), url.take("allow"), url.take("psk"), url.take("data")];
@@ -133,7 +133,7 @@ fn with_files(
         config = config.pre_shared_key(key);
     }
     Ok(match data {
-        Some(folder) => config.data(folder),
+        Some(dir) => config.data(dir),
         None => config,
     })
 }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn every_parameter_is_taken() {
+    fn every_parameter_is_parsed() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let key = Key::generate().unwrap();
         std::fs::write(&file, key.to_text()).unwrap();
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn reachable_address_needs_a_guard_or_the_word_that_it_does_not() {
+    fn non_loopback_address_requires_access_control_or_an_opt_out() {
         let text = error("libp2p://0.0.0.0:7947");
         assert!(text.contains("set `allow`") && text.contains("`open=yes`"), "{text}");
         for word in ["open", "mdns"] {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_said_with_what_would_be_right() {
+    fn invalid_url_error_names_the_remedy() {
         for (url, said) in [
             ("libp2p://", "must be the address to listen on"),
             ("libp2p://seed.example", "a local IP address is required"),

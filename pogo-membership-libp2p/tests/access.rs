@@ -13,9 +13,9 @@ use tokio::{
 use super::members::{Member, WITHIN, assert_works, eventually, loopback, pair};
 
 /// Creates a key file per name and returns each member's settings and identity.
-fn keys(folder: &Path, names: &[&str]) -> Vec<(Libp2pConfig, Identity)> {
+fn keys(dir: &Path, names: &[&str]) -> Vec<(Libp2pConfig, Identity)> {
     let made = names.iter().map(|name| {
-        let file = folder.join(format!("{name}.key"));
+        let file = dir.join(format!("{name}.key"));
         fs::write(&file, key::generate().unwrap()).unwrap();
         (loopback().key_file(&file), key::identity(&file).unwrap())
     });
@@ -37,11 +37,11 @@ fn socket(member: &Member) -> String {
 
 #[tokio::test]
 async fn peer_that_is_not_on_the_list_is_told_so_and_let_in_once_it_is() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut peers = keys(folder.path(), &["one", "two"]).into_iter();
+    let dir = tempfile::tempdir().unwrap();
+    let mut peers = keys(dir.path(), &["one", "two"]).into_iter();
     let (one, first) = peers.next().unwrap();
     let (two, second) = peers.next().unwrap();
-    let list = folder.path().join("allow");
+    let list = dir.path().join("allow");
     fs::write(&list, format!("{first}\n")).unwrap();
 
     let mut one = Member::join(one.allow(AllowList::read(&list).unwrap()), "one").await;
@@ -63,9 +63,9 @@ async fn peer_that_is_not_on_the_list_is_told_so_and_let_in_once_it_is() {
 }
 
 #[tokio::test]
-async fn name_on_the_list_is_borne_by_its_peer_alone() {
-    let folder = tempfile::tempdir().unwrap();
-    let peers = keys(folder.path(), &["one", "two", "three"]);
+async fn reserved_name_is_usable_only_by_its_peer() {
+    let dir = tempfile::tempdir().unwrap();
+    let peers = keys(dir.path(), &["one", "two", "three"]);
     let names = ["one", "two", "three"].map(|name| Some(MemberName::new(name).unwrap()));
     let list = AllowList::of(peers.iter().map(|(_, id)| *id).zip(names));
     let mut configs = peers.into_iter().map(|(config, _)| config.allow(list.clone()));
@@ -77,7 +77,7 @@ async fn name_on_the_list_is_borne_by_its_peer_alone() {
 }
 
 #[tokio::test]
-async fn other_key_or_other_cluster_is_said_within_seconds() {
+async fn key_mismatch_is_reported_within_seconds() {
     let key = |byte: u8| pogo_gossip::key::Key::from_bytes([byte; 32]);
     let one = Member::join(loopback().pre_shared_key(key(7)), "one").await;
     for config in [loopback().pre_shared_key(key(8)), loopback()] {
@@ -90,9 +90,9 @@ async fn other_key_or_other_cluster_is_said_within_seconds() {
 }
 
 #[tokio::test]
-async fn member_that_bears_the_name_of_another_peer_is_seen_by_nobody_who_has_the_list() {
-    let folder = tempfile::tempdir().unwrap();
-    let peers = keys(folder.path(), &["one", "two", "three"]);
+async fn member_using_another_peers_reserved_name_is_ignored() {
+    let dir = tempfile::tempdir().unwrap();
+    let peers = keys(dir.path(), &["one", "two", "three"]);
     let [one, two, three] = peers.try_into().unwrap();
     let names = [("one", one.1), ("two", two.1), ("three", three.1)];
     let names = names.map(|(name, id)| (id, Some(MemberName::new(name).unwrap())));
@@ -149,13 +149,13 @@ async fn conversation_that_is_replayed_is_refused_and_harms_nobody() {
 #[tokio::test]
 async fn five_hundred_silent_connections_from_one_address_harm_no_member() {
     let (one, two) = pair(loopback()).await;
-    let mut strangers = Vec::new();
+    let mut unauthenticated = Vec::new();
     for _ in 0..500 {
-        strangers.push(TcpStream::connect(socket(&one)).await.unwrap());
+        unauthenticated.push(TcpStream::connect(socket(&one)).await.unwrap());
     }
     eventually("most are turned away", || one.traffic().crowded_out >= 400).await;
     assert_works(&one, &two).await;
-    drop(strangers);
+    drop(unauthenticated);
     // New connections are accepted again.
     let mut three = Member::join(two.seeds(loopback()), "three").await;
     three.sees_up(&one.session.me).await;

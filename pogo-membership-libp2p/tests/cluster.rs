@@ -53,21 +53,23 @@ async fn leaving_is_seen_as_leaving_and_dropping_as_a_crash() {
     let (mut one, two) = pair(loopback()).await;
     let gone = two.session.me.clone();
     two.session.presence.leave().await.unwrap();
-    one.hears("a leave", |it| *it == Event::MemberDown(gone.clone(), DownReason::Left)).await;
+    one.wait_for_event("a leave", |it| *it == Event::MemberDown(gone.clone(), DownReason::Left))
+        .await;
     drop(two);
     let three = Member::join(one.seeds(loopback()), "three").await;
     let gone = three.session.me.clone();
     drop(three);
-    one.hears("a crash", |it| *it == Event::MemberDown(gone.clone(), DownReason::Failed)).await;
+    one.wait_for_event("a crash", |it| *it == Event::MemberDown(gone.clone(), DownReason::Failed))
+        .await;
 }
 
 #[tokio::test]
 async fn member_keeps_its_identity_and_its_port_over_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let (mut one, two) = pair(loopback()).await;
     drop(two);
     let config = Libp2pConfig::new(&free_address().unwrap().to_string()).unwrap();
-    let config = one.seeds(config.key_file(folder.path().join("two.key")));
+    let config = one.seeds(config.key_file(dir.path().join("two.key")));
     let two = Member::join(config.clone(), "two").await;
     let (identity, addr) = (two.endpoint().identity, two.addr());
     let first = two.session.me.clone();
@@ -81,11 +83,11 @@ async fn member_keeps_its_identity_and_its_port_over_a_restart() {
 
 #[tokio::test]
 async fn member_whose_only_seed_is_itself_forms_a_cluster_at_once() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let port = free_address().unwrap().port();
     let config = Libp2pConfig::new(&format!("127.0.0.1:{port}"))
         .unwrap()
-        .key_file(folder.path().join("one.key"))
+        .key_file(dir.path().join("one.key"))
         .bootstrap([format!("localhost:{port}")])
         .unwrap();
     let began = Instant::now();

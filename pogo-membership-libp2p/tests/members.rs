@@ -92,7 +92,7 @@ impl Member {
     }
 
     /// Waits for an event, past ones included.
-    pub(crate) async fn hears(&mut self, what: &str, wanted: impl Fn(&Event) -> bool) {
+    pub(crate) async fn wait_for_event(&mut self, what: &str, wanted: impl Fn(&Event) -> bool) {
         let began = Instant::now();
         while !self.seen.iter().any(&wanted) {
             let left = WITHIN.saturating_sub(began.elapsed());
@@ -106,7 +106,7 @@ impl Member {
 
     pub(crate) async fn sees_up(&mut self, other: &MemberId) {
         let is_up = |event: &Event| matches!(event, Event::MemberUp(info) if info.id == *other);
-        self.hears("member up", is_up).await;
+        self.wait_for_event("member up", is_up).await;
     }
 
     /// Returns the names of the other members in the current view.

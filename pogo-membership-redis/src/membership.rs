@@ -92,6 +92,6 @@ impl Membership for RedisMembership {
         let way = self.calls.open(self.config.calls.as_ref(), &join.cluster, &servers).await?;
         let attempt = Attempt::begin(&self.config, &join, self.remembered(&join)).await?;
         *lock(&self.durability) = attempt.server.durability;
-        way.lead_to(Box::pin(attempt.join()).await?).await
+        way.attach(Box::pin(attempt.join()).await?).await
     }
 }

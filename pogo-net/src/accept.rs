@@ -10,7 +10,7 @@ use tokio::{
 
 /// Maximum number of concurrent handshakes. Beyond it the oldest is aborted, since a real peer
 /// finishes within milliseconds.
-pub const MAX_STRANGERS: usize = 64;
+pub const MAX_PENDING_HANDSHAKES: usize = 64;
 
 /// Delay after an accept error, such as running out of file descriptors.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
@@ -29,13 +29,13 @@ pub async fn accept_all<H>(
     H: Future<Output = ()> + Send + 'static,
 {
     let mut handshakes = JoinSet::new();
-    let mut strangers: BTreeMap<u64, AbortHandle> = BTreeMap::new();
+    let mut unauthenticated: BTreeMap<u64, AbortHandle> = BTreeMap::new();
     for number in 0.. {
         let tcp = tokio::select! {
             biased;
             Some(ended) = handshakes.join_next() => {
                 if let Ok(number) = ended {
-                    strangers.remove(&number);
+                    unauthenticated.remove(&number);
                 }
                 continue;
             }
@@ -48,8 +48,8 @@ pub async fn accept_all<H>(
                 }
             },
         };
-        if strangers.len() >= MAX_STRANGERS
-            && let Some((_, oldest)) = strangers.pop_first()
+        if unauthenticated.len() >= MAX_PENDING_HANDSHAKES
+            && let Some((_, oldest)) = unauthenticated.pop_first()
         {
             oldest.abort();
             crowded_out();
@@ -59,6 +59,10 @@ pub async fn accept_all<H>(
             handshake.await;
             number
         });
-        strangers.insert(number, handle);
+        unauthenticated.insert(number, handle);
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MAX_PENDING_HANDSHAKES`")]
+pub const MAX_STRANGERS: usize = MAX_PENDING_HANDSHAKES;

@@ -5,7 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// Reserved documentation addresses, used to look up the default route. Nothing is sent to them.
-const ANYWHERE: [IpAddr; 2] = [
+const DEFAULT_ROUTE_PROBES: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
 ];
@@ -26,7 +26,7 @@ pub struct Machine {
 pub const THIS: Machine = Machine { way, addresses };
 
 /// The reason reported for a fallback address that no route selected.
-pub const STOPGAP: &str = "it is this machine's first usable address";
+pub const FALLBACK_REASON: &str = "it is this machine's first usable address";
 
 /// A selected address and the reason for selecting it.
 pub type Choice = (IpAddr, &'static str);
@@ -34,26 +34,26 @@ pub type Choice = (IpAddr, &'static str);
 impl Machine {
     /// Returns the source address of the route to the remote host `other`, if peers can use it.
     pub fn towards(&self, bound: SocketAddr, other: SocketAddr) -> Option<IpAddr> {
-        (self.way)(other).filter(|ip| *ip != other.ip() && suits(bound, *ip))
+        (self.way)(other).filter(|ip| *ip != other.ip() && is_usable(bound, *ip))
     }
 
     /// Selects the address to advertise. Returns `None` if only loopback is available.
     pub fn chosen(&self, bound: SocketAddr, others: &[SocketAddr]) -> Option<Choice> {
         let first = || {
             let mut all = (self.addresses)();
-            all.retain(|ip| suits(bound, *ip));
+            all.retain(|ip| is_usable(bound, *ip));
             // Put self-assigned link-local addresses last.
             all.sort_by_key(|ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local()));
             all.first().copied()
         };
-        self.leading(bound, others).or_else(|| Some((first()?, STOPGAP)))
+        self.select_by_route(bound, others).or_else(|| Some((first()?, FALLBACK_REASON)))
     }
 
     /// Selects an address from the routing table. Returns `None` if there is no usable route yet.
-    fn leading(&self, bound: SocketAddr, others: &[SocketAddr]) -> Option<Choice> {
+    fn select_by_route(&self, bound: SocketAddr, others: &[SocketAddr]) -> Option<Choice> {
         let towards = |other: &SocketAddr| self.towards(bound, *other);
         let named = |other: &SocketAddr| self.owns(bound, other.ip()).then(|| other.ip());
-        let anywhere = ANYWHERE.map(|ip| SocketAddr::new(ip, PORT));
+        let anywhere = DEFAULT_ROUTE_PROBES.map(|ip| SocketAddr::new(ip, PORT));
         None.or_else(|| Some((others.iter().find_map(towards)?, "it is on the route to the seeds")))
             .or_else(|| Some((others.iter().find_map(named)?, "it is among the seeds")))
             .or_else(|| Some((anywhere.iter().find_map(towards)?, "it has the default route")))
@@ -65,13 +65,13 @@ impl Machine {
         &self,
         bound: SocketAddr,
         present: SocketAddr,
-        is_stopgap: bool,
+        is_fallback: bool,
         others: &[SocketAddr],
     ) -> SocketAddr {
-        if !bound.ip().is_unspecified() || (!is_stopgap && self.owns(bound, present.ip())) {
+        if !bound.ip().is_unspecified() || (!is_fallback && self.owns(bound, present.ip())) {
             return present;
         }
-        let choice = self.leading(bound, others);
+        let choice = self.select_by_route(bound, others);
         choice.map_or(present, |(ip, _)| SocketAddr::new(ip, present.port()))
     }
 
@@ -83,13 +83,13 @@ impl Machine {
     }
 
     fn owns(&self, bound: SocketAddr, ip: IpAddr) -> bool {
-        suits(bound, ip) && (self.way)(SocketAddr::new(ip, PORT)) == Some(ip)
+        is_usable(bound, ip) && (self.way)(SocketAddr::new(ip, PORT)) == Some(ip)
     }
 }
 
 /// Returns whether remote peers can reach a listener on `bound` through `ip`. An IPv6 wildcard also
 /// accepts IPv4. Link-local IPv6 addresses are ambiguous across links and are excluded.
-const fn suits(bound: SocketAddr, ip: IpAddr) -> bool {
+const fn is_usable(bound: SocketAddr, ip: IpAddr) -> bool {
     let is_reachable = match ip {
         IpAddr::V4(_) => true,
         IpAddr::V6(ip) => bound.is_ipv6() && !ip.is_unicast_link_local(),
@@ -112,6 +112,10 @@ fn addresses() -> Vec<IpAddr> {
     let all = if_addrs::get_if_addrs().unwrap_or_default().into_iter();
     all.filter(if_addrs::Interface::is_oper_up).map(|it| it.ip()).collect()
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `FALLBACK_REASON`")]
+pub const STOPGAP: &str = FALLBACK_REASON;
 
 #[cfg(test)]
 mod tests {
@@ -156,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn others_reach_a_machine_by_its_address_on_the_way_to_them() {
+    fn address_on_the_route_to_the_seeds_is_selected() {
         for (bound, others, wanted) in [
             ("0.0.0.0", &["10.0.0.1"][..], "10.0.0.5"),
             // Seeds that point at this host, including Debian's 127.0.1.1 entry, do not count as

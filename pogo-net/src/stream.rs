@@ -17,18 +17,18 @@ use tokio::{
 };
 
 use crate::wire::{
-    ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Realm, Refusal, Refused,
-    Reject, Sealer, check_answer_head, check_hello_head, is_for_calls,
+    ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Refusal, Refused, Reject,
+    Sealer, SecurityContext, check_answer_head, check_hello_head, is_for_calls,
 };
 
 /// Maximum plaintext size of one frame.
-const PART: usize = 64 * 1024;
+const MAX_FRAME_PLAINTEXT: usize = 64 * 1024;
 /// Size of the read buffer.
-const SPACE: usize = 16 * 1024;
+const READ_BUFFER_BYTES: usize = 16 * 1024;
 
 /// An authenticated connection with its ciphers.
 #[derive(Debug)]
-pub struct Proved {
+pub struct Authenticated {
     /// The connection.
     pub tcp: TcpStream,
     /// Encrypts outgoing frames.
@@ -39,11 +39,11 @@ pub struct Proved {
 
 /// The security contexts that a listener accepts, by connection type.
 #[derive(Debug, Clone, Copy)]
-pub struct Realms<'a> {
+pub struct SecurityContexts<'a> {
     /// The context for gossip connections, or `None` to reject them.
-    pub links: Option<&'a Realm>,
+    pub links: Option<&'a SecurityContext>,
     /// The context for call connections.
-    pub calls: &'a Realm,
+    pub calls: &'a SecurityContext,
 }
 
 /// The type of an accepted connection.
@@ -76,39 +76,39 @@ pub enum Failed {
 ///
 /// # Cancel safety
 /// Dropping the future closes the connection.
-pub async fn welcome(
+pub async fn accept_handshake(
     mut tcp: TcpStream,
-    realms: Realms<'_>,
-) -> Result<(Proved, Purpose), Option<Refusal>> {
-    tcp.set_nodelay(true).map_err(broke)?;
+    contexts: SecurityContexts<'_>,
+) -> Result<(Authenticated, Purpose), Option<Refusal>> {
+    tcp.set_nodelay(true).map_err(classify_io_error)?;
     let mut hello = [0; HELLO_BYTES];
     let (head, rest) = hello.split_first_chunk_mut::<HEAD_BYTES>().ok_or(None)?;
-    tcp.read_exact(head).await.map_err(broke)?;
+    tcp.read_exact(head).await.map_err(classify_io_error)?;
     if let Err(refused) = check_hello_head(*head) {
-        return Err(turn_away(tcp, refused).await);
+        return Err(reject(tcp, refused).await);
     }
     let purpose = if is_for_calls(*head) { Purpose::Calls } else { Purpose::Links };
-    let realm = match purpose {
-        Purpose::Calls => Some(realms.calls),
-        Purpose::Links => realms.links,
+    let security = match purpose {
+        Purpose::Calls => Some(contexts.calls),
+        Purpose::Links => contexts.links,
     };
-    let realm = realm.ok_or(Some(Refusal::Foreign))?;
-    tcp.read_exact(rest).await.map_err(broke)?;
-    let salt = random().map_err(broke)?;
-    let mut welcome = match realm.accept(&hello, &salt) {
+    let security = security.ok_or(Some(Refusal::Foreign))?;
+    tcp.read_exact(rest).await.map_err(classify_io_error)?;
+    let salt = random().map_err(classify_io_error)?;
+    let mut welcome = match security.accept(&hello, &salt) {
         Ok(welcome) => welcome,
-        Err(refused) => return Err(turn_away(tcp, refused).await),
+        Err(refused) => return Err(reject(tcp, refused).await),
     };
-    tcp.write_all(&welcome.answer).await.map_err(broke)?;
+    tcp.write_all(&welcome.answer).await.map_err(classify_io_error)?;
     let mut header = [0; FRAME_HEADER];
-    tcp.read_exact(&mut header).await.map_err(broke)?;
+    tcp.read_exact(&mut header).await.map_err(classify_io_error)?;
     let mut proof = vec![0; welcome.opener.length(header).map_err(Some)?];
-    tcp.read_exact(&mut proof).await.map_err(broke)?;
+    tcp.read_exact(&mut proof).await.map_err(classify_io_error)?;
     welcome.opener.check_proof(&mut proof).map_err(Some)?;
-    Ok((Proved { tcp, sealer: welcome.sealer, opener: welcome.opener }, purpose))
+    Ok((Authenticated { tcp, sealer: welcome.sealer, opener: welcome.opener }, purpose))
 }
 
-async fn turn_away(mut tcp: TcpStream, (refusal, answer): Refused) -> Option<Refusal> {
+async fn reject(mut tcp: TcpStream, (refusal, answer): Refused) -> Option<Refusal> {
     if let Some(answer) = answer {
         // The peer may already have disconnected.
         drop(tcp.write_all(&answer).await);
@@ -119,7 +119,7 @@ async fn turn_away(mut tcp: TcpStream, (refusal, answer): Refused) -> Option<Ref
 
 /// Maps an early end of stream to `Truncated`. Other I/O errors are not counted against the peer.
 #[expect(clippy::needless_pass_by_value, reason = "passed directly to `map_err`")]
-fn broke(error: io::Error) -> Option<Refusal> {
+fn classify_io_error(error: io::Error) -> Option<Refusal> {
     (error.kind() == io::ErrorKind::UnexpectedEof).then_some(Refusal::Truncated)
 }
 
@@ -130,8 +130,11 @@ fn broke(error: io::Error) -> Option<Refusal> {
 ///
 /// # Cancel safety
 /// Dropping the future closes the connection.
-pub async fn introduce(mut tcp: TcpStream, realm: &Realm) -> Result<Proved, Failed> {
-    let (hello, dialling) = realm.dial(random()?).map_err(io::Error::other)?;
+pub async fn dial_handshake(
+    mut tcp: TcpStream,
+    security: &SecurityContext,
+) -> Result<Authenticated, Failed> {
+    let (hello, dialling) = security.dial(random()?).map_err(io::Error::other)?;
     let mut answer = [0; ANSWER_BYTES];
     let (head, rest) = answer.split_first_chunk_mut::<HEAD_BYTES>().ok_or(Reject::Foreign)?;
     tcp.set_nodelay(true)?;
@@ -143,29 +146,29 @@ pub async fn introduce(mut tcp: TcpStream, realm: &Realm) -> Result<Proved, Fail
     let mut proof = Vec::new();
     sealer.prove(&mut proof).map_err(io::Error::other)?;
     tcp.write_all(&proof).await?;
-    Ok(Proved { tcp, sealer, opener })
+    Ok(Authenticated { tcp, sealer, opener })
 }
 
 const _: () = assert!(size_of::<Nonce>() == 24, "salts must have the length of a nonce");
 
 /// A byte stream that is transmitted as encrypted frames.
-pub struct Sealed {
-    proved: Proved,
+pub struct SecureStream {
+    authenticated: Authenticated,
     /// Scratch buffer for socket reads.
-    space: Box<[u8]>,
+    read_buffer: Box<[u8]>,
     /// Received ciphertext that has not been decrypted yet.
-    came: BytesMut,
+    received: BytesMut,
     /// Plaintext that has not been read yet.
     opened: BytesMut,
     /// Ciphertext that has not been written yet.
     out: BytesMut,
 }
 
-impl Sealed {
+impl SecureStream {
     /// Wraps a connection that has just completed its handshake.
-    pub fn new(proved: Proved) -> Self {
-        let (empty, space) = (BytesMut::new, vec![0; SPACE].into());
-        Self { proved, space, came: empty(), opened: empty(), out: empty() }
+    pub fn new(authenticated: Authenticated) -> Self {
+        let (empty, read_buffer) = (BytesMut::new, vec![0; READ_BUFFER_BYTES].into());
+        Self { authenticated, read_buffer, received: empty(), opened: empty(), out: empty() }
     }
 
     /// Detaches the stream from the current runtime so that another runtime can adopt it.
@@ -173,17 +176,24 @@ impl Sealed {
     /// # Errors
     /// Fails if the socket cannot be deregistered.
     pub fn pass(self) -> io::Result<Incoming> {
-        let Self { proved: Proved { tcp, sealer, opener }, space, came, opened, out } = self;
+        let Self {
+            authenticated: Authenticated { tcp, sealer, opener },
+            read_buffer,
+            received,
+            opened,
+            out,
+        } = self;
         let tcp = tcp.into_std()?;
         Ok(Box::new(move || {
-            let proved = Proved { tcp: TcpStream::from_std(tcp)?, sealer, opener };
-            Ok(Box::new(Self { proved, space, came, opened, out }) as Stream)
+            let authenticated = Authenticated { tcp: TcpStream::from_std(tcp)?, sealer, opener };
+            Ok(Box::new(Self { authenticated, read_buffer, received, opened, out }) as Stream)
         }))
     }
 
     fn write_out(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.out.is_empty() {
-            let written = ready!(Pin::new(&mut self.proved.tcp).poll_write(context, &self.out))?;
+            let written =
+                ready!(Pin::new(&mut self.authenticated.tcp).poll_write(context, &self.out))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -194,21 +204,21 @@ impl Sealed {
 
     /// Decrypts the next frame if it is complete. Returns whether it was.
     fn open_next(&mut self) -> Result<bool, Refusal> {
-        let Some(header) = self.came.first_chunk::<FRAME_HEADER>() else { return Ok(false) };
-        let length = self.proved.opener.length(*header)?;
-        if self.came.len() < FRAME_HEADER + length {
+        let Some(header) = self.received.first_chunk::<FRAME_HEADER>() else { return Ok(false) };
+        let length = self.authenticated.opener.length(*header)?;
+        if self.received.len() < FRAME_HEADER + length {
             return Ok(false);
         }
-        self.came.advance(FRAME_HEADER);
-        let mut part = self.came.split_to(length);
-        let opened = self.proved.opener.open_bytes(&mut part)?.len();
+        self.received.advance(FRAME_HEADER);
+        let mut part = self.received.split_to(length);
+        let opened = self.authenticated.opener.open_bytes(&mut part)?.len();
         part.truncate(opened);
         self.opened = part;
         Ok(true)
     }
 }
 
-impl AsyncRead for Sealed {
+impl AsyncRead for SecureStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -219,13 +229,13 @@ impl AsyncRead for Sealed {
             if this.open_next().map_err(io::Error::other)? {
                 continue;
             }
-            let mut read = ReadBuf::new(&mut this.space);
-            ready!(Pin::new(&mut this.proved.tcp).poll_read(cx, &mut read))?;
+            let mut read = ReadBuf::new(&mut this.read_buffer);
+            ready!(Pin::new(&mut this.authenticated.tcp).poll_read(cx, &mut read))?;
             if read.filled().is_empty() {
                 // Treat a truncated final frame as the end of the stream.
                 return Poll::Ready(Ok(()));
             }
-            this.came.extend_from_slice(read.filled());
+            this.received.extend_from_slice(read.filled());
         }
         let part = this.opened.split_to(this.opened.len().min(buf.remaining()));
         buf.put_slice(&part);
@@ -233,7 +243,7 @@ impl AsyncRead for Sealed {
     }
 }
 
-impl AsyncWrite for Sealed {
+impl AsyncWrite for SecureStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -241,9 +251,9 @@ impl AsyncWrite for Sealed {
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self;
         ready!(this.write_out(cx))?;
-        let part = buf.get(..buf.len().min(PART)).unwrap_or_default();
+        let part = buf.get(..buf.len().min(MAX_FRAME_PLAINTEXT)).unwrap_or_default();
         let mut sealed = Vec::with_capacity(part.len() + 32);
-        this.proved.sealer.seal_bytes(part, &mut sealed).map_err(io::Error::other)?;
+        this.authenticated.sealer.seal_bytes(part, &mut sealed).map_err(io::Error::other)?;
         this.out.extend_from_slice(&sealed);
         // The data is now buffered. The next write or flush sends any remainder.
         match this.write_out(cx) {
@@ -254,17 +264,39 @@ impl AsyncWrite for Sealed {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.write_out(cx))?;
-        Pin::new(&mut self.proved.tcp).poll_flush(cx)
+        Pin::new(&mut self.authenticated.tcp).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.write_out(cx))?;
-        Pin::new(&mut self.proved.tcp).poll_shutdown(cx)
+        Pin::new(&mut self.authenticated.tcp).poll_shutdown(cx)
     }
 }
 
-impl fmt::Debug for Sealed {
+impl fmt::Debug for SecureStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SecureStream").field("connection", &self.proved).finish_non_exhaustive()
+        f.debug_struct("SecureStream")
+            .field("connection", &self.authenticated)
+            .finish_non_exhaustive()
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SecurityContexts`")]
+pub type Realms<'a> = SecurityContexts<'a>;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Authenticated`")]
+pub type Proved = Authenticated;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SecureStream`")]
+pub type Sealed = SecureStream;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `accept_handshake`")]
+pub use self::accept_handshake as welcome;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `dial_handshake`")]
+pub use self::dial_handshake as introduce;

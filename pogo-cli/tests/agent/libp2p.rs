@@ -57,7 +57,10 @@ fn allow_list_admits_listed_peers_and_rejects_others() {
     assert_eq!(output.status.code(), Some(1), "{message}");
     let id = pogo(&["peer-id", file("c.key").to_str().unwrap()]).output().unwrap().stdout;
     let id = String::from_utf8(id).unwrap();
-    assert!(message.contains(id.trim()) && message.contains("not on its allow-list"), "{message}");
+    assert!(
+        message.contains(id.trim()) && message.contains("not on the peer's allow-list"),
+        "{message}"
+    );
 }
 
 #[test]
@@ -68,8 +71,5 @@ fn cluster_key_is_rejected_as_an_identity_key() {
     assert!(pogo(&["keygen", "--out", key]).output().unwrap().status.success());
     let output = pogo(&["peer-id", key]).output().unwrap();
     let message = String::from_utf8(output.stderr).unwrap();
-    assert!(
-        !output.status.success() && message.contains("a key that a cluster shares"),
-        "{message}"
-    );
+    assert!(!output.status.success() && message.contains("a pre-shared cluster key"), "{message}");
 }

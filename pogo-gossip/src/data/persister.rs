@@ -209,7 +209,7 @@ impl<A: Address> Persister<A> {
         match report {
             Report::Durable(number) => self.release(number, turn),
             Report::NeedsCompaction if self.failure.is_none() && copying.is_none() => {
-                self.copy(engine, now)
+                self.copy(engine, now);
             }
             Report::Next(copy) if copying == Some(copy) => self.send_next_page(engine, now),
             Report::Replaced { copy, durable } if copying == Some(copy) => {

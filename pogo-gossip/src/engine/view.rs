@@ -274,7 +274,7 @@ impl<A: Address> Engine<A> {
                     ?peer,
                     name = %info.id.name,
                     "ignored a member whose name is reserved for another peer"
-                )
+                );
             }
             Some(MemberRecord::Here(info)) if info.id.boot == boot => {
                 self.view.hosted.entry(peer).or_default().insert(key, info.clone());

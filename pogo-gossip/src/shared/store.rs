@@ -77,7 +77,7 @@ pub struct SharedStore {
     tree: Tree,
     /// The most recently assigned arrival number.
     pub(super) arrivals: u64,
-    /// Tombstones ordered by timestamp.
+    /// Collectable tombstones, ordered by timestamp. Permanent ones are omitted.
     pub(super) tombstones: BTreeSet<(u64, ScopedKey)>,
     /// Sync watermarks per peer.
     pub(super) watermarks: BTreeMap<PeerId, Watermarks>,

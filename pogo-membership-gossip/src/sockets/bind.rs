@@ -8,7 +8,7 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use pogo_core::membership::MembershipError;
-use pogo_net::machine::{STOPGAP, THIS};
+use pogo_net::machine::{FALLBACK_REASON, THIS};
 use tokio::{
     net::{TcpListener, UdpSocket, lookup_host},
     time::timeout,
@@ -20,10 +20,10 @@ use crate::{LOG, address::HostPort, config::NAME};
 const TRIES: usize = 16;
 
 /// Maximum number of concurrent DNS lookups.
-const LOOK_UPS: usize = 8;
+const MAX_CONCURRENT_LOOKUPS: usize = 8;
 
 /// DNS timeout. It allows for a second name server, which resolvers try after 5 s.
-pub(super) const SECOND_NAME_SERVER: Duration = Duration::from_secs(7);
+pub(super) const DNS_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Sockets for datagrams and links on the same port.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(super) async fn bind(addr: SocketAddr) -> Result<Bound, MembershipError> {
             Ok(_) | Err(_) => break,
         }
     }
-    tried.map_err(|error| misconfigured(why_not(addr, &error)))
+    tried.map_err(|error| misconfigured(describe_bind_error(addr, &error)))
 }
 
 async fn open(addr: SocketAddr) -> io::Result<Bound> {
@@ -58,7 +58,7 @@ async fn open(addr: SocketAddr) -> io::Result<Bound> {
     clippy::wildcard_enum_match_arm,
     reason = "only a few I/O error kinds have specific advice"
 )]
-fn why_not(addr: SocketAddr, error: &io::Error) -> String {
+fn describe_bind_error(addr: SocketAddr, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
             "{addr} is in use by another program, perhaps another member: stop that program or \
@@ -97,7 +97,7 @@ pub(super) async fn advertised(
         }
         return Ok((bound, false));
     }
-    let others = others_at(bound, seeds).await;
+    let others = resolve_seeds(bound, seeds).await;
     let Some((ip, because)) = THIS.chosen(bound, &others) else {
         tracing::warn!(
             target: LOG,
@@ -113,13 +113,13 @@ pub(super) async fn advertised(
         because,
         "selected an address to advertise; set `advertise` to override it"
     );
-    Ok((addr, because == STOPGAP))
+    Ok((addr, because == FALLBACK_REASON))
 }
 
 async fn as_set(bound: SocketAddr, set: &HostPort) -> Result<SocketAddr, MembershipError> {
     let port = set.port.unwrap_or_else(|| bound.port());
     let set = HostPort { host: set.host.clone(), port: Some(port) };
-    let mut found = look_up(&set).await.map_err(|error| {
+    let mut found = resolve(&set).await.map_err(|error| {
         misconfigured(format!("`advertise` is {set}, which cannot be resolved: {error}"))
     })?;
     found.sort_by_key(|addr| addr.is_ipv4() != bound.is_ipv4());
@@ -137,13 +137,13 @@ fn is_elsewhere(bound: SocketAddr, seed: &HostPort) -> bool {
 
 /// Resolves seeds until one is on another machine. DNS failures are not fatal, because each dial
 /// resolves its seed again.
-async fn others_at(bound: SocketAddr, seeds: &[HostPort]) -> Vec<SocketAddr> {
+async fn resolve_seeds(bound: SocketAddr, seeds: &[HostPort]) -> Vec<SocketAddr> {
     let mut seeds: Vec<&HostPort> = seeds.iter().collect();
     // Try IP literals first, since they need no DNS.
     seeds.sort_by_key(|seed| seed.host.parse::<IpAddr>().is_err());
     let mut others = Vec::new();
     let looking = async {
-        let mut answers = stream::iter(seeds).map(look_up).buffered(LOOK_UPS);
+        let mut answers = stream::iter(seeds).map(resolve).buffered(MAX_CONCURRENT_LOOKUPS);
         while let Some(answer) = answers.next().await {
             let mut found = answer.unwrap_or_default();
             // Prefer IPv4, which both IPv4-only and dual-stack members can use.
@@ -154,7 +154,7 @@ async fn others_at(bound: SocketAddr, seeds: &[HostPort]) -> Vec<SocketAddr> {
             }
         }
     };
-    if timeout(SECOND_NAME_SERVER, looking).await.is_err() {
+    if timeout(DNS_TIMEOUT, looking).await.is_err() {
         tracing::warn!(
             target: LOG,
             "DNS lookup of the seeds timed out; selecting the address to advertise without them"
@@ -164,7 +164,7 @@ async fn others_at(bound: SocketAddr, seeds: &[HostPort]) -> Vec<SocketAddr> {
 }
 
 /// Resolves `name` to its current addresses.
-pub(super) async fn look_up(name: &HostPort) -> io::Result<Vec<SocketAddr>> {
+pub(super) async fn resolve(name: &HostPort) -> io::Result<Vec<SocketAddr>> {
     Ok(lookup_host((name.host.as_str(), name.port())).await?.collect())
 }
 

@@ -8,17 +8,17 @@
 //! All protocol decisions are made in the engine. This layer bounds its send queues, its receive
 //! buffers and the number of unauthenticated connections.
 
-mod accept;
+mod address_watcher;
 mod bind;
-mod knock;
-mod moves;
+mod call_streams;
+mod connections;
 mod network;
-mod open;
+mod startup;
 #[cfg(test)]
 mod tests;
-mod ways;
+mod udp_probe;
 
-pub(crate) use self::open::shared;
+pub(crate) use self::startup::shared;
 use crate::{config::GossipConfig, driver};
 
 /// The settings that identify a socket transport.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use pogo_core::{codec, membership::MembershipError};
-use pogo_net::stream::Proved;
+use pogo_net::stream::Authenticated;
 use tokio::{
     net::UdpSocket,
     sync::mpsc,
@@ -20,11 +20,11 @@ use tokio::{
 };
 
 use super::{
-    accept::{Call, Door, dial_peer},
-    bind::{Bound, SECOND_NAME_SERVER},
-    moves::Whereabouts,
-    open::{Gauges, open},
-    ways::CallTransport,
+    address_watcher::AddressWatcher,
+    bind::{Bound, DNS_TIMEOUT},
+    call_streams::CallTransport,
+    connections::{Listener, SeedDial, dial_peer},
+    startup::{Gauges, open},
 };
 use crate::{
     LOG,
@@ -39,7 +39,7 @@ use crate::{
     message::Message,
     peer::PeerId,
     swim::Packet,
-    wire::{Decoder, Encoder, MAX_DATAGRAM, Realm},
+    wire::{Decoder, Encoder, MAX_DATAGRAM, SecurityContext},
 };
 
 /// Maximum number of consecutive invalid datagrams to read before yielding to other work.
@@ -47,9 +47,9 @@ const REFUSED_IN_A_ROW: usize = 64;
 
 /// An event from one of the network's background tasks.
 #[derive(Debug)]
-pub(super) enum Arrival {
+pub(super) enum TaskEvent {
     /// A connection was established and authenticated.
-    Made { dialled: Option<Target>, stream: Box<Proved> },
+    Connected { dialled: Option<Target>, stream: Box<Authenticated> },
     /// A connection attempt failed.
     DialFailed { target: Target, error: DialError },
     /// A link received messages or closed.
@@ -58,13 +58,13 @@ pub(super) enum Arrival {
     Moved(SocketAddr),
 }
 
-impl Arrival {
-    fn made(dialled: Target, stream: Proved) -> Self {
-        Self::Made { dialled: Some(dialled), stream: Box::new(stream) }
+impl TaskEvent {
+    fn connected(dialled: Target, stream: Authenticated) -> Self {
+        Self::Connected { dialled: Some(dialled), stream: Box::new(stream) }
     }
 }
 
-impl From<LinkEvent<Message>> for Arrival {
+impl From<LinkEvent<Message>> for TaskEvent {
     fn from(news: LinkEvent<Message>) -> Self {
         Self::Link(news)
     }
@@ -72,7 +72,7 @@ impl From<LinkEvent<Message>> for Arrival {
 
 /// Timeouts for establishing a connection.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Patience {
+pub(super) struct Timeouts {
     /// TCP connect timeout.
     pub(super) connect: Duration,
     /// Handshake timeout.
@@ -85,22 +85,22 @@ pub(crate) struct Sockets {
     udp: UdpSocket,
     /// Whether the UDP socket is IPv6.
     is_v6: bool,
-    realm: Arc<Realm>,
+    security: Arc<SecurityContext>,
     seeds: Vec<HostPort>,
-    patience: Patience,
+    time_limit: Timeouts,
     links: BTreeMap<LinkId, Link<Encoder>>,
     /// Remote addresses of outbound links.
     dialled: BTreeMap<LinkId, SocketAddr>,
     next_link: u64,
-    arrivals: mpsc::UnboundedReceiver<Arrival>,
-    shared: Shared<Arrival>,
+    arrivals: mpsc::UnboundedReceiver<TaskEvent>,
+    shared: Shared<TaskEvent>,
     inputs: VecDeque<Input>,
     /// Receive buffer, one byte larger than the limit so that oversized datagrams are detected.
     datagram: Box<[u8; MAX_DATAGRAM + 1]>,
     /// The accept loop, dial tasks and address watcher.
     calls: JoinSet<()>,
     /// The last dial of each seed.
-    seed_calls: BTreeMap<usize, AbortHandle>,
+    seed_dials: BTreeMap<usize, AbortHandle>,
     /// Reader and writer tasks of the links.
     streams: JoinSet<()>,
 }
@@ -136,7 +136,7 @@ impl Network for Sockets {
         }
         tokio::select! {
             // Never `None`, because `self.shared` holds a sender.
-            Some(arrival) = self.arrivals.recv() => self.arrived(arrival),
+            Some(task_event) = self.arrivals.recv() => self.on_task_event(task_event),
             // Any error is reported by the next read.
             _ = self.udp.readable() => {}
         }
@@ -148,7 +148,7 @@ impl Network for Sockets {
                 return Some(input);
             }
             match self.arrivals.try_recv() {
-                Ok(arrival) => self.arrived(arrival),
+                Ok(task_event) => self.on_task_event(task_event),
                 Err(_) => return self.receive(),
             }
         }
@@ -160,7 +160,7 @@ impl Network for Sockets {
 
     fn send_datagram(&self, to: SocketAddr, packet: &Packet) {
         let sent = random()
-            .and_then(|nonce| self.realm.seal_datagram(packet, &nonce).map_err(io::Error::other))
+            .and_then(|nonce| self.security.seal_datagram(packet, &nonce).map_err(io::Error::other))
             .and_then(|datagram| self.udp.try_send_to(&datagram, self.route(to)));
         self.shared.counters.note(|it| match sent {
             Ok(length) => {
@@ -223,29 +223,29 @@ impl Sockets {
     /// Starts accepting connections on the bound sockets.
     pub(super) fn listen(
         bound: Bound,
-        realm: Realm,
+        security: SecurityContext,
         seeds: Vec<HostPort>,
         ways: Arc<CallTransport>,
         counters: Arc<Counters>,
     ) -> Self {
-        let (realm, patience) = (Arc::new(realm), ways.patience);
+        let (security, time_limit) = (Arc::new(security), ways.time_limit);
         let (sender, arrivals) = mpsc::unbounded_channel();
         let mut calls = JoinSet::new();
-        let door = Door {
+        let listener = Listener {
             tcp: bound.tcp,
-            realm: Arc::clone(&realm),
+            security: Arc::clone(&security),
             ways,
-            patience: patience.handshake,
+            time_limit: time_limit.handshake,
             counters: Arc::clone(&counters),
             arrivals: sender.clone(),
         };
-        calls.spawn(door.keep());
+        calls.spawn(listener.accept_loop());
         Self {
             is_v6: bound.udp.local_addr().is_ok_and(|it| it.is_ipv6()),
             udp: bound.udp,
-            realm,
+            security,
             seeds,
-            patience,
+            time_limit,
             links: BTreeMap::new(),
             dialled: BTreeMap::new(),
             next_link: 0,
@@ -254,25 +254,25 @@ impl Sockets {
             inputs: VecDeque::new(),
             datagram: Box::new([0; MAX_DATAGRAM + 1]),
             calls,
-            seed_calls: BTreeMap::new(),
+            seed_dials: BTreeMap::new(),
             streams: JoinSet::new(),
         }
     }
 
     /// Starts checking for local address changes at the interval `every`.
-    pub(super) fn follow(&mut self, here: Whereabouts, every: Duration) {
-        self.calls.spawn(here.follow(every, self.shared.arrivals.clone()));
+    pub(super) fn watch_address(&mut self, here: AddressWatcher, every: Duration) {
+        self.calls.spawn(here.watch_address(every, self.shared.arrivals.clone()));
     }
 
-    fn arrived(&mut self, arrival: Arrival) {
-        match arrival {
-            Arrival::Made { dialled, stream } => {
+    fn on_task_event(&mut self, task_event: TaskEvent) {
+        match task_event {
+            TaskEvent::Connected { dialled, stream } => {
                 let link = LinkId(self.next_link);
                 self.next_link += 1;
                 if let (Some(_), Ok(addr)) = (dialled, stream.tcp.peer_addr()) {
                     self.dialled.insert(link, addr);
                 }
-                let Proved { tcp, sealer, opener } = *stream;
+                let Authenticated { tcp, sealer, opener } = *stream;
                 let codec = (Encoder(sealer), Decoder(opener));
                 let (opened, reader, writer) =
                     Link::open(link, tcp.into_split(), codec, &self.shared);
@@ -283,10 +283,10 @@ impl Sockets {
                 self.count_links();
                 self.inputs.push_back(Input::LinkUp { link, dialled });
             }
-            Arrival::DialFailed { target, error } => {
+            TaskEvent::DialFailed { target, error } => {
                 self.inputs.push_back(Input::DialFailed { target, error });
             }
-            Arrival::Link(LinkEvent::Messages(delivery)) => {
+            TaskEvent::Link(LinkEvent::Messages(delivery)) => {
                 let link = delivery.link;
                 if self.links.contains_key(&link) {
                     let received = delivery.messages.into_iter();
@@ -294,8 +294,8 @@ impl Sockets {
                 }
                 drop(delivery.permit);
             }
-            Arrival::Link(LinkEvent::Closed(link)) => self.broke(link),
-            Arrival::Moved(addr) => self.inputs.push_back(Input::Moved(addr)),
+            TaskEvent::Link(LinkEvent::Closed(link)) => self.on_link_failed(link),
+            TaskEvent::Moved(addr) => self.inputs.push_back(Input::Moved(addr)),
         }
     }
 
@@ -308,12 +308,12 @@ impl Sockets {
         if let Some(Err(error)) = self.links.get_mut(&link).map(send) {
             tracing::warn!(target: LOG, link = link.0, %error, "closed a peer connection after a send error");
             self.shared.counters.note(|it| it.overflows += 1);
-            self.broke(link);
+            self.on_link_failed(link);
         }
     }
 
     /// Removes a failed link and reports it to the engine once.
-    fn broke(&mut self, link: LinkId) {
+    fn on_link_failed(&mut self, link: LinkId) {
         if let Some(mut broken) = self.links.remove(&link) {
             broken.forget();
             self.dialled.remove(&link);
@@ -333,7 +333,7 @@ impl Sockets {
         for _ in 0..REFUSED_IN_A_ROW {
             let (length, from) = self.udp.try_recv_from(&mut self.datagram[..]).ok()?;
             let datagram = self.datagram.get_mut(..length)?;
-            let opened = self.realm.open_datagram(datagram);
+            let opened = self.security.open_datagram(datagram);
             self.shared.counters.note(|it| {
                 it.datagrams_received += 1;
                 it.bytes_received += length as u64;
@@ -357,21 +357,21 @@ impl Sockets {
         }
     }
 
-    fn spawn_call(&mut self, call: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
+    fn spawn_task(&mut self, call: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         while self.calls.try_join_next().is_some() {}
         self.calls.spawn(call)
     }
 
-    fn dial_peer(&mut self, addr: SocketAddr, knocks: bool) {
-        let (realm, patience) = (Arc::clone(&self.realm), self.patience);
+    fn dial_peer(&mut self, addr: SocketAddr, probe_udp: bool) {
+        let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
         let (target, arrivals) = (Target::Peer(addr), self.shared.arrivals.clone());
-        self.spawn_call(async move {
-            let arrival = match dial_peer(addr, &realm, patience, knocks).await {
-                Ok(stream) => Arrival::made(target, stream),
-                Err(error) => Arrival::DialFailed { target, error },
+        self.spawn_task(async move {
+            let task_event = match dial_peer(addr, &security, time_limit, probe_udp).await {
+                Ok(stream) => TaskEvent::connected(target, stream),
+                Err(error) => TaskEvent::DialFailed { target, error },
             };
             // Sending fails only after the network has shut down.
-            drop(arrivals.send(arrival));
+            drop(arrivals.send(task_event));
         });
     }
 
@@ -381,32 +381,32 @@ impl Sockets {
     fn dial_seed(&mut self, seed: usize) -> Result<(), &'static str> {
         let name = self.seeds.get(seed).cloned().ok_or("there is no such seed")?;
         let ours = self.udp.local_addr().map_err(|_error| "the socket has no address")?;
-        if self.seed_calls.get(&seed).is_some_and(|call| !call.is_finished()) {
+        if self.seed_dials.get(&seed).is_some_and(|call| !call.is_finished()) {
             return Err("the previous DNS lookup of this seed is still running");
         }
         let linked = self.dialled.values().copied().collect();
-        let (realm, patience) = (Arc::clone(&self.realm), self.patience);
-        let call = Call { name, ours, linked, realm, patience };
+        let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
+        let call = SeedDial { name, ours, linked, security, time_limit };
         let (target, arrivals) = (Target::Seed(seed), self.shared.arrivals.clone());
         // Sending fails only after the network has shut down.
-        let tell = move |arrival| drop(arrivals.send(arrival));
-        let handle = self.spawn_call(async move {
+        let tell = move |task_event| drop(arrivals.send(task_event));
+        let handle = self.spawn_task(async move {
             let answered = |addr, stream, is_last| {
                 let dialled = if is_last { target } else { Target::Peer(addr) };
-                tell(Arrival::made(dialled, stream));
+                tell(TaskEvent::connected(dialled, stream));
             };
             let mut dialling = pin!(call.dial_all(answered));
-            let mut ended = timeout(SECOND_NAME_SERVER, &mut dialling).await;
+            let mut ended = timeout(DNS_TIMEOUT, &mut dialling).await;
             if ended.is_err() {
                 let error = DialError::Unreachable("DNS lookup timed out".to_owned());
-                tell(Arrival::DialFailed { target, error });
+                tell(TaskEvent::DialFailed { target, error });
                 ended = Ok(dialling.await);
             }
             if let Ok(Err(error)) = ended {
-                tell(Arrival::DialFailed { target, error });
+                tell(TaskEvent::DialFailed { target, error });
             }
         });
-        self.seed_calls.insert(seed, handle);
+        self.seed_dials.insert(seed, handle);
         Ok(())
     }
 }

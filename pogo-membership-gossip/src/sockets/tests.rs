@@ -11,7 +11,7 @@ use pogo_core::{
     membership::MembershipError,
     record::{Key as RecordKey, Record, Stage, Stamp, Version},
 };
-use pogo_net::accept::MAX_STRANGERS;
+use pogo_net::accept::MAX_PENDING_HANDSHAKES;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
@@ -19,10 +19,10 @@ use tokio::{
 };
 
 use super::{
-    accept::Call,
     bind::{Bound, advertised, bind},
-    network::{Patience, Sockets},
-    ways::CallTransport,
+    call_streams::CallTransport,
+    connections::SeedDial,
+    network::{Sockets, Timeouts},
 };
 use crate::{
     address::HostPort,
@@ -33,39 +33,40 @@ use crate::{
     peer::PeerId,
     shared::ScopedKey,
     swim::{Body, Packet},
-    wire::{MAX_DATAGRAM, Realm},
+    wire::{MAX_DATAGRAM, SecurityContext},
 };
 
 const LONG: Duration = Duration::from_secs(20);
-const PATIENCE: Duration = Duration::from_millis(300);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A socket transport under test, with its address and counters.
 struct Peer {
     network: Sockets,
     addr: SocketAddr,
     counters: Arc<Counters>,
-    realm: Realm,
+    security: SecurityContext,
 }
 
-fn realm(cluster: &str, key: Option<u8>) -> Realm {
+fn security(cluster: &str, key: Option<u8>) -> SecurityContext {
     let key = key.map(|byte| Key::from_bytes([byte; Key::BYTES]));
-    Realm::new(&ClusterName::new(cluster).unwrap(), key.as_ref())
+    SecurityContext::new(&ClusterName::new(cluster).unwrap(), key.as_ref())
 }
 
-async fn peer_of(realm: Realm, patience: Duration, seeds: Vec<HostPort>) -> Peer {
+async fn peer_of(security: SecurityContext, time_limit: Duration, seeds: Vec<HostPort>) -> Peer {
     let Bound { udp, tcp, addr } = bind(free_address().unwrap()).await.unwrap();
     udp.writable().await.unwrap();
     let bound = Bound { udp, tcp, addr };
     let counters = Arc::new(Counters::default());
-    let patience = Patience { connect: patience, handshake: patience };
-    let ways = CallTransport { realm: realm.for_calls(), patience, switchboard: Arc::default() };
+    let time_limit = Timeouts { connect: time_limit, handshake: time_limit };
+    let ways =
+        CallTransport { security: security.for_calls(), time_limit, switchboard: Arc::default() };
     let (ways, told) = (Arc::new(ways), Arc::clone(&counters));
-    let network = Sockets::listen(bound, realm.clone(), seeds, ways, told);
-    Peer { network, addr, counters, realm }
+    let network = Sockets::listen(bound, security.clone(), seeds, ways, told);
+    Peer { network, addr, counters, security }
 }
 
 async fn peer() -> Peer {
-    peer_of(realm("pogo", Some(7)), LONG, Vec::new()).await
+    peer_of(security("pogo", Some(7)), LONG, Vec::new()).await
 }
 
 fn loopback(port: u16) -> SocketAddr {
@@ -138,7 +139,7 @@ async fn linked() -> (Peer, LinkId, Peer, LinkId) {
 
 /// Asserts that `peer` still accepts connections and datagrams.
 async fn assert_works(peer: &mut Peer) {
-    let mut fresh = peer_of(peer.realm.clone(), LONG, Vec::new()).await;
+    let mut fresh = peer_of(peer.security.clone(), LONG, Vec::new()).await;
     fresh.network.dial(Target::Peer(peer.addr));
     let there = peer.link().await;
     let here = fresh.link().await;
@@ -179,19 +180,19 @@ async fn link_brings_messages_both_ways_in_order() {
 async fn seed_is_looked_up_by_its_name() {
     let mut other = peer().await;
     let seed = HostPort { host: "localhost".to_owned(), port: Some(other.addr.port()) };
-    let mut one = peer_of(realm("pogo", Some(7)), LONG, vec![seed]).await;
+    let mut one = peer_of(security("pogo", Some(7)), LONG, vec![seed]).await;
     one.network.dial(Target::Seed(0));
     other.link().await;
     assert!(matches!(one.next().await, Input::LinkUp { dialled: Some(Target::Seed(0)), .. }));
 }
 
-fn call(to: &[SocketAddr], linked: &[SocketAddr]) -> (Call, Vec<SocketAddr>) {
-    let call = Call {
+fn call(to: &[SocketAddr], linked: &[SocketAddr]) -> (SeedDial, Vec<SocketAddr>) {
+    let call = SeedDial {
         name: HostPort { host: "service".to_owned(), port: None },
         ours: loopback(1),
         linked: linked.iter().copied().collect(),
-        realm: Arc::new(realm("pogo", Some(7))),
-        patience: Patience { connect: LONG, handshake: PATIENCE },
+        security: Arc::new(security("pogo", Some(7))),
+        time_limit: Timeouts { connect: LONG, handshake: CONNECT_TIMEOUT },
     };
     (call, to.to_vec())
 }
@@ -199,7 +200,7 @@ fn call(to: &[SocketAddr], linked: &[SocketAddr]) -> (Call, Vec<SocketAddr>) {
 /// Runs a seed dial. Returns each connected address with its `is_last` flag, and the overall
 /// result.
 async fn dialled(
-    (call, to): (Call, Vec<SocketAddr>),
+    (call, to): (SeedDial, Vec<SocketAddr>),
 ) -> (Vec<(SocketAddr, bool)>, Result<(), DialError>) {
     let answered = std::cell::RefCell::new(Vec::new());
     let ended = call.dial_each(to, |addr, _, is_last| answered.borrow_mut().push((addr, is_last)));
@@ -209,7 +210,7 @@ async fn dialled(
 
 /// An unresponsive first address must not delay the others.
 #[tokio::test]
-async fn all_who_share_a_name_are_dialled_whoever_of_them_is_silent() {
+async fn silent_seed_address_does_not_block_the_others() {
     let (one, other) = (peer().await, peer().await);
     let silent = TcpListener::bind(loopback(0)).await.unwrap();
     let silent = silent.local_addr().map(|addr| (silent, addr)).unwrap();
@@ -225,8 +226,8 @@ async fn all_who_share_a_name_are_dialled_whoever_of_them_is_silent() {
 }
 
 #[tokio::test]
-async fn refused_is_only_who_is_refused_everywhere() {
-    let other = peer_of(realm("pogo", Some(8)), LONG, Vec::new()).await;
+async fn seed_is_refused_only_if_all_its_addresses_refuse() {
+    let other = peer_of(security("pogo", Some(8)), LONG, Vec::new()).await;
     let closed = free_address().unwrap();
     assert_eq!(dialled(call(&[closed], &[])).await.1, Err(DialError::Refused));
     let (_, ended) = dialled(call(&[other.addr, closed], &[])).await;
@@ -234,7 +235,7 @@ async fn refused_is_only_who_is_refused_everywhere() {
 }
 
 #[test]
-fn those_who_were_dialled_before_are_not_dialled_again() {
+fn connected_addresses_are_not_redialled() {
     let [me, one, two] = [1, 2, 3].map(loopback);
     for (found, linked, wanted) in [
         (vec![me, one, two], vec![], vec![one, two]),
@@ -243,14 +244,14 @@ fn those_who_were_dialled_before_are_not_dialled_again() {
         (vec!["[::1]:2".parse().unwrap(), two], vec![], vec![two]),
     ] {
         let (call, found) = call(&found, &linked);
-        assert_eq!(call.worth_dialling(found.clone()).unwrap(), wanted, "{found:?}");
+        assert_eq!(call.select_addresses(found.clone()).unwrap(), wanted, "{found:?}");
     }
     let (done, found) = call(&[me, one], &[one]);
-    assert!(done.worth_dialling(found).unwrap().is_empty(), "nobody is new");
+    assert!(done.select_addresses(found).unwrap().is_empty(), "nobody is new");
     let (call, _) = call(&[], &[]);
-    assert!(call.worth_dialling(Vec::new()).unwrap().is_empty());
+    assert!(call.select_addresses(Vec::new()).unwrap().is_empty());
     let crowd = (2..2000).map(loopback).collect();
-    assert!(call.worth_dialling(crowd).unwrap().len() < 50, "not all at once");
+    assert!(call.select_addresses(crowd).unwrap().len() < 50, "not all at once");
 }
 
 #[tokio::test]
@@ -270,7 +271,7 @@ async fn end_of_a_peer_is_one_link_down_and_a_refused_dial() {
 /// The engine may learn during the dial that the peer is alive, so an unverified refusal must not
 /// count.
 #[tokio::test]
-async fn refused_stream_without_a_knock_proves_nothing() {
+async fn tcp_refusal_without_a_udp_probe_is_only_unreachable() {
     let mut one = peer().await;
     let closed = free_address().unwrap();
     one.network.dial(Target::Peer(closed));
@@ -282,7 +283,7 @@ async fn refused_stream_without_a_knock_proves_nothing() {
 }
 
 #[tokio::test]
-async fn link_closed_here_is_reported_there_alone_and_after_what_was_sent() {
+async fn local_close_flushes_and_is_reported_only_to_the_peer() {
     let (mut one, here, mut other, there) = linked().await;
     one.network.send(here, &put(1024 * 1024));
     one.network.close(here);
@@ -315,7 +316,7 @@ async fn link_that_does_not_keep_up_is_closed() {
 async fn dial_where_nobody_answers_gives_up_in_time() {
     let silent = TcpListener::bind(loopback(0)).await.unwrap();
     let addr = silent.local_addr().unwrap();
-    let mut one = peer_of(realm("pogo", Some(7)), PATIENCE, Vec::new()).await;
+    let mut one = peer_of(security("pogo", Some(7)), CONNECT_TIMEOUT, Vec::new()).await;
     let error = one.dial_error(addr).await;
     assert_eq!(
         error,
@@ -324,12 +325,16 @@ async fn dial_where_nobody_answers_gives_up_in_time() {
 }
 
 #[tokio::test]
-async fn dial_into_another_realm_says_what_to_do() {
+async fn key_or_cluster_mismatch_names_the_remedy() {
     for (ours, theirs, advice) in [
-        (realm("pogo", Some(1)), realm("pogo", Some(2)), "the same `key` file"),
-        (realm("pogo", None), realm("pogo", Some(2)), "set `key` to the same file here"),
-        (realm("pogo", Some(1)), realm("pogo", None), "set `key` to the same file there"),
-        (realm("pogo", Some(1)), realm("other", Some(1)), "use the same `cluster` everywhere"),
+        (security("pogo", Some(1)), security("pogo", Some(2)), "the same `key` file"),
+        (security("pogo", None), security("pogo", Some(2)), "set `key` to the same file here"),
+        (security("pogo", Some(1)), security("pogo", None), "set `key` to the same file there"),
+        (
+            security("pogo", Some(1)),
+            security("other", Some(1)),
+            "use the same `cluster` everywhere",
+        ),
     ] {
         let mut other = peer_of(theirs, LONG, Vec::new()).await;
         let mut one = peer_of(ours, LONG, Vec::new()).await;
@@ -346,13 +351,13 @@ async fn dial_into_another_realm_says_what_to_do() {
 #[tokio::test]
 async fn bad_datagrams_are_counted_and_dropped() {
     let mut peer = peer().await;
-    let stranger = UdpSocket::bind(loopback(0)).await.unwrap();
-    let whole = peer.realm.seal_datagram(&packet(1), &[9; 24]).unwrap();
+    let outsider = UdpSocket::bind(loopback(0)).await.unwrap();
+    let whole = peer.security.seal_datagram(&packet(1), &[9; 24]).unwrap();
     let mut altered = whole.clone();
     altered[40] ^= 1;
     let oversized = [1; MAX_DATAGRAM + 100];
     for bad in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[], &whole[..30], &altered, &oversized] {
-        stranger.send_to(bad, peer.addr).await.unwrap();
+        outsider.send_to(bad, peer.addr).await.unwrap();
     }
     peer.counts(|it| it.refused_datagrams.total() == 5).await;
     let counted = peer.counters.read().refused_datagrams;
@@ -362,20 +367,20 @@ async fn bad_datagrams_are_counted_and_dropped() {
 }
 
 #[tokio::test]
-async fn bad_beginnings_of_streams_are_counted_and_closed() {
+async fn invalid_handshakes_are_counted_and_closed() {
     let mut peer = peer().await;
-    let (mut hello, _) = peer.realm.dial([3; 24]).unwrap();
+    let (mut hello, _) = peer.security.dial([3; 24]).unwrap();
     let whole = hello;
     hello[4] = 9;
-    let unproved = [&whole[..], &[16, 0, 0, 0], &[0; 16]].concat();
+    let unauthenticated = [&whole[..], &[16, 0, 0, 0], &[0; 16]].concat();
     let lying = [&whole[..], &[0, 0, 0, 64]].concat();
-    for bad in [&b"GET / HTTP/1.1\r\n\r\n"[..], &whole[..20], &hello, &unproved, &lying] {
-        let mut stranger = TcpStream::connect(peer.addr).await.unwrap();
-        stranger.write_all(bad).await.unwrap();
-        stranger.shutdown().await.unwrap();
+    for bad in [&b"GET / HTTP/1.1\r\n\r\n"[..], &whole[..20], &hello, &unauthenticated, &lying] {
+        let mut outsider = TcpStream::connect(peer.addr).await.unwrap();
+        outsider.write_all(bad).await.unwrap();
+        outsider.shutdown().await.unwrap();
         let mut answer = Vec::new();
         // The close may be a reset, because the listener did not read everything.
-        drop(timeout(LONG, stranger.read_to_end(&mut answer)).await.expect("it is closed"));
+        drop(timeout(LONG, outsider.read_to_end(&mut answer)).await.expect("it is closed"));
     }
     peer.counts(|it| it.refused_streams.total() == 5).await;
     let counted = peer.counters.read().refused_streams;
@@ -387,26 +392,26 @@ async fn bad_beginnings_of_streams_are_counted_and_closed() {
 
 #[tokio::test]
 async fn bad_frames_close_their_link_alone() {
-    let mut peer = peer_of(realm("pogo", None), LONG, Vec::new()).await;
+    let mut peer = peer_of(security("pogo", None), LONG, Vec::new()).await;
     for (bad, reason) in [
         (&[0xff, 0xff, 0xff, 0xff][..], "oversized"),
         (&[3, 0, 0, 0], "truncated"),
         (&[20, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10], "seal"),
         (&[20, 0, 0, 0, 1], "cut short"),
     ] {
-        let mut stranger = TcpStream::connect(peer.addr).await.unwrap();
-        let (hello, dialling) = peer.realm.dial([3; 24]).unwrap();
-        stranger.write_all(&hello).await.unwrap();
+        let mut outsider = TcpStream::connect(peer.addr).await.unwrap();
+        let (hello, dialling) = peer.security.dial([3; 24]).unwrap();
+        outsider.write_all(&hello).await.unwrap();
         let mut answer = [0; crate::wire::ANSWER_BYTES];
-        stranger.read_exact(&mut answer).await.unwrap();
+        outsider.read_exact(&mut answer).await.unwrap();
         let (mut sealer, _) = dialling.welcomed(&answer).unwrap();
         let mut sent = Vec::new();
         sealer.prove(&mut sent).unwrap();
         sealer.seal(&put(1), &mut sent).unwrap();
         // A good frame, then a bad one.
         sent.extend_from_slice(bad);
-        stranger.write_all(&sent).await.unwrap();
-        stranger.shutdown().await.unwrap();
+        outsider.write_all(&sent).await.unwrap();
+        outsider.shutdown().await.unwrap();
 
         let link = peer.link().await;
         assert!(matches!(peer.next().await, Input::Received { .. }), "{reason}");
@@ -418,8 +423,8 @@ async fn bad_frames_close_their_link_alone() {
 }
 
 #[tokio::test]
-async fn who_does_not_speak_is_closed_in_time() {
-    let mut peer = peer_of(realm("pogo", Some(7)), PATIENCE, Vec::new()).await;
+async fn incomplete_handshake_times_out() {
+    let mut peer = peer_of(security("pogo", Some(7)), CONNECT_TIMEOUT, Vec::new()).await;
     let mut silent = TcpStream::connect(peer.addr).await.unwrap();
     // A partial handshake must time out too.
     silent.write_all(b"p").await.unwrap();
@@ -429,10 +434,10 @@ async fn who_does_not_speak_is_closed_in_time() {
 }
 
 #[tokio::test]
-async fn a_crowd_of_strangers_keeps_no_peer_out() {
+async fn many_unauthenticated_connections_do_not_block_a_peer() {
     let mut peer = peer().await;
     let mut crowd = Vec::new();
-    for _ in 0..MAX_STRANGERS + 20 {
+    for _ in 0..MAX_PENDING_HANDSHAKES + 20 {
         crowd.push(TcpStream::connect(peer.addr).await.unwrap());
     }
     peer.counts(|it| it.crowded_out >= 20).await;

@@ -8,8 +8,8 @@ use pogo_core::codec;
 use pogo_gossip::driver::link;
 pub use pogo_net::wire::{
     ANSWER_BYTES, Dialling, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, MAX_DATAGRAM, MAX_MESSAGE,
-    Nonce, Opener, Realm, Refusal, Refused, Reject, Sealer, VERSION, Welcome, check_answer_head,
-    check_hello_head, is_for_calls,
+    Nonce, Opener, Refusal, Refused, Reject, Sealer, SecurityContext, VERSION, Welcome,
+    check_answer_head, check_hello_head, is_for_calls,
 };
 
 use crate::message::Message;
@@ -52,3 +52,7 @@ impl link::Decoder for Decoder {
 
 const _: () =
     assert!(FRAME_HEADER == link::FRAME_HEADER, "links and streams must use the same framing");
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SecurityContext`")]
+pub type Realm = SecurityContext;

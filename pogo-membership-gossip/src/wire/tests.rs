@@ -15,14 +15,14 @@ use crate::{
     swim::{Body, Packet},
 };
 
-fn realm(cluster: &str, key: Option<u8>) -> Realm {
+fn security(cluster: &str, key: Option<u8>) -> SecurityContext {
     let key = key.map(|byte| Key::from_bytes([byte; Key::BYTES]));
-    Realm::new(&ClusterName::new(cluster).unwrap(), key.as_ref())
+    SecurityContext::new(&ClusterName::new(cluster).unwrap(), key.as_ref())
 }
 
 /// Returns one security context with a key and one without.
-fn realms() -> [Realm; 2] {
-    [realm("pogo", Some(7)), realm("pogo", None)]
+fn contexts() -> [SecurityContext; 2] {
+    [security("pogo", Some(7)), security("pogo", None)]
 }
 
 fn update(number: u16) -> Update {
@@ -63,7 +63,11 @@ struct Stream {
     acceptor: (Sealer, Opener),
 }
 
-fn stream(dialler: &Realm, acceptor: &Realm, salt: u8) -> Result<Stream, (Refusal, Reject)> {
+fn stream(
+    dialler: &SecurityContext,
+    acceptor: &SecurityContext,
+    salt: u8,
+) -> Result<Stream, (Refusal, Reject)> {
     let (hello, dialling) = dialler.dial([salt; 24]).unwrap();
     let welcome = acceptor
         .accept(&hello, &[salt + 1; 24])
@@ -89,18 +93,18 @@ fn frames(opener: &Opener, mut bytes: &[u8]) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn datagram_brings_its_packet_within_the_realm() {
-    for realm in realms() {
-        let mut datagram = realm.seal_datagram(&packet(), &[1; 24]).unwrap();
-        assert_eq!(realm.open_datagram::<Packet>(&mut datagram), Ok(packet()));
+fn datagram_round_trips() {
+    for security in contexts() {
+        let mut datagram = security.seal_datagram(&packet(), &[1; 24]).unwrap();
+        assert_eq!(security.open_datagram::<Packet>(&mut datagram), Ok(packet()));
     }
 }
 
 #[test]
-fn datagram_shows_nothing_where_there_is_a_key() {
-    let [keyed, plain] = realms();
-    let seen = |realm: &Realm| {
-        let datagram = realm.seal_datagram(&packet(), &[1; 24]).unwrap();
+fn datagram_is_encrypted_if_a_key_is_set() {
+    let [keyed, plain] = contexts();
+    let seen = |security: &SecurityContext| {
+        let datagram = security.seal_datagram(&packet(), &[1; 24]).unwrap();
         datagram.windows(16).any(|window| window == [255; 16])
     };
     assert!(!seen(&keyed));
@@ -109,48 +113,48 @@ fn datagram_shows_nothing_where_there_is_a_key() {
 }
 
 #[test]
-fn datagram_of_another_realm_is_refused() {
-    let ours = realm("pogo", Some(7));
+fn datagram_with_another_key_or_cluster_is_rejected() {
+    let ours = security("pogo", Some(7));
     for (theirs, refusal) in [
-        (realm("pogo", Some(8)), Refusal::Key),
-        (realm("pogo", None), Refusal::Key),
-        (realm("other", Some(7)), Refusal::Seal),
+        (security("pogo", Some(8)), Refusal::Key),
+        (security("pogo", None), Refusal::Key),
+        (security("other", Some(7)), Refusal::Seal),
     ] {
         let mut datagram = theirs.seal_datagram(&packet(), &[1; 24]).unwrap();
         assert_eq!(ours.open_datagram::<Packet>(&mut datagram), Err(refusal));
     }
-    let mut datagram = realm("other", None).seal_datagram(&packet(), &[1; 24]).unwrap();
-    assert_eq!(realm("pogo", None).open_datagram::<Packet>(&mut datagram), Err(Refusal::Seal));
+    let mut datagram = security("other", None).seal_datagram(&packet(), &[1; 24]).unwrap();
+    assert_eq!(security("pogo", None).open_datagram::<Packet>(&mut datagram), Err(Refusal::Seal));
 }
 
 #[test]
 fn no_altered_or_cut_datagram_opens() {
-    for realm in realms() {
-        let whole = realm.seal_datagram(&packet(), &[1; 24]).unwrap();
+    for security in contexts() {
+        let whole = security.seal_datagram(&packet(), &[1; 24]).unwrap();
         for at in 0..whole.len() {
             let mut altered = whole.clone();
             altered[at] ^= 1;
-            assert!(realm.open_datagram::<Packet>(&mut altered).is_err(), "byte {at}");
+            assert!(security.open_datagram::<Packet>(&mut altered).is_err(), "byte {at}");
             assert!(
-                realm.open_datagram::<Packet>(&mut whole[..at].to_vec()).is_err(),
+                security.open_datagram::<Packet>(&mut whole[..at].to_vec()).is_err(),
                 "cut at {at}"
             );
         }
-        assert_eq!(realm.open_datagram::<Packet>(&mut [VERSION; 2000]), Err(Refusal::Oversized));
-        assert_eq!(realm.open_datagram::<Packet>(&mut [9; 60]), Err(Refusal::Version(9)));
+        assert_eq!(security.open_datagram::<Packet>(&mut [VERSION; 2000]), Err(Refusal::Oversized));
+        assert_eq!(security.open_datagram::<Packet>(&mut [9; 60]), Err(Refusal::Version(9)));
     }
 }
 
 #[test]
 fn packet_that_fits_no_datagram_is_not_sealed() {
     let packet = Packet { updates: (0..100).map(update).collect(), ..packet() };
-    assert_eq!(realms()[0].seal_datagram(&packet, &[1; 24]), Err(Refusal::Oversized));
+    assert_eq!(contexts()[0].seal_datagram(&packet, &[1; 24]), Err(Refusal::Oversized));
 }
 
 #[test]
 fn stream_brings_messages_in_order_both_ways() {
-    for realm in realms() {
-        let mut stream = stream(&realm, &realm, 1).unwrap();
+    for security in contexts() {
+        let mut stream = stream(&security, &security, 1).unwrap();
         let sent = [hello(), put(10), Message::InStep, put(1024 * 1024)];
         for (from, to) in [
             (&mut stream.dialler.0, &mut stream.acceptor.1),
@@ -171,14 +175,14 @@ fn stream_brings_messages_in_order_both_ways() {
 
 #[test]
 fn repeated_reordered_reflected_and_spliced_frames_do_not_open() {
-    for realm in realms() {
+    for security in contexts() {
         let mut bytes = Vec::new();
-        let mut one = stream(&realm, &realm, 1).unwrap();
+        let mut one = stream(&security, &security, 1).unwrap();
         one.dialler.0.seal(&put(1), &mut bytes).unwrap();
         one.dialler.0.seal(&put(2), &mut bytes).unwrap();
         let sent = frames(&one.acceptor.1, &bytes);
 
-        let mut later = stream(&realm, &realm, 1).unwrap();
+        let mut later = stream(&security, &security, 1).unwrap();
         assert_eq!(
             later.acceptor.1.open::<Message>(&mut sent[1].clone()),
             Err(Refusal::Seal),
@@ -189,7 +193,7 @@ fn repeated_reordered_reflected_and_spliced_frames_do_not_open() {
             Err(Refusal::Seal),
             "reflected"
         );
-        let mut other = stream(&realm, &realm, 2).unwrap();
+        let mut other = stream(&security, &security, 2).unwrap();
         assert_eq!(
             other.acceptor.1.open::<Message>(&mut sent[0].clone()),
             Err(Refusal::Seal),
@@ -207,8 +211,8 @@ fn repeated_reordered_reflected_and_spliced_frames_do_not_open() {
 
 #[test]
 fn frame_above_the_limit_is_neither_sent_nor_expected() {
-    let [realm, _] = realms();
-    let mut stream = stream(&realm, &realm, 1).unwrap();
+    let [security, _] = contexts();
+    let mut stream = stream(&security, &security, 1).unwrap();
     let mut bytes = vec![1, 2, 3];
     assert_eq!(stream.dialler.0.seal(&put(MAX_MESSAGE), &mut bytes), Err(Refusal::Oversized));
     assert_eq!(bytes, [1, 2, 3]);
@@ -223,23 +227,23 @@ fn frame_above_the_limit_is_neither_sent_nor_expected() {
 }
 
 #[test]
-fn nothing_longer_than_the_proof_is_expected_before_it() {
-    let [realm, _] = realms();
-    let (hello, _) = realm.dial([1; 24]).unwrap();
-    let mut welcome = realm.accept(&hello, &[2; 24]).unwrap();
+fn non_empty_frame_is_rejected_before_authentication() {
+    let [security, _] = contexts();
+    let (hello, _) = security.dial([1; 24]).unwrap();
+    let mut welcome = security.accept(&hello, &[2; 24]).unwrap();
     assert_eq!(welcome.opener.length(17_u32.to_le_bytes()), Err(Refusal::Oversized));
     // Replaying another peer's hello does not prove possession of the key.
     assert_eq!(welcome.opener.check_proof(&mut [0; 16]), Err(Refusal::Seal));
 }
 
 #[test]
-fn dial_into_another_realm_is_rejected_with_the_reason() {
+fn key_or_cluster_mismatch_is_rejected_with_the_reason() {
     for (dialler, acceptor, reject) in [
-        (realm("pogo", Some(1)), realm("pogo", Some(2)), Reject::Key),
-        (realm("pogo", None), realm("pogo", Some(2)), Reject::KeyMissing),
-        (realm("pogo", Some(1)), realm("pogo", None), Reject::KeyUnwanted),
-        (realm("pogo", Some(1)), realm("other", Some(1)), Reject::Cluster),
-        (realm("pogo", None), realm("other", None), Reject::Cluster),
+        (security("pogo", Some(1)), security("pogo", Some(2)), Reject::Key),
+        (security("pogo", None), security("pogo", Some(2)), Reject::KeyMissing),
+        (security("pogo", Some(1)), security("pogo", None), Reject::KeyUnwanted),
+        (security("pogo", Some(1)), security("other", Some(1)), Reject::Cluster),
+        (security("pogo", None), security("other", None), Reject::Cluster),
     ] {
         let rejected = stream(&dialler, &acceptor, 1).map(drop).unwrap_err().1;
         assert_eq!(rejected, reject);
@@ -248,10 +252,10 @@ fn dial_into_another_realm_is_rejected_with_the_reason() {
 
 #[test]
 fn hello_of_another_version_is_answered_and_of_another_protocol_is_not() {
-    let [realm, _] = realms();
-    let (mut hello, _) = realm.dial([1; 24]).unwrap();
+    let [security, _] = contexts();
+    let (mut hello, _) = security.dial([1; 24]).unwrap();
     hello[4] = 2;
-    let (refusal, answer) = realm.accept(&hello, &[2; 24]).unwrap_err();
+    let (refusal, answer) = security.accept(&hello, &[2; 24]).unwrap_err();
     assert_eq!(refusal, Refusal::Version(2));
     assert_eq!(answer, Some(*b"pogo\x01\x01"));
     assert_eq!(check_answer_head(*b"pogo\x02\x01"), Err(Reject::Version(2)));
@@ -261,20 +265,20 @@ fn hello_of_another_version_is_answered_and_of_another_protocol_is_not() {
 }
 
 #[test]
-fn answer_without_the_key_is_not_believed() {
-    let [realm, _] = realms();
-    let (hello, dialling) = realm.dial([1; 24]).unwrap();
-    let mut answer = realm.accept(&hello, &[2; 24]).unwrap().answer;
+fn unauthenticated_response_is_rejected() {
+    let [security, _] = contexts();
+    let (hello, dialling) = security.dial([1; 24]).unwrap();
+    let mut answer = security.accept(&hello, &[2; 24]).unwrap().answer;
     answer[20] ^= 1;
     assert_eq!(dialling.welcomed(&answer).map(drop), Err(Reject::Foreign));
     // A valid response to a different hello is rejected too.
-    let (_, dialling) = realm.dial([3; 24]).unwrap();
-    let answer = realm.accept(&hello, &[2; 24]).unwrap().answer;
+    let (_, dialling) = security.dial([3; 24]).unwrap();
+    let answer = security.accept(&hello, &[2; 24]).unwrap().answer;
     assert_eq!(dialling.welcomed(&answer).map(drop), Err(Reject::Foreign));
 }
 
 #[test]
-fn lengths_that_lie_inside_a_message_allocate_nothing() {
+fn false_length_prefix_causes_no_large_allocation() {
     // A `Put` that announces 2^63 records but contains none.
     let mut bytes = vec![6, 1];
     bytes.extend([0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f]);

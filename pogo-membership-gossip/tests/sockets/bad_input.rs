@@ -10,7 +10,7 @@ use pogo_core::{
 };
 use pogo_membership_gossip::{
     GossipConfig, GossipMembership,
-    wire::{HEAD_BYTES, Realm},
+    wire::{HEAD_BYTES, SecurityContext},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -34,7 +34,7 @@ async fn port_in_use_is_an_error_that_names_it() {
 }
 
 #[tokio::test]
-async fn member_of_another_realm_is_told_what_is_wrong() {
+async fn join_with_another_key_or_cluster_fails_with_the_reason() {
     let (one, two) = pair(keyed()).await;
     let plain = loopback();
     for (config, advice) in [
@@ -55,7 +55,7 @@ async fn member_of_another_realm_is_told_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn key_where_the_others_have_none_is_told() {
+async fn join_with_a_key_is_rejected_by_a_plaintext_cluster() {
     let (one, two) = pair(loopback()).await;
     let joined = Member::try_join(seeded(keyed(), two.addr()), "stranger").await;
     let error = joined.map(drop).unwrap_err().to_string();
@@ -106,13 +106,13 @@ async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     two.sees_up(&three).await;
     assert_works(&three, &two).await;
     eventually("the proxy hears both", || {
-        let (datagrams, streams) = proxy.heard();
+        let (datagrams, streams) = proxy.recorded();
         datagrams > 10 && streams > 0
     })
     .await;
 
-    one.forgets();
-    two.forgets();
+    one.clear_events();
+    two.clear_events();
     let before = two.traffic();
     for _ in 0..5 {
         proxy.repeat_datagrams().await;
@@ -125,7 +125,7 @@ async fn repeated_datagrams_do_no_harm_and_repeated_streams_do_not_open() {
     assert_works(&one, &two).await;
     assert_works(&three, &two).await;
     for member in [&mut one, &mut two] {
-        member.catches_up();
+        member.drain_events();
         let is_change = |it: &&Event| matches!(it, Event::MemberUp(_) | Event::MemberDown(..));
         assert_eq!(member.seen.iter().find(is_change), None, "nobody goes or comes");
     }
@@ -142,18 +142,19 @@ async fn answered(to: SocketAddr, hello: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn stream_for_calls_needs_the_key_and_is_none_for_links() {
+async fn call_stream_requires_the_key_and_cannot_pose_as_gossip() {
     let (one, two) = pair(keyed()).await;
     let cluster = ClusterName::new("pogo").unwrap();
-    let ours = Realm::new(&cluster, Some(&key(7)));
-    let strangers = [Realm::new(&cluster, Some(&key(8))), Realm::new(&cluster, None)];
-    for stranger in strangers {
-        let (hello, _) = stranger.for_calls().dial([1; 24]).unwrap();
+    let ours = SecurityContext::new(&cluster, Some(&key(7)));
+    let unauthenticated =
+        [SecurityContext::new(&cluster, Some(&key(8))), SecurityContext::new(&cluster, None)];
+    for outsider in unauthenticated {
+        let (hello, _) = outsider.for_calls().dial([1; 24]).unwrap();
         assert_eq!(answered(one.addr(), &hello).await.len(), HEAD_BYTES, "it is turned away");
     }
     // Swap the magic bytes of a gossip hello and a calls hello.
-    for (realm, begin) in [(ours.clone(), b"pogc"), (ours.for_calls(), b"pogo")] {
-        let (mut hello, _) = realm.dial([2; 24]).unwrap();
+    for (security, begin) in [(ours.clone(), b"pogc"), (ours.for_calls(), b"pogo")] {
+        let (mut hello, _) = security.dial([2; 24]).unwrap();
         hello[..4].copy_from_slice(begin);
         assert_eq!(answered(one.addr(), &hello).await.len(), HEAD_BYTES, "its seal is another");
     }

@@ -32,7 +32,7 @@ async fn three_members_share_records_and_see_what_each_publishes() {
     three.session.presence.publish(vec![update.clone()]).await.unwrap();
     for member in [&mut one, &mut two] {
         let event = Event::Owned(three.session.me.clone(), vec![update.clone()]);
-        member.hears("owned record", |it| *it == event).await;
+        member.wait_for_event("owned record", |it| *it == event).await;
         let (id, keys) = (three.session.me.clone(), [update.key.clone()]);
         let read = member.session.presence.owned(&id, &keys).await.unwrap();
         assert_eq!(read, std::slice::from_ref(&update.value));
@@ -41,7 +41,7 @@ async fn three_members_share_records_and_see_what_each_publishes() {
 }
 
 #[tokio::test]
-async fn round_trips_to_all_others_are_told_while_they_are_asked_for() {
+async fn quorum_probes_report_contacts_while_enabled() {
     let (one, two) = pair(keyed()).await;
     let presence = &one.session.presence;
     assert_eq!(presence.contacts(), []);
@@ -68,7 +68,7 @@ async fn leaving_is_seen_as_leaving_and_dropping_as_a_crash() {
     let me = session.me.clone();
     drop(session);
     let down = Event::MemberDown(me, DownReason::Failed);
-    one.hears("a crash", |event| *event == down).await;
+    one.wait_for_event("a crash", |event| *event == down).await;
 }
 
 #[tokio::test]
@@ -84,7 +84,7 @@ async fn one_backend_gives_all_its_sessions_one_endpoint() {
 }
 
 #[tokio::test]
-async fn last_part_of_all_sessions_closes_the_sockets() {
+async fn dropping_the_last_session_handle_closes_the_sockets() {
     let addr = free_address().unwrap();
     let backend = GossipMembership::isolated(GossipConfig::new(addr)).unwrap();
     let one = Member::join_by(backend.clone(), "one").await.unwrap();
@@ -191,13 +191,17 @@ async fn join_as_the_last_session_ends_is_seen_by_the_others() {
 }
 
 #[tokio::test]
-async fn newcomer_comes_into_step_with_more_reports_than_a_link_lets_wait() {
+async fn initial_sync_may_exceed_the_send_queue_limit() {
     static REPORT: [u8; 4096] = [7; 4096];
     let config = || loopback().timing(Timing::WAN);
     let one = Member::join(config(), "one").await;
     let reports: Vec<_> = (0..6_000).map(|n| owned(&format!("r/{n}"), &REPORT)).collect();
     one.session.presence.publish(reports).await.unwrap();
     let mut two = Member::join(seeded(config(), one.addr()), "member-two").await;
-    two.hears("all reports", |it| matches!(it, Event::Owned(_, all) if all.len() == 6_000)).await;
+    two.wait_for_event(
+        "all reports",
+        |it| matches!(it, Event::Owned(_, all) if all.len() == 6_000),
+    )
+    .await;
     assert_eq!(one.traffic().overflows, 0);
 }

@@ -29,8 +29,8 @@ use tempfile::TempDir;
 use super::{Member, eventually, joining, keyed, loopback, seeded, wall};
 
 /// Waits until the data directory is unlocked.
-async fn becomes_free(folder: &Path) {
-    let lock = folder.join("lock");
+async fn becomes_free(dir: &Path) {
+    let lock = dir.join("lock");
     eventually("the folder is free", || File::open(&lock).is_ok_and(|it| it.try_lock().is_ok()))
         .await;
 }
@@ -45,10 +45,10 @@ async fn deletes(member: &Member, key: &str) {
 #[tokio::test]
 async fn records_survive_a_stop_of_all_members_and_deletions_too() {
     let base = TempDir::new().unwrap();
-    let folders = ["one", "two"].map(|name| base.path().join(name));
+    let dirs = ["one", "two"].map(|name| base.path().join(name));
     for round in 0..3 {
-        let one = Member::join(keyed().data(&folders[0]), "one").await;
-        let two = Member::join(seeded(keyed().data(&folders[1]), one.addr()), "two").await;
+        let one = Member::join(keyed().data(&dirs[0]), "one").await;
+        let two = Member::join(seeded(keyed().data(&dirs[1]), one.addr()), "two").await;
         for before in 0..round {
             for member in [&one, &two] {
                 let kept = member.reads(&format!("kept/{before}")).await;
@@ -60,14 +60,14 @@ async fn records_survive_a_stop_of_all_members_and_deletions_too() {
         one.puts(&format!("deleted/{round}"), b"v").await;
         deletes(&two, &format!("deleted/{round}")).await;
         drop((one, two));
-        for folder in &folders {
-            becomes_free(folder).await;
+        for dir in &dirs {
+            becomes_free(dir).await;
         }
     }
 }
 
 #[tokio::test]
-async fn members_with_and_without_a_folder_form_one_cluster() {
+async fn members_with_and_without_a_data_directory_form_one_cluster() {
     let base = TempDir::new().unwrap();
     let plain = Member::join(keyed(), "plain").await;
     let kept = Member::join(seeded(keyed().data(base.path()), plain.addr()), "kept").await;
@@ -79,7 +79,7 @@ async fn members_with_and_without_a_folder_form_one_cluster() {
 }
 
 #[tokio::test]
-async fn folder_is_for_one_process_and_one_cluster() {
+async fn data_directory_belongs_to_one_process_and_one_cluster() {
     let base = TempDir::new().unwrap();
     let config = || loopback().data(base.path());
     let one = Member::join(config(), "one").await;
@@ -94,7 +94,7 @@ async fn folder_is_for_one_process_and_one_cluster() {
 }
 
 #[derive(Debug)]
-struct Kept;
+struct Persistent;
 
 /// Simulated processes with one data directory each. The directories are reused after all have
 /// stopped.
@@ -135,27 +135,27 @@ struct State {
 }
 
 impl Processes {
-    fn folder(&self, number: usize) -> PathBuf {
+    fn dir(&self, number: usize) -> PathBuf {
         self.base.path().join(number.to_string())
     }
 
     /// Resets the process list once every process has joined and stopped.
-    async fn forget_the_gone(&self) {
+    async fn reset_if_all_stopped(&self) {
         let members = self.state.lock().unwrap().members.clone();
         for (number, member) in members.values() {
-            let folder = self.folder(*number);
+            let dir = self.dir(*number);
             if !member.has_joined.load(Ordering::Relaxed) || !member.backend.endpoints().is_empty()
             {
                 return;
             }
-            becomes_free(&folder).await;
+            becomes_free(&dir).await;
         }
         *self.state.lock().unwrap() = State::default();
     }
 }
 
 #[async_trait]
-impl Harness for Kept {
+impl Harness for Persistent {
     async fn cluster(&self, _: &ClusterName, _: &Scope) -> Result<Box<dyn Cluster>, HarnessError> {
         Ok(Box::new(Processes { base: TempDir::new()?, state: Mutex::default() }))
     }
@@ -184,27 +184,27 @@ impl Cluster for Processes {
         if let Some((_, member)) = known {
             return Ok(member);
         }
-        self.forget_the_gone().await;
+        self.reset_if_all_stopped().await;
         let mut state = self.state.lock().unwrap();
         let (addr, number) = (free_address()?, state.members.len());
         let seeds = state.seeds.entry(process.cluster.clone()).or_default();
         let form = if seeds.is_empty() { Form::Alone } else { Form::Never };
         let config = GossipConfig::new(addr).seeds(seeds.iter().map(ToString::to_string))?;
         seeds.push(addr);
-        let backend = GossipMembership::isolated(config.form(form).data(self.folder(number)))?;
+        let backend = GossipMembership::isolated(config.form(form).data(self.dir(number)))?;
         let member = Arc::new(Known { backend, has_joined: AtomicBool::new(false) });
         state.members.insert(process.clone(), (number, Arc::clone(&member)));
         Ok(member)
     }
 
     async fn restart(&self) -> Result<(), HarnessError> {
-        self.forget_the_gone().await;
+        self.reset_if_all_stopped().await;
         Ok(())
     }
 }
 
 conformance_tests! {
-    Kept,
+    Persistent,
     skips: [
         crash_is_told_as_failed_within_the_promised_time,
         member_that_was_given_up_learns_of_it,

@@ -101,7 +101,7 @@ impl Member {
     }
 
     /// Waits for an event, past ones included.
-    async fn hears(&mut self, what: &str, wanted: impl Fn(&Event) -> bool) {
+    async fn wait_for_event(&mut self, what: &str, wanted: impl Fn(&Event) -> bool) {
         let began = Instant::now();
         while !self.seen.iter().any(&wanted) {
             let left = WITHIN.saturating_sub(began.elapsed());
@@ -114,28 +114,28 @@ impl Member {
     }
 
     /// Collects pending events without waiting.
-    fn catches_up(&mut self) {
+    fn drain_events(&mut self) {
         while let Some(Some(event)) = self.session.events.next().now_or_never() {
             self.seen.push(event);
         }
     }
 
     /// Discards all events received so far.
-    fn forgets(&mut self) {
-        self.catches_up();
+    fn clear_events(&mut self) {
+        self.drain_events();
         self.seen.clear();
     }
 
     async fn sees_up(&mut self, other: &Self) {
         let id = other.session.me.clone();
         let is_up = |event: &Event| matches!(event, Event::MemberUp(info) if info.id == id);
-        self.hears("member up", is_up).await;
+        self.wait_for_event("member up", is_up).await;
     }
 
     async fn sees_down(&mut self, other: &Session, reason: DownReason) {
         let id = other.me.clone();
         let down = Event::MemberDown(id, reason);
-        self.hears("member down", |event| *event == down).await;
+        self.wait_for_event("member down", |event| *event == down).await;
     }
 
     async fn puts(&self, key: &str, value: &[u8]) {

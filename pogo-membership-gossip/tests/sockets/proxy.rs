@@ -14,7 +14,7 @@ use tokio::{
 /// A relay to one peer, for datagrams and streams.
 pub(super) struct Proxy {
     pub(super) addr: SocketAddr,
-    heard: Arc<Mutex<Heard>>,
+    recorded: Arc<Mutex<Recording>>,
     udp: Arc<UdpSocket>,
     peer: SocketAddr,
     _tasks: JoinSet<()>,
@@ -22,7 +22,7 @@ pub(super) struct Proxy {
 
 /// Recorded traffic to the peer.
 #[derive(Default)]
-struct Heard {
+struct Recording {
     datagrams: Vec<Vec<u8>>,
     streams: Vec<Vec<u8>>,
 }
@@ -31,22 +31,22 @@ impl Proxy {
     /// Starts forwarding from `tcp` and `udp` to `peer`.
     pub(super) fn to(peer: SocketAddr, tcp: TcpListener, udp: UdpSocket) -> Self {
         let addr = tcp.local_addr().unwrap();
-        let (heard, udp) = (Arc::new(Mutex::new(Heard::default())), Arc::new(udp));
+        let (recorded, udp) = (Arc::new(Mutex::new(Recording::default())), Arc::new(udp));
         let mut tasks = JoinSet::new();
-        tasks.spawn(datagrams(Arc::clone(&udp), peer, Arc::clone(&heard)));
-        tasks.spawn(streams(tcp, peer, Arc::clone(&heard)));
-        Self { addr, heard, udp, peer, _tasks: tasks }
+        tasks.spawn(datagrams(Arc::clone(&udp), peer, Arc::clone(&recorded)));
+        tasks.spawn(streams(tcp, peer, Arc::clone(&recorded)));
+        Self { addr, recorded, udp, peer, _tasks: tasks }
     }
 
     /// Returns the numbers of recorded datagrams and streams.
-    pub(super) fn heard(&self) -> (usize, usize) {
-        let heard = self.heard.lock().unwrap();
-        (heard.datagrams.len(), heard.streams.len())
+    pub(super) fn recorded(&self) -> (usize, usize) {
+        let recorded = self.recorded.lock().unwrap();
+        (recorded.datagrams.len(), recorded.streams.len())
     }
 
     /// Replays all recorded datagrams.
     pub(super) async fn repeat_datagrams(&self) {
-        let datagrams = self.heard.lock().unwrap().datagrams.clone();
+        let datagrams = self.recorded.lock().unwrap().datagrams.clone();
         for datagram in datagrams {
             self.udp.send_to(&datagram, self.peer).await.unwrap();
         }
@@ -54,7 +54,7 @@ impl Proxy {
 
     /// Replays each recorded stream on a new connection and waits for the peer to close it.
     pub(super) async fn repeat_streams(&self) {
-        let streams = self.heard.lock().unwrap().streams.clone();
+        let streams = self.recorded.lock().unwrap().streams.clone();
         for stream in streams {
             let mut tcp = TcpStream::connect(self.peer).await.unwrap();
             // The peer may close the connection early.
@@ -64,28 +64,28 @@ impl Proxy {
     }
 }
 
-async fn datagrams(udp: Arc<UdpSocket>, peer: SocketAddr, heard: Arc<Mutex<Heard>>) {
+async fn datagrams(udp: Arc<UdpSocket>, peer: SocketAddr, recorded: Arc<Mutex<Recording>>) {
     let mut buffer = [0; 2000];
     loop {
         let Ok((length, _)) = udp.recv_from(&mut buffer).await else { continue };
         let datagram = &buffer[..length];
-        heard.lock().unwrap().datagrams.push(datagram.to_vec());
+        recorded.lock().unwrap().datagrams.push(datagram.to_vec());
         udp.send_to(datagram, peer).await.unwrap();
     }
 }
 
-async fn streams(tcp: TcpListener, peer: SocketAddr, heard: Arc<Mutex<Heard>>) {
+async fn streams(tcp: TcpListener, peer: SocketAddr, recorded: Arc<Mutex<Recording>>) {
     let mut pipes = JoinSet::new();
     loop {
         let (from, _) = tcp.accept().await.unwrap();
         let Ok(to) = TcpStream::connect(peer).await else { continue };
         let number = {
-            let mut heard = heard.lock().unwrap();
-            heard.streams.push(Vec::new());
-            heard.streams.len() - 1
+            let mut recorded = recorded.lock().unwrap();
+            recorded.streams.push(Vec::new());
+            recorded.streams.len() - 1
         };
         let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
-        let record = Arc::clone(&heard);
+        let record = Arc::clone(&recorded);
         pipes.spawn(pipe(from_read, to_write, move |bytes| {
             record.lock().unwrap().streams[number].extend_from_slice(bytes);
         }));

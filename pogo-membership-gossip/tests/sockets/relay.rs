@@ -36,14 +36,14 @@ pub(super) struct Relays {
 
 #[derive(Debug)]
 struct Network {
-    places: Mutex<BTreeMap<SocketAddr, Place>>,
+    relays: Mutex<BTreeMap<SocketAddr, Relay>>,
     /// The isolated members.
     cut: watch::Sender<BTreeSet<MemberName>>,
 }
 
 /// A member and its relay socket.
 #[derive(Debug, Clone)]
-struct Place {
+struct Relay {
     member: MemberName,
     bound: SocketAddr,
     datagrams: Arc<UdpSocket>,
@@ -51,7 +51,7 @@ struct Place {
 
 impl Relays {
     pub(super) fn new() -> Self {
-        let network = Network { places: Mutex::default(), cut: watch::Sender::default() };
+        let network = Network { relays: Mutex::default(), cut: watch::Sender::default() };
         Self { network: Arc::new(network), tasks: Mutex::default() }
     }
 
@@ -61,11 +61,11 @@ impl Relays {
         let streams = TcpListener::bind(free_address()?).await?;
         let advertised = streams.local_addr()?;
         let datagrams = Arc::new(UdpSocket::bind(advertised).await?);
-        let place = Place { member: member.clone(), bound, datagrams };
-        lock(&self.network.places).insert(advertised, place.clone());
+        let relay = Relay { member: member.clone(), bound, datagrams };
+        lock(&self.network.relays).insert(advertised, relay.clone());
         let mut tasks = lock(&self.tasks);
-        tasks.spawn(Arc::clone(&self.network).pass_datagrams(place.clone()));
-        tasks.spawn(Arc::clone(&self.network).pass_streams(place, streams));
+        tasks.spawn(Arc::clone(&self.network).pass_datagrams(relay.clone()));
+        tasks.spawn(Arc::clone(&self.network).pass_streams(relay, streams));
         Ok((bound, advertised))
     }
 
@@ -86,18 +86,18 @@ impl Network {
         !cut.contains(one) && !cut.contains(other)
     }
 
-    async fn way_is_open(&self, one: &MemberName, other: &MemberName) {
+    async fn wait_until_connected(&self, one: &MemberName, other: &MemberName) {
         let mut cut = self.cut.subscribe();
         let is_open = |cut: &BTreeSet<_>| !cut.contains(one) && !cut.contains(other);
         cut.wait_for(is_open).await.map(drop).unwrap();
     }
 
-    async fn pass_datagrams(self: Arc<Self>, to: Place) {
+    async fn pass_datagrams(self: Arc<Self>, to: Relay) {
         let mut buffer = [0; 2_000];
         loop {
             // A receive error refers to an earlier send, so ignore it.
             let Ok((length, source)) = to.datagrams.recv_from(&mut buffer).await else { continue };
-            let from = lock(&self.places).values().find(|it| it.bound == source).cloned();
+            let from = lock(&self.relays).values().find(|it| it.bound == source).cloned();
             let Some(from) = from.filter(|from| self.passes(&from.member, &to.member)) else {
                 continue;
             };
@@ -106,7 +106,7 @@ impl Network {
         }
     }
 
-    async fn pass_streams(self: Arc<Self>, to: Place, streams: TcpListener) {
+    async fn pass_streams(self: Arc<Self>, to: Relay, streams: TcpListener) {
         let mut passing = JoinSet::new();
         loop {
             let Ok((dialler, _)) = streams.accept().await else { continue };
@@ -115,8 +115,8 @@ impl Network {
         }
     }
 
-    async fn pass_stream(self: Arc<Self>, dialler: TcpStream, to: Place) {
-        self.way_is_open(&to.member, &to.member).await;
+    async fn pass_stream(self: Arc<Self>, dialler: TcpStream, to: Relay) {
+        self.wait_until_connected(&to.member, &to.member).await;
         let Ok(acceptor) = TcpStream::connect(to.bound).await else { return };
         let (known, from) = watch::channel(None);
         let (dialler_read, dialler_write) = dialler.into_split();
@@ -149,7 +149,7 @@ impl Network {
             }
         };
         known.send_replace(Some(from.clone()));
-        self.way_is_open(&from, to).await;
+        self.wait_until_connected(&from, to).await;
         if write.write_all(&first).await.is_ok() {
             self.pass(read, write, &from, to).await;
         }
@@ -184,7 +184,7 @@ impl Network {
         let mut buffer = vec![0; 64 * 1_024];
         loop {
             let came = read.read(&mut buffer).await;
-            self.way_is_open(one, other).await;
+            self.wait_until_connected(one, other).await;
             let Ok(length @ 1..) = came else { return };
             if write.write_all(&buffer[..length]).await.is_err() {
                 return;
@@ -194,13 +194,13 @@ impl Network {
 
     /// Returns the member whose advertised address appears first in the dialler's bytes.
     fn named_in(&self, said: &[u8]) -> Option<MemberName> {
-        let places = lock(&self.places);
+        let relays = lock(&self.relays);
         let at = |addr: &SocketAddr| {
             let named = encoded(*addr);
             said.windows(named.len()).position(|window| window == named)
         };
-        let found = places.iter().filter_map(|(addr, place)| Some((at(addr)?, place)));
-        found.min_by_key(|(at, _)| *at).map(|(_, place)| place.member.clone())
+        let found = relays.iter().filter_map(|(addr, relay)| Some((at(addr)?, relay)));
+        found.min_by_key(|(at, _)| *at).map(|(_, relay)| relay.member.clone())
     }
 }
 

@@ -1,6 +1,6 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use pogo_membership_libp2p::laws;
+use pogo_membership_libp2p::fuzz;
 
-fuzz_target!(|bytes: &[u8]| laws::frame(bytes));
+fuzz_target!(|bytes: &[u8]| fuzz::frame(bytes));

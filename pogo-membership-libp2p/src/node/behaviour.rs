@@ -14,7 +14,7 @@ use pogo_gossip::driver::Counters;
 use super::streams;
 
 /// Maximum number of connections per peer. Normal dialling stays below it.
-const LINKS_OF_ONE: u32 = 16;
+const MAX_CONNECTIONS_PER_PEER: u32 = 16;
 
 /// Lifetime of a relay reservation. Clients renew it before it expires.
 const RESERVED: Duration = Duration::from_secs(3600);
@@ -57,7 +57,8 @@ impl Behaviour {
         wanted: Wanted,
     ) -> std::io::Result<Self> {
         let me = key.public().to_peer_id();
-        let limits = ConnectionLimits::default().with_max_established_per_peer(Some(LINKS_OF_ONE));
+        let limits = ConnectionLimits::default()
+            .with_max_established_per_peer(Some(MAX_CONNECTIONS_PER_PEER));
         let identify = identify::Config::new("pogo/1".to_owned(), key.public())
             .with_agent_version(format!("pogo/{}", env!("CARGO_PKG_VERSION")));
         let mdns = wanted.mdns.then(|| mdns::tokio::Behaviour::new(mdns::Config::default(), me));

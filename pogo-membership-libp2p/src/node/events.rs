@@ -12,7 +12,7 @@ use pogo_gossip::{
     engine::{DialError, LinkId},
 };
 
-use super::{Arrival, Connection, Node, behaviour::BehaviourEvent, meeting::GREETING};
+use super::{Connection, Node, TaskEvent, behaviour::BehaviourEvent, links::HANDSHAKE_TIMEOUT};
 use crate::{LOG, identity::Identity};
 
 impl Node {
@@ -29,26 +29,26 @@ impl Node {
             }
             SwarmEvent::OutgoingConnectionError { connection_id, error, .. } => {
                 self.on_relay_missed(connection_id);
-                self.on_missed(connection_id, &error);
+                self.on_dial_error(connection_id, &error);
             }
             SwarmEvent::IncomingConnection { connection_id, .. } => {
-                self.knocking.insert(connection_id);
+                self.pending_inbound.insert(connection_id);
             }
             SwarmEvent::IncomingConnectionError {
                 connection_id, send_back_addr, error, ..
             } => {
-                self.knocking.remove(&connection_id);
-                self.on_turned_away(&send_back_addr, &error);
+                self.pending_inbound.remove(&connection_id);
+                self.on_inbound_error(&send_back_addr, &error);
             }
             SwarmEvent::NewListenAddr { listener_id, address } => {
                 self.on_relayed(listener_id, &address);
-                self.tell_place();
+                self.advertise_addresses();
             }
             SwarmEvent::ListenerClosed { listener_id, .. } => {
                 self.on_listener_closed(listener_id);
-                self.tell_place();
+                self.advertise_addresses();
             }
-            SwarmEvent::ExpiredListenAddr { .. } => self.tell_place(),
+            SwarmEvent::ExpiredListenAddr { .. } => self.advertise_addresses(),
             SwarmEvent::NewExternalAddrCandidate { address } => self.on_seen(address),
             SwarmEvent::ListenerError { error, .. } => {
                 tracing::warn!(target: LOG, %error, "cannot accept a connection");
@@ -88,22 +88,22 @@ impl Node {
     }
 
     fn on_connected(&mut self, node: PeerId, connection: ConnectionId, point: &ConnectedPoint) {
-        self.knocking.remove(&connection);
+        self.pending_inbound.remove(&connection);
         let addr = bare(point.get_remote_address());
         self.on_relay_answers(connection, node, &addr);
         // A peer without an Ed25519 key never gets a link.
         let Ok(peer) = Identity::of_node(node) else { return };
         let is_relayed = point.is_relayed();
         if let Some(ip) = addr.ip_addr().filter(|_| !is_relayed) {
-            self.book.met_at(peer, ip);
+            self.book.record_observed_ip(peer, ip);
         }
         let there = Connection { peer, is_new: true, is_stalled: false, addr, is_relayed };
         self.connections.insert(connection, there);
-        self.later(self.patience * 2, Arrival::Stalled(connection));
-        self.later(GREETING * 2, Arrival::Overdue(connection));
+        self.schedule(self.dial_timeout * 2, TaskEvent::Stalled(connection));
+        self.schedule(HANDSHAKE_TIMEOUT * 2, TaskEvent::Overdue(connection));
     }
 
-    fn on_turned_away(&self, from: &Multiaddr, error: &ListenError) {
+    fn on_inbound_error(&self, from: &Multiaddr, error: &ListenError) {
         // Count only transport errors. Denials are counted elsewhere, and self-dials are harmless.
         if let ListenError::Transport(error) = error {
             tracing::debug!(target: LOG, %from, %error, "rejected an inbound connection");
@@ -114,20 +114,20 @@ impl Node {
     /// Handles the DNS result of a seed dial.
     pub(super) fn on_found(&mut self, number: u64, found: Result<Vec<Multiaddr>, String>) {
         match found {
-            Ok(found) => self.dial_spots(number, self.worth_dialling(found)),
-            Err(error) => self.on_lost(number, DialError::Unreachable(error)),
+            Ok(found) => self.dial_addresses(number, self.select_addresses(found)),
+            Err(error) => self.on_lookup_failed(number, DialError::Unreachable(error)),
         }
     }
 
     /// Prefers addresses in the families that this member listens on. Keeps its own addresses only
     /// if there are no others.
-    fn worth_dialling(&self, mut found: Vec<Multiaddr>) -> Vec<Multiaddr> {
+    fn select_addresses(&self, mut found: Vec<Multiaddr>) -> Vec<Multiaddr> {
         let families: Vec<bool> =
             self.swarm.listeners().filter_map(|addr| Some(addr.ip_addr()?.is_ipv4())).collect();
-        let suits =
+        let is_usable =
             |addr: &Multiaddr| addr.ip_addr().is_some_and(|it| families.contains(&it.is_ipv4()));
-        if found.iter().any(suits) {
-            found.retain(suits);
+        if found.iter().any(is_usable) {
+            found.retain(is_usable);
         }
         let is_other = |addr: &Multiaddr| !self.swarm.listeners().any(|own| own == addr);
         if found.iter().any(is_other) {
@@ -137,8 +137,8 @@ impl Node {
     }
 
     /// Reloads the allow-list and disconnects peers that were removed from it.
-    pub(super) fn review(&mut self) {
-        self.later(super::open::REVIEW, Arrival::Review);
+    pub(super) fn enforce_allow_list(&mut self) {
+        self.schedule(super::startup::ALLOW_LIST_INTERVAL, TaskEvent::ReloadAllowList);
         if !self.refresh_list() {
             return;
         }
@@ -147,7 +147,7 @@ impl Node {
         for (link, peer) in links {
             if !self.admits(peer) && !pogo_core::mutant::planted("who is off the list stays") {
                 tracing::warn!(target: LOG, %peer, "a peer is no longer on the allow-list");
-                self.broke(link);
+                self.on_link_failed(link);
             }
         }
     }

@@ -3,19 +3,19 @@
 //! Each connection carries one Pogo stream, which the engine sees as a link. Datagrams are sent as
 //! priority frames on that stream, and are dropped if there is no link.
 
+mod address_book;
+mod advertise;
 mod behaviour;
-mod book;
-mod calls;
+mod call_streams;
+mod dials;
 mod events;
-mod meeting;
-mod nearby;
-mod open;
-mod places;
+mod links;
+mod mdns;
 mod relays;
+mod startup;
 mod streams;
 #[cfg(test)]
 mod tests;
-mod ways;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -44,36 +44,37 @@ use tokio::{
     time::sleep,
 };
 
-pub(crate) use self::open::has_port;
+pub(crate) use self::startup::has_port;
 use self::{
-    behaviour::Behaviour, book::Book, calls::Calls, meeting::Greeted, nearby::Nearby,
-    places::Places, relays::Relays, ways::CallTransport,
+    address_book::AddressBook, advertise::LocalAddresses, behaviour::Behaviour,
+    call_streams::CallTransport, dials::Dials, links::HandshakeDone, mdns::MdnsPeers,
+    relays::Relays,
 };
 use crate::{
     LOG,
-    address::Spot,
+    address::PeerAddress,
     allow::AllowList,
     config::{Libp2pConfig, NAME},
     identity::Identity,
     key::PeerKey,
-    wire::{self, Said, Writer, hello::Realm},
+    wire::{self, Payload, Writer, handshake::SecurityContext},
 };
 
 /// An event from one of the node's background tasks or timers.
 #[derive(Debug)]
-pub(crate) enum Arrival {
+pub(crate) enum TaskEvent {
     /// A link received messages or closed.
-    Link(LinkEvent<Said>),
+    Link(LinkEvent<Payload>),
     /// A handshake succeeded or failed.
-    Greeted(Greeted),
+    HandshakeDone(HandshakeDone),
     /// The DNS lookup for a dial finished.
     Found(u64, Result<Vec<Multiaddr>, String>),
     /// The head start of a dial's direct addresses expired, so relays should be tried.
-    Hurry(u64),
+    TryFallbacks(u64),
     /// A dial timed out.
-    Late(u64),
+    DialTimeout(u64),
     /// The result of probing a dialled peer's last known ports.
-    Home { number: u64, is_deserted: bool },
+    PortsProbed { number: u64, is_port_closed: bool },
     /// A handshake is taking longer than it would without packet loss.
     Stalled(ConnectionId),
     /// A connection's authentication deadline expired.
@@ -83,19 +84,19 @@ pub(crate) enum Arrival {
     /// mDNS found no peers in time for this dial.
     Alone(u64),
     /// Redial the unconnected peers found by mDNS.
-    LookNearby,
+    RedialDiscovered,
     /// A rejected mDNS peer may be tried again.
-    Forgiven(Identity),
+    RejectionExpired(Identity),
     /// Reconnect to a relay.
     Relay(usize),
     /// The DNS lookup for a relay finished.
     RelayFound(usize, Vec<Multiaddr>),
     /// Check the allow-list file for changes.
-    Review,
+    ReloadAllowList,
 }
 
-impl From<LinkEvent<Said>> for Arrival {
-    fn from(news: LinkEvent<Said>) -> Self {
+impl From<LinkEvent<Payload>> for TaskEvent {
+    fn from(news: LinkEvent<Payload>) -> Self {
         Self::Link(news)
     }
 }
@@ -105,28 +106,28 @@ pub(crate) struct Node {
     swarm: Swarm<Behaviour>,
     key: PeerKey,
     me: Identity,
-    realm: Arc<Realm>,
+    security: Arc<SecurityContext>,
     allow: Option<AllowList>,
-    bootstrap: Vec<Spot>,
-    patience: Duration,
-    book: Book,
-    places: Places,
-    calls: Calls,
-    nearby: Nearby,
+    bootstrap: Vec<PeerAddress>,
+    dial_timeout: Duration,
+    book: AddressBook,
+    places: LocalAddresses,
+    dials: Dials,
+    discovered: MdnsPeers,
     relays: Relays,
     connections: BTreeMap<ConnectionId, Connection>,
     /// Inbound connections whose peer id is not yet known.
-    knocking: BTreeSet<ConnectionId>,
+    pending_inbound: BTreeSet<ConnectionId>,
     links: BTreeMap<LinkId, Open>,
     /// The links of each peer, direct ones first.
     by_peer: BTreeMap<Identity, BTreeSet<(bool, LinkId)>>,
     /// Connections to close once their links have been flushed.
     closing: BTreeMap<LinkId, ConnectionId>,
     /// Loopback links, which echo every message back to the engine.
-    mirrors: BTreeSet<LinkId>,
+    loopback_links: BTreeSet<LinkId>,
     next_link: u64,
-    arrivals: mpsc::UnboundedReceiver<Arrival>,
-    shared: Shared<Arrival>,
+    arrivals: mpsc::UnboundedReceiver<TaskEvent>,
+    shared: Shared<TaskEvent>,
     ways: Arc<CallTransport>,
     inputs: VecDeque<Input<Identity>>,
     /// Dial, handshake and timer tasks.
@@ -159,7 +160,7 @@ struct Open {
 pub(crate) struct Gauges {
     pub(crate) identity: Identity,
     /// The advertised addresses.
-    pub(crate) told: watch::Receiver<Vec<Multiaddr>>,
+    pub(crate) published: watch::Receiver<Vec<Multiaddr>>,
     pub(crate) counters: Arc<Counters>,
     ways: Arc<CallTransport>,
 }
@@ -188,7 +189,7 @@ impl Network for Node {
         settings: Settings<Libp2pConfig>,
         me: PeerId,
     ) -> Result<Opened<Self>, MembershipError> {
-        Box::pin(open::open(settings, me)).await
+        Box::pin(startup::open(settings, me)).await
     }
 
     async fn ready(&mut self) {
@@ -197,7 +198,7 @@ impl Network for Node {
         }
         tokio::select! {
             // Never `None`, because `self.shared` holds a sender.
-            Some(arrival) = self.arrivals.recv() => self.arrived(arrival),
+            Some(task_event) = self.arrivals.recv() => self.on_task_event(task_event),
             event = self.swarm.select_next_some() => self.on_event(event),
         }
     }
@@ -207,8 +208,8 @@ impl Network for Node {
             if let Some(input) = self.inputs.pop_front() {
                 return Some(input);
             }
-            if let Ok(arrival) = self.arrivals.try_recv() {
-                self.arrived(arrival);
+            if let Ok(task_event) = self.arrivals.try_recv() {
+                self.on_task_event(task_event);
             } else if let Some(event) = self.swarm.select_next_some().now_or_never() {
                 self.on_event(event);
             } else {
@@ -237,23 +238,23 @@ impl Network for Node {
         match target {
             Target::Peer(peer) => self.dial_peer(peer),
             Target::Seed(seed) => match self.bootstrap.get(seed).cloned() {
-                Some(spot) => {
-                    let number = self.calls.begin(Some(target));
+                Some(peer_address) => {
+                    let number = self.dials.begin(Some(target));
                     let arrivals = self.shared.arrivals.clone();
                     self.spawn(async move {
-                        let found = spot.find().await.map_err(|error| error.to_string());
+                        let found = peer_address.find().await.map_err(|error| error.to_string());
                         // Sending fails only after the network has shut down.
-                        drop(arrivals.send(Arrival::Found(number, found)));
+                        drop(arrivals.send(TaskEvent::Found(number, found)));
                     });
                 }
                 // The seed index after the bootstrap peers represents mDNS.
-                None => self.dial_nearby(target),
+                None => self.dial_discovered(target),
             },
         }
     }
 
     fn send(&mut self, link: LinkId, message: &Message<Identity>) {
-        if self.mirrors.contains(&link) {
+        if self.loopback_links.contains(&link) {
             let message = message.clone();
             return self.inputs.push_back(Input::Received { link, message });
         }
@@ -261,12 +262,12 @@ impl Network for Node {
         if let Err(error) = open.link.send(message) {
             tracing::warn!(target: LOG, link = link.0, %error, "closed a peer connection after a send error");
             self.shared.counters.note(|it| it.overflows += 1);
-            self.broke(link);
+            self.on_link_failed(link);
         }
     }
 
     fn close(&mut self, link: LinkId) {
-        self.mirrors.remove(&link);
+        self.loopback_links.remove(&link);
         if let Some(open) = self.take(link) {
             // Close the connection later, when the link's reader finishes.
             self.closing.insert(link, open.connection);
@@ -293,23 +294,25 @@ impl Network for Node {
 }
 
 impl Node {
-    fn arrived(&mut self, arrival: Arrival) {
-        match arrival {
-            Arrival::Link(news) => self.on_link(news),
-            Arrival::Greeted(greeted) => self.on_greeted(greeted),
-            Arrival::Found(number, found) => self.on_found(number, found),
-            Arrival::Hurry(number) => self.on_hurry(number),
-            Arrival::Late(number) => self.on_late(number),
-            Arrival::Home { number, is_deserted } => self.on_home(number, is_deserted),
-            Arrival::Stalled(connection) => self.on_stalled(connection),
-            Arrival::Overdue(connection) => self.on_overdue(connection),
-            Arrival::Replaced(link) => self.on_replaced(link),
-            Arrival::Alone(number) => self.on_alone(number),
-            Arrival::LookNearby => self.look_nearby(),
-            Arrival::Forgiven(peer) => self.on_forgiven(peer),
-            Arrival::Relay(relay) => self.find_relay(relay),
-            Arrival::RelayFound(relay, found) => self.dial_relay(relay, found),
-            Arrival::Review => self.review(),
+    fn on_task_event(&mut self, task_event: TaskEvent) {
+        match task_event {
+            TaskEvent::Link(news) => self.on_link(news),
+            TaskEvent::HandshakeDone(outcome) => self.on_handshake_done(outcome),
+            TaskEvent::Found(number, found) => self.on_found(number, found),
+            TaskEvent::TryFallbacks(number) => self.try_fallbacks(number),
+            TaskEvent::DialTimeout(number) => self.on_dial_timeout(number),
+            TaskEvent::PortsProbed { number, is_port_closed } => {
+                self.on_ports_probed(number, is_port_closed);
+            }
+            TaskEvent::Stalled(connection) => self.on_stalled(connection),
+            TaskEvent::Overdue(connection) => self.on_overdue(connection),
+            TaskEvent::Replaced(link) => self.on_replaced(link),
+            TaskEvent::Alone(number) => self.on_alone(number),
+            TaskEvent::RedialDiscovered => self.redial_discovered(),
+            TaskEvent::RejectionExpired(peer) => self.on_rejection_expired(peer),
+            TaskEvent::Relay(relay) => self.find_relay(relay),
+            TaskEvent::RelayFound(relay, found) => self.dial_relay(relay, found),
+            TaskEvent::ReloadAllowList => self.enforce_allow_list(),
         }
     }
 
@@ -336,7 +339,7 @@ impl Node {
     }
 
     /// Removes a failed link and reports it to the engine once.
-    fn broke(&mut self, link: LinkId) {
+    fn on_link_failed(&mut self, link: LinkId) {
         if let Some(mut open) = self.take(link) {
             open.link.forget();
             self.swarm.close_connection(open.connection);

@@ -9,12 +9,12 @@ use libp2p::{
     swarm::{ConnectionId, dial_opts::DialOpts},
 };
 
-use super::{Arrival, Node};
-use crate::{LOG, address::Spot};
+use super::{Node, TaskEvent};
+use crate::{LOG, address::PeerAddress};
 
 /// Initial and maximum delay between reservation attempts.
-const AGAIN: Duration = Duration::from_secs(1);
-const SELDOM: Duration = Duration::from_secs(30);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The configured relays.
 #[derive(Debug)]
@@ -25,14 +25,18 @@ pub(super) struct Relays {
 
 #[derive(Debug)]
 struct Relay {
-    spot: Spot,
+    peer_address: PeerAddress,
     listener: Option<ListenerId>,
     pause: Duration,
 }
 
 impl Relays {
-    pub(super) fn new(spots: Vec<Spot>) -> Self {
-        let all = spots.into_iter().map(|spot| Relay { spot, listener: None, pause: AGAIN });
+    pub(super) fn new(peer_addresses: Vec<PeerAddress>) -> Self {
+        let all = peer_addresses.into_iter().map(|peer_address| Relay {
+            peer_address,
+            listener: None,
+            pause: RETRY_DELAY,
+        });
         Self { all: all.collect(), dialled: BTreeMap::new() }
     }
 }
@@ -46,19 +50,23 @@ impl Node {
     }
 
     pub(super) fn find_relay(&mut self, relay: usize) {
-        let Some(Relay { spot, listener: None, .. }) = self.relays.all.get(relay) else { return };
-        let (spot, arrivals) = (spot.clone(), self.shared.arrivals.clone());
+        let Some(Relay { peer_address, listener: None, .. }) = self.relays.all.get(relay) else {
+            return;
+        };
+        let (peer_address, arrivals) = (peer_address.clone(), self.shared.arrivals.clone());
         self.spawn(async move {
-            let found = spot.find().await.unwrap_or_default();
-            drop(arrivals.send(Arrival::RelayFound(relay, found)));
+            let found = peer_address.find().await.unwrap_or_default();
+            drop(arrivals.send(TaskEvent::RelayFound(relay, found)));
         });
     }
 
     /// Dials a relay to learn its peer id, which the circuit address must contain.
     pub(super) fn dial_relay(&mut self, relay: usize, found: Vec<Multiaddr>) {
-        let ways = found.into_iter().map(|way| DialOpts::unknown_peer_id().address(way).build());
+        let addrs = found
+            .into_iter()
+            .map(|multiaddr| DialOpts::unknown_peer_id().address(multiaddr).build());
         let mut is_tried = false;
-        for opts in ways {
+        for opts in addrs {
             let connection = opts.connection_id();
             if self.swarm.dial(opts).is_ok() {
                 self.relays.dialled.insert(connection, relay);
@@ -82,8 +90,9 @@ impl Node {
         if relay.listener.is_some() {
             return;
         }
-        let way = addr.clone().with_p2p(peer).unwrap_or_else(|it| it).with(Protocol::P2pCircuit);
-        match self.swarm.listen_on(way) {
+        let multiaddr =
+            addr.clone().with_p2p(peer).unwrap_or_else(|it| it).with(Protocol::P2pCircuit);
+        match self.swarm.listen_on(multiaddr) {
             Ok(listener) => relay.listener = Some(listener),
             Err(error) => {
                 tracing::warn!(target: LOG, relay = %addr, %error, "cannot listen through a relay; retrying");
@@ -102,7 +111,7 @@ impl Node {
     pub(super) fn on_relayed(&mut self, listener: ListenerId, addr: &Multiaddr) {
         let relay = self.relays.all.iter_mut().find(|it| it.listener == Some(listener));
         if let Some(relay) = relay {
-            relay.pause = AGAIN;
+            relay.pause = RETRY_DELAY;
             tracing::info!(target: LOG, %addr, "others reach this member through a relay");
         }
     }
@@ -112,7 +121,7 @@ impl Node {
         let relay = self.relays.all.iter().position(|it| it.listener == Some(listener));
         if let Some(number) = relay {
             if let Some(relay) = self.relays.all.get_mut(number) {
-                tracing::warn!(target: LOG, relay = ?relay.spot, "lost a relay reservation; reconnecting");
+                tracing::warn!(target: LOG, relay = ?relay.peer_address, "lost a relay reservation; reconnecting");
                 relay.listener = None;
             }
             self.relay_again(number);
@@ -122,7 +131,7 @@ impl Node {
     fn relay_again(&mut self, number: usize) {
         let Some(relay) = self.relays.all.get_mut(number) else { return };
         let pause = relay.pause;
-        relay.pause = (pause * 2).min(SELDOM);
-        self.later(pause, Arrival::Relay(number));
+        relay.pause = (pause * 2).min(MAX_RETRY_DELAY);
+        self.schedule(pause, TaskEvent::Relay(number));
     }
 }

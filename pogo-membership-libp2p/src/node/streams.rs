@@ -29,14 +29,14 @@ const PROTOCOL: StreamProtocol = StreamProtocol::new("/pogo/1");
 
 /// Maximum number of unauthenticated connections per IP address. A real peer authenticates within
 /// milliseconds.
-pub(super) const STRANGERS: usize = 64;
+pub(super) const MAX_UNAUTHENTICATED_PER_IP: usize = 64;
 
 /// The libp2p behaviour that opens Pogo's stream on each connection.
 #[derive(Debug)]
 pub(super) struct Behaviour {
     me: PeerId,
     opened: VecDeque<Opened>,
-    strangers: BTreeMap<ConnectionId, IpAddr>,
+    unauthenticated: BTreeMap<ConnectionId, IpAddr>,
     counters: Arc<Counters>,
 }
 
@@ -63,12 +63,12 @@ struct Crowded;
 
 impl Behaviour {
     pub(super) fn new(me: PeerId, counters: Arc<Counters>) -> Self {
-        Self { me, opened: VecDeque::new(), strangers: BTreeMap::new(), counters }
+        Self { me, opened: VecDeque::new(), unauthenticated: BTreeMap::new(), counters }
     }
 
     /// Marks a connection as authenticated.
     pub(super) fn trust(&mut self, connection: ConnectionId) {
-        self.strangers.remove(&connection);
+        self.unauthenticated.remove(&connection);
     }
 
     fn handler(&self, peer: PeerId) -> Handler {
@@ -88,13 +88,14 @@ impl NetworkBehaviour for Behaviour {
     ) -> Result<(), ConnectionDenied> {
         // Skip relayed connections, which all have the relay's address.
         let Some(ip) = remote.ip_addr().filter(|_| !is_relayed(remote)) else { return Ok(()) };
-        if self.strangers.values().filter(|it| **it == ip).count() >= STRANGERS
+        if self.unauthenticated.values().filter(|it| **it == ip).count()
+            >= MAX_UNAUTHENTICATED_PER_IP
             && !pogo_core::mutant::planted("strangers are not counted")
         {
             self.counters.note(|it| it.crowded_out += 1);
             return Err(ConnectionDenied::new(Crowded));
         }
-        self.strangers.insert(connection, ip);
+        self.unauthenticated.insert(connection, ip);
         Ok(())
     }
 
@@ -121,9 +122,9 @@ impl NetworkBehaviour for Behaviour {
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         if let FromSwarm::ConnectionClosed(closed) = event {
-            self.strangers.remove(&closed.connection_id);
+            self.unauthenticated.remove(&closed.connection_id);
         } else if let FromSwarm::ListenFailure(failed) = event {
-            self.strangers.remove(&failed.connection_id);
+            self.unauthenticated.remove(&failed.connection_id);
         }
     }
 

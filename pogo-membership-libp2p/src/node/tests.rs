@@ -64,7 +64,7 @@ impl Rogue {
         Self { network, me: gauges.identity, engine: engine.me }
     }
 
-    async fn hears<T>(&mut self, wanted: impl Fn(&Input<Identity>) -> Option<T>) -> T {
+    async fn wait_for_event<T>(&mut self, wanted: impl Fn(&Input<Identity>) -> Option<T>) -> T {
         let hearing = async {
             loop {
                 self.network.ready().await;
@@ -82,7 +82,9 @@ impl Rogue {
     async fn link(&mut self) -> LinkId {
         self.network.dial(Target::Seed(0));
         let link = self
-            .hears(|input| if let Input::LinkUp { link, .. } = input { Some(*link) } else { None })
+            .wait_for_event(
+                |input| if let Input::LinkUp { link, .. } = input { Some(*link) } else { None },
+            )
             .await;
         let hello = Hello {
             peer: self.engine,
@@ -98,7 +100,10 @@ impl Rogue {
     async fn is_cut_off_for(&mut self, message: &Message<Identity>) {
         let link = self.link().await;
         self.network.send(link, message);
-        self.hears(|input| matches!(input, Input::LinkDown(it) if *it == link).then_some(())).await;
+        self.wait_for_event(|input| {
+            matches!(input, Input::LinkDown(it) if *it == link).then_some(())
+        })
+        .await;
     }
 }
 
@@ -124,23 +129,25 @@ async fn forged_records_cost_the_forger_its_link_and_harm_nobody() {
 }
 
 #[tokio::test]
-async fn dials_of_a_peer_do_not_wait_out_a_greeting_that_was_cut_short() {
+async fn dials_do_not_wait_for_a_stalled_handshake() {
     let Rogue { network: mute, me: peer, .. } = Rogue::open(loopback()).await;
-    let ways = mute.swarm.listeners().cloned().collect();
+    let addrs = mute.swarm.listeners().cloned().collect();
     // The peer keeps its streams open but never starts the handshake.
     tokio::spawn(mute.swarm.collect::<Vec<_>>());
     let mut caller = Rogue::open(loopback()).await;
-    let number = caller.network.calls.begin(None);
-    caller.network.try_peer(number, peer, ways);
+    let number = caller.network.dials.begin(None);
+    caller.network.try_peer(number, peer, addrs);
     while caller.network.connections.is_empty() {
         timeout(LONG, caller.network.ready()).await.unwrap();
     }
     // Detach the connection from the dial that opened it.
-    caller.network.calls = super::Calls::default();
+    caller.network.dials = super::Dials::default();
 
     for _ in 0..2 {
         caller.network.dial(Target::Peer(peer));
-        caller.hears(|input| matches!(input, Input::DialFailed { .. }).then_some(())).await;
+        caller
+            .wait_for_event(|input| matches!(input, Input::DialFailed { .. }).then_some(()))
+            .await;
         assert_eq!(caller.network.shared.counters.read().late_handshakes, 0);
         assert_eq!(caller.network.connections.len(), 1, "the greeting may still end");
     }

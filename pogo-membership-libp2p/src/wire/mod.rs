@@ -4,11 +4,11 @@
 //! sender. An engine id must match its peer's key, and forwarded owned records must carry their
 //! owner's signatures.
 
-pub(crate) mod hello;
-pub(crate) mod place;
-pub(crate) mod proof;
+pub(crate) mod address_record;
+pub(crate) mod handshake;
 #[cfg(test)]
 pub(crate) mod samples;
+pub(crate) mod signature;
 #[cfg(test)]
 mod tests;
 
@@ -24,18 +24,18 @@ use pogo_gossip::{
 };
 use serde::{Deserialize, Serialize};
 
-use self::{place::Place, proof::check};
+use self::{address_record::AddressRecord, signature::check};
 use crate::identity::Identity;
 
 /// The decoded contents of a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Said {
+pub(crate) enum Payload {
     /// A reliable engine message.
     Message(Message<Identity>),
     /// A best-effort SWIM packet, which the sender drops if its queue is full.
     Datagram(Packet<Identity>),
     /// Signed address records of peers.
-    Places(Vec<Place>),
+    Places(Vec<AddressRecord>),
 }
 
 /// A frame for deserialization. The variant order is part of the wire format.
@@ -43,8 +43,8 @@ pub(crate) enum Said {
 enum Frame {
     Message(Message<Identity>),
     Datagram(Packet<Identity>),
-    Places(Vec<Place>),
-    Owned(Delta, Proofs<Vec<u8>>),
+    Places(Vec<AddressRecord>),
+    Owned(Delta, Signatures<Vec<u8>>),
 }
 
 /// The borrowed form of `Frame`, for serialization. The variants must match.
@@ -52,13 +52,13 @@ enum Frame {
 enum FrameRef<'a> {
     Message(&'a Message<Identity>),
     Datagram(&'a Packet<Identity>),
-    Places(&'a [Place]),
-    Owned(&'a Delta, Proofs<&'a [u8]>),
+    Places(&'a [AddressRecord]),
+    Owned(&'a Delta, Signatures<&'a [u8]>),
 }
 
 /// The signatures of a delta and its changes.
 #[derive(Debug, Serialize, Deserialize)]
-struct Proofs<B> {
+struct Signatures<B> {
     /// The distinct signatures.
     all: Vec<B>,
     /// One-based indices into `all`: first for the delta, then for each change. 0 means unsigned.
@@ -70,14 +70,14 @@ fn frame(frame: &FrameRef<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_HEADER]);
     let framed = encode(frame, out).and_then(|()| {
-        let (header, said) = out
+        let (header, payload) = out
             .get_mut(start..)
             .and_then(|it| it.split_first_chunk_mut::<FRAME_HEADER>())
             .ok_or(Refusal::Truncated)?;
-        if said.len() > MAX_MESSAGE {
+        if payload.len() > MAX_MESSAGE {
             return Err(Refusal::Oversized);
         }
-        *header = u32::try_from(said.len()).map_err(|_error| Refusal::Oversized)?.to_le_bytes();
+        *header = u32::try_from(payload.len()).map_err(|_error| Refusal::Oversized)?.to_le_bytes();
         Ok(())
     });
     if framed.is_err() {
@@ -92,7 +92,7 @@ pub(crate) fn datagram(packet: &Packet<Identity>, out: &mut Vec<u8>) -> Result<(
 }
 
 /// Appends a frame of address records.
-pub(crate) fn places(places: &[Place], out: &mut Vec<u8>) -> Result<(), Refusal> {
+pub(crate) fn places(places: &[AddressRecord], out: &mut Vec<u8>) -> Result<(), Refusal> {
     frame(&FrameRef::Places(places), out)
 }
 
@@ -105,7 +105,7 @@ impl Encoder for Writer {
 
     fn encode(&mut self, message: &Message<Identity>, out: &mut Vec<u8>) -> Result<(), Refusal> {
         if let Message::Owned(delta) = message {
-            return frame(&FrameRef::Owned(delta, Proofs::of(delta)), out);
+            return frame(&FrameRef::Owned(delta, Signatures::of(delta)), out);
         }
         frame(&FrameRef::Message(message), out)
     }
@@ -115,7 +115,7 @@ impl Encoder for Writer {
     }
 }
 
-impl<'a> Proofs<&'a [u8]> {
+impl<'a> Signatures<&'a [u8]> {
     fn of(delta: &'a Delta) -> Self {
         let (mut all, mut of) = (Vec::new(), Vec::new());
         let mut last: Option<(&RecordSignature, u32)> = None;
@@ -149,7 +149,7 @@ pub(crate) struct Reader {
 }
 
 impl Decoder for Reader {
-    type Message = Said;
+    type Message = Payload;
 
     fn length(&self, header: [u8; FRAME_HEADER]) -> Result<usize, Refusal> {
         match usize::try_from(u32::from_le_bytes(header)) {
@@ -159,29 +159,29 @@ impl Decoder for Reader {
         }
     }
 
-    fn decode(&mut self, frame: &mut [u8]) -> Result<Said, Refusal> {
-        let said = read(frame)?;
-        if self.can_say(&said) { Ok(said) } else { Err(Refusal::Seal) }
+    fn decode(&mut self, frame: &mut [u8]) -> Result<Payload, Refusal> {
+        let payload = read(frame)?;
+        if self.is_authorized(&payload) { Ok(payload) } else { Err(Refusal::Seal) }
     }
 
-    fn sign_of_life(&self) -> Said {
-        Said::Message(Message::OwnedAck(0))
+    fn sign_of_life(&self) -> Payload {
+        Payload::Message(Message::OwnedAck(0))
     }
 }
 
 /// Decodes a frame body.
-pub(crate) fn read(frame: &[u8]) -> Result<Said, Refusal> {
+pub(crate) fn read(frame: &[u8]) -> Result<Payload, Refusal> {
     Ok(match decode::<Frame>(frame)? {
         // Deltas must use `Frame::Owned`, which carries their signatures.
         Frame::Message(Message::Owned(_)) => return Err(Refusal::Malformed),
-        Frame::Message(message) => Said::Message(message),
-        Frame::Datagram(packet) => Said::Datagram(packet),
-        Frame::Places(places) => Said::Places(places),
-        Frame::Owned(delta, proofs) => Said::Message(Message::Owned(proofs.join(delta)?)),
+        Frame::Message(message) => Payload::Message(message),
+        Frame::Datagram(packet) => Payload::Datagram(packet),
+        Frame::Places(places) => Payload::Places(places),
+        Frame::Owned(delta, proofs) => Payload::Message(Message::Owned(proofs.join(delta)?)),
     })
 }
 
-impl Proofs<Vec<u8>> {
+impl Signatures<Vec<u8>> {
     /// Attaches the signatures to the delta and its changes.
     fn join(self, mut delta: Delta) -> Result<Delta, Refusal> {
         let all: Vec<RecordSignature> =
@@ -194,7 +194,9 @@ impl Proofs<Vec<u8>> {
             let number = number.map_err(|_error| Refusal::Malformed)?;
             *its = match number.checked_sub(1) {
                 None => None,
-                Some(place) => Some(all.get(place).ok_or(Refusal::Malformed)?.clone()),
+                Some(address_record) => {
+                    Some(all.get(address_record).ok_or(Refusal::Malformed)?.clone())
+                }
             };
         }
         if of.next().is_some() { Err(Refusal::Malformed) } else { Ok(delta) }
@@ -203,18 +205,18 @@ impl Proofs<Vec<u8>> {
 
 impl Reader {
     /// Returns whether the remote peer is authorized to send this payload.
-    pub(crate) fn can_say(&self, said: &Said) -> bool {
-        match said {
-            Said::Datagram(packet) | Said::Message(Message::Swim(packet)) => {
-                self.peer.has(packet.from) && are_who_they_are(&packet.updates)
+    pub(crate) fn is_authorized(&self, payload: &Payload) -> bool {
+        match payload {
+            Payload::Datagram(packet) | Payload::Message(Message::Swim(packet)) => {
+                self.peer.has(packet.from) && ids_match_keys(&packet.updates)
             }
-            Said::Message(Message::Hello(hello)) => {
-                hello.addr == self.peer && self.is(hello.peer) && are_who_they_are(&hello.peers)
+            Payload::Message(Message::Hello(hello)) => {
+                hello.addr == self.peer && self.is(hello.peer) && ids_match_keys(&hello.peers)
             }
-            Said::Message(Message::Owned(delta)) => self.is(delta.owner) || check(delta),
+            Payload::Message(Message::Owned(delta)) => self.is(delta.owner) || check(delta),
             // Any peer may send the other messages. Address records are verified when they are
             // merged.
-            Said::Message(_) | Said::Places(_) => true,
+            Payload::Message(_) | Payload::Places(_) => true,
         }
     }
 
@@ -224,6 +226,6 @@ impl Reader {
 }
 
 /// Returns whether each update's engine id matches the public key given as its address.
-fn are_who_they_are(updates: &[Update<Identity>]) -> bool {
+fn ids_match_keys(updates: &[Update<Identity>]) -> bool {
     updates.iter().all(|update| update.addr.has(update.peer))
 }

@@ -14,7 +14,7 @@ use pogo_gossip::{
     swim::{Body, Packet},
 };
 
-use super::{place::Place, proof::Pen};
+use super::{address_record::AddressRecord, signature::RecordSigner};
 use crate::identity::Identity;
 
 /// Returns the deterministic key pair of test peer `number`.
@@ -30,9 +30,9 @@ pub(crate) fn speaker() -> Identity {
     peer(1)
 }
 
-pub(crate) fn place() -> Place {
+pub(crate) fn address_record() -> AddressRecord {
     let addr: Multiaddr = "/ip4/10.0.0.1/tcp/7947".parse().unwrap();
-    Place::new(&keypair(2), peer(2), 1_700_000_000_000, &[addr]).unwrap()
+    AddressRecord::new(&keypair(2), peer(2), 1_700_000_000_000, &[addr]).unwrap()
 }
 
 pub(crate) fn packet(body: Body) -> Packet<Identity> {
@@ -49,9 +49,9 @@ pub(crate) fn packet(body: Body) -> Packet<Identity> {
 /// Returns a delta signed by test peer `number`.
 pub(crate) fn delta(number: u8) -> Delta {
     let me = peer(number);
-    let pen = std::sync::Arc::new(Pen { keypair: keypair(number), me });
+    let signer = std::sync::Arc::new(RecordSigner { keypair: keypair(number), me });
     let owner = me.engine(1);
-    let mut store = OwnedStore::new(owner).signed(Some(pen));
+    let mut store = OwnedStore::new(owner).signed(Some(signer));
     let key = |text: &str| OwnedKey {
         scope: Scope::new("monitors").unwrap(),
         boot: BootId::from_random(1),

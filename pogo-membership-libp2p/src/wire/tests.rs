@@ -9,32 +9,32 @@ use pogo_gossip::{
 };
 
 use super::{
-    Reader, Said, Writer, datagram, places, read,
-    samples::{delta, keypair, messages, packet, peer, place, speaker},
+    Payload, Reader, Writer, datagram, places, read,
+    samples::{address_record, delta, keypair, messages, packet, peer, speaker},
 };
-use crate::{identity::Identity, wire::place::Place};
+use crate::{identity::Identity, wire::address_record::AddressRecord};
 
-fn heard(from: Identity, message: &Message<Identity>) -> Result<Said, Refusal> {
+fn heard(from: Identity, message: &Message<Identity>) -> Result<Payload, Refusal> {
     let mut frame = Vec::new();
     Writer.encode(message, &mut frame).unwrap();
     Reader { peer: from }.decode(&mut frame[FRAME_HEADER..])
 }
 
 #[test]
-fn what_a_peer_says_arrives_as_it_was_said() {
+fn frames_round_trip() {
     for message in messages() {
-        assert_eq!(heard(speaker(), &message), Ok(Said::Message(message)));
+        assert_eq!(heard(speaker(), &message), Ok(Payload::Message(message)));
     }
     let (mut frame, packet) = (Vec::new(), packet(Body::Gossip));
     datagram(&packet, &mut frame).unwrap();
-    assert_eq!(read(&frame[FRAME_HEADER..]), Ok(Said::Datagram(packet)));
+    assert_eq!(read(&frame[FRAME_HEADER..]), Ok(Payload::Datagram(packet)));
     let mut frame = Vec::new();
-    places(&[place()], &mut frame).unwrap();
-    assert_eq!(read(&frame[FRAME_HEADER..]), Ok(Said::Places(vec![place()])));
+    places(&[address_record()], &mut frame).unwrap();
+    assert_eq!(read(&frame[FRAME_HEADER..]), Ok(Payload::Places(vec![address_record()])));
 }
 
 #[test]
-fn nobody_speaks_as_another_peer() {
+fn impersonation_is_rejected() {
     for message in &messages()[..2] {
         assert_eq!(heard(peer(2), message), Err(Refusal::Seal), "{message:?}");
     }
@@ -45,10 +45,10 @@ fn nobody_speaks_as_another_peer() {
 }
 
 #[test]
-fn records_are_believed_with_their_owners_signature_alone() {
+fn forwarded_records_require_the_owners_signature() {
     let owned = |delta: &Delta| heard(peer(3), &Message::Owned(delta.clone()));
     let real = delta(1);
-    assert_eq!(owned(&real), Ok(Said::Message(Message::Owned(real.clone()))), "passed on");
+    assert_eq!(owned(&real), Ok(Payload::Message(Message::Owned(real.clone()))), "passed on");
 
     let altered = |alter: fn(&mut Delta)| {
         let mut forged = real.clone();
@@ -77,11 +77,11 @@ fn records_are_believed_with_their_owners_signature_alone() {
 }
 
 #[test]
-fn place_is_the_word_of_its_peer() {
-    assert!(place().is_genuine());
-    let forged = Place::new(&keypair(3), peer(2), 5, &[]).unwrap();
+fn address_record_requires_its_peers_signature() {
+    assert!(address_record().is_genuine());
+    let forged = AddressRecord::new(&keypair(3), peer(2), 5, &[]).unwrap();
     assert!(!forged.is_genuine());
-    let mut moved = place();
+    let mut moved = address_record();
     moved.version += 1;
     assert!(!moved.is_genuine());
 }

@@ -9,10 +9,10 @@ use pogo_core::backend::HostPort;
 use tokio::{net::lookup_host, time::timeout};
 
 use super::{LOG, PORT};
-use crate::machine::{STOPGAP, THIS};
+use crate::machine::{FALLBACK_REASON, THIS};
 
 /// Timeout for resolving the store's servers.
-const LOOK_UP: Duration = Duration::from_secs(2);
+const DNS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The advertised address of this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,9 +23,9 @@ pub(super) enum Address {
     Found {
         /// The listen address.
         bound: SocketAddr,
-        told: SocketAddr,
+        advertised: SocketAddr,
         /// Whether the address is only a fallback, for example because the network is not up yet.
-        is_stopgap: bool,
+        is_fallback: bool,
         /// Addresses of the store's servers.
         servers: Vec<SocketAddr>,
     },
@@ -43,34 +43,34 @@ impl Address {
             let port = Some(set.port.unwrap_or_else(|| bound.port()));
             return Self::Set(HostPort { host: set.host.clone(), port });
         }
-        let servers = places(servers).await;
+        let servers = resolve_servers(servers).await;
         let is_elsewhere = |server: &SocketAddr| THIS.towards(bound, *server).is_some();
-        let mut told = bound;
-        let mut is_stopgap = false;
+        let mut advertised = bound;
+        let mut is_fallback = false;
         if bound.ip().is_unspecified() {
             let chosen = THIS.chosen(bound, &servers);
-            is_stopgap = chosen.is_none_or(|(_, because)| because == STOPGAP);
-            told.set_ip(chosen.map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |(ip, _)| ip));
+            is_fallback = chosen.is_none_or(|(_, because)| because == FALLBACK_REASON);
+            advertised.set_ip(chosen.map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |(ip, _)| ip));
         }
-        if told.ip().is_loopback() && servers.iter().any(is_elsewhere) {
+        if advertised.ip().is_loopback() && servers.iter().any(is_elsewhere) {
             tracing::warn!(
                 target: LOG,
-                %told,
+                %advertised,
                 "members on other machines cannot call a loopback address: set `calls` to another address"
             );
         }
-        Self::Found { bound, told, is_stopgap, servers }
+        Self::Found { bound, advertised, is_fallback, servers }
     }
 
     /// Returns the new address if it has changed. Performs no DNS lookup.
     pub(super) fn moved(&self) -> Option<Self> {
-        let Self::Found { bound, told, is_stopgap, servers } = self else { return None };
-        let now = THIS.chosen_now(*bound, *told, *is_stopgap, servers);
+        let Self::Found { bound, advertised, is_fallback, servers } = self else { return None };
+        let now = THIS.chosen_now(*bound, *advertised, *is_fallback, servers);
         let servers = servers.clone();
-        (now != *told).then_some(Self::Found {
+        (now != *advertised).then_some(Self::Found {
             bound: *bound,
-            told: now,
-            is_stopgap: false,
+            advertised: now,
+            is_fallback: false,
             servers,
         })
     }
@@ -80,24 +80,24 @@ impl std::fmt::Display for Address {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Set(set) => set.fmt(f),
-            Self::Found { told, .. } => told.fmt(f),
+            Self::Found { advertised, .. } => advertised.fmt(f),
         }
     }
 }
 
 /// Resolves as many servers as the timeout allows. With none, the default route selects the
 /// address.
-async fn places(servers: &[String]) -> Vec<SocketAddr> {
-    let mut places = Vec::new();
+async fn resolve_servers(servers: &[String]) -> Vec<SocketAddr> {
+    let mut resolved = Vec::new();
     let looking = async {
         for server in servers {
-            places.extend(lookup_host(server).await.into_iter().flatten());
+            resolved.extend(lookup_host(server).await.into_iter().flatten());
         }
     };
-    let _late = timeout(LOOK_UP, looking).await;
+    let _late = timeout(DNS_TIMEOUT, looking).await;
     // Prefer IPv4, which both IPv4-only and dual-stack members can use.
-    places.sort_by_key(SocketAddr::is_ipv6);
-    places
+    resolved.sort_by_key(SocketAddr::is_ipv6);
+    resolved
 }
 
 #[cfg(test)]
@@ -105,20 +105,22 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn others_are_told_what_is_set_or_bound_or_on_the_way_to_the_store() {
+    async fn advertised_address_is_configured_bound_or_routed() {
         let bound: SocketAddr = "127.0.0.1:80".parse().unwrap();
         let set = |text: &str| Some(text.parse::<HostPort<PORT>>().unwrap());
-        for (bound, set, told) in [
+        for (bound, set, advertised) in [
             (bound, None, "127.0.0.1:80"),
             (bound, set("shop-1"), "shop-1:80"),
             (bound, set("[fd00::1]:9"), "[fd00::1]:9"),
         ] {
             let address = Address::of(bound, set.as_ref(), &["127.0.0.1:1".to_owned()]).await;
-            assert_eq!(address.to_string(), told);
+            assert_eq!(address.to_string(), advertised);
             assert_eq!(address.moved(), None);
         }
         let all = "0.0.0.0:80".parse().unwrap();
-        let Address::Found { told, .. } = Address::of(all, None, &[]).await else { panic!("set") };
-        assert!(!told.ip().is_unspecified() && told.port() == 80, "{told}");
+        let Address::Found { advertised, .. } = Address::of(all, None, &[]).await else {
+            panic!("set")
+        };
+        assert!(!advertised.ip().is_unspecified() && advertised.port() == 80, "{advertised}");
     }
 }

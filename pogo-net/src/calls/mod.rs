@@ -4,7 +4,7 @@
 //! caller looks the address up when it first connects to that member.
 
 mod address;
-mod door;
+mod listener;
 mod presence;
 #[cfg(test)]
 mod tests;
@@ -28,8 +28,8 @@ use tokio::time::{Instant, sleep};
 
 pub use self::url::CallsUrl;
 use self::{
-    door::{Door, why_not},
-    presence::Reachable,
+    listener::{Listener, describe_bind_error},
+    presence::CallPresence,
 };
 
 /// The `tracing` target of this module.
@@ -112,22 +112,22 @@ impl CallsConfig {
 pub struct Calls {
     backend: &'static str,
     /// Listeners stay open between sessions, so that a rejoining member keeps its address.
-    doors: Mutex<BTreeMap<ClusterName, Arc<Door>>>,
+    listeners: Mutex<BTreeMap<ClusterName, Arc<Listener>>>,
 }
 
 /// A call endpoint that is ready to be attached to a session.
 #[derive(Debug)]
-pub struct Way {
+pub struct CallEndpoint {
     backend: &'static str,
     /// The listener, the configured address to advertise, and the store's servers.
-    door: Option<(Arc<Door>, Option<HostPort<PORT>>, Vec<String>)>,
+    listener: Option<(Arc<Listener>, Option<HostPort<PORT>>, Vec<String>)>,
 }
 
 impl Calls {
     /// Creates an instance that names `backend` in its errors. No port is bound until
     /// [`open`](Self::open).
     pub const fn new(backend: &'static str) -> Self {
-        Self { backend, doors: Mutex::new(BTreeMap::new()) }
+        Self { backend, listeners: Mutex::new(BTreeMap::new()) }
     }
 
     /// Starts the cluster's listener unless it is already running.
@@ -146,29 +146,32 @@ impl Calls {
         config: Option<&CallsConfig>,
         cluster: &ClusterName,
         servers: &[String],
-    ) -> Result<Way, MembershipError> {
+    ) -> Result<CallEndpoint, MembershipError> {
         let backend = self.backend;
-        let Some(config) = config else { return Ok(Way { backend, door: None }) };
-        let known = lock(&self.doors).get(cluster).cloned();
-        let door = if let Some(door) = known {
-            door
+        let Some(config) = config else { return Ok(CallEndpoint { backend, listener: None }) };
+        let cache = lock(&self.listeners).get(cluster).cloned();
+        let listener = if let Some(listener) = cache {
+            listener
         } else {
-            let door = open(config, cluster).await.map_err(|error| {
-                let reason = why_not(config.bind, &error);
+            let listener = open(config, cluster).await.map_err(|error| {
+                let reason = describe_bind_error(config.bind, &error);
                 MembershipError::Misconfigured { backend, reason }
             })?;
-            lock(&self.doors).insert(cluster.clone(), Arc::clone(&door));
-            door
+            lock(&self.listeners).insert(cluster.clone(), Arc::clone(&listener));
+            listener
         };
-        Ok(Way { backend, door: Some((door, config.advertise.clone(), servers.to_vec())) })
+        Ok(CallEndpoint {
+            backend,
+            listener: Some((listener, config.advertise.clone(), servers.to_vec())),
+        })
     }
 }
 
 /// Binds the port, retrying briefly in case another member in this process is releasing it.
-async fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Door>> {
+async fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Listener>> {
     let until = Instant::now() + CLOSES_WITHIN;
     loop {
-        match Door::open(config, cluster) {
+        match Listener::open(config, cluster) {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
                 sleep(CLOSES_WITHIN / 20).await;
             }
@@ -177,13 +180,23 @@ async fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Doo
     }
 }
 
-impl Way {
+impl CallEndpoint {
     /// Publishes the call address and enables `session` to open and accept call streams.
     ///
     /// # Errors
     /// Returns a [`MembershipError`] if publishing fails. The session then leaves the cluster.
-    pub async fn lead_to(self, mut session: Session) -> Result<Session, MembershipError> {
-        session.presence = Reachable::over(session.presence, &session.me, self).await?;
+    pub async fn attach(self, mut session: Session) -> Result<Session, MembershipError> {
+        session.presence = CallPresence::over(session.presence, &session.me, self).await?;
         Ok(session)
     }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `attach`")]
+    pub async fn lead_to(self, session: Session) -> Result<Session, MembershipError> {
+        self.attach(session).await
+    }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CallEndpoint`")]
+pub type Way = CallEndpoint;

@@ -45,7 +45,7 @@ struct Member {
 impl Member {
     async fn join(store: &MemoryBackend, number: u128, config: Option<CallsConfig>) -> Self {
         let calls = Calls::new("store");
-        let way = calls.open(config.as_ref(), &cluster(), &[]).await.unwrap();
+        let endpoint = calls.open(config.as_ref(), &cluster(), &[]).await.unwrap();
         let join = Join {
             cluster: cluster(),
             scope: Scope::new("test").unwrap(),
@@ -55,7 +55,7 @@ impl Member {
             within: Duration::from_secs(5),
             clock: Arc::new(TestClock(Instant::now())),
         };
-        let session = way.lead_to(store.join(join).await.unwrap()).await.unwrap();
+        let session = endpoint.attach(store.join(join).await.unwrap()).await.unwrap();
         Self {
             me: session.me.clone(),
             presence: Arc::clone(&session.presence),
@@ -65,7 +65,7 @@ impl Member {
     }
 
     fn address(&self) -> SocketAddr {
-        lock(&self.calls.doors)[&cluster()].addr
+        lock(&self.calls.listeners)[&cluster()].addr
     }
 
     async fn refusal(&self, to: &MemberId) -> String {
@@ -76,7 +76,7 @@ impl Member {
     }
 }
 
-async fn says(stream: &mut Stream, text: &[u8]) {
+async fn send(stream: &mut Stream, text: &[u8]) {
     stream.write_all(text).await.unwrap();
     stream.flush().await.unwrap();
 }
@@ -91,7 +91,7 @@ async fn members_of_a_store_reach_each_other_under_their_key() {
         let mut there = one.presence.open_stream(&other.me).await.unwrap();
         let mut here = incoming.recv().await.unwrap()().unwrap();
         let text = vec![b'x'; 200_000];
-        tokio::join!(says(&mut there, &text), async {
+        tokio::join!(send(&mut there, &text), async {
             let mut heard = vec![0; text.len()];
             here.read_exact(&mut heard).await.unwrap();
             assert!(heard == text);
@@ -102,7 +102,7 @@ async fn members_of_a_store_reach_each_other_under_their_key() {
 }
 
 #[tokio::test]
-async fn who_cannot_be_reached_is_told_why() {
+async fn failed_stream_reports_the_cause() {
     let store = MemoryBackend::isolated();
     let one = Member::join(&store, 1, Some(config(Some(1)))).await;
     let other_key = Member::join(&store, 2, Some(config(Some(2)))).await;
@@ -119,17 +119,17 @@ async fn who_cannot_be_reached_is_told_why() {
 }
 
 #[tokio::test]
-async fn strangers_are_turned_away_and_the_door_stays_open() {
+async fn listener_rejects_invalid_connections_and_keeps_running() {
     let store = MemoryBackend::isolated();
     let one = Member::join(&store, 1, Some(config(Some(1)))).await;
     let other = Member::join(&store, 2, Some(config(Some(1)))).await;
     let mut incoming = other.presence.incoming_streams().unwrap();
     for said in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0; 100], b"pogo\x01 and no key", b"pogc\x01"] {
-        let mut stranger = TcpStream::connect(other.address()).unwrap();
-        stranger.write_all(said).unwrap();
+        let mut outsider = TcpStream::connect(other.address()).unwrap();
+        outsider.write_all(said).unwrap();
         // The listener sends at most a rejection, and may already have closed the connection.
-        drop(stranger.shutdown(std::net::Shutdown::Write));
-        drop(stranger.read_to_end(&mut Vec::new()));
+        drop(outsider.shutdown(std::net::Shutdown::Write));
+        drop(outsider.read_to_end(&mut Vec::new()));
     }
     assert!(incoming.try_recv().is_err(), "no stranger came in");
     assert!(one.presence.open_stream(&other.me).await.is_ok());
@@ -148,6 +148,6 @@ async fn port_is_free_once_its_last_member_has_gone_and_shared_until_then() {
         let refused = other.open(Some(&config), &elsewhere, &[]).await.unwrap_err().to_string();
         assert!(refused.contains("is in use by another program"), "{refused}");
         drop((one, first));
-        assert!(second.door.is_some());
+        assert!(second.listener.is_some());
     }
 }

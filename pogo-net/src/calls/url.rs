@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn url_says_where_members_ask_each_other_and_under_which_key() {
+    fn call_parameters_are_parsed() {
         assert_eq!(read(""), Ok(None));
         let file = tempfile::NamedTempFile::new().unwrap();
         let key = Key::generate().unwrap();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_what_to_write() {
+    fn invalid_parameter_error_names_the_remedy() {
         for (query, said) in [
             ("calls=0.0.0.0", "set `calls_key` to a file"),
             ("calls_key=x", "`calls_key` needs `calls`"),

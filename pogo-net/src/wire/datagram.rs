@@ -5,13 +5,13 @@
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    MAX_DATAGRAM, Nonce, Realm, Refusal, VERSION, codec,
-    seal::{KEY_ID, KeyId, NONCE, TAG, Tag},
+    MAX_DATAGRAM, Nonce, Refusal, SecurityContext, VERSION, codec,
+    crypto::{KEY_ID, KeyId, NONCE, TAG, Tag},
 };
 
 const HEADER: usize = 1 + KEY_ID + NONCE;
 
-impl Realm {
+impl SecurityContext {
     /// Encrypts `packet` into a datagram. `nonce` must be random and never reused.
     ///
     /// # Errors
@@ -21,17 +21,17 @@ impl Realm {
         packet: &P,
         nonce: &Nonce,
     ) -> Result<Vec<u8>, Refusal> {
-        let seals = self.current();
+        let keys = self.current();
         let mut datagram = Vec::with_capacity(256);
         datagram.push(VERSION);
-        datagram.extend_from_slice(&seals.id);
+        datagram.extend_from_slice(&keys.id);
         datagram.extend_from_slice(nonce);
         codec::encode(packet, &mut datagram)?;
         if datagram.len() + TAG > MAX_DATAGRAM {
             return Err(Refusal::Oversized);
         }
         let (_, body) = datagram.split_at_mut(HEADER);
-        let tag = seals.datagrams.seal(nonce, body)?;
+        let tag = keys.datagrams.seal(nonce, body)?;
         datagram.extend_from_slice(&tag);
         Ok(datagram)
     }

@@ -6,7 +6,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     MAX_MESSAGE, Nonce, Refusal, codec,
-    seal::{Seal, TAG},
+    crypto::{CipherContext, TAG},
 };
 
 /// Size of a frame header, which is the body length as a little-endian `u32`.
@@ -14,20 +14,20 @@ pub const FRAME_HEADER: usize = 4;
 
 /// Encrypts the outgoing frames of a stream.
 pub struct Sealer {
-    seal: Seal,
+    seal: CipherContext,
     count: u64,
 }
 
 /// Authenticates and decrypts the incoming frames of a stream.
 pub struct Opener {
-    seal: Seal,
+    seal: CipherContext,
     count: u64,
     /// The current frame size limit, which is minimal until the peer has authenticated.
-    most: usize,
+    max_length: usize,
 }
 
 impl Sealer {
-    pub(super) const fn new(seal: Seal) -> Self {
+    pub(super) const fn new(seal: CipherContext) -> Self {
         Self { seal, count: 0 }
     }
 
@@ -82,7 +82,7 @@ impl Sealer {
         }
         let length = u32::try_from(message.len() + TAG).map_err(|_error| Refusal::Oversized)?;
         *header = length.to_le_bytes();
-        let tag = self.seal.seal(&counted(self.count), message)?;
+        let tag = self.seal.seal(&frame_nonce(self.count), message)?;
         self.count += 1;
         out.extend_from_slice(&tag);
         Ok(())
@@ -91,13 +91,13 @@ impl Sealer {
 
 impl Opener {
     /// Creates the dialler's opener. The acceptor was authenticated by its handshake response.
-    pub(super) const fn proved(seal: Seal) -> Self {
-        Self { seal, count: 0, most: MAX_MESSAGE + TAG }
+    pub(super) const fn authenticated(seal: CipherContext) -> Self {
+        Self { seal, count: 0, max_length: MAX_MESSAGE + TAG }
     }
 
     /// Creates the acceptor's opener, which first expects the dialler's authentication frame.
-    pub(super) const fn unproved(seal: Seal) -> Self {
-        Self { seal, count: 0, most: TAG }
+    pub(super) const fn unauthenticated(seal: CipherContext) -> Self {
+        Self { seal, count: 0, max_length: TAG }
     }
 
     /// Returns the body length encoded in `header`.
@@ -108,7 +108,7 @@ impl Opener {
     pub fn length(&self, header: [u8; FRAME_HEADER]) -> Result<usize, Refusal> {
         match usize::try_from(u32::from_le_bytes(header)) {
             Ok(length) if length < TAG => Err(Refusal::Truncated),
-            Ok(length) if length <= self.most => Ok(length),
+            Ok(length) if length <= self.max_length => Ok(length),
             Ok(_) | Err(_) => Err(Refusal::Oversized),
         }
     }
@@ -120,7 +120,7 @@ impl Opener {
     pub fn check_proof(&mut self, frame: &mut [u8]) -> Result<(), Refusal> {
         match self.unseal(frame)? {
             [] => {
-                self.most = MAX_MESSAGE + TAG;
+                self.max_length = MAX_MESSAGE + TAG;
                 Ok(())
             }
             [..] => Err(Refusal::Malformed),
@@ -145,14 +145,14 @@ impl Opener {
 
     fn unseal<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Refusal> {
         let (message, tag) = frame.split_last_chunk_mut::<TAG>().ok_or(Refusal::Truncated)?;
-        self.seal.open(&counted(self.count), message, tag)?;
+        self.seal.open(&frame_nonce(self.count), message, tag)?;
         self.count += 1;
         Ok(message)
     }
 }
 
 /// Returns the nonce for frame number `count`, which is unique under the stream's key.
-fn counted(count: u64) -> Nonce {
+fn frame_nonce(count: u64) -> Nonce {
     let mut nonce = Nonce::default();
     for (place, byte) in nonce.iter_mut().zip(count.to_le_bytes()) {
         *place = byte;

@@ -3,8 +3,8 @@
 //! operator.
 
 use super::{
-    Nonce, Opener, Realm, Refusal, Sealer, VERSION,
-    seal::{KEY_ID, KeyId, NONCE, Seal, Seals, TAG, Tag},
+    Nonce, Opener, Refusal, Sealer, SecurityContext, VERSION,
+    crypto::{CipherContext, KEY_ID, KeyId, KeySet, NONCE, TAG, Tag},
 };
 
 const MAGIC: &[u8; 4] = b"pogo";
@@ -77,7 +77,7 @@ pub type Refused = (Refusal, Option<[u8; HEAD_BYTES]>);
 /// The dialler's state while it waits for the handshake response.
 #[derive(Debug)]
 pub struct Dialling {
-    seals: Seals,
+    keys: KeySet,
     salt: Nonce,
 }
 
@@ -92,19 +92,19 @@ pub struct Welcome {
     pub opener: Opener,
 }
 
-impl Realm {
+impl SecurityContext {
     /// Starts a handshake. Returns the hello to send and the state for verifying the response.
     /// `salt` must be random.
     ///
     /// # Errors
     /// Never fails in practice, because the encrypted message is empty.
     pub fn dial(&self, salt: Nonce) -> Result<([u8; HELLO_BYTES], Dialling), Refusal> {
-        let seals = self.current().clone();
-        let tag = seals.streams.seal(&salt, &mut [])?;
+        let keys = self.current().clone();
+        let tag = keys.streams.seal(&salt, &mut [])?;
         let mut hello = [0; HELLO_BYTES];
         let magic = if self.is_for_calls() { CALLS_MAGIC } else { MAGIC };
-        put(&mut hello, &[magic, &[VERSION], &seals.id, &salt, &tag]);
-        Ok((hello, Dialling { seals, salt }))
+        put(&mut hello, &[magic, &[VERSION], &keys.id, &salt, &tag]);
+        Ok((hello, Dialling { keys, salt }))
     }
 
     /// Verifies a hello and builds the response. `salt` must be random.
@@ -116,7 +116,7 @@ impl Realm {
         let (head, _) = hello.split_first_chunk().ok_or((Refusal::Truncated, None))?;
         check_hello_head(*head)?;
         let (id, dialler, tag) = parts(hello).ok_or((Refusal::Truncated, None))?;
-        let seals = self.find(id).map_err(|refusal| {
+        let keys = self.find(id).map_err(|refusal| {
             let reject = match (id == KeyId::default(), self.is_keyed()) {
                 (true, true) => Reject::KeyMissing,
                 (false, false) => Reject::KeyUnwanted,
@@ -124,15 +124,15 @@ impl Realm {
             };
             (refusal, Some(reject.answer()))
         })?;
-        let opened = seals.streams.open(&dialler, &mut [], &tag);
+        let opened = keys.streams.open(&dialler, &mut [], &tag);
         opened.map_err(|refusal| (refusal, Some(Reject::Cluster.answer())))?;
 
-        let joint = seals.streams.derive(&dialler);
+        let joint = keys.streams.derive(&dialler);
         let tag = joint.seal(salt, &mut []).map_err(silently)?;
         let mut answer = [0; ANSWER_BYTES];
         put(&mut answer, &[MAGIC, &[VERSION, WELCOME], salt, &tag]);
         let (forth, back) = directions(&joint, salt);
-        Ok(Welcome { answer, sealer: Sealer::new(back), opener: Opener::unproved(forth) })
+        Ok(Welcome { answer, sealer: Sealer::new(back), opener: Opener::unauthenticated(forth) })
     }
 }
 
@@ -182,15 +182,15 @@ impl Dialling {
         check_answer_head(*head)?;
         let (salt, rest) = rest.split_first_chunk::<NONCE>().ok_or(Reject::Foreign)?;
         let tag = rest.first_chunk::<TAG>().ok_or(Reject::Foreign)?;
-        let joint = self.seals.streams.derive(&self.salt);
+        let joint = self.keys.streams.derive(&self.salt);
         joint.open(salt, &mut [], tag).map_err(|_refusal| Reject::Foreign)?;
         let (forth, back) = directions(&joint, salt);
-        Ok((Sealer::new(forth), Opener::proved(back)))
+        Ok((Sealer::new(forth), Opener::authenticated(back)))
     }
 }
 
 /// Derives the dialler's send and receive ciphers. The labels are part of the wire protocol.
-fn directions(joint: &Seal, acceptor: &Nonce) -> (Seal, Seal) {
+fn directions(joint: &CipherContext, acceptor: &Nonce) -> (CipherContext, CipherContext) {
     let stream = joint.derive(acceptor);
     (stream.derive(b"pogo dialler to acceptor"), stream.derive(b"pogo acceptor to dialler"))
 }

@@ -9,7 +9,7 @@
 //!
 //! A call connection starts with "pogc", and `pogo-core` defines the contents of its frames.
 //!
-//! A [`Realm`] holds the cluster name and pre-shared key. With a key, messages are encrypted with
+//! A [`SecurityContext`] holds the cluster name and pre-shared key. With a key, messages are encrypted with
 //! XChaCha20-Poly1305. Datagrams use random nonces. Each direction of a stream has its own key,
 //! derived from both salts, and uses the frame number as the nonce. Altered, replayed, dropped,
 //! reordered or spliced frames therefore fail authentication. Without a key, the tag is a checksum
@@ -17,21 +17,21 @@
 //!
 //! This module performs no I/O. Callers supply the nonces, salts and message types.
 
+mod crypto;
 mod datagram;
 mod frame;
 mod handshake;
-mod seal;
 
 use pogo_core::codec;
 pub use pogo_core::codec::{MAX_MESSAGE, Refusal};
 
 pub use self::{
+    crypto::{Nonce, SecurityContext},
     frame::{FRAME_HEADER, Opener, Sealer},
     handshake::{
         ANSWER_BYTES, Dialling, HEAD_BYTES, HELLO_BYTES, Refused, Reject, Welcome,
         check_answer_head, check_hello_head, is_for_calls,
     },
-    seal::{Nonce, Realm},
 };
 
 /// The wire format version. Peers with different versions cannot communicate.
@@ -39,3 +39,7 @@ pub const VERSION: u8 = 1;
 
 /// Maximum datagram size, including header and tag. It fits within common MTUs.
 pub const MAX_DATAGRAM: usize = 1400;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SecurityContext`")]
+pub type Realm = SecurityContext;

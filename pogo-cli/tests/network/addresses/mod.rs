@@ -104,7 +104,10 @@ fn commands_of_the_manual_form_a_cluster_over_ipv4() {
     }
     let chosen = format!("addr={}:7946", Lan::address(0));
     let log = hosts.agents[0].log();
-    assert!(log.lines().any(|it| it.contains("reach this member") && it.contains(&chosen)));
+    assert!(
+        log.lines()
+            .any(|it| it.contains("selected an address to advertise") && it.contains(&chosen))
+    );
 }
 
 #[test]

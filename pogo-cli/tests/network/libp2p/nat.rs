@@ -147,7 +147,7 @@ fn members_behind_two_routers_find_a_direct_way_and_outlive_their_relay() {
     let children = start_children(members.machine(1));
     members.run_on(&children, &[0, 1, 2]);
     eventually("a direct way", WITHIN, || {
-        let found = |agent: &Agent| agent.log().contains("found a direct way to a peer");
+        let found = |agent: &Agent| agent.log().contains("hole punching succeeded");
         if members.agents.iter().any(found) { Ok(()) } else { Err("none is found") }
     });
     // Both have let go of the way through the relay by then.

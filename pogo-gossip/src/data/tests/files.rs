@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use crate::{
     data::{
-        dir::{DataDir, DataDirError},
+        directory::{DataDir, DataDirError},
         frames::encode,
         writer::Disk,
     },

@@ -13,45 +13,45 @@ use tokio::{io::split, time::timeout};
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 
 use super::{
-    Arrival, Node, Open,
-    book::Told,
+    Node, Open, TaskEvent,
+    address_book::MergeResult,
     streams::{NoStream, Opened},
 };
 use crate::{
     LOG,
     identity::Identity,
     wire::{
-        Reader, Said, Writer,
-        hello::{Parted, greet},
-        place::Place,
+        Payload, Reader, Writer,
+        address_record::AddressRecord,
+        handshake::{HandshakeError, run_handshake},
     },
 };
 
 /// Time allowed for a connection to authenticate.
-pub(super) const GREETING: Duration = Duration::from_secs(5);
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Delay before closing a relayed link, so that both ends can switch to the direct one.
-const HAND_OVER: Duration = Duration::from_secs(2);
+const RELAY_CLOSE_DELAY: Duration = Duration::from_secs(2);
 
 /// The result of a handshake.
 #[derive(Debug)]
-pub(crate) struct Greeted {
+pub(crate) struct HandshakeDone {
     peer: Identity,
     connection: ConnectionId,
-    stream: Result<Box<Compat<Stream>>, Parted>,
+    stream: Result<Box<Compat<Stream>>, HandshakeError>,
 }
 
 impl Node {
     /// Starts the handshake on a connection's new stream.
     pub(super) fn on_opened(&mut self, Opened { peer, connection, stream }: Opened) {
         let Ok(peer) = Identity::of_node(peer) else {
-            return self.part(connection, Refusal::Foreign, NoStream::Foreign.to_string());
+            return self.reject(connection, Refusal::Foreign, NoStream::Foreign.to_string());
         };
         let stream = match stream {
             Ok(stream) => stream,
             Err(error @ NoStream::Foreign) => {
                 self.on_foreign(peer);
-                return self.part(connection, Refusal::Foreign, error.to_string());
+                return self.reject(connection, Refusal::Foreign, error.to_string());
             }
             Err(error @ NoStream::Broke) => {
                 self.on_no_link(connection, DialError::Unreachable(error.to_string()));
@@ -59,47 +59,54 @@ impl Node {
             }
         };
         let admits = self.admits(peer);
-        let (me, realm) = (self.me, Arc::clone(&self.realm));
+        let (me, security) = (self.me, Arc::clone(&self.security));
         let arrivals = self.shared.arrivals.clone();
         self.spawn(async move {
             let mut stream = Box::new(stream.compat());
-            let greeting = greet(&mut *stream, &realm, (me, peer), admits);
-            let late = |_elapsed| Err(Parted::Broke(io::ErrorKind::TimedOut.into()));
-            let greeted = timeout(GREETING, greeting).await.unwrap_or_else(late);
-            let stream = greeted.map(|()| stream);
+            let handshake = run_handshake(&mut *stream, &security, (me, peer), admits);
+            let late = |_elapsed| Err(HandshakeError::Broke(io::ErrorKind::TimedOut.into()));
+            let outcome = timeout(HANDSHAKE_TIMEOUT, handshake).await.unwrap_or_else(late);
+            let stream = outcome.map(|()| stream);
             // Sending fails only after the network has shut down.
-            drop(arrivals.send(Arrival::Greeted(Greeted { peer, connection, stream })));
+            drop(arrivals.send(TaskEvent::HandshakeDone(HandshakeDone {
+                peer,
+                connection,
+                stream,
+            })));
         });
     }
 
     /// Counts and closes a rejected connection.
-    fn part(&mut self, connection: ConnectionId, refusal: Refusal, why: String) {
+    fn reject(&mut self, connection: ConnectionId, refusal: Refusal, why: String) {
         self.shared.counters.note(|it| it.refused_streams.count(refusal));
         self.on_no_link(connection, DialError::Rejected(why));
         self.swarm.close_connection(connection);
     }
 
-    pub(super) fn on_greeted(&mut self, Greeted { peer, connection, stream }: Greeted) {
+    pub(super) fn on_handshake_done(
+        &mut self,
+        HandshakeDone { peer, connection, stream }: HandshakeDone,
+    ) {
         let there = self.connections.get(&connection).map(|it| it.addr.to_string());
         let there = there.unwrap_or_default();
         match stream {
             Ok(stream) => self.link(peer, connection, *stream),
-            Err(Parted::Refused(objection)) => {
-                let why = objection.told_of(peer);
+            Err(HandshakeError::Refused(reject_reason)) => {
+                let why = reject_reason.message_for_rejecter(peer);
                 tracing::debug!(target: LOG, %there, %why, "rejected a connection");
                 self.on_foreign(peer);
-                self.part(connection, objection.refusal(), format!("{there}: {why}"));
+                self.reject(connection, reject_reason.refusal(), format!("{there}: {why}"));
             }
-            Err(Parted::Rejected(objection)) => {
+            Err(HandshakeError::Rejected(reject_reason)) => {
                 self.on_foreign(peer);
-                let why = format!("{there}: {}", objection.told_to(self.me));
+                let why = format!("{there}: {}", reject_reason.message_for_rejected(self.me));
                 self.on_no_link(connection, DialError::Rejected(why));
                 self.swarm.close_connection(connection);
             }
-            Err(Parted::Foreign(refusal)) => {
-                self.part(connection, refusal, format!("{there}: {refusal}"));
+            Err(HandshakeError::Foreign(refusal)) => {
+                self.reject(connection, refusal, format!("{there}: {refusal}"));
             }
-            Err(Parted::Broke(error)) => {
+            Err(HandshakeError::Broke(error)) => {
                 if error.kind() == io::ErrorKind::TimedOut {
                     self.shared.counters.note(|it| it.late_handshakes += 1);
                 }
@@ -124,14 +131,14 @@ impl Node {
         self.links.insert(id, Open { link, peer, connection, is_relayed });
         self.by_peer.entry(peer).or_default().insert((is_relayed, id));
         self.count_links();
-        let dialled = self.calls.answer(connection, peer);
+        let dialled = self.dials.answer(connection, peer);
         self.inputs.push_back(Input::LinkUp { link: id, dialled });
-        self.say_places(id);
+        self.send_address_book(id);
         let relayed = self.by_peer.get(&peer).into_iter().flatten().filter(|(relayed, _)| *relayed);
         let relayed: Vec<LinkId> = relayed.map(|(_, link)| *link).collect();
         if relayed.len() < self.by_peer.get(&peer).map_or(0, BTreeSet::len) {
             for link in relayed {
-                self.later(HAND_OVER, Arrival::Replaced(link));
+                self.schedule(RELAY_CLOSE_DELAY, TaskEvent::Replaced(link));
             }
         }
     }
@@ -142,9 +149,9 @@ impl Node {
     }
 
     /// Gives the engine a loopback link, from which it learns that it dialled itself.
-    pub(super) fn meet_oneself(&mut self, target: Target<Identity>) {
+    pub(super) fn open_loopback_link(&mut self, target: Target<Identity>) {
         let link = self.new_link();
-        self.mirrors.insert(link);
+        self.loopback_links.insert(link);
         self.inputs.push_back(Input::LinkUp { link, dialled: Some(target) });
     }
 
@@ -153,7 +160,7 @@ impl Node {
         let Some(peer) = self.links.get(&link).map(|it| it.peer) else { return };
         let has_direct = self.by_peer.get(&peer).into_iter().flatten().any(|(relayed, _)| !relayed);
         if has_direct {
-            self.broke(link);
+            self.on_link_failed(link);
         }
     }
 
@@ -164,14 +171,14 @@ impl Node {
         }
     }
 
-    pub(super) fn on_link(&mut self, news: LinkEvent<Said>) {
+    pub(super) fn on_link(&mut self, news: LinkEvent<Payload>) {
         match news {
             LinkEvent::Messages(delivery) => {
                 let link = delivery.link;
-                for said in delivery.messages {
+                for payload in delivery.messages {
                     // An earlier frame may have caused the link to close.
                     let Some(from) = self.links.get(&link).map(|it| it.peer) else { break };
-                    self.on_said(link, from, said);
+                    self.on_payload(link, from, payload);
                 }
                 drop(delivery.permit);
             }
@@ -179,43 +186,43 @@ impl Node {
                 if let Some(connection) = self.closing.remove(&link) {
                     self.swarm.close_connection(connection);
                 }
-                self.broke(link);
+                self.on_link_failed(link);
             }
         }
     }
 
-    fn on_said(&mut self, link: LinkId, from: Identity, said: Said) {
-        match said {
+    fn on_payload(&mut self, link: LinkId, from: Identity, payload: Payload) {
+        match payload {
             // Ignore relayed deltas if their owner is connected, since it sends them complete and
             // in order.
-            Said::Message(Message::Owned(delta))
+            Payload::Message(Message::Owned(delta))
                 if !from.has(delta.owner) && self.by_peer.keys().any(|it| it.has(delta.owner)) => {}
-            Said::Message(message) => self.inputs.push_back(Input::Received { link, message }),
-            Said::Datagram(packet) => {
+            Payload::Message(message) => self.inputs.push_back(Input::Received { link, message }),
+            Payload::Datagram(packet) => {
                 self.shared.counters.note(|it| it.datagrams_received += 1);
                 self.inputs.push_back(Input::Datagram { from, packet });
             }
-            Said::Places(places) => self.on_places(link, places),
+            Payload::Places(places) => self.on_address_records(link, places),
         }
     }
 
-    fn on_places(&mut self, link: LinkId, places: Vec<Place>) {
+    fn on_address_records(&mut self, link: LinkId, places: Vec<AddressRecord>) {
         let mut news = Vec::new();
-        for place in places {
-            if place.peer == self.me {
-                self.outdo(&place);
+        for address_record in places {
+            if address_record.peer == self.me {
+                self.supersede_record(&address_record);
                 continue;
             }
-            match self.book.learn(place.clone()) {
-                Told::News => news.push(place),
-                Told::Known => {}
-                Told::Forged => {
+            match self.book.learn(address_record.clone()) {
+                MergeResult::New => news.push(address_record),
+                MergeResult::Known => {}
+                MergeResult::Forged => {
                     tracing::warn!(target: LOG, link = link.0, "disconnecting a peer that sent a forged address record");
                     self.shared.counters.note(|it| it.refused_streams.count(Refusal::Seal));
-                    return self.broke(link);
+                    return self.on_link_failed(link);
                 }
             }
         }
-        self.pass_on(&news, Some(link));
+        self.forward_records(&news, Some(link));
     }
 }

@@ -3,17 +3,15 @@
 //!
 //! The targets in `fuzz/` call these functions, and a test replays the corpus through them.
 
-#![expect(clippy::missing_panics_doc, reason = "every property check panics on failure")]
-
 use pogo_core::runtime::BackendUrl;
 use pogo_gossip::driver::link::{Decoder, Encoder, FRAME_HEADER};
 
 use crate::{
-    address::Spot,
+    address::PeerAddress,
     allow,
     identity::Identity,
     url,
-    wire::{self, Reader, Said, Writer, hello},
+    wire::{self, Payload, Reader, Writer, handshake},
 };
 
 /// Public key of the peer that sends the fuzzed frames.
@@ -30,21 +28,21 @@ pub fn frame(bytes: &[u8]) {
         drop(reader.decode(&mut frame.to_vec()));
         rest = tail;
     }
-    let Ok(said) = wire::read(bytes) else { return };
+    let Ok(payload) = wire::read(bytes) else { return };
     let mut written = Vec::new();
-    let done = match &said {
-        Said::Message(message) => Writer.encode(message, &mut written),
-        Said::Datagram(packet) => wire::datagram(packet, &mut written),
-        Said::Places(places) => wire::places(places, &mut written),
+    let done = match &payload {
+        Payload::Message(message) => Writer.encode(message, &mut written),
+        Payload::Datagram(packet) => wire::datagram(packet, &mut written),
+        Payload::Places(places) => wire::places(places, &mut written),
     };
-    assert_eq!(done, Ok(()), "{said:?}");
+    assert_eq!(done, Ok(()), "{payload:?}");
     let again = written.get(FRAME_HEADER..).map(wire::read);
-    assert_eq!(again.as_ref(), Some(&Ok(said)));
+    assert_eq!(again.as_ref(), Some(&Ok(payload)));
 }
 
 /// Checks decoding of `bytes` as a handshake message.
-pub fn greeting(bytes: &[u8]) {
-    hello::assert_stable(bytes);
+pub fn handshake(bytes: &[u8]) {
+    handshake::assert_stable(bytes);
 }
 
 /// Checks parsing of `bytes` as an allow-list.
@@ -62,11 +60,17 @@ pub fn allow_list(bytes: &[u8]) {
 /// Checks parsing of `bytes` as a URL. Skips URLs that would cause a file read.
 pub fn url(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
-    drop(text.parse::<Spot>());
+    drop(text.parse::<PeerAddress>());
     let Ok(parsed) = BackendUrl::parse(text) else { return };
     if parsed.clone().take("psk").or_else(|| parsed.clone().take("allow")).is_none() {
         drop(url::parse(parsed));
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `handshake`")]
+pub fn greeting(bytes: &[u8]) {
+    handshake(bytes);
 }
 
 #[cfg(test)]
@@ -78,9 +82,9 @@ mod tests {
     use super::*;
     use crate::wire::samples;
 
-    type Law = fn(&[u8]);
-    const LAWS: [(&str, Law); 4] =
-        [("frame", frame), ("greeting", greeting), ("allow_list", allow_list), ("url", url)];
+    type Property = fn(&[u8]);
+    const PROPERTIES: [(&str, Property); 4] =
+        [("frame", frame), ("greeting", handshake), ("allow_list", allow_list), ("url", url)];
 
     /// Returns seed inputs: valid messages and truncated copies.
     fn seeds() -> Vec<(&'static str, Vec<u8>)> {
@@ -94,9 +98,9 @@ mod tests {
         }
         let mut datagram = Vec::new();
         wire::datagram(&samples::packet(Body::Gossip), &mut datagram).unwrap();
-        wire::places(&[samples::place()], &mut stream).unwrap();
+        wire::places(&[samples::address_record()], &mut stream).unwrap();
         seeds.extend([("frame", datagram[FRAME_HEADER..].to_vec()), ("frame", stream)]);
-        seeds.extend(hello::samples().into_iter().map(|it| ("greeting", it)));
+        seeds.extend(handshake::samples().into_iter().map(|it| ("greeting", it)));
         let peer = samples::speaker();
         seeds.push(("allow_list", format!("# ours\n{peer} web-1\n\n{peer}\n").into_bytes()));
         seeds.push(("allow_list", format!("{peer},web-1\r\n").into_bytes()));
@@ -116,14 +120,14 @@ mod tests {
     }
 
     #[test]
-    fn laws_hold_for_real_messages_and_whatever_is_one_bit_away() {
+    fn properties_hold_for_valid_messages_and_all_single_bit_flips() {
         assert!(samples::messages().iter().any(|it| matches!(it, Message::Owned(_))));
         for (target, mut seed) in seeds() {
-            let (_, law) = LAWS.iter().find(|(name, _)| *name == target).unwrap();
-            law(&seed);
+            let (_, property) = PROPERTIES.iter().find(|(name, _)| *name == target).unwrap();
+            property(&seed);
             for bit in 0..seed.len() * 8 {
                 seed[bit / 8] ^= 1 << (bit % 8);
-                law(&seed);
+                property(&seed);
                 seed[bit / 8] ^= 1 << (bit % 8);
             }
         }
@@ -131,7 +135,7 @@ mod tests {
 
     /// After a format change, set `POGO_WRITE_CORPUS=1` to regenerate the seed files.
     #[test]
-    fn laws_hold_for_the_corpus() {
+    fn properties_hold_for_the_corpus() {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
         if std::env::var_os("POGO_WRITE_CORPUS").is_some() {
             for (number, (target, seed)) in seeds().into_iter().enumerate() {
@@ -139,10 +143,10 @@ mod tests {
                 fs::write(corpus.join(target).join(format!("seed-{number:02}")), seed).unwrap();
             }
         }
-        for (target, law) in LAWS {
+        for (target, property) in PROPERTIES {
             let mut replayed = 0;
             for entry in fs::read_dir(corpus.join(target)).expect(target) {
-                law(&fs::read(entry.unwrap().path()).unwrap());
+                property(&fs::read(entry.unwrap().path()).unwrap());
                 replayed += 1;
             }
             assert!(replayed >= 4, "{replayed} files for {target}");

@@ -4,25 +4,26 @@ use std::{io, net::SocketAddr, sync::Arc};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use pogo_core::membership::{Stream, Switchboard};
-use pogo_net::stream::Sealed;
+use pogo_net::stream::SecureStream;
 
-use super::{accept::dial_peer, network::Patience};
-use crate::{driver, wire::Realm};
+use super::{connections::dial_peer, network::Timeouts};
+use crate::{driver, wire::SecurityContext};
 
 /// Opens outbound call streams and routes inbound ones.
 #[derive(Debug)]
 pub(super) struct CallTransport {
-    pub(super) realm: Realm,
-    pub(super) patience: Patience,
+    pub(super) security: SecurityContext,
+    pub(super) time_limit: Timeouts,
     pub(super) switchboard: Arc<Switchboard>,
 }
 
 impl driver::CallTransport<SocketAddr> for CallTransport {
     fn open(&self, to: SocketAddr) -> BoxFuture<'static, io::Result<Stream>> {
-        let (realm, patience) = (self.realm.clone(), self.patience);
+        let (security, time_limit) = (self.security.clone(), self.time_limit);
         async move {
-            let proved = dial_peer(to, &realm, patience, false).await.map_err(io::Error::other)?;
-            Ok(Box::new(Sealed::new(proved)) as Stream)
+            let authenticated =
+                dial_peer(to, &security, time_limit, false).await.map_err(io::Error::other)?;
+            Ok(Box::new(SecureStream::new(authenticated)) as Stream)
         }
         .boxed()
     }

@@ -8,12 +8,12 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use super::network::Arrival;
+use super::network::TaskEvent;
 use crate::address::HostPort;
 
 /// Watches the automatically selected address of a member that listens on all interfaces.
 #[derive(Debug)]
-pub(super) struct Whereabouts {
+pub(super) struct AddressWatcher {
     pub(super) machine: Machine,
     /// The listen address.
     pub(super) bound: SocketAddr,
@@ -21,29 +21,29 @@ pub(super) struct Whereabouts {
     pub(super) others: Vec<SocketAddr>,
     /// Whether the current address is only a fallback, for example because the network is not up
     /// yet.
-    pub(super) is_stopgap: bool,
+    pub(super) is_fallback: bool,
     /// Publishes the advertised address.
-    pub(super) told: watch::Sender<SocketAddr>,
+    pub(super) address_tx: watch::Sender<SocketAddr>,
 }
 
-impl Whereabouts {
+impl AddressWatcher {
     /// Checks the address at the interval `every` and reports changes. Runs until dropped.
-    pub(super) async fn follow(
+    pub(super) async fn watch_address(
         mut self,
         every: Duration,
-        arrivals: mpsc::UnboundedSender<Arrival>,
+        arrivals: mpsc::UnboundedSender<TaskEvent>,
     ) {
-        let mut looks = interval(every);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(every);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
-            let present = *self.told.borrow();
-            let now = self.machine.chosen_now(self.bound, present, self.is_stopgap, &self.others);
+            ticks.tick().await;
+            let present = *self.address_tx.borrow();
+            let now = self.machine.chosen_now(self.bound, present, self.is_fallback, &self.others);
             if now != present {
-                self.is_stopgap = false;
-                self.told.send_replace(now);
+                self.is_fallback = false;
+                self.address_tx.send_replace(now);
                 // Sending fails only after the network has shut down.
-                drop(arrivals.send(Arrival::Moved(now)));
+                drop(arrivals.send(TaskEvent::Moved(now)));
             }
         }
     }
@@ -68,17 +68,22 @@ mod tests {
     #[tokio::test]
     async fn address_that_the_machine_has_lost_is_replaced_once() {
         let addr = |last| SocketAddr::from(([10, 0, 0, last], 7946));
-        let (told, tells) = watch::channel(addr(1));
-        let (arrivals, mut arrived) = mpsc::unbounded_channel();
+        let (address_tx, address_rx) = watch::channel(addr(1));
+        let (arrivals, mut events) = mpsc::unbounded_channel();
         let bound = SocketAddr::from(([0, 0, 0, 0], 7946));
-        let here =
-            Whereabouts { machine: MOVED, bound, others: Vec::new(), is_stopgap: false, told };
-        let following = tokio::spawn(here.follow(Duration::from_millis(1), arrivals));
-        assert!(matches!(arrived.recv().await, Some(Arrival::Moved(now)) if now == addr(2)));
-        assert_eq!(*tells.borrow(), addr(2));
-        tokio::time::timeout(Duration::from_millis(20), arrived.recv())
+        let watcher = AddressWatcher {
+            machine: MOVED,
+            bound,
+            others: Vec::new(),
+            is_fallback: false,
+            address_tx,
+        };
+        let watcher = tokio::spawn(watcher.watch_address(Duration::from_millis(1), arrivals));
+        assert!(matches!(events.recv().await, Some(TaskEvent::Moved(now)) if now == addr(2)));
+        assert_eq!(*address_rx.borrow(), addr(2));
+        tokio::time::timeout(Duration::from_millis(20), events.recv())
             .await
             .expect_err("it has it still");
-        following.abort();
+        watcher.abort();
     }
 }

@@ -26,12 +26,12 @@ use tokio::{
 };
 
 use super::{
-    Arrival, Gauges, Node,
+    Gauges, Node, TaskEvent,
+    advertise::LocalAddresses,
     behaviour::{Behaviour, Wanted},
-    meeting::GREETING,
-    places::Places,
+    call_streams::CallTransport,
+    links::HANDSHAKE_TIMEOUT,
     relays::Relays,
-    ways::CallTransport,
 };
 use crate::{
     LOG,
@@ -40,17 +40,17 @@ use crate::{
     config::{Libp2pConfig, NAME, is_loopback},
     identity::Identity,
     key::{PeerKey, PeerKeyError},
-    wire::{hello::Realm, proof::Pen},
+    wire::{handshake::SecurityContext, signature::RecordSigner},
 };
 
 /// How long to wait for the key file lock, which a stopping member may still hold.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+const KEY_LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for the first listen address.
 const LISTENING: Duration = Duration::from_secs(5);
 
 /// Interval between checks of the allow-list file.
-pub(super) const REVIEW: Duration = Duration::from_secs(5);
+pub(super) const ALLOW_LIST_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Always use a full mesh, because probes can travel only over links.
 const MESH: usize = usize::MAX;
@@ -80,14 +80,14 @@ pub(super) async fn open(
         timing: config.timing.clone(),
         mesh: MESH,
         trust: Trust {
-            signer: Some(Arc::new(Pen { keypair: key.keypair.clone(), me })),
+            signer: Some(Arc::new(RecordSigner { keypair: key.keypair.clone(), me })),
             names: config.allow.as_ref().map(AllowList::names).unwrap_or_default(),
         },
     };
     let mut network = node(swarm, (key, me), config, cluster, Arc::clone(&counters)).await?;
-    let (told, ways) = (network.places.told.subscribe(), Arc::clone(&network.ways));
-    network.spawn(Arc::clone(&ways).keep());
-    Ok(Opened { network, engine, gauges: Gauges { identity: me, told, counters, ways } })
+    let (published, ways) = (network.places.published.subscribe(), Arc::clone(&network.ways));
+    network.spawn(Arc::clone(&ways).accept_loop());
+    Ok(Opened { network, engine, gauges: Gauges { identity: me, published, counters, ways } })
 }
 
 /// Seeds the TLS random number generator early. Seeding takes tens of milliseconds of CPU time, or
@@ -98,16 +98,16 @@ fn gather_entropy() {
 }
 
 async fn hold_key(config: &Libp2pConfig) -> Result<PeerKey, PeerKeyError> {
-    let Some(file) = &config.key else { return Ok(PeerKey::passing()) };
+    let Some(file) = &config.key else { return Ok(PeerKey::ephemeral()) };
     let waiting = async {
         loop {
             match PeerKey::hold(file) {
-                Err(PeerKeyError::InUse { .. }) => sleep(LAST_WORDS / 100).await,
+                Err(PeerKeyError::InUse { .. }) => sleep(KEY_LOCK_TIMEOUT / 100).await,
                 held => return held,
             }
         }
     };
-    match timeout(LAST_WORDS, waiting).await {
+    match timeout(KEY_LOCK_TIMEOUT, waiting).await {
         Ok(held) => held,
         Err(_elapsed) => PeerKey::hold(file),
     }
@@ -133,10 +133,10 @@ fn swarm(
         })
         .map_err(|error| broken(&error))?
         .with_swarm_config(|it| {
-            it.with_idle_connection_timeout(GREETING)
+            it.with_idle_connection_timeout(HANDSHAKE_TIMEOUT)
                 .with_substream_upgrade_protocol_override(Version::V1Lazy)
         })
-        .with_connection_timeout(GREETING);
+        .with_connection_timeout(HANDSHAKE_TIMEOUT);
     Ok(built.build())
 }
 
@@ -169,21 +169,21 @@ async fn node(
         swarm,
         key,
         me,
-        realm: Arc::new(Realm { cluster, key: config.psk }),
+        security: Arc::new(SecurityContext { cluster, key: config.psk }),
         allow: config.allow,
         bootstrap: config.bootstrap,
-        patience: patience(&config.timing),
-        book: super::Book::default(),
-        places: Places::new(config.advertise, config.serves),
-        calls: super::Calls::default(),
-        nearby: super::Nearby::default(),
+        dial_timeout: dial_timeout(&config.timing),
+        book: super::AddressBook::default(),
+        places: LocalAddresses::new(config.advertise, config.serves),
+        dials: super::Dials::default(),
+        discovered: super::MdnsPeers::default(),
         relays: Relays::new(config.relays),
         connections: BTreeMap::new(),
-        knocking: BTreeSet::new(),
+        pending_inbound: BTreeSet::new(),
         links: BTreeMap::new(),
         by_peer: BTreeMap::new(),
         closing: BTreeMap::new(),
-        mirrors: BTreeSet::new(),
+        loopback_links: BTreeSet::new(),
         next_link: 0,
         arrivals,
         shared: Shared::new(sender, counters),
@@ -192,17 +192,17 @@ async fn node(
         tasks: JoinSet::new(),
         streams: JoinSet::new(),
     };
-    node.tell_place();
+    node.advertise_addresses();
     node.begin_relays();
     if reviews {
-        node.later(REVIEW, Arrival::Review);
+        node.schedule(ALLOW_LIST_INTERVAL, TaskEvent::ReloadAllowList);
     }
     Ok(node)
 }
 
 /// Returns the dial timeout. It is short so that a healed partition is noticed soon, but allows for
 /// TCP's first SYN retransmission after one second.
-fn patience(timing: &Timing) -> Duration {
+fn dial_timeout(timing: &Timing) -> Duration {
     (timing.detection / 4).max(Duration::from_millis(1100))
 }
 

@@ -20,7 +20,7 @@ use pogo_gossip::{
 };
 use tokio::{net::TcpStream, time::timeout};
 
-use super::{Arrival, Node};
+use super::{Node, TaskEvent};
 use crate::{
     LOG,
     address::{is_quic, socket},
@@ -29,15 +29,15 @@ use crate::{
 
 /// Delay and retry limit for postponing a dial while an inbound connection may be from the same
 /// peer.
-const KNOCKING: Duration = Duration::from_millis(100);
-const PUT_OFF: u32 = 5;
+const INBOUND_WAIT: Duration = Duration::from_millis(100);
+const MAX_POSTPONEMENTS: u32 = 5;
 
 /// Head start of direct addresses over relays. It is short because they usually fail behind NAT.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// One dial, requested by the engine or triggered by mDNS.
 #[derive(Debug, Default)]
-pub(super) struct Call {
+pub(super) struct Dial {
     /// The engine's target, or `None` for a dial that the engine did not request.
     pub(super) target: Option<Target<Identity>>,
     /// Pending connection attempts.
@@ -50,23 +50,23 @@ pub(super) struct Call {
     is_self: bool,
     missed: Option<DialError>,
     /// Whether the peer's last known ports have been probed.
-    is_looked_for: bool,
+    is_probed: bool,
     /// Number of times the dial was postponed.
     waited: u32,
 }
 
 /// All dials under way.
 #[derive(Debug, Default)]
-pub(super) struct Calls {
-    all: BTreeMap<u64, Call>,
+pub(super) struct Dials {
+    all: BTreeMap<u64, Dial>,
     by_connection: BTreeMap<ConnectionId, u64>,
     last: u64,
 }
 
-impl Calls {
+impl Dials {
     pub(super) fn begin(&mut self, target: Option<Target<Identity>>) -> u64 {
         self.last += 1;
-        self.all.insert(self.last, Call { target, ..Call::default() });
+        self.all.insert(self.last, Dial { target, ..Dial::default() });
         self.last
     }
 
@@ -77,52 +77,52 @@ impl Calls {
         peer: Identity,
     ) -> Option<Target<Identity>> {
         let number = self.by_connection.remove(&connection)?;
-        let call = self.all.get_mut(&number)?;
-        call.open.remove(&connection);
-        if matches!(call.target, Some(Target::Seed(_))) && !call.is_done() {
-            call.answered = true;
+        let attempt = self.all.get_mut(&number)?;
+        attempt.open.remove(&connection);
+        if matches!(attempt.target, Some(Target::Seed(_))) && !attempt.is_done() {
+            attempt.answered = true;
             return Some(Target::Peer(peer));
         }
-        let call = self.all.remove(&number)?;
-        for connection in &call.open {
+        let attempt = self.all.remove(&number)?;
+        for connection in &attempt.open {
             self.by_connection.remove(connection);
         }
-        call.target
+        attempt.target
     }
 
     /// Makes a dial wait for an existing connection that is still in its handshake.
     fn wait_for(&mut self, number: u64, connection: ConnectionId) {
-        if let (Some(call), Entry::Vacant(place)) =
+        if let (Some(attempt), Entry::Vacant(address_record)) =
             (self.all.get_mut(&number), self.by_connection.entry(connection))
         {
-            place.insert(number);
-            call.open.insert(connection);
+            address_record.insert(number);
+            attempt.open.insert(connection);
         }
     }
 
     /// Records that the dial's peers are already connected.
     pub(super) fn note_answered(&mut self, number: u64) {
-        if let Some(call) = self.all.get_mut(&number) {
-            call.answered = true;
+        if let Some(attempt) = self.all.get_mut(&number) {
+            attempt.answered = true;
         }
     }
 
     /// Records that the dial found only this member.
     pub(super) fn note_self(&mut self, number: u64) {
-        if let Some(call) = self.all.get_mut(&number) {
-            call.is_self = true;
+        if let Some(attempt) = self.all.get_mut(&number) {
+            attempt.is_self = true;
         }
     }
 
-    fn call(&mut self, connection: ConnectionId) -> Option<(u64, &mut Call)> {
+    fn attempt(&mut self, connection: ConnectionId) -> Option<(u64, &mut Dial)> {
         let number = self.by_connection.remove(&connection)?;
-        let call = self.all.get_mut(&number)?;
-        call.open.remove(&connection);
-        Some((number, call))
+        let attempt = self.all.get_mut(&number)?;
+        attempt.open.remove(&connection);
+        Some((number, attempt))
     }
 }
 
-impl Call {
+impl Dial {
     /// Returns whether all attempts have finished without error.
     fn is_done(&self) -> bool {
         self.open.is_empty() && self.missed.is_none()
@@ -143,127 +143,129 @@ impl Node {
     /// Dials a peer's advertised addresses: TCP first, because it fails fast if the process is
     /// gone, then QUIC, then relays.
     pub(super) fn dial_peer(&mut self, peer: Identity) {
-        let (direct, relayed) = self.book.ways(peer);
+        let (direct, relayed) = self.book.addrs(peer);
         let (quic, tcp): (Vec<_>, Vec<_>) = direct.into_iter().partition(is_quic);
-        let number = self.calls.begin(Some(Target::Peer(peer)));
+        let number = self.dials.begin(Some(Target::Peer(peer)));
         if tcp.is_empty() && !quic.is_empty() {
-            self.look_who_is_home(number, peer);
+            self.probe_ports(number, peer);
         }
         if !relayed.is_empty() {
-            self.later(HEAD_START, Arrival::Hurry(number));
+            self.schedule(HEAD_START, TaskEvent::TryFallbacks(number));
         }
-        if let Some(call) = self.calls.all.get_mut(&number) {
-            call.others = [tcp, quic, relayed].into_iter().filter(|it| !it.is_empty()).collect();
+        if let Some(attempt) = self.dials.all.get_mut(&number) {
+            attempt.others = [tcp, quic, relayed].into_iter().filter(|it| !it.is_empty()).collect();
         }
         // The peer may have connected to us first.
         let begun =
             self.connections.iter().find(|(_, it)| it.is_new && !it.is_stalled && it.peer == peer);
         if let Some(connection) = begun.map(|(connection, _)| *connection) {
-            self.calls.wait_for(number, connection);
+            self.dials.wait_for(number, connection);
         }
-        self.go_on(number);
+        self.advance_dial(number);
     }
 
     /// Dials all remaining fallback addresses concurrently.
-    pub(super) fn on_hurry(&mut self, number: u64) {
-        let Some(call) = self.calls.all.get_mut(&number) else { return };
-        let Some(Target::Peer(peer)) = call.target else { return };
-        for ways in std::mem::take(&mut call.others) {
-            self.try_peer(number, peer, ways);
+    pub(super) fn try_fallbacks(&mut self, number: u64) {
+        let Some(attempt) = self.dials.all.get_mut(&number) else { return };
+        let Some(Target::Peer(peer)) = attempt.target else { return };
+        for addrs in std::mem::take(&mut attempt.others) {
+            self.try_peer(number, peer, addrs);
         }
-        self.go_on(number);
+        self.advance_dial(number);
     }
 
     /// Dials the given addresses of `peer` concurrently.
-    pub(super) fn try_peer(&mut self, number: u64, peer: Identity, ways: Vec<Multiaddr>) {
+    pub(super) fn try_peer(&mut self, number: u64, peer: Identity, addrs: Vec<Multiaddr>) {
         let opts = DialOpts::peer_id(peer.node()).condition(PeerCondition::Always);
         // Use a new source port, because a stalled earlier connection may still occupy the old one.
-        self.try_dial(number, opts.addresses(ways).allocate_new_port().build());
+        self.try_dial(number, opts.addresses(addrs).allocate_new_port().build());
     }
 
     /// Dials addresses whose peer ids are unknown.
-    pub(super) fn dial_spots(&mut self, number: u64, ways: Vec<Multiaddr>) {
+    pub(super) fn dial_addresses(&mut self, number: u64, addrs: Vec<Multiaddr>) {
         let linked: BTreeSet<&Multiaddr> = self.connections.values().map(|it| &it.addr).collect();
-        let (known, ways): (Vec<_>, Vec<_>) = ways.into_iter().partition(|it| linked.contains(it));
-        if let Some(call) = self.calls.all.get_mut(&number) {
-            call.answered |= !known.is_empty();
+        let (known, addrs): (Vec<_>, Vec<_>) =
+            addrs.into_iter().partition(|it| linked.contains(it));
+        if let Some(attempt) = self.dials.all.get_mut(&number) {
+            attempt.answered |= !known.is_empty();
         }
-        for way in ways {
-            self.try_dial(number, DialOpts::unknown_peer_id().address(way).build());
+        for multiaddr in addrs {
+            self.try_dial(number, DialOpts::unknown_peer_id().address(multiaddr).build());
         }
-        self.go_on(number);
+        self.advance_dial(number);
     }
 
     fn try_dial(&mut self, number: u64, opts: DialOpts) {
         let connection = opts.connection_id();
-        let Some(call) = self.calls.all.get_mut(&number) else { return };
-        call.open.insert(connection);
-        self.calls.by_connection.insert(connection, number);
+        let Some(attempt) = self.dials.all.get_mut(&number) else { return };
+        attempt.open.insert(connection);
+        self.dials.by_connection.insert(connection, number);
         if let Err(error) = self.swarm.dial(opts) {
             self.note_miss(connection, &error);
         }
-        self.later(self.patience, Arrival::Late(number));
+        self.schedule(self.dial_timeout, TaskEvent::DialTimeout(number));
     }
 
     /// Handles a failed connection attempt.
-    pub(super) fn on_missed(&mut self, connection: ConnectionId, error: &SwarmError) {
+    pub(super) fn on_dial_error(&mut self, connection: ConnectionId, error: &SwarmError) {
         if let Some(number) = self.note_miss(connection, error) {
-            self.go_on(number);
+            self.advance_dial(number);
         }
     }
 
     fn note_miss(&mut self, connection: ConnectionId, error: &SwarmError) -> Option<u64> {
-        let (number, call) = self.calls.call(connection)?;
+        let (number, attempt) = self.dials.attempt(connection)?;
         // The swarm filters out its own addresses, so a self-dial can fail with `NoAddresses`.
         let is_self = matches!(error, SwarmError::LocalPeerId { .. } | SwarmError::NoAddresses);
-        if is_self && matches!(call.target, Some(Target::Seed(_))) {
-            call.is_self = true;
+        if is_self && matches!(attempt.target, Some(Target::Seed(_))) {
+            attempt.is_self = true;
         } else {
-            call.miss(DialError::Unreachable(why(error)));
+            attempt.miss(DialError::Unreachable(why(error)));
         }
         if let SwarmError::LocalPeerId { address } = error {
-            self.warn_of_double(address);
+            self.warn_of_duplicate_key(address);
         }
         Some(number)
     }
 
     /// Handles a connection that closed or failed its handshake.
     pub(super) fn on_no_link(&mut self, connection: ConnectionId, error: DialError) {
-        let Some((number, call)) = self.calls.call(connection) else { return };
-        let is_nearby = matches!(call.target, Some(Target::Seed(it)) if it >= self.bootstrap.len());
+        let Some((number, attempt)) = self.dials.attempt(connection) else { return };
+        let is_nearby =
+            matches!(attempt.target, Some(Target::Seed(it)) if it >= self.bootstrap.len());
         if let (DialError::Rejected(why), true) = (&error, is_nearby) {
             // Other clusters may share the local network, and must not make this join fail.
             tracing::warn!(target: LOG, %why, "ignoring a peer found by mDNS: the handshake was rejected");
-            call.is_self = true;
+            attempt.is_self = true;
         } else {
-            call.miss(error);
+            attempt.miss(error);
         }
-        self.go_on(number);
+        self.advance_dial(number);
     }
 
     /// Handles a failed DNS lookup.
-    pub(super) fn on_lost(&mut self, number: u64, error: DialError) {
-        if let Some(call) = self.calls.all.get_mut(&number) {
-            call.miss(error);
-            self.go_on(number);
+    pub(super) fn on_lookup_failed(&mut self, number: u64, error: DialError) {
+        if let Some(attempt) = self.dials.all.get_mut(&number) {
+            attempt.miss(error);
+            self.advance_dial(number);
         }
     }
 
     /// Times out the dial's pending attempts. One that connects later still becomes a link.
-    pub(super) fn on_late(&mut self, number: u64) {
-        let Some(call) = self.calls.all.get_mut(&number) else { return };
+    pub(super) fn on_dial_timeout(&mut self, number: u64) {
+        let Some(attempt) = self.dials.all.get_mut(&number) else { return };
         let connections = &self.connections;
         let late: Vec<ConnectionId> =
-            call.open.iter().filter(|it| !connections.contains_key(it)).copied().collect();
+            attempt.open.iter().filter(|it| !connections.contains_key(it)).copied().collect();
         for connection in &late {
-            call.open.remove(connection);
-            self.calls.by_connection.remove(connection);
+            attempt.open.remove(connection);
+            self.dials.by_connection.remove(connection);
         }
         if !late.is_empty() {
-            let within = self.patience.as_millis();
-            call.miss(DialError::Unreachable(format!("no answer within {within} ms")));
+            let within = self.dial_timeout.as_millis();
+            attempt.miss(DialError::Unreachable(format!("no answer within {within} ms")));
         }
-        self.go_on(number);
+        self.advance_dial(number);
     }
 
     /// Fails a dial whose handshake stalled, for example during a partition, so that the engine
@@ -274,94 +276,95 @@ impl Node {
             return;
         };
         there.is_stalled = true;
-        let call = self.calls.by_connection.get(&connection).and_then(|it| self.calls.all.get(it));
-        if call.is_some_and(|it| matches!(it.target, Some(Target::Peer(_)))) {
+        let attempt =
+            self.dials.by_connection.get(&connection).and_then(|it| self.dials.all.get(it));
+        if attempt.is_some_and(|it| matches!(it.target, Some(Target::Peer(_)))) {
             let why = format!("{}: the handshake stalled", there.addr);
             self.on_no_link(connection, DialError::Unreachable(why));
         }
     }
 
     /// Tries the next fallback addresses, or reports the dial's result to the engine.
-    pub(super) fn go_on(&mut self, number: u64) {
-        let Some(call) = self.calls.all.get_mut(&number) else { return };
-        if !call.open.is_empty() {
+    pub(super) fn advance_dial(&mut self, number: u64) {
+        let Some(attempt) = self.dials.all.get_mut(&number) else { return };
+        if !attempt.open.is_empty() {
             return;
         }
-        if let Some(Target::Peer(peer)) = call.target {
+        if let Some(Target::Peer(peer)) = attempt.target {
             // The peer with the lower id dials first, which can be slow if many peers join at once.
-            let may_knock = self.me > peer && !self.knocking.is_empty();
-            if may_knock && !self.book.has_met(peer) && call.waited < PUT_OFF {
-                call.waited += 1;
-                let again = Arrival::Home { number, is_deserted: false };
-                return self.later(KNOCKING, again);
+            let may_be_inbound = self.me > peer && !self.pending_inbound.is_empty();
+            if may_be_inbound && !self.book.has_met(peer) && attempt.waited < MAX_POSTPONEMENTS {
+                attempt.waited += 1;
+                let again = TaskEvent::PortsProbed { number, is_port_closed: false };
+                return self.schedule(INBOUND_WAIT, again);
             }
-            if call.waited > 0 && self.by_peer.contains_key(&peer) {
-                call.others.clear();
-                call.answered = true;
+            if attempt.waited > 0 && self.by_peer.contains_key(&peer) {
+                attempt.others.clear();
+                attempt.answered = true;
             }
-            if call.missed.is_some() && !std::mem::replace(&mut call.is_looked_for, true) {
-                return self.look_who_is_home(number, peer);
+            if attempt.missed.is_some() && !std::mem::replace(&mut attempt.is_probed, true) {
+                return self.probe_ports(number, peer);
             }
-            if let Some(ways) = call.others.pop_front() {
-                return self.try_peer(number, peer, ways);
+            if let Some(addrs) = attempt.others.pop_front() {
+                return self.try_peer(number, peer, addrs);
             }
         }
-        let Some(Call { target: Some(target), answered, is_self, missed, .. }) =
-            self.calls.all.remove(&number)
+        let Some(Dial { target: Some(target), answered, is_self, missed, .. }) =
+            self.dials.all.remove(&number)
         else {
             return;
         };
         let error = match missed {
             Some(error) => error,
             None if answered => DialError::Met,
-            None if is_self => return self.meet_oneself(target),
+            None if is_self => return self.open_loopback_link(target),
             None => DialError::Unreachable("no address is known for this peer yet".to_owned()),
         };
         self.inputs.push_back(Input::DialFailed { target, error });
     }
 
     /// Probes whether the peer's last known ports are closed.
-    fn look_who_is_home(&mut self, number: u64, peer: Identity) {
-        let home = self.book.ways_home(peer);
-        let (patience, arrivals) = (self.patience, self.shared.arrivals.clone());
+    fn probe_ports(&mut self, number: u64, peer: Identity) {
+        let home = self.book.observed_addresses(peer);
+        let (dial_timeout, arrivals) = (self.dial_timeout, self.shared.arrivals.clone());
         self.spawn(async move {
-            let is_deserted = !home.is_empty() && {
+            let is_port_closed = !home.is_empty() && {
                 let asked = join_all(home.iter().map(refuses));
-                let refused = timeout(patience, asked).await.unwrap_or_default();
+                let refused = timeout(dial_timeout, asked).await.unwrap_or_default();
                 !refused.is_empty() && refused.into_iter().all(|it| it.unwrap_or(false))
             };
             // Sending fails only after the network has shut down.
-            drop(arrivals.send(Arrival::Home { number, is_deserted }));
+            drop(arrivals.send(TaskEvent::PortsProbed { number, is_port_closed }));
         });
     }
 
     /// Handles the result of a port probe. Closed ports fail the dial as refused.
-    pub(super) fn on_home(&mut self, number: u64, is_deserted: bool) {
-        if !is_deserted {
-            return self.go_on(number);
+    pub(super) fn on_ports_probed(&mut self, number: u64, is_port_closed: bool) {
+        if !is_port_closed {
+            return self.advance_dial(number);
         }
         // Detach the pending attempts. Any that succeed still become links.
-        if let Some(Call { target: Some(target), open, .. }) = self.calls.all.remove(&number) {
+        if let Some(Dial { target: Some(target), open, .. }) = self.dials.all.remove(&number) {
             for connection in &open {
-                self.calls.by_connection.remove(connection);
+                self.dials.by_connection.remove(connection);
             }
             self.inputs.push_back(Input::DialFailed { target, error: DialError::Refused });
         }
     }
 
-    pub(super) fn later(&mut self, after: Duration, arrival: Arrival) {
+    pub(super) fn schedule(&mut self, after: Duration, task_event: TaskEvent) {
         let arrivals = self.shared.arrivals.clone();
         self.spawn(async move {
             tokio::time::sleep(after).await;
-            drop(arrivals.send(arrival));
+            drop(arrivals.send(task_event));
         });
     }
 }
 
 /// Returns whether the port at this address is closed.
-async fn refuses(way: &Multiaddr) -> io::Result<bool> {
-    let Some(addr) = socket(way) else { return Ok(false) };
-    if is_quic(way) {
+async fn refuses(multiaddr: &Multiaddr) -> io::Result<bool> {
+    let Some(addr) = socket(multiaddr) else { return Ok(false) };
+    if is_quic(multiaddr) {
         // A live listener ignores this datagram, because it is not a QUIC packet.
         return refuses_datagrams(addr, &[0]).await;
     }

@@ -41,7 +41,7 @@ impl CallTransport {
     }
 
     /// Accepts inbound call streams and routes each to its member.
-    pub(super) async fn keep(self: Arc<Self>) {
+    pub(super) async fn accept_loop(self: Arc<Self>) {
         // This cannot fail, because the protocol is registered only here.
         let Ok(mut streams) = self.control.clone().accept(PROTOCOL) else { return };
         let mut connecting = JoinSet::new();

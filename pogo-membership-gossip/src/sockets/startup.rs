@@ -11,10 +11,11 @@ use pogo_net::machine::THIS;
 use tokio::sync::watch;
 
 use super::{
-    Registry, Settings, bind,
-    moves::{Whereabouts, by_address},
-    network::{Patience, Sockets},
-    ways::CallTransport,
+    Registry, Settings,
+    address_watcher::{AddressWatcher, by_address},
+    bind,
+    call_streams::CallTransport,
+    network::{Sockets, Timeouts},
 };
 use crate::{
     LOG,
@@ -24,7 +25,7 @@ use crate::{
     peer::PeerId,
     swim::FULL_MESH,
     timing::Timing,
-    wire::Realm,
+    wire::SecurityContext,
 };
 
 /// Transport state that other threads can read.
@@ -59,21 +60,21 @@ pub(super) async fn open(
 ) -> Result<Opened<Sockets>, MembershipError> {
     let Settings { config, cluster } = settings;
     let bound = bind::bind(config.bind).await?;
-    let (addr, is_stopgap) =
+    let (addr, is_fallback) =
         bind::advertised(bound.addr, config.advertise.as_ref(), &config.seeds).await?;
     tracing::info!(target: LOG, %cluster, listens = %bound.addr, %addr, ?me, "gossip started");
 
-    let patience = patience(&config.timing);
-    let (told, tells) = watch::channel(addr);
-    let finds_out = config.advertise.is_none() && bound.addr.ip().is_unspecified();
-    let here = finds_out.then(|| Whereabouts {
+    let time_limit = time_limit(&config.timing);
+    let (address_tx, address_rx) = watch::channel(addr);
+    let is_automatic = config.advertise.is_none() && bound.addr.ip().is_unspecified();
+    let watcher = is_automatic.then(|| AddressWatcher {
         machine: THIS,
         bound: bound.addr,
         others: by_address(&config.seeds),
-        is_stopgap,
-        told,
+        is_fallback,
+        address_tx,
     });
-    let look_every = config.timing.detection;
+    let check_interval = config.timing.detection;
     let engine = Config {
         backend: NAME,
         me,
@@ -85,20 +86,20 @@ pub(super) async fn open(
         trust: Trust::default(),
     };
     let counters = Arc::new(Counters::default());
-    let realm = Realm::new(&cluster, config.key.as_ref());
-    let calls = realm.for_calls();
-    let ways = Arc::new(CallTransport { realm: calls, patience, switchboard: Arc::default() });
-    let told = Arc::clone(&counters);
-    let mut network = Sockets::listen(bound, realm, config.seeds, Arc::clone(&ways), told);
-    if let Some(here) = here {
-        network.follow(here, look_every);
+    let security = SecurityContext::new(&cluster, config.key.as_ref());
+    let calls = security.for_calls();
+    let ways = Arc::new(CallTransport { security: calls, time_limit, switchboard: Arc::default() });
+    let traffic = Arc::clone(&counters);
+    let mut network = Sockets::listen(bound, security, config.seeds, Arc::clone(&ways), traffic);
+    if let Some(watcher) = watcher {
+        network.watch_address(watcher, check_interval);
     }
-    Ok(Opened { network, engine, gauges: Gauges { addr: tells, counters, ways } })
+    Ok(Opened { network, engine, gauges: Gauges { addr: address_rx, counters, ways } })
 }
 
 /// Returns connection timeouts. The presets give 250 ms, 1 s and 3 s to connect, so that a healed
 /// partition is noticed soon.
-fn patience(timing: &Timing) -> Patience {
+fn time_limit(timing: &Timing) -> Timeouts {
     let connect = (timing.detection / 5).max(Duration::from_millis(250));
-    Patience { connect, handshake: Duration::from_secs(2) }
+    Timeouts { connect, handshake: Duration::from_secs(2) }
 }

@@ -14,18 +14,18 @@ use tokio::{runtime::Builder, sync::oneshot, time::timeout};
 use super::{CallsConfig, LOG, lock};
 use crate::{
     accept::accept_all,
-    stream::{Purpose, Realms, Sealed, welcome},
-    wire::Realm,
+    stream::{Purpose, SecureStream, SecurityContexts, accept_handshake},
+    wire::SecurityContext,
 };
 
 /// How long a handshake may take.
-const HANDSHAKE: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running listener. Dropping it closes the port.
-pub(super) struct Door {
+pub(super) struct Listener {
     /// The bound address.
     pub(super) addr: SocketAddr,
-    pub(super) realm: Realm,
+    pub(super) security: SecurityContext,
     pub(super) switchboard: Arc<Switchboard>,
     /// Dropping this sender stops the listener thread.
     open: Option<oneshot::Sender<()>>,
@@ -36,27 +36,27 @@ pub(super) struct Door {
 struct Shared {
     config: CallsConfig,
     cluster: ClusterName,
-    door: Weak<Door>,
+    listener: Weak<Listener>,
 }
 
 static OPEN: OnceLock<Mutex<Vec<Shared>>> = OnceLock::new();
 
-impl Door {
+impl Listener {
     /// Returns the listener for these settings, starting it if needed. May fail while a previous
     /// listener on the port is still closing.
     pub(super) fn open(config: &CallsConfig, cluster: &ClusterName) -> io::Result<Arc<Self>> {
         let mut open = lock(OPEN.get_or_init(Mutex::default));
-        open.retain(|it| it.door.strong_count() > 0);
+        open.retain(|it| it.listener.strong_count() > 0);
         let is_same = |it: &&Shared| {
             config.bind.port() != 0 && it.config == *config && it.cluster == *cluster
         };
-        if let Some(door) = open.iter().find(is_same).and_then(|it| it.door.upgrade()) {
-            return Ok(door);
+        if let Some(listener) = open.iter().find(is_same).and_then(|it| it.listener.upgrade()) {
+            return Ok(listener);
         }
-        let door = Arc::new(Self::start(config, cluster)?);
+        let listener = Arc::new(Self::start(config, cluster)?);
         let (config, cluster) = (config.clone(), cluster.clone());
-        open.push(Shared { config, cluster, door: Arc::downgrade(&door) });
-        Ok(door)
+        open.push(Shared { config, cluster, listener: Arc::downgrade(&listener) });
+        Ok(listener)
     }
 
     /// Starts the listener on its own thread, so that it does not depend on any member's runtime.
@@ -64,29 +64,29 @@ impl Door {
         let listener = TcpListener::bind(config.bind)?;
         listener.set_nonblocking(true)?;
         let addr = listener.local_addr()?;
-        let realm = Realm::new(cluster, config.key.as_ref()).for_calls();
+        let security = SecurityContext::new(cluster, config.key.as_ref()).for_calls();
         let switchboard = Arc::new(Switchboard::default());
         let (open, closed) = oneshot::channel();
-        let keep = keep(listener, realm.clone(), Arc::clone(&switchboard));
+        let accept_loop = accept_loop(listener, security.clone(), Arc::clone(&switchboard));
         let thread = thread::Builder::new().name("pogo-calls".to_owned()).spawn(move || {
-            let kept = Builder::new_current_thread().enable_all().build().and_then(|runtime| {
+            let result = Builder::new_current_thread().enable_all().build().and_then(|runtime| {
                 runtime.block_on(async {
                     tokio::select! {
                         // Completes when the sender is dropped.
                         _ = closed => Ok(()),
-                        kept = keep => kept,
+                        result = accept_loop => result,
                     }
                 })
             });
-            if let Err(error) = kept {
+            if let Err(error) = result {
                 tracing::error!(target: LOG, %addr, %error, "the listener for calls from other members failed");
             }
         })?;
-        Ok(Self { addr, realm, switchboard, open: Some(open), thread: Some(thread) })
+        Ok(Self { addr, security, switchboard, open: Some(open), thread: Some(thread) })
     }
 }
 
-impl Drop for Door {
+impl Drop for Listener {
     fn drop(&mut self) {
         drop(self.open.take());
         // Join the thread so that the port is free on return. It exits promptly.
@@ -95,23 +95,32 @@ impl Drop for Door {
     }
 }
 
-impl fmt::Debug for Door {
+impl fmt::Debug for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Listener").field("addr", &self.addr).finish_non_exhaustive()
     }
 }
 
 /// Runs the accept loop until dropped.
-async fn keep(listener: TcpListener, realm: Realm, board: Arc<Switchboard>) -> io::Result<()> {
+async fn accept_loop(
+    listener: TcpListener,
+    security: SecurityContext,
+    board: Arc<Switchboard>,
+) -> io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    let realm = Arc::new(realm);
+    let security = Arc::new(security);
     let handshake = |tcp| {
-        let (realm, board) = (Arc::clone(&realm), Arc::clone(&board));
+        let (security, board) = (Arc::clone(&security), Arc::clone(&board));
         async move {
-            match timeout(HANDSHAKE, welcome(tcp, Realms { links: None, calls: &realm })).await {
+            match timeout(
+                HANDSHAKE_TIMEOUT,
+                accept_handshake(tcp, SecurityContexts { links: None, calls: &security }),
+            )
+            .await
+            {
                 // If the requested member is not here, the caller has already been told.
-                Ok(Ok((proved, Purpose::Calls))) => {
-                    drop(board.connect(Sealed::new(proved), Sealed::pass).await);
+                Ok(Ok((authenticated, Purpose::Calls))) => {
+                    drop(board.connect(SecureStream::new(authenticated), SecureStream::pass).await);
                 }
                 Ok(Err(Some(refusal))) => {
                     tracing::debug!(target: LOG, %refusal, "rejected an inbound connection");
@@ -130,7 +139,7 @@ async fn keep(listener: TcpListener, realm: Realm, board: Arc<Switchboard>) -> i
     clippy::wildcard_enum_match_arm,
     reason = "only a few I/O error kinds have specific advice"
 )]
-pub(super) fn why_not(addr: SocketAddr, error: &io::Error) -> String {
+pub(super) fn describe_bind_error(addr: SocketAddr, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
             "`calls` is {addr}, which is in use by another program, perhaps another member: stop that program \

@@ -12,7 +12,10 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use pogo_net::{
     accept::accept_all,
     machine::THIS,
-    stream::{Failed, Proved, Purpose, Realms, Sealed, introduce, welcome},
+    stream::{
+        Authenticated, Failed, Purpose, SecureStream, SecurityContexts, accept_handshake,
+        dial_handshake,
+    },
 };
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -21,31 +24,31 @@ use tokio::{
 };
 
 use super::{
-    bind::look_up,
-    knock::is_deserted,
-    network::{Arrival, Patience},
-    ways::CallTransport,
+    bind::resolve,
+    call_streams::CallTransport,
+    network::{TaskEvent, Timeouts},
+    udp_probe::is_port_closed,
 };
 use crate::{
     LOG,
     address::HostPort,
     driver::{Counters, random},
     engine::DialError,
-    wire::Realm,
+    wire::SecurityContext,
 };
 
 /// The accept loop for inbound connections.
-pub(super) struct Door {
+pub(super) struct Listener {
     pub(super) tcp: TcpListener,
-    pub(super) realm: Arc<Realm>,
+    pub(super) security: Arc<SecurityContext>,
     pub(super) ways: Arc<CallTransport>,
-    pub(super) patience: Duration,
+    pub(super) time_limit: Duration,
     pub(super) counters: Arc<Counters>,
-    pub(super) arrivals: mpsc::UnboundedSender<Arrival>,
+    pub(super) arrivals: mpsc::UnboundedSender<TaskEvent>,
 }
 
-impl Door {
-    pub(super) async fn keep(self) {
+impl Listener {
+    pub(super) async fn accept_loop(self) {
         let crowded_out = || self.counters.note(|it| it.crowded_out += 1);
         let failed = |error| tracing::warn!(target: LOG, %error, "cannot accept a connection");
         accept_all(&self.tcp, |tcp| self.handshake(tcp), crowded_out, failed).await;
@@ -53,20 +56,25 @@ impl Door {
 
     /// Authenticates an inbound connection and routes it to the engine or to a member.
     fn handshake(&self, tcp: TcpStream) -> impl Future<Output = ()> + Send + use<> {
-        let (realm, patience) = (Arc::clone(&self.realm), self.patience);
+        let (security, time_limit) = (Arc::clone(&self.security), self.time_limit);
         let ways = Arc::clone(&self.ways);
         let (counters, arrivals) = (Arc::clone(&self.counters), self.arrivals.clone());
         async move {
-            let realms = Realms { links: Some(&realm), calls: &ways.realm };
-            match timeout(patience, welcome(tcp, realms)).await {
-                Ok(Ok((proved, Purpose::Calls))) => {
+            let contexts = SecurityContexts { links: Some(&security), calls: &ways.security };
+            match timeout(time_limit, accept_handshake(tcp, contexts)).await {
+                Ok(Ok((authenticated, Purpose::Calls))) => {
                     // If the requested member is not here, the caller has already been told.
-                    drop(ways.switchboard.connect(Sealed::new(proved), Sealed::pass).await);
+                    drop(
+                        ways.switchboard
+                            .connect(SecureStream::new(authenticated), SecureStream::pass)
+                            .await,
+                    );
                 }
                 Ok(Ok((stream, Purpose::Links))) => {
-                    let made = Arrival::Made { dialled: None, stream: Box::new(stream) };
+                    let connected =
+                        TaskEvent::Connected { dialled: None, stream: Box::new(stream) };
                     // Sending fails only after the network has shut down.
-                    drop(arrivals.send(made));
+                    drop(arrivals.send(connected));
                 }
                 Ok(Err(Some(refusal))) => {
                     tracing::debug!(target: LOG, %refusal, "rejected an inbound connection");
@@ -80,28 +88,28 @@ impl Door {
 }
 
 /// Maximum number of a seed's addresses to dial concurrently.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_DIALS: usize = 16;
 
 /// A dial of one seed, whose name may resolve to many peers.
-pub(super) struct Call {
+pub(super) struct SeedDial {
     pub(super) name: HostPort,
     /// The local listen address. Peers need a compatible address family to answer datagrams.
     pub(super) ours: SocketAddr,
     /// Addresses that already have an outbound link.
     pub(super) linked: BTreeSet<SocketAddr>,
-    pub(super) realm: Arc<Realm>,
-    pub(super) patience: Patience,
+    pub(super) security: Arc<SecurityContext>,
+    pub(super) time_limit: Timeouts,
 }
 
-impl Call {
+impl SeedDial {
     /// Resolves the seed and connects to its addresses. Fails if any of them fails.
     pub(super) async fn dial_all(
         self,
-        answered: impl Fn(SocketAddr, Proved, bool),
+        answered: impl Fn(SocketAddr, Authenticated, bool),
     ) -> Result<(), DialError> {
         // Rely on the resolver's timeouts. It may still try other name servers, and restarting
         // would only pile up lookups.
-        let found = look_up(&self.name).await.and_then(|found| self.worth_dialling(found));
+        let found = resolve(&self.name).await.and_then(|found| self.select_addresses(found));
         let found =
             found.map_err(|error| DialError::Unreachable(format!("{}: {error}", self.name)))?;
         if found.is_empty() {
@@ -115,9 +123,9 @@ impl Call {
     pub(super) async fn dial_each(
         &self,
         addrs: Vec<SocketAddr>,
-        answered: impl Fn(SocketAddr, Proved, bool),
+        answered: impl Fn(SocketAddr, Authenticated, bool),
     ) -> Result<(), DialError> {
-        let dial = |addr| async move { (addr, dial(addr, &self.realm, self.patience).await) };
+        let dial = |addr| async move { (addr, dial(addr, &self.security, self.time_limit).await) };
         let mut dials: FuturesUnordered<_> = addrs.into_iter().map(dial).collect();
         let mut missed = None;
         while let Some((addr, dialled)) = dials.next().await {
@@ -131,20 +139,23 @@ impl Call {
 
     /// Selects the addresses that may lead to new peers, choosing randomly if there are too many.
     /// Keeps this peer's own address only if there is no other.
-    pub(super) fn worth_dialling(&self, mut found: Vec<SocketAddr>) -> io::Result<Vec<SocketAddr>> {
+    pub(super) fn select_addresses(
+        &self,
+        mut found: Vec<SocketAddr>,
+    ) -> io::Result<Vec<SocketAddr>> {
         let takes_both = self.ours.ip() == IpAddr::V6(Ipv6Addr::UNSPECIFIED);
-        let suits = |addr: &SocketAddr| takes_both || addr.is_ipv4() == self.ours.is_ipv4();
-        if found.iter().any(suits) {
-            found.retain(suits);
+        let is_usable = |addr: &SocketAddr| takes_both || addr.is_ipv4() == self.ours.is_ipv4();
+        if found.iter().any(is_usable) {
+            found.retain(is_usable);
         }
         if found.iter().any(|addr| !THIS.is_here(self.ours, *addr)) {
             found.retain(|addr| !THIS.is_here(self.ours, *addr));
         }
         found.retain(|addr| !self.linked.contains(addr));
-        if found.len() > AT_ONCE {
+        if found.len() > MAX_CONCURRENT_DIALS {
             let start = usize::from(u16::from_le_bytes(random()?)) % found.len();
             found.rotate_left(start);
-            found.truncate(AT_ONCE);
+            found.truncate(MAX_CONCURRENT_DIALS);
         }
         Ok(found)
     }
@@ -159,18 +170,19 @@ fn worse(one: Option<DialError>, other: DialError) -> DialError {
     }
 }
 
-/// Connects to a peer. Reports `Refused` only if `knocks` is set and the UDP port is closed too.
+/// Connects to a peer. Reports `Refused` only if `probe_udp` is set and the UDP port is closed too.
 pub(super) async fn dial_peer(
     to: SocketAddr,
-    realm: &Realm,
-    patience: Patience,
-    knocks: bool,
-) -> Result<Proved, DialError> {
-    match dial(to, realm, patience).await {
+    security: &SecurityContext,
+    time_limit: Timeouts,
+    probe_udp: bool,
+) -> Result<Authenticated, DialError> {
+    match dial(to, security, time_limit).await {
         Err(DialError::Refused) => {}
         dialled => return dialled,
     }
-    if knocks && within(patience.connect, is_deserted(to, realm)).await.unwrap_or(false) {
+    if probe_udp && within(time_limit.connect, is_port_closed(to, security)).await.unwrap_or(false)
+    {
         return Err(DialError::Refused);
     }
     Err(DialError::Unreachable(format!("{to}: TCP connection refused")))
@@ -179,20 +191,20 @@ pub(super) async fn dial_peer(
 /// Connects to one address and performs the handshake.
 pub(super) async fn dial(
     to: SocketAddr,
-    realm: &Realm,
-    patience: Patience,
-) -> Result<Proved, DialError> {
+    security: &SecurityContext,
+    time_limit: Timeouts,
+) -> Result<Authenticated, DialError> {
     let unreachable = |why: String| DialError::Unreachable(format!("{to}: {why}"));
-    let tcp = match within(patience.connect, TcpStream::connect(to)).await {
-        Ok(tcp) if is_oneself(&tcp) => return Err(DialError::Refused),
+    let tcp = match within(time_limit.connect, TcpStream::connect(to)).await {
+        Ok(tcp) if is_self_connection(&tcp) => return Err(DialError::Refused),
         Ok(tcp) => tcp,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             return Err(DialError::Refused);
         }
         Err(error) => return Err(unreachable(error.to_string())),
     };
-    let introduced = timeout(patience.handshake, introduce(tcp, realm)).await;
-    introduced.unwrap_or_else(|_elapsed| Err(late(patience.handshake).into())).map_err(|failed| {
+    let introduced = timeout(time_limit.handshake, dial_handshake(tcp, security)).await;
+    introduced.unwrap_or_else(|_elapsed| Err(late(time_limit.handshake).into())).map_err(|failed| {
         match failed {
             Failed::Rejected(reject) => DialError::Rejected(format!("{to}: {reject}")),
             Failed::Broke(_) => unreachable(failed.to_string()),
@@ -200,17 +212,20 @@ pub(super) async fn dial(
     })
 }
 
-async fn within<T>(patience: Duration, what: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(patience, what).await.unwrap_or_else(|_elapsed| Err(late(patience)))
+async fn within<T>(
+    time_limit: Duration,
+    what: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    timeout(time_limit, what).await.unwrap_or_else(|_elapsed| Err(late(time_limit)))
 }
 
-fn late(patience: Duration) -> io::Error {
-    let why = format!("no answer within {} ms", patience.as_millis());
+fn late(time_limit: Duration) -> io::Error {
+    let why = format!("no answer within {} ms", time_limit.as_millis());
     io::Error::new(io::ErrorKind::TimedOut, why)
 }
 
 /// Detects a TCP self-connection, which can occur when dialling an unused port in the ephemeral
 /// range.
-fn is_oneself(tcp: &TcpStream) -> bool {
+fn is_self_connection(tcp: &TcpStream) -> bool {
     matches!((tcp.local_addr(), tcp.peer_addr()), (Ok(local), Ok(peer)) if local == peer)
 }

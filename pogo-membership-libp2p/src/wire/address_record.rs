@@ -12,12 +12,12 @@ use crate::identity::Identity;
 const PURPOSE: &[u8] = b"pogo place 1";
 
 /// Maximum number of addresses per record, and maximum size of each in bytes.
-pub(crate) const MOST: usize = 32;
-const LONGEST: usize = 256;
+pub(crate) const MAX_ENTRIES: usize = 32;
+const MAX_BYTES: usize = 256;
 
 /// A signed list of one peer's addresses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct AddressRecord {
     /// The peer that signed the record.
     pub(crate) peer: Identity,
     /// Orders a peer's records: Unix milliseconds or the previous version plus one, whichever is
@@ -27,7 +27,7 @@ pub(crate) struct Place {
     signature: Vec<u8>,
 }
 
-impl Place {
+impl AddressRecord {
     /// Creates and signs a record. Returns `None` if signing fails.
     pub(crate) fn new(
         key: &Keypair,
@@ -36,16 +36,16 @@ impl Place {
         addresses: &[Multiaddr],
     ) -> Option<Self> {
         let addresses = addresses.iter().map(Multiaddr::to_vec);
-        let addresses = addresses.filter(|it| it.len() <= LONGEST).take(MOST).collect();
-        let mut place = Self { peer, version, addresses, signature: Vec::new() };
-        place.signature = key.sign(&place.signed()?).ok()?;
-        Some(place)
+        let addresses = addresses.filter(|it| it.len() <= MAX_BYTES).take(MAX_ENTRIES).collect();
+        let mut address_record = Self { peer, version, addresses, signature: Vec::new() };
+        address_record.signature = key.sign(&address_record.signed()?).ok()?;
+        Some(address_record)
     }
 
     /// Returns whether the record is within the size limits and has a valid signature.
     pub(crate) fn is_genuine(&self) -> bool {
-        let is_bounded = self.addresses.len() <= MOST
-            && self.addresses.iter().all(|address| address.len() <= LONGEST);
+        let is_bounded = self.addresses.len() <= MAX_ENTRIES
+            && self.addresses.iter().all(|address| address.len() <= MAX_BYTES);
         is_bounded
             && self.signed().is_some_and(|signed| {
                 PublicKey::try_from_bytes(&self.peer.key())
@@ -59,7 +59,7 @@ impl Place {
     }
 
     fn signed(&self) -> Option<Vec<u8>> {
-        let said = (PURPOSE, self.peer, self.version, &self.addresses);
-        postcard::to_allocvec(&said).ok()
+        let payload = (PURPOSE, self.peer, self.version, &self.addresses);
+        postcard::to_allocvec(&payload).ok()
     }
 }

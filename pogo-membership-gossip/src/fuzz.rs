@@ -3,8 +3,6 @@
 //!
 //! The targets in `fuzz/` call these functions, and a test replays the corpus through them.
 
-#![expect(clippy::missing_panics_doc, reason = "every property check panics on failure")]
-
 use std::fmt::Debug;
 
 use pogo_core::{id::ClusterName, runtime::BackendUrl};
@@ -18,8 +16,8 @@ use crate::{
     swim::Packet,
     url,
     wire::{
-        ANSWER_BYTES, FRAME_HEADER, HELLO_BYTES, Opener, Realm, Sealer, check_answer_head,
-        check_hello_head,
+        ANSWER_BYTES, FRAME_HEADER, HELLO_BYTES, Opener, Sealer, SecurityContext,
+        check_answer_head, check_hello_head,
     },
 };
 
@@ -27,42 +25,42 @@ use crate::{
 const SALTS: ([u8; 24], [u8; 24]) = ([1; 24], [2; 24]);
 
 /// Returns one security context with a key and one without.
-fn realms() -> impl Iterator<Item = Realm> {
+fn contexts() -> impl Iterator<Item = SecurityContext> {
     let cluster = ClusterName::new("pogo").into_iter();
     let keys = [Some(Key::from_bytes([7; Key::BYTES])), None];
-    cluster.flat_map(move |name| keys.clone().map(|key| Realm::new(&name, key.as_ref())))
+    cluster.flat_map(move |name| keys.clone().map(|key| SecurityContext::new(&name, key.as_ref())))
 }
 
 /// Checks decoding of `bytes` as a datagram and as a decrypted packet.
 pub fn datagram(bytes: &[u8]) {
-    for realm in realms() {
-        if let Ok(packet) = realm.open_datagram::<Packet>(&mut bytes.to_vec()) {
+    for security in contexts() {
+        if let Ok(packet) = security.open_datagram::<Packet>(&mut bytes.to_vec()) {
             assert_stable(&packet);
         }
     }
     let Ok(packet) = codec::decode::<Packet>(bytes) else { return };
     assert_stable(&packet);
-    for realm in realms() {
+    for security in contexts() {
         // Oversized packets cannot be sent.
-        if let Ok(mut sealed) = realm.seal_datagram(&packet, &SALTS.0) {
-            assert_eq!(realm.open_datagram(&mut sealed), Ok(packet.clone()));
+        if let Ok(mut sealed) = security.seal_datagram(&packet, &SALTS.0) {
+            assert_eq!(security.open_datagram(&mut sealed), Ok(packet.clone()));
         }
     }
 }
 
 /// Checks decoding of `bytes` as a handshake request and as a handshake response.
 pub fn handshake(bytes: &[u8]) {
-    for realm in realms() {
+    for security in contexts() {
         if let Some(head) = bytes.first_chunk() {
             let _ = (check_hello_head(*head), check_answer_head(*head));
         }
         if let Some(hello) = bytes.first_chunk::<HELLO_BYTES>()
-            && let Err((_, Some(answer))) = realm.accept(hello, &SALTS.1).map(drop)
+            && let Err((_, Some(answer))) = security.accept(hello, &SALTS.1).map(drop)
         {
             assert!(check_answer_head(answer).is_err(), "a refusal that welcomes");
         }
         if let Some(answer) = bytes.first_chunk::<ANSWER_BYTES>()
-            && let Ok((_, dialling)) = realm.dial(SALTS.0)
+            && let Ok((_, dialling)) = security.dial(SALTS.0)
         {
             drop(dialling.welcomed(answer));
         }
@@ -71,8 +69,8 @@ pub fn handshake(bytes: &[u8]) {
 
 /// Checks decoding of `bytes` as a stream of frames and as a decrypted message.
 pub fn frame(bytes: &[u8]) {
-    for realm in realms() {
-        let Some((_, mut opener)) = stream(&realm) else { continue };
+    for security in contexts() {
+        let Some((_, mut opener)) = stream(&security) else { continue };
         let mut rest = bytes;
         while let Some((header, tail)) = rest.split_first_chunk::<FRAME_HEADER>() {
             let Ok(length) = opener.length(*header) else { break };
@@ -84,8 +82,8 @@ pub fn frame(bytes: &[u8]) {
     }
     let Ok(message) = codec::decode::<Message>(bytes) else { return };
     assert_stable(&message);
-    for realm in realms() {
-        let Some((mut sealer, mut opener)) = stream(&realm) else { continue };
+    for security in contexts() {
+        let Some((mut sealer, mut opener)) = stream(&security) else { continue };
         let mut bytes = Vec::new();
         assert_eq!(sealer.seal(&message, &mut bytes), Ok(()), "{message:?}");
         let read = bytes.get_mut(FRAME_HEADER..).map(|frame| opener.open(frame));
@@ -143,9 +141,9 @@ pub fn url(bytes: &[u8]) {
 }
 
 /// Runs the corpus handshake and returns the ciphers for the acceptor-to-dialler direction.
-fn stream(realm: &Realm) -> Option<(Sealer, Opener)> {
-    let (hello, dialling) = realm.dial(SALTS.0).ok()?;
-    let welcome = realm.accept(&hello, &SALTS.1).ok()?;
+fn stream(security: &SecurityContext) -> Option<(Sealer, Opener)> {
+    let (hello, dialling) = security.dial(SALTS.0).ok()?;
+    let welcome = security.accept(&hello, &SALTS.1).ok()?;
     let (_, opener) = dialling.welcomed(&welcome.answer).ok()?;
     Some((welcome.sealer, opener))
 }
@@ -176,8 +174,8 @@ mod tests {
         swim::Body,
     };
 
-    type Law = fn(&[u8]);
-    const LAWS: [(&str, Law); 7] = [
+    type Property = fn(&[u8]);
+    const PROPERTIES: [(&str, Property); 7] = [
         ("datagram", datagram),
         ("handshake", handshake),
         ("frame", frame),
@@ -236,14 +234,14 @@ mod tests {
         for message in messages() {
             seeds.push(("frame", postcard::to_allocvec(&message).unwrap()));
         }
-        for realm in realms() {
-            let whole = realm.seal_datagram(&packet(Body::Gossip), &SALTS.0).unwrap();
+        for security in contexts() {
+            let whole = security.seal_datagram(&packet(Body::Gossip), &SALTS.0).unwrap();
             seeds.push(("datagram", whole));
-            let (hello, _) = realm.dial(SALTS.0).unwrap();
+            let (hello, _) = security.dial(SALTS.0).unwrap();
             seeds.push(("handshake", hello.to_vec()));
-            let answer = realm.accept(&hello, &SALTS.1).unwrap().answer;
+            let answer = security.accept(&hello, &SALTS.1).unwrap().answer;
             seeds.push(("handshake", answer.to_vec()));
-            let (mut sealer, mut frames) = (stream(&realm).unwrap().0, Vec::new());
+            let (mut sealer, mut frames) = (stream(&security).unwrap().0, Vec::new());
             for message in messages() {
                 sealer.seal(&message, &mut frames).unwrap();
             }
@@ -292,17 +290,17 @@ mod tests {
         bytes
     }
 
-    fn law(target: &str) -> Law {
-        LAWS.iter().find(|(name, _)| *name == target).unwrap().1
+    fn property(target: &str) -> Property {
+        PROPERTIES.iter().find(|(name, _)| *name == target).unwrap().1
     }
 
     #[test]
-    fn laws_hold_for_real_messages_and_whatever_is_one_bit_away() {
+    fn properties_hold_for_valid_messages_and_all_single_bit_flips() {
         for (target, mut seed) in seeds() {
-            law(target)(&seed);
+            property(target)(&seed);
             for bit in 0..seed.len() * 8 {
                 seed[bit / 8] ^= 1 << (bit % 8);
-                law(target)(&seed);
+                property(target)(&seed);
                 seed[bit / 8] ^= 1 << (bit % 8);
             }
         }
@@ -310,7 +308,7 @@ mod tests {
 
     /// After a format change, set `POGO_WRITE_CORPUS=1` to regenerate the seed files.
     #[test]
-    fn laws_hold_for_the_corpus() {
+    fn properties_hold_for_the_corpus() {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
         if std::env::var_os("POGO_WRITE_CORPUS").is_some() {
             for (number, (target, seed)) in seeds().into_iter().enumerate() {
@@ -318,10 +316,10 @@ mod tests {
                 fs::write(corpus.join(target).join(format!("seed-{number:02}")), seed).unwrap();
             }
         }
-        for (target, law) in LAWS {
+        for (target, property) in PROPERTIES {
             let mut replayed = 0;
             for entry in fs::read_dir(corpus.join(target)).expect(target) {
-                law(&fs::read(entry.unwrap().path()).unwrap());
+                property(&fs::read(entry.unwrap().path()).unwrap());
                 replayed += 1;
             }
             assert!(replayed >= 4, "{replayed} files for {target}");

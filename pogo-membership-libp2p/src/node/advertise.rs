@@ -12,7 +12,7 @@ use crate::{
     LOG,
     address::is_relayed,
     config::is_loopback,
-    wire::{self, place::Place},
+    wire::{self, address_record::AddressRecord},
 };
 
 /// Number of address records per frame.
@@ -23,21 +23,21 @@ const SEEN: usize = 8;
 
 /// This member's own addresses.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct LocalAddresses {
     /// Configured addresses, which override the detected ones.
     pub(super) advertised: Vec<Multiaddr>,
     /// Addresses observed by peers, such as the public side of a NAT.
     seen: BTreeSet<Multiaddr>,
-    mine: Option<Place>,
-    pub(super) told: watch::Sender<Vec<Multiaddr>>,
+    mine: Option<AddressRecord>,
+    pub(super) published: watch::Sender<Vec<Multiaddr>>,
     /// Whether this member is a relay, whose addresses must be included in reservations.
     pub(super) serves: bool,
 }
 
-impl Places {
+impl LocalAddresses {
     pub(super) fn new(advertised: Vec<Multiaddr>, serves: bool) -> Self {
-        let told = watch::Sender::default();
-        Self { advertised, seen: BTreeSet::new(), mine: None, told, serves }
+        let published = watch::Sender::default();
+        Self { advertised, seen: BTreeSet::new(), mine: None, published, serves }
     }
 }
 
@@ -45,7 +45,7 @@ impl Node {
     /// Adds an address at which a peer observed this member.
     pub(super) fn on_seen(&mut self, addr: Multiaddr) {
         if self.places.seen.len() < SEEN && self.places.seen.insert(addr) {
-            self.tell_place();
+            self.advertise_addresses();
         }
     }
 
@@ -65,9 +65,9 @@ impl Node {
     }
 
     /// Publishes a new address record if this member's addresses have changed.
-    pub(super) fn tell_place(&mut self) {
+    pub(super) fn advertise_addresses(&mut self) {
         let addresses = self.addresses();
-        if *self.places.told.borrow() == addresses {
+        if *self.places.published.borrow() == addresses {
             return;
         }
         if self.places.serves {
@@ -77,58 +77,60 @@ impl Node {
         }
         let now = SystemClock::start_now().now().wall.as_millis();
         let last = self.places.mine.as_ref().map_or(0, |it| it.version);
-        self.places.told.send_replace(addresses);
-        self.say_anew(now.max(last + 1));
+        self.places.published.send_replace(addresses);
+        self.publish_record(now.max(last + 1));
     }
 
     /// Republishes with a higher version if a peer holds a newer record for this member. That
     /// happens if the clock was ahead during an earlier run.
-    pub(super) fn outdo(&mut self, theirs: &Place) {
+    pub(super) fn supersede_record(&mut self, theirs: &AddressRecord) {
         let is_older = self.places.mine.as_ref().is_some_and(|mine| {
             mine.version < theirs.version || (mine.version == theirs.version && mine != theirs)
         });
         if is_older && theirs.is_genuine() {
-            self.say_anew(theirs.version.saturating_add(1));
+            self.publish_record(theirs.version.saturating_add(1));
         }
     }
 
-    fn say_anew(&mut self, version: u64) {
-        let place = Place::new(self.keypair(), self.me, version, &self.places.told.borrow());
-        tracing::debug!(target: LOG, addresses = ?*self.places.told.borrow(), "advertising addresses");
-        self.places.mine.clone_from(&place);
-        self.pass_on(place.as_slice(), None);
+    fn publish_record(&mut self, version: u64) {
+        let address_record =
+            AddressRecord::new(self.keypair(), self.me, version, &self.places.published.borrow());
+        tracing::debug!(target: LOG, addresses = ?*self.places.published.borrow(), "advertising addresses");
+        self.places.mine.clone_from(&address_record);
+        self.forward_records(address_record.as_slice(), None);
     }
 
     /// Sends all known address records over a new link.
-    pub(super) fn say_places(&mut self, link: LinkId) {
-        let all: Vec<Place> = self.places.mine.iter().chain(self.book.places()).cloned().collect();
+    pub(super) fn send_address_book(&mut self, link: LinkId) {
+        let all: Vec<AddressRecord> =
+            self.places.mine.iter().chain(self.book.places()).cloned().collect();
         for places in all.chunks(AT_ONCE) {
-            self.say(link, places);
+            self.send_records(link, places);
         }
     }
 
     /// Forwards address records on every link except `from`.
-    pub(super) fn pass_on(&mut self, places: &[Place], from: Option<LinkId>) {
+    pub(super) fn forward_records(&mut self, places: &[AddressRecord], from: Option<LinkId>) {
         if places.is_empty() {
             return;
         }
         let others: Vec<LinkId> =
             self.links.keys().copied().filter(|link| Some(*link) != from).collect();
         for link in others {
-            self.say(link, places);
+            self.send_records(link, places);
         }
     }
 
-    fn say(&mut self, link: LinkId, places: &[Place]) {
+    fn send_records(&mut self, link: LinkId, places: &[AddressRecord]) {
         let Some(open) = self.links.get_mut(&link) else { return };
         if open.link.queue(|_, out| wire::places(places, out)).is_err() {
-            self.broke(link);
+            self.on_link_failed(link);
         }
     }
 
     /// Warns if a non-local address responds with this member's peer id, which suggests a copied
     /// key.
-    pub(super) fn warn_of_double(&self, addr: &Multiaddr) {
+    pub(super) fn warn_of_duplicate_key(&self, addr: &Multiaddr) {
         let here: BTreeSet<IpAddr> =
             self.swarm.listeners().filter_map(Multiaddr::ip_addr).collect();
         if addr.ip_addr().is_some_and(|ip| !here.contains(&ip)) {

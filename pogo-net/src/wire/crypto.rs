@@ -23,22 +23,22 @@ pub(super) const KEY_ID: usize = 4;
 
 /// The ciphers derived from a cluster's name and optional pre-shared key.
 #[derive(Debug, Clone)]
-pub struct Realm {
-    current: Seals,
+pub struct SecurityContext {
+    current: KeySet,
     is_for_calls: bool,
 }
 
 /// The datagram and stream ciphers derived from one key.
 #[derive(Debug, Clone)]
-pub(super) struct Seals {
+pub(super) struct KeySet {
     pub(super) id: KeyId,
-    pub(super) datagrams: Seal,
-    pub(super) streams: Seal,
+    pub(super) datagrams: CipherContext,
+    pub(super) streams: CipherContext,
 }
 
 /// A cipher with associated data that binds messages to a protocol version and cluster.
 #[derive(Clone)]
-pub(super) struct Seal {
+pub(super) struct CipherContext {
     cipher: Cipher,
     context: Vec<u8>,
 }
@@ -52,10 +52,10 @@ enum Cipher {
     },
 }
 
-impl Realm {
+impl SecurityContext {
     /// Creates the context for `cluster`. Without a key, traffic is sent in plaintext.
     pub fn new(cluster: &ClusterName, key: Option<&Key>) -> Self {
-        Self { current: Seals::new(cluster, key), is_for_calls: false }
+        Self { current: KeySet::new(cluster, key), is_for_calls: false }
     }
 
     /// Derives the context for call connections. Its stream keys are independent of gossip's.
@@ -72,12 +72,12 @@ impl Realm {
     }
 
     /// Returns the ciphers for outgoing messages.
-    pub(super) const fn current(&self) -> &Seals {
+    pub(super) const fn current(&self) -> &KeySet {
         &self.current
     }
 
     /// Returns the ciphers for the key with fingerprint `id`.
-    pub(super) fn find(&self, id: KeyId) -> Result<&Seals, Refusal> {
+    pub(super) fn find(&self, id: KeyId) -> Result<&KeySet, Refusal> {
         if self.current.id == id { Ok(&self.current) } else { Err(Refusal::Key) }
     }
 
@@ -87,12 +87,12 @@ impl Realm {
     }
 }
 
-impl Seals {
+impl KeySet {
     fn new(cluster: &ClusterName, key: Option<&Key>) -> Self {
         let root = key.map_or(Cipher::Plain { seed: 0 }, |key| {
             Cipher::Keyed(XChaCha20Poly1305::new(key.bytes().into()))
         });
-        let seal = |label: &Nonce| Seal {
+        let seal = |label: &Nonce| CipherContext {
             cipher: root.derive(label),
             context: [&[VERSION], cluster.as_str().as_bytes()].concat(),
         };
@@ -110,7 +110,7 @@ impl Seals {
     }
 }
 
-impl Seal {
+impl CipherContext {
     /// Derives an independent cipher for `purpose`.
     pub(super) fn derive(&self, purpose: &Nonce) -> Self {
         Self { cipher: self.cipher.derive(purpose), context: self.context.clone() }
@@ -175,7 +175,7 @@ fn checksum(seed: u64, parts: &[&[u8]]) -> Tag {
     hash.digest128().to_le_bytes()
 }
 
-impl fmt::Debug for Seal {
+impl fmt::Debug for CipherContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("CipherContext(..)")
     }

@@ -1,0 +1,118 @@
+//! The address book: advertised and observed addresses of peers.
+
+use std::{collections::BTreeMap, net::IpAddr};
+
+use libp2p::Multiaddr;
+
+use crate::{address::is_relayed, identity::Identity, wire::address_record::AddressRecord};
+
+/// Maximum number of address records, far above any expected cluster size.
+const MAX_ENTRIES: usize = 8192;
+
+/// The known addresses of other peers.
+#[derive(Debug, Default)]
+pub(super) struct AddressBook {
+    places: BTreeMap<Identity, AddressRecord>,
+    /// The remote IP of the last direct connection to each peer.
+    met: BTreeMap<Identity, IpAddr>,
+}
+
+/// The result of merging an address record.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum MergeResult {
+    /// The record is new and should be forwarded.
+    New,
+    /// The record is a duplicate or outdated.
+    Known,
+    /// The record failed verification.
+    Forged,
+}
+
+impl AddressBook {
+    /// Verifies and stores an address record if it is newer than the known one.
+    pub(super) fn learn(&mut self, address_record: AddressRecord) -> MergeResult {
+        let known = self.places.get(&address_record.peer);
+        if known.is_some_and(|it| {
+            it.version >= address_record.version || pogo_core::mutant::planted("first place stays")
+        }) {
+            return MergeResult::Known;
+        }
+        if !address_record.is_genuine() {
+            return MergeResult::Forged;
+        }
+        if known.is_none() && self.places.len() >= MAX_ENTRIES {
+            let oldest = self.places.values().min_by_key(|it| it.version).map(|it| it.peer);
+            if let Some(peer) = oldest {
+                self.places.remove(&peer);
+                self.met.remove(&peer);
+            }
+        }
+        self.places.insert(address_record.peer, address_record);
+        MergeResult::New
+    }
+
+    pub(super) fn places(&self) -> impl Iterator<Item = &AddressRecord> {
+        self.places.values()
+    }
+
+    pub(super) fn record_observed_ip(&mut self, peer: Identity, ip: IpAddr) {
+        self.met.insert(peer, ip);
+    }
+
+    pub(super) fn has_met(&self, peer: Identity) -> bool {
+        self.met.contains_key(&peer)
+    }
+
+    /// Returns a peer's direct addresses and its relayed addresses.
+    pub(super) fn addrs(&self, peer: Identity) -> (Vec<Multiaddr>, Vec<Multiaddr>) {
+        let published = self.places.get(&peer).into_iter().flat_map(AddressRecord::addresses);
+        published.partition(|addr| !is_relayed(addr))
+    }
+
+    /// Returns the direct addresses whose IP matches the last connection to `peer`. Only a refusal
+    /// there proves that it exited; other addresses may lead to a router or an unrelated machine.
+    pub(super) fn observed_addresses(&self, peer: Identity) -> Vec<Multiaddr> {
+        let Some(met) = self.met.get(&peer) else { return Vec::new() };
+        let (direct, _) = self.addrs(peer);
+        let is_any = pogo_core::mutant::planted("any address proves a death");
+        direct.into_iter().filter(|addr| is_any || addr.ip_addr() == Some(*met)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::samples::{keypair, peer};
+
+    fn addr(host: u8) -> Multiaddr {
+        format!("/ip4/192.0.2.{host}/tcp/7947").parse().unwrap()
+    }
+
+    fn address_record(version: u64, addresses: &[Multiaddr]) -> AddressRecord {
+        AddressRecord::new(&keypair(1), peer(1), version, addresses).unwrap()
+    }
+
+    #[test]
+    fn newest_address_record_wins() {
+        let mut book = AddressBook::default();
+        assert_eq!(book.learn(address_record(1, &[addr(1)])), MergeResult::New);
+        assert_eq!(book.learn(address_record(3, &[addr(3)])), MergeResult::New);
+        assert_eq!(
+            book.learn(address_record(2, &[addr(2)])),
+            MergeResult::Known,
+            "it was overtaken"
+        );
+        assert_eq!(book.addrs(peer(1)), (vec![addr(3)], vec![]));
+    }
+
+    #[test]
+    fn only_observed_addresses_can_prove_a_failure() {
+        let mut book = AddressBook::default();
+        book.learn(address_record(1, &[addr(1), addr(2)]));
+        assert!(book.observed_addresses(peer(1)).is_empty(), "it was never met");
+        book.record_observed_ip(peer(1), addr(2).ip_addr().unwrap());
+        assert_eq!(book.observed_addresses(peer(1)), [addr(2)]);
+        book.record_observed_ip(peer(1), addr(9).ip_addr().unwrap());
+        assert!(book.observed_addresses(peer(1)).is_empty(), "it was met at its router");
+    }
+}

@@ -1,0 +1,366 @@
+//! The symmetric handshake that checks version, cluster name, allow-list and pre-shared key.
+//!
+//! ```text
+//! hello   ->   <- hello     version, cluster name, whether a key is set, nonce
+//! answer  ->   <- answer    acceptance with an HMAC under the key, or a rejection reason
+//! verdict ->   <- verdict   acceptance, or rejection of the HMAC
+//! ```
+//!
+//! libp2p has already authenticated both peer ids. The HMAC covers both ids and both nonces, so it
+//! cannot be replayed or used by another peer.
+
+use std::io;
+
+use hmac::{Hmac, KeyInit, Mac};
+use pogo_core::id::ClusterName;
+use pogo_gossip::{
+    codec::{Refusal, decode, encode},
+    driver::random,
+    key::Key,
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use sha2::Sha256;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+
+use crate::identity::Identity;
+
+/// The wire protocol version.
+pub(crate) const VERSION: u32 = 1;
+
+/// Maximum size of a handshake message, in bytes.
+const MAX_BYTES: usize = 1024;
+
+/// Domain separation label for the handshake HMAC. Part of the wire protocol.
+const PURPOSE: &[u8] = b"pogo libp2p hello 1";
+
+type Nonce = [u8; 32];
+type Proof = [u8; 32];
+
+/// The cluster name and optional pre-shared key that peers must match.
+#[derive(Debug, Clone)]
+pub(crate) struct SecurityContext {
+    pub(crate) cluster: ClusterName,
+    pub(crate) key: Option<Key>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct Hello {
+    version: u32,
+    cluster: String,
+    has_key: bool,
+    nonce: Nonce,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+enum Answer {
+    Welcome(Option<Proof>),
+    No(RejectReason),
+}
+
+/// The reason for rejecting a peer during the handshake.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RejectReason {
+    /// The protocol versions differ.
+    Version,
+    /// The cluster names differ.
+    Cluster,
+    /// The pre-shared keys differ, or only one side has a key.
+    Key,
+    /// The peer id is not on the allow-list.
+    Stranger,
+}
+
+/// A handshake failure.
+#[derive(Debug)]
+pub(crate) enum HandshakeError {
+    /// This side rejected the remote peer.
+    Refused(RejectReason),
+    /// The remote peer rejected this side.
+    Rejected(RejectReason),
+    /// The remote peer sent an invalid handshake message.
+    Foreign(Refusal),
+    /// An I/O error occurred.
+    Broke(io::Error),
+}
+
+impl RejectReason {
+    /// Returns the category for the traffic counters.
+    pub(crate) const fn refusal(self) -> Refusal {
+        match self {
+            Self::Version => Refusal::Version(0),
+            Self::Cluster => Refusal::Seal,
+            Self::Key | Self::Stranger => Refusal::Key,
+        }
+    }
+
+    /// Returns the error message for the side that rejected `other`.
+    pub(crate) fn message_for_rejecter(self, other: Identity) -> String {
+        match self {
+            Self::Stranger => format!("peer {other} is not on this member's allow-list"),
+            Self::Version | Self::Cluster | Self::Key => self.message_for_rejected(other),
+        }
+    }
+
+    /// Returns the error message and remedy for the side that was rejected.
+    pub(crate) fn message_for_rejected(self, me: Identity) -> String {
+        match self {
+            Self::Version => {
+                "the peer uses another protocol version: run compatible Pogo versions".to_owned()
+            }
+            Self::Cluster => "the peer belongs to another cluster: see `cluster`".to_owned(),
+            Self::Key => "the peer has another pre-shared key: see `psk`".to_owned(),
+            Self::Stranger => {
+                format!("this member is not on the peer's allow-list: add {me} to that list")
+            }
+        }
+    }
+}
+
+impl From<io::Error> for HandshakeError {
+    fn from(error: io::Error) -> Self {
+        Self::Broke(error)
+    }
+}
+
+/// Performs the handshake. Rejects the remote peer if `admits` is `false`.
+///
+/// # Errors
+/// Returns [`HandshakeError`] on failure. A rejected peer has been sent the reason.
+///
+/// # Cancel safety
+/// Not cancel safe: discard the stream if the future is dropped.
+pub(crate) async fn run_handshake(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    security: &SecurityContext,
+    (me, other): (Identity, Identity),
+    admits: bool,
+) -> Result<(), HandshakeError> {
+    let mine = Hello {
+        version: VERSION,
+        cluster: security.cluster.as_str().to_owned(),
+        has_key: security.key.is_some(),
+        nonce: random()?,
+    };
+    write_message(stream, &mine).await?;
+    let theirs: Hello = read_message(stream).await?;
+    let reject_reason = reject_reason(&mine, &theirs, admits);
+    let prove = |(one, its), (two, others)| proof(security, (one, its), (two, others));
+    let answer = reject_reason.map_or_else(
+        || Answer::Welcome(prove((me, &mine.nonce), (other, &theirs.nonce))),
+        Answer::No,
+    );
+    write_message(stream, &answer).await?;
+    let their_answer: Answer = read_message(stream).await?;
+    if let Some(reject_reason) = reject_reason {
+        return Err(HandshakeError::Refused(reject_reason));
+    }
+    let given = match their_answer {
+        Answer::No(reject_reason) => return Err(HandshakeError::Rejected(reject_reason)),
+        Answer::Welcome(given) => given,
+    };
+    let is_right = is_proof(security, (other, &theirs.nonce), (me, &mine.nonce), given.as_ref());
+    let verdict = if is_right { Answer::Welcome(None) } else { Answer::No(RejectReason::Key) };
+    write_message(stream, &verdict).await?;
+    match read_message(stream).await? {
+        _ if !is_right => Err(HandshakeError::Refused(RejectReason::Key)),
+        Answer::No(reject_reason) => Err(HandshakeError::Rejected(reject_reason)),
+        Answer::Welcome(_) => Ok(()),
+    }
+}
+
+fn reject_reason(mine: &Hello, theirs: &Hello, admits: bool) -> Option<RejectReason> {
+    if theirs.version != mine.version {
+        Some(RejectReason::Version)
+    } else if theirs.cluster != mine.cluster {
+        Some(RejectReason::Cluster)
+    } else if !admits {
+        Some(RejectReason::Stranger)
+    } else if theirs.has_key != mine.has_key {
+        Some(RejectReason::Key)
+    } else {
+        None
+    }
+}
+
+/// Builds the HMAC by which `prover` shows that it has the pre-shared key, if one is set.
+fn mac(
+    security: &SecurityContext,
+    (prover, its): (Identity, &Nonce),
+    (other, others): (Identity, &Nonce),
+) -> Option<Hmac<Sha256>> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(security.key.as_ref()?.bytes()).ok()?;
+    for part in
+        [PURPOSE, &prover.key(), &other.key(), its, others, security.cluster.as_str().as_bytes()]
+    {
+        mac.update(part);
+    }
+    Some(mac)
+}
+
+fn proof(
+    security: &SecurityContext,
+    prover: (Identity, &Nonce),
+    other: (Identity, &Nonce),
+) -> Option<Proof> {
+    mac(security, prover, other).map(|mac| mac.finalize().into_bytes().into())
+}
+
+fn is_proof(
+    security: &SecurityContext,
+    prover: (Identity, &Nonce),
+    other: (Identity, &Nonce),
+    given: Option<&Proof>,
+) -> bool {
+    match (mac(security, prover, other), given) {
+        (None, None) => true,
+        (Some(mac), Some(given)) => mac.verify_slice(given).is_ok(),
+        (Some(_), None) | (None, Some(_)) => false,
+    }
+}
+
+async fn write_message<T: Serialize>(
+    stream: &mut (impl AsyncWrite + Unpin),
+    what: &T,
+) -> io::Result<()> {
+    let mut payload = vec![0; 2];
+    encode(what, &mut payload).map_err(io::Error::other)?;
+    let length = u16::try_from(payload.len() - 2).map_err(io::Error::other)?;
+    if let Some(header) = payload.first_chunk_mut() {
+        *header = length.to_le_bytes();
+    }
+    stream.write_all(&payload).await?;
+    stream.flush().await
+}
+
+async fn read_message<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> Result<T, HandshakeError> {
+    let length = usize::from(stream.read_u16_le().await?);
+    if length > MAX_BYTES {
+        return Err(HandshakeError::Foreign(Refusal::Oversized));
+    }
+    let mut payload = vec![0; length];
+    stream.read_exact(&mut payload).await?;
+    decode(&payload).map_err(HandshakeError::Foreign)
+}
+
+/// Asserts that any handshake message decoded from the bytes survives a round trip.
+pub(crate) fn assert_stable(payload: &[u8]) {
+    fn again<T: Serialize + DeserializeOwned>(payload: &[u8]) {
+        let Ok(message) = decode::<T>(payload) else { return };
+        let (mut once, mut twice) = (Vec::new(), Vec::new());
+        let written = encode(&message, &mut once);
+        let read = decode::<T>(&once).and_then(|it| encode(&it, &mut twice));
+        assert_eq!((written, read), (Ok(()), Ok(())));
+        assert_eq!(once, twice);
+    }
+    again::<Hello>(payload);
+    again::<Answer>(payload);
+}
+
+/// Returns one encoded sample of each handshake message.
+#[cfg(test)]
+pub(crate) fn samples() -> Vec<Vec<u8>> {
+    let handshake =
+        Hello { version: VERSION, cluster: "pogo".into(), has_key: true, nonce: [3; 32] };
+    let mut samples = vec![postcard::to_allocvec(&handshake).unwrap()];
+    for answer in [Answer::Welcome(Some([5; 32])), Answer::No(RejectReason::Key)] {
+        samples.push(postcard::to_allocvec(&answer).unwrap());
+    }
+    samples
+}
+
+#[cfg(test)]
+mod tests {
+    use libp2p::identity::Keypair;
+    use tokio::io::{DuplexStream, duplex};
+
+    use super::*;
+
+    fn security(cluster: &str, key: Option<u8>) -> SecurityContext {
+        let key = key.map(|byte| Key::from_bytes([byte; Key::BYTES]));
+        SecurityContext { cluster: ClusterName::new(cluster).unwrap(), key }
+    }
+
+    fn peer() -> Identity {
+        Identity::of(&Keypair::generate_ed25519()).unwrap()
+    }
+
+    async fn meet(
+        one: &SecurityContext,
+        other: &SecurityContext,
+        admits: bool,
+    ) -> [Result<(), HandshakeError>; 2] {
+        let (me, you) = (peer(), peer());
+        let (mut here, mut there): (DuplexStream, DuplexStream) = duplex(4096);
+        let (one, other) = tokio::join!(
+            run_handshake(&mut here, one, (me, you), admits),
+            run_handshake(&mut there, other, (you, me), true),
+        );
+        [one, other]
+    }
+
+    #[tokio::test]
+    async fn handshake_succeeds_with_the_same_cluster_and_key() {
+        for key in [None, Some(7)] {
+            let [one, other] = meet(&security("blue", key), &security("blue", key), true).await;
+            assert!(one.is_ok() && other.is_ok(), "{one:?} {other:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn both_sides_learn_the_rejection_reason() {
+        let blue = security("blue", Some(7));
+        for (other, admits, reject_reason, is_mutual) in [
+            (security("green", Some(7)), true, RejectReason::Cluster, true),
+            (security("blue", Some(8)), true, RejectReason::Key, true),
+            (security("blue", None), true, RejectReason::Key, true),
+            (security("blue", Some(7)), false, RejectReason::Stranger, false),
+        ] {
+            let [one, two] = meet(&blue, &other, admits).await;
+            assert!(
+                matches!(one, Err(HandshakeError::Refused(it)) if it == reject_reason),
+                "{one:?}"
+            );
+            let told = match two {
+                Err(HandshakeError::Refused(it)) if is_mutual => it,
+                Err(HandshakeError::Rejected(it)) => it,
+                other => panic!("{other:?}"),
+            };
+            assert_eq!(told, reject_reason);
+        }
+    }
+
+    #[tokio::test]
+    async fn replayed_hmac_is_rejected() {
+        let security = security("blue", Some(7));
+        let (me, you) = (peer(), peer());
+        let overheard = proof(&security, (you, &[1; 32]), (me, &[2; 32]));
+        let (mut here, mut there) = duplex(4096);
+        let handshake =
+            Hello { version: VERSION, cluster: "blue".into(), has_key: true, nonce: [1; 32] };
+        let replayed = async {
+            write_message(&mut there, &handshake).await.unwrap();
+            write_message(&mut there, &Answer::Welcome(overheard)).await.unwrap();
+            read_message::<Hello>(&mut there).await.unwrap();
+            read_message::<Answer>(&mut there).await.unwrap();
+            write_message(&mut there, &Answer::Welcome(None)).await.unwrap();
+            read_message::<Answer>(&mut there).await.unwrap()
+        };
+        let (outcome, told) =
+            tokio::join!(run_handshake(&mut here, &security, (me, you), true), replayed);
+        assert!(matches!(outcome, Err(HandshakeError::Refused(RejectReason::Key))), "{outcome:?}");
+        assert!(matches!(told, Answer::No(RejectReason::Key)), "{told:?}");
+    }
+
+    #[tokio::test]
+    async fn malformed_hello_is_rejected() {
+        for payload in [&[255_u8, 255, 0][..], &[1, 0, 99]] {
+            let (mut here, mut there) = duplex(4096);
+            there.write_all(payload).await.unwrap();
+            let outcome =
+                run_handshake(&mut here, &security("blue", None), (peer(), peer()), true).await;
+            assert!(matches!(outcome, Err(HandshakeError::Foreign(_))), "{outcome:?}");
+        }
+    }
+}
