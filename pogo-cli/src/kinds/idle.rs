@@ -1,20 +1,20 @@
-//! `idle`: does nothing until it is stopped; for trying things out and for measuring.
+//! The `idle` kind, for experiments and benchmarks.
 
 use pogo::{Child, ChildContext, Exit};
 use serde_json::Value;
 
-/// The kind.
+/// A kind of child that does nothing until it is stopped.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Idle;
 
 impl Child for Idle {
     const KIND: &'static str = "idle";
-    /// Whatever somebody wants to write there.
+    /// Any JSON value. It is ignored.
     type Args = Value;
     type State = ();
 
     fn run(&self, args: Value, cx: ChildContext) -> impl Future<Output = Exit> + Send {
-        // An `async fn` would hold them to its end.
+        // An `async fn` would keep the arguments in memory until the child stops.
         drop(args);
         async move {
             cx.ready();

@@ -163,7 +163,7 @@ tcp = "127.0.0.1:5432"
     #[test]
     fn service_with_both_targets_or_none_is_refused() {
         let both = "# mine\n\n[[service]]\nname = \"a\"\ntcp = \"a:1\"\nhttp = \"http://a\"\n";
-        assert_refused(both, (3, 1), &["both `tcp` and `http`", "make two services"]);
+        assert_refused(both, (3, 1), &["both `tcp` and `http`", "define a separate service"]);
         let none = "[[service]]\nname = \"a\"\ntcp = \"a:1\"\n[[service]]\nname = \"b\"\n";
         assert_refused(none, (4, 1), &["\"b\"", "nothing to probe", "tcp = \"host:port\""]);
     }
@@ -181,7 +181,7 @@ tcp = "127.0.0.1:5432"
     #[test]
     fn zero_interval_is_refused() {
         let zero = "[[service]]\nname = \"a\"\ntcp = \"a:1\"\ninterval = \"0ms\"\n";
-        assert_refused(zero, (4, 12), &["\"0ms\" is no time at all", "\"5s\""]);
+        assert_refused(zero, (4, 12), &["\"0ms\" is zero", "\"5s\""]);
     }
 
     #[test]

@@ -56,7 +56,7 @@ fn failed_call_reports_the_cause() {
     agent.run_child("a", &json!({"kind": "idle"}));
     for (args, code, message) in [
         (["call", "a", "status"], 2, "strings need double quotes"),
-        (["call", "none", "1"], 1, "no child \"none\" is present"),
+        (["call", "none", "1"], 1, "child \"none\" not found"),
     ] {
         let output = agent.command(&args);
         let text = String::from_utf8(output.stderr).unwrap();

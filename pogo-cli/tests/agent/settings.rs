@@ -65,7 +65,10 @@ fn invalid_file_error_has_a_position() {
         ("[agent]\nnmae = \"a\"\n", &["pogo.toml:2:1", "`nmae`", "`name`"][..]),
         ("[agnet]\n", &["pogo.toml:1:2", "`agnet`", "`agent`"]),
         ("[agent]\nweight = 70000\n", &["pogo.toml:2:10", "u16"]),
-        ("[command]\nallow = [\"env\"]\n", &["pogo.toml:2:10", "no absolute path", "/usr/bin/env"]),
+        (
+            "[command]\nallow = [\"env\"]\n",
+            &["pogo.toml:2:10", "not an absolute path", "/usr/bin/env"],
+        ),
         ("[agent\n", &["pogo.toml:1:"]),
         ("[agent]\nhttp = \"127.0.0.1:99999\"\n", &["pogo.toml:2:8", "port 99999"]),
         ("[agent]\nname = \"a\u{202e}b\"\n", &["pogo.toml:2:8", "U+202E"]),

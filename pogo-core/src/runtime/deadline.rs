@@ -1,17 +1,18 @@
-//! The end of a process in which a strict run acts past its deadline, where that was chosen (R16).
+//! Aborts the process if a strict run outlives its lease deadline and the application has opted in
+//! (R16).
 //!
-//! A run that blocks its thread cannot be ended by anything smaller.
+//! Nothing less than a process abort can stop a run that blocks its thread.
 
 use std::{sync::Arc, thread, time::Duration};
 
 use super::{fence::Fence, run::Run};
 use crate::{LOG, time::Timestamp};
 
-/// How long a run may take to be gone that is past its deadline when it is aborted.
+/// Time allowed for an aborted run to exit.
 pub(super) const KILL: Duration = Duration::from_millis(100);
 
-/// Ends this process if `run` is past its deadline, and says when else that would be; `None` for
-/// one that is not strict, or is over.
+/// Aborts the process if `run` is past its deadline, and otherwise returns the deadline. Returns
+/// `None` if the run is not strict or has exited.
 pub(super) fn enforce(run: &Run) -> Option<Timestamp> {
     let fence = run.fence.as_ref().filter(|_| !run.is_over())?;
     if fence.is_past() {
@@ -19,23 +20,23 @@ pub(super) fn enforce(run: &Run) -> Option<Timestamp> {
         tracing::error!(
             target: LOG,
             %child,
-            "a strict child blocks its thread past its deadline: this process ends"
+            "aborting the process: a strict child is blocking its thread past its lease deadline"
         );
         std::process::abort();
     }
     Some(fence.deadline())
 }
 
-/// Watches runs whose driver is gone until they are over: on a thread of its own, since the process
-/// may go on for long.
+/// Keeps enforcing the deadlines of these runs on a separate thread, because the process may
+/// outlive the driver.
 pub(super) fn outlive_driver(runs: Vec<Arc<Run>>) {
     let watch = thread::Builder::new().name("pogo-deadline".to_owned());
     if let Err(error) = watch.spawn(move || watch_until_over(runs)) {
-        // What was chosen is that nothing acts past its deadline, come what may.
+        // Without the thread, aborting now is the only way to guarantee the deadline.
         tracing::error!(
             target: LOG,
             %error,
-            "no thread to watch a strict child's deadline: this process ends"
+            "aborting the process: cannot start the thread that enforces lease deadlines"
         );
         std::process::abort();
     }

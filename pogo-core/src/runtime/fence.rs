@@ -1,9 +1,8 @@
-//! What keeps a strict run from acting once others may hold its claim (R16).
+//! Self-fencing: prevents a strict run from executing once another member may hold its lock (R16).
 //!
-//! Every poll of a strict child, and of the tasks tied to it, goes through here. Past the deadline
-//! the future is dropped and not polled: also where the process stood still meanwhile and nothing
-//! had told the child to stop. The deadline is that of the session in which the run began; a later
-//! session's lease is not its own.
+//! Every poll of a strict child or of its tasks checks the lease deadline first. After the deadline
+//! the future is dropped instead, even if the process was paused and the child was never asked to
+//! stop. Only the lease of the session in which the run started counts.
 
 use std::{
     fmt,
@@ -22,12 +21,12 @@ use crate::{
     time::{Clock, Timestamp},
 };
 
-/// What knows until when a claim is held.
+/// A source of the time at which a lease expires.
 pub(super) trait Lease: Send + Sync {
     fn deadline(&self) -> Option<Timestamp>;
 }
 
-/// A session's.
+/// The lease of a backend session.
 struct Held(Arc<dyn Presence>);
 
 impl Lease for Held {
@@ -36,7 +35,7 @@ impl Lease for Held {
     }
 }
 
-/// One that is told by hand.
+/// A lease that is renewed explicitly, for manually driven nodes.
 #[derive(Debug, Default)]
 pub(super) struct Told(AtomicU64);
 
@@ -52,16 +51,17 @@ impl Lease for Told {
     }
 }
 
-/// Until when a strict run may be polled; a cheap handle.
+/// The deadline until which a strict run may be polled. Cloning it is cheap.
 #[derive(Clone)]
 pub(super) struct Fence(Arc<Terms>);
 
 struct Terms {
-    /// Without one nothing may be polled.
+    /// The lease. If there is none, the run is never polled.
     lease: Option<Arc<dyn Lease>>,
     clock: Arc<dyn Clock>,
     margin: Duration,
-    /// The lease's end as it was last told: one that has ended has none.
+    /// The latest known expiry in nanoseconds. It is cached because a session that has ended
+    /// reports none.
     last: AtomicU64,
 }
 
@@ -82,12 +82,12 @@ impl Fence {
     ) -> Self {
         let last = AtomicU64::new(0);
         let fence = Self(Arc::new(Terms { lease, clock, margin: lease_margin(ttl), last }));
-        // Read once, so that it is known also where the session ends before the first poll.
+        // Cache the expiry now, in case the session ends before the first poll.
         fence.deadline();
         fence
     }
 
-    /// The time from which nothing is polled any more; each renewal puts it off.
+    /// Returns the time from which the run is no longer polled. Each lease renewal extends it.
     pub(super) fn deadline(&self) -> Timestamp {
         let lease = self.0.lease.as_ref().and_then(|lease| lease.deadline());
         let told = lease.map_or(0, Timestamp::as_nanos);
@@ -95,7 +95,7 @@ impl Fence {
         Timestamp::from_nanos(known).earlier_by(self.0.margin)
     }
 
-    /// How long the run may go on without another renewal.
+    /// Returns how long the run may continue without another renewal.
     pub(super) fn valid_for(&self) -> Duration {
         self.deadline().since(self.0.clock.now().mono)
     }
@@ -111,7 +111,8 @@ impl fmt::Debug for Fence {
     }
 }
 
-/// A future behind a fence; `None` once that is past.
+/// A future that resolves to `None` instead of polling its inner future once the deadline has
+/// passed.
 #[derive(Debug)]
 pub(super) struct Fenced<'a, F> {
     fence: Option<&'a Fence>,
@@ -166,7 +167,7 @@ mod tests {
         hands.now.store(seconds(9), Ordering::SeqCst);
         assert_eq!(poll(), Poll::Ready(None));
         assert_eq!(polls.load(Ordering::SeqCst), 2);
-        // A renewal puts it off.
+        // A renewal extends the deadline.
         hands.lease.store(seconds(12), Ordering::SeqCst);
         assert!(poll().is_pending());
     }

@@ -1,7 +1,7 @@
-//! What holds the runs of a process that stands still, where its node is driven by hand.
+//! Simulates a paused process for a manually driven node.
 //!
-//! A stopped process polls nothing. Runs in a simulated cluster share a runtime with those of other members, so
-//! each of their polls goes through here.
+//! All members of a simulated cluster share one runtime. To pause one member, every poll of its
+//! runs passes through a gate that can be closed.
 
 use std::{
     pin::Pin,
@@ -12,11 +12,11 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// Open, unless the process stands still.
+/// Blocks the polling of futures while the simulated process is paused.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     is_closed: AtomicBool,
-    /// Who wants to be polled once it is open again.
+    /// Tasks to wake when the gate opens.
     waiting: Mutex<Vec<Waker>>,
 }
 
@@ -31,28 +31,28 @@ impl Gate {
         waiting.into_iter().for_each(Waker::wake);
     }
 
-    /// A future that is polled only while this is open.
+    /// Wraps a future so that it is polled only while the gate is open.
     pub(super) const fn pass<F>(&self, future: F) -> Gated<'_, F> {
         Gated { gate: self, future }
     }
 
-    /// Whether it is closed; the waker hears when it is no more.
+    /// Returns true if the gate is closed, and in that case registers `waker` for when it opens.
     fn holds(&self, waker: &Waker) -> bool {
         if !self.is_closed.load(Ordering::Acquire) {
             return false;
         }
         self.waiting().push(waker.clone());
-        // It may have been opened meanwhile, by somebody who did not see the waker.
+        // Check again: the gate may have opened before the waker was registered.
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// What a panic left behind is still whole: all is changed in single steps.
+    /// Locks the state and ignores poisoning, because no update can be left half done.
     fn waiting(&self) -> MutexGuard<'_, Vec<Waker>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// See [`Gate::pass`].
+/// The future returned by [`Gate::pass`].
 #[derive(Debug)]
 pub(super) struct Gated<'a, F> {
     gate: &'a Gate,

@@ -1,24 +1,24 @@
-//! A control group for one program, where the agent may make some: as root, or as a service to which
-//! systemd delegates its own.
+//! A cgroup for each program, if the agent may create one: as root, or as a systemd service with
+//! delegation.
 //!
-//! It kills everything at once, also what has become another user, whom the keeper may not kill. Where there
-//! is none the keeper does without.
+//! A cgroup kills all its processes at once, including those that switched to a user whom the shim
+//! may not signal. The shim also works without one.
 
 use std::{
     fs, io,
     path::{Path, PathBuf},
 };
 
-/// Where systems have the second version of control groups.
+/// Usual mount points of cgroup v2.
 const ROOTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
 
-/// The control group of the program of one keeper.
+/// The cgroup of one shim's program.
 #[derive(Debug)]
 pub(super) struct ControlGroup(PathBuf);
 
 impl ControlGroup {
-    /// Where that of a keeper is, whether it was made or not: below the group of this process, which is that
-    /// of the agent and of its keepers.
+    /// Returns the cgroup for the shim with this process id, without creating it. It lies below the
+    /// current process's cgroup, which the agent and its shims share.
     pub(super) fn of(keeper: u32) -> Option<Self> {
         let own = fs::read_to_string("/proc/self/cgroup").ok()?;
         let own = own.lines().find_map(|line| line.strip_prefix("0::/"))?;
@@ -27,9 +27,9 @@ impl ControlGroup {
         Some(Self(parent.join(format!("program-{keeper}"))))
     }
 
-    /// Makes it, and returns it if that can be done and is of use.
+    /// Creates the cgroup. Returns `None` if that fails or the kernel lacks `cgroup.kill`.
     pub(super) fn make(self) -> Option<Self> {
-        // One of that name is from a process that had this one's id before, and is empty.
+        // An earlier process with the same id may have left an empty cgroup behind.
         self.remove();
         fs::create_dir(&self.0).ok()?;
         if self.0.join("cgroup.kill").exists() {
@@ -39,18 +39,18 @@ impl ControlGroup {
         None
     }
 
-    /// Moves this process there, with all that it starts from then on.
+    /// Moves the current process into the cgroup. Its future children inherit it.
     pub(super) fn join(&self) -> io::Result<()> {
         fs::write(self.0.join("cgroup.procs"), "0")
     }
 
-    /// Kills all that is in it.
+    /// Kills all processes in the cgroup.
     pub(super) fn kill(&self) {
-        // Where it was never made there is nobody in it.
+        // If the cgroup was never created, there is nothing to kill.
         drop(fs::write(self.0.join("cgroup.kill"), "1"));
     }
 
-    /// Removes it if nobody is in it.
+    /// Removes the cgroup if it is empty.
     pub(super) fn remove(&self) {
         drop(fs::remove_dir(&self.0));
     }

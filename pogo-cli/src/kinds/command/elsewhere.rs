@@ -1,5 +1,5 @@
-//! A process and what it starts, on systems where no keeper can find all of that: one group, which ends
-//! with its first process.
+//! Runs a program on systems other than Linux, which have no shim. The program gets a process
+//! group, and the group is killed when its leader exits.
 
 use std::{io, process::Stdio};
 
@@ -8,7 +8,7 @@ use tokio::process::{Child, Command};
 
 use super::{Memory, Settings, scribe::Scribe, set_environment};
 
-/// A process under way; what is left of its group is killed when this is dropped.
+/// A running program. Dropping it kills the rest of its process group.
 #[derive(Debug)]
 pub(super) struct Process {
     child: Child,
@@ -16,8 +16,8 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts it; that the program cannot be run shows only as its exit.
-    #[expect(clippy::unused_async, reason = "elsewhere it waits")]
+    /// Starts the program. A failure to execute it is reported by [`Self::exit`].
+    #[expect(clippy::unused_async, reason = "the Linux version is async")]
     pub(super) async fn start(
         scribe: &Scribe,
         settings: &Settings,
@@ -30,7 +30,7 @@ impl Process {
         }
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
-        // They end with the last that could write.
+        // These tasks end when the last writer closes the pipe.
         if let Some(stdout) = child.stdout.take() {
             tokio::spawn(scribe.clone().copy(Pen::Stdout, stdout));
         }
@@ -41,19 +41,19 @@ impl Process {
         Ok(Self { child, group })
     }
 
-    /// Asks it to end.
+    /// Sends SIGTERM to the process group.
     pub(super) fn terminate(&self) {
         self.group.terminate();
     }
 
-    /// Waits for its end.
+    /// Waits for the program to exit and returns its result.
     pub(super) async fn exit(&mut self) -> Exit {
         let status = self.child.wait().await?;
-        // It says "exit status: 3" or "signal: 9 (SIGKILL)".
+        // The text is, for example, "exit status: 3" or "signal: 9 (SIGKILL)".
         if status.success() { Ok(()) } else { Err(status.to_string().into()) }
     }
 
-    /// Waits for its end; what is left of the group goes as this is dropped.
+    /// Waits for the program to exit. The rest of the group is killed on drop.
     pub(super) async fn gone(&mut self) {
         drop(self.child.wait().await);
     }
@@ -82,7 +82,7 @@ fn command(settings: &Settings) -> io::Result<Command> {
     Ok(command)
 }
 
-/// A process group by the id of its first process.
+/// A process group, identified by the process id of its leader.
 #[cfg(unix)]
 #[derive(Debug)]
 struct Group(Option<rustix::process::Pid>);
@@ -104,13 +104,14 @@ impl Group {
 
     fn signal(&self, signal: rustix::process::Signal) {
         if let Some(group) = self.0 {
-            // Where nothing of it is left there is nobody to tell.
+            // An error means that the group has already exited.
             let _ = rustix::process::kill_process_group(group, signal);
         }
     }
 }
 
-/// Where there are no groups the process itself is killed as its handle is dropped.
+/// Placeholder for systems without process groups. There, dropping the handle kills only the
+/// program itself.
 #[cfg(not(unix))]
 #[derive(Debug)]
 struct Group;

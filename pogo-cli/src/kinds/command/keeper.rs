@@ -1,10 +1,10 @@
-//! The keeper of one program: a small process that stands between an agent and what it runs, so that
-//! nothing of it outlives its run.
+//! The shim: a small process between the agent and one program, which ensures that none of the
+//! program's processes outlive the run.
 //!
-//! Whatever a program starts stays below its keeper, also what its parent forgot or gave a session of
-//! its own, for orphans become the keeper's children. So the keeper knows when nothing is left, and
-//! ends then. The agent's end of the line closes when the agent is killed, too: then the keeper kills
-//! all that is below it, as often as it takes.
+//! The shim is a subreaper, so even orphaned and daemonised processes remain its descendants. It
+//! exits when none are left. If the control socket closes, for example because the agent was
+//! killed, the shim kills all its descendants. It also stops them if the lease or quorum deadline
+//! passes.
 
 use std::{
     collections::BTreeSet,
@@ -38,18 +38,21 @@ use super::{
     words::{Order, Word},
 };
 
-/// What processes list it as. Its line of arguments names no program and no agent either, so that
-/// whoever kills these by name does not kill their keeper.
+/// The shim's name in process listings. Its command line mentions neither the agent nor the
+/// program, so killing those by name spares the shim.
 const NAME: &str = "keeper";
-/// How long the program's group may take to end before the keeper looks for others, who know nothing yet.
+/// How long the process group may take to exit after SIGTERM before the shim scans for descendants
+/// outside it.
 const ENDS_WITHIN: Duration = Duration::from_millis(250);
-/// The same after it was killed: what takes that long waits for a processor.
+/// How long the process group may take to exit after SIGKILL before the shim scans. Only a lack of
+/// CPU time makes it this slow.
 const DIES_WITHIN: Duration = Duration::from_secs(1);
-/// Between looks: ever more seldom.
+/// Initial time between process scans. It doubles up to `SELDOM`.
 const SOON: Duration = Duration::from_millis(10);
 const SELDOM: Duration = Duration::from_secs(1);
 
-/// Keeps the program that the agent names on standard input; returns when nothing of it is left.
+/// Runs the shim: reads the launch request from standard input, starts the program, and returns
+/// when all its processes have exited.
 pub(super) fn keep() -> io::Result<()> {
     let mut agent = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -57,10 +60,10 @@ pub(super) fn keep() -> io::Result<()> {
         let ends = signal(SignalKind::child())?;
         turn_a_deaf_ear()?;
         fs::write("/proc/self/comm", NAME)?;
-        // Ctrl-C at the agent's terminal is for the agent alone.
+        // Start a new session, so that Ctrl-C in the agent's terminal reaches only the agent.
         setsid()?;
         set_child_subreaper(Some(getpid()))?;
-        // An agent that is gone already wants nothing any more.
+        // If the agent has already exited, there is nothing to start.
         let Ok(order) = Order::read(agent.by_ref()) else { return Ok(()) };
         agent.set_nonblocking(true)?;
         let mut agent = ControlSocket::new(UnixStream::from_std(agent)?, order.deadline);
@@ -89,7 +92,8 @@ pub(super) fn keep() -> io::Result<()> {
     })
 }
 
-/// Signals that reach a whole service, or a whole session, are for the program to heed.
+/// Ignores signals sent to a whole service or session. They are meant for the program, and the shim
+/// must outlive it.
 fn turn_a_deaf_ear() -> io::Result<()> {
     use SignalKind as Kind;
     for kind in [Kind::terminate(), Kind::interrupt(), Kind::hangup(), Kind::quit()] {
@@ -101,7 +105,7 @@ fn turn_a_deaf_ear() -> io::Result<()> {
     Ok(())
 }
 
-/// Starts the program in a group of its own.
+/// Starts the program in a new process group and returns its process id.
 fn start(order: &Order) -> io::Result<i32> {
     if let Some(most) = order.open_files {
         crate::agent::open_files::limit(most)?;
@@ -113,16 +117,16 @@ fn start(order: &Order) -> io::Result<i32> {
     if let Some(dir) = &order.dir {
         command.current_dir(dir);
     }
-    // Its outputs are those of its keeper, which the agent reads.
+    // The program inherits the shim's stdout and stderr, which the agent reads.
     let program = command.stdin(Stdio::null()).process_group(0).spawn()?;
     i32::try_from(program.id()).map_err(io::Error::other)
 }
 
-/// A program that was started, with all that came of it.
+/// Supervises a running program and its descendants.
 #[derive(Debug)]
 struct Keeper<'a> {
     agent: ControlSocket,
-    /// The process that was started, and the group that it leads.
+    /// The program's process id, which is also its process group id.
     program: i32,
     has_ended: bool,
     group: Option<&'a ControlGroup>,
@@ -132,14 +136,14 @@ struct Keeper<'a> {
 #[derive(Debug)]
 enum Stage {
     Runs,
-    /// It was asked to end.
+    /// The program has been sent SIGTERM.
     Ends(Ending),
-    /// Nobody waits for it any more.
+    /// The program has been sent SIGKILL.
     Dies(Looks),
 }
 
 impl Keeper<'_> {
-    /// Does what the agent says until nothing is left.
+    /// Follows the agent's instructions and the deadline until all descendants have exited.
     async fn stay(mut self, mut ends: Signals) {
         while self.reap() {
             let look = self.next_look();
@@ -163,7 +167,7 @@ impl Keeper<'_> {
         self.agent.send(&Word::Gone);
     }
 
-    /// Buries who has ended; whether anybody is left.
+    /// Reaps exited child processes. Returns true if any are still running.
     fn reap(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
@@ -194,14 +198,15 @@ impl Keeper<'_> {
         self.stage = Stage::Dies(Looks::new(DIES_WITHIN));
     }
 
-    /// Signals the program's process group, which nearly always is all there is, and costs little. Returns
-    /// the group, if it can be signalled: once its first process has ended its number may be another's.
+    /// Signals the program's process group, which is cheap and usually reaches every descendant.
+    /// Returns the group id on success. Does nothing after the leader has exited, because the id
+    /// may have been reused.
     fn signal(&self, signal: Signal) -> Option<i32> {
         let group = Pid::from_raw(self.program).filter(|_| !self.has_ended)?;
         kill_process_group(group, signal).is_ok().then_some(self.program)
     }
 
-    /// When to look for those whom a signal to the group did not reach.
+    /// Returns when to scan next for descendants that the group signal missed.
     fn next_look(&self) -> Option<Instant> {
         let looks = match &self.stage {
             Stage::Runs => return None,
@@ -228,12 +233,12 @@ impl Keeper<'_> {
     }
 }
 
-/// When to look for what is below the keeper: hundreds of keepers may want to at once.
+/// Exponential backoff for process scans, because hundreds of shims may be scanning at once.
 #[derive(Debug)]
 struct Looks {
     last: Instant,
     pause: Duration,
-    /// How long the group may take to end before others are looked for.
+    /// Minimum delay of a scan while the process group still exists.
     patience: Duration,
 }
 
@@ -242,7 +247,8 @@ impl Looks {
         Self { last: Instant::now(), pause: Duration::ZERO, patience }
     }
 
-    /// Where the group has gone and somebody is left, that is whom to look for.
+    /// Returns the time of the next scan. It is sooner once the group has exited, because all
+    /// remaining processes are outside it.
     fn next(&self, group_is_there: bool) -> Instant {
         self.last + if group_is_there { self.pause.max(self.patience) } else { self.pause }
     }
@@ -253,12 +259,13 @@ impl Looks {
     }
 }
 
-/// Who was asked to end: everybody once, as some programs take a second time for impatience.
+/// Tracks which processes were sent SIGTERM. Each gets it once, because some programs treat a
+/// second one as a forced exit.
 #[derive(Debug)]
 struct Ending {
-    /// The group that was asked as a whole.
+    /// The process group that was signalled as a whole.
     group: Option<i32>,
-    /// When it was, as [`tree::Member::began`] counts.
+    /// The time of that signal, in the unit of [`tree::Member::began`].
     at: u64,
     asked: BTreeSet<i32>,
     looks: Looks,
@@ -267,13 +274,13 @@ struct Ending {
 impl Ending {
     fn new(group: Option<i32>) -> Self {
         let at = u64::try_from(uptime().as_millis() / 10).unwrap_or_default();
-        // Where no group could be asked the others are looked for at once.
+        // If the group could not be signalled, scan immediately.
         let patience = group.map_or(Duration::ZERO, |_| ENDS_WITHIN);
         Self { group, at, asked: BTreeSet::new(), looks: Looks::new(patience) }
     }
 
-    /// Asks those who were not. Whoever began later does what its parent wants done before the end, and
-    /// is left alone until that has gone.
+    /// Sends SIGTERM to processes that have not received it. A process started after the first
+    /// signal is probably doing cleanup, and is spared until its parent exits.
     fn ask(&mut self, all: &[Member]) {
         let me = getpid().as_raw_pid();
         for member in all {

@@ -1,10 +1,11 @@
-//! `command`: an OS process, of a program that the member's own settings allow.
+//! The `command` kind: runs a program as an operating system process.
 //!
-//! What a child may run is the member's to say, never the spec's: whoever can reach the cluster can
-//! write specs. A member that allows no program does not offer the kind.
+//! Each member's settings list the programs that it allows. A spec cannot extend that list, because
+//! anyone with access to the cluster can write specs. A member that allows no programs does not
+//! offer the kind.
 //!
-//! A run is over when nothing is left of what the program began, however it ended and whoever was killed:
-//! else a successor would run beside the rest of it. On Linux a keeper sees to that.
+//! A run ends only when all of the program's processes have exited; otherwise they could overlap
+//! with a successor. On Linux, a shim process enforces this even if the agent is killed.
 
 #[cfg(target_os = "linux")]
 mod cgroup;
@@ -63,7 +64,7 @@ use self::{
     scribe::Scribe,
 };
 
-/// How long the rest of a program may take to end after the program itself.
+/// How long descendants may take to exit after the program itself has exited.
 const REST_WITHIN: Duration = Duration::from_secs(1);
 /// How long a run whose deadline has expired waits for the supervisor's own stop request.
 const STOP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,11 +77,11 @@ const FENCING_TOKEN: &str = "POGO_FENCING_TOKEN";
 #[error("stopped because the agent did not renew its lease or quorum in time")]
 struct DeadlineExpired;
 
-/// The kind, with the programs that it may run here.
+/// The `command` kind, configured with the programs that this member allows.
 #[derive(Debug, Clone)]
 pub struct Command {
     allowed: AllowedPrograms,
-    /// Where what programs write can be read.
+    /// The buffer that captures program output.
     output: Output,
     punctuality: Punctuality,
 }
@@ -90,7 +91,7 @@ pub struct Command {
 #[serde(try_from = "Vec<String>")]
 pub struct AllowedPrograms(BTreeSet<String>);
 
-/// What one child runs.
+/// The validated arguments of a `command` child: the program and how to run it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Settings", into = "Settings")]
 pub struct Program(Settings);
@@ -103,10 +104,10 @@ struct Settings {
     args: Vec<String>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     env: BTreeMap<String, String>,
-    /// Where it runs; by default where its agent does.
+    /// Working directory. Defaults to the agent's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dir: Option<String>,
-    /// Whose rights it has; by default those of its agent.
+    /// User to run as. Defaults to the agent's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     user: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -124,7 +125,7 @@ struct Settings {
 }
 
 impl Settings {
-    /// When it is due, where it is not to run all the time.
+    /// Returns the schedule settings, or `None` for a program that runs continuously.
     fn plan(&self) -> Option<Plan> {
         Some(Plan {
             schedule: self.schedule.clone()?,
@@ -136,7 +137,7 @@ impl Settings {
         })
     }
 
-    /// A setting that is there without the schedule that it belongs to.
+    /// Returns the name of a setting that requires `schedule` but was given without it.
     fn stray(&self) -> Option<&'static str> {
         let given = [
             ("timezone", self.timezone.is_some()),
@@ -150,49 +151,51 @@ impl Settings {
     }
 }
 
-/// Settings that no process can be started from; the text says what to write instead.
+/// The reason why a `command` child's arguments are invalid or cannot be used on this member.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommandError {
-    /// The path is relative.
-    #[error("{0:?} is no absolute path of a program: write it as in \"/usr/bin/env\"")]
+    /// The program path is not absolute.
+    #[error("program {0:?} is not an absolute path: use a path such as \"/usr/bin/env\"")]
     Relative(String),
-    /// A text has a NUL, which no process can be given.
-    #[error("{0:?} has a NUL character")]
+    /// A string contains a NUL character, which cannot be passed to a process.
+    #[error("{0:?} contains a NUL character, which cannot be passed to a process")]
     Nul(String),
-    /// The name of a variable is not one, or steers the loader of programs.
-    #[error("{0:?} cannot be set for a program: leave it out of `env`")]
+    /// An environment variable has an invalid name or controls the dynamic loader.
+    #[error(
+        "variable {0:?} cannot be set (invalid name or dynamic loader variable): remove it from `env`"
+    )]
     Variable(String),
-    /// The schedule cannot be kept.
+    /// The schedule, time zone or time limit is invalid.
     #[error("{0}")]
     Schedule(String),
-    /// A setting has no meaning alone.
-    #[error("`{0}` belongs to a `schedule`, and there is none")]
+    /// A setting that requires `schedule` was given without it.
+    #[error("`{0}` requires `schedule`: add a schedule or remove `{0}`")]
     Stray(&'static str),
-    /// The path is relative.
-    #[error("`dir` is {0:?}, and no absolute path: write it as in \"/var/tmp\"")]
+    /// The working directory is not an absolute path.
+    #[error("`dir` {0:?} is not an absolute path: use a path such as \"/var/tmp\"")]
     Folder(String),
     /// This member does not allow the program.
     #[error("this member does not allow {0:?}: add it to `allow` in [command] of its settings")]
     NotAllowed(String),
-    /// This member allows the program, and cannot run it.
+    /// This member allows the program but cannot run it.
     #[error("this member cannot run {program:?}: {reason}")]
     NotThere {
-        /// The program.
+        /// The program's path.
         program: String,
-        /// What the system said.
+        /// The reason, such as a missing file, directory or user.
         reason: String,
     },
 }
 
 impl Command {
-    /// The kind where it may run something.
+    /// Creates the kind. Returns `None` if no programs are allowed.
     pub fn new(allowed: AllowedPrograms, output: Output) -> Option<Self> {
         let punctuality = Punctuality::default();
         (!allowed.0.is_empty()).then_some(Self { allowed, output, punctuality })
     }
 
-    /// What its schedules come to.
+    /// Returns a handle to the metrics of scheduled runs.
     pub fn punctuality(&self) -> Punctuality {
         self.punctuality.clone()
     }
@@ -218,12 +221,12 @@ impl Child for Command {
         };
         find(&program).map_err(|error| refuse(error.to_string()))?;
         if let Some(dir) = settings.dir.as_ref().filter(|dir| !Path::new(dir).is_dir()) {
-            return Err(refuse(format!("its `dir` {dir:?} is no folder here")).into());
+            return Err(refuse(format!("`dir` {dir:?} is not a directory")).into());
         }
         Ok(settings.user.as_deref().map_or(Ok(()), user::check).map_err(refuse)?)
     }
 
-    #[expect(clippy::renamed_function_params, reason = "says what it is")]
+    #[expect(clippy::renamed_function_params, reason = "the name is more specific")]
     async fn run(&self, program: Program, cx: ChildContext<Memory>) -> Exit {
         self.accepts(&program)?;
         let Program(settings) = program;
@@ -244,17 +247,17 @@ impl Child for Command {
         }
         process.terminate();
         if let Some(exit) = ended {
-            // What takes longer is killed as this is dropped.
+            // Processes that take longer are killed when `process` is dropped.
             drop(timeout(REST_WITHIN, process.gone()).await);
             let how =
                 exit.as_ref().map_or_else(ToString::to_string, |()| "exit status: 0".to_owned());
             scribe.write(Pen::Pogo, format!("ended: {how}"));
             return exit;
         }
-        // However it ends: that is what it was told to do. Where the grace period ends first, this is
-        // dropped and everything killed.
+        // The stop was requested, so any exit status is a success. If the grace period ends first,
+        // this future is dropped, which kills all remaining processes.
         process.gone().await;
-        scribe.write(Pen::Pogo, "ended, as it was told to".to_owned());
+        scribe.write(Pen::Pogo, "stopped on request".to_owned());
         Ok(())
     }
 }
@@ -296,7 +299,7 @@ impl TryFrom<Settings> for Program {
         if let Some(text) = values.into_iter().find(|text| text.contains('\0')) {
             return Err(CommandError::Nul(text.clone()));
         }
-        // What the loader reads can make another program of the one that is allowed.
+        // Dynamic loader variables could inject arbitrary code into an allowed program.
         let steers = |name: &str| name.starts_with("LD_") || name.starts_with("DYLD_");
         let is_bad = |name: &&String| name.is_empty() || name.contains(['=', '\0']) || steers(name);
         match settings.env.keys().find(is_bad) {
@@ -321,17 +324,18 @@ impl TryFrom<Vec<String>> for AllowedPrograms {
     }
 }
 
-/// Whether there is a file that can be run.
+/// Checks that `program` is an executable file.
 fn find(program: &str) -> io::Result<()> {
     let file = fs::metadata(program)?;
     #[cfg(unix)]
     let can_run = std::os::unix::fs::MetadataExt::mode(&file) & 0o111 != 0;
     #[cfg(not(unix))]
     let can_run = true;
-    if file.is_file() && can_run { Ok(()) } else { Err(io::Error::other("it is no program")) }
+    if file.is_file() && can_run { Ok(()) } else { Err(io::Error::other("not an executable file")) }
 }
 
-/// Gives a process the agent's own environment without its settings, among them the token; then the child's.
+/// Sets a program's environment: the agent's without `POGO_*` (which may hold the HTTP token), then
+/// the user's variables, the child's `env` and the fencing token.
 fn set_environment(
     command: &mut tokio::process::Command,
     settings: &Settings,
@@ -379,12 +383,12 @@ mod tests {
 
     #[test]
     fn args_that_no_process_can_be_started_from_are_refused() {
-        assert!(refusal(json!({"program": "env"})).contains("no absolute path"));
+        assert!(refusal(json!({"program": "env"})).contains("not an absolute path"));
         assert!(refusal(json!({"args": []})).contains("program"));
         assert!(refusal(json!({"program": "/b", "cwd": "/"})).contains("unknown field `cwd`"));
         assert!(refusal(json!({"program": "/b", "args": ["a\0"]})).contains("NUL"));
         let text = refusal(json!({"program": "/b", "overlap": "wait"}));
-        assert!(text.contains("`overlap` belongs to a `schedule`"), "{text}");
+        assert!(text.contains("`overlap` requires `schedule`"), "{text}");
         assert!(refusal(json!({"program": "/b", "schedule": "soon"})).contains("0 3 * * *"));
         assert!(refusal(json!({"program": "/b", "dir": "tmp"})).contains("/var/tmp"));
         let text = refusal(json!({"program": "/b", "schedule": "@daily", "time_limit": "5"}));
@@ -407,7 +411,7 @@ mod tests {
         };
         assert_eq!(accepts("/bin/sh"), Ok(()));
         assert!(accepts("/no/such/program").unwrap_err().contains("No such file"));
-        assert!(accepts("/").unwrap_err().contains("no program"));
+        assert!(accepts("/").unwrap_err().contains("not an executable file"));
         assert!(accepts("/bin/other").unwrap_err().contains("[command]"));
     }
 

@@ -1,8 +1,8 @@
-//! What is left when a keeper was killed: it falls to the agent, which ends it.
+//! Kills the processes that are left behind when a shim is killed.
 //!
-//! A process that loses its parent becomes a child of the agent, as the keepers are. So whoever is a
-//! child of the agent and no keeper is to be killed, but for those that were its children before there
-//! was any: a script may have begun them and then become the agent.
+//! The agent is a subreaper, so these orphans become its children. Every child process that is not
+//! a shim is killed, except those that existed before the first shim. A wrapper script may have
+//! started those before it executed the agent.
 
 use std::{
     collections::BTreeSet,
@@ -23,27 +23,27 @@ use super::{
     tree::{self, Member},
 };
 
-/// Keepers of this process that have not been waited for.
+/// Process ids of the shims that have not been reaped yet.
 static KEEPERS: Mutex<BTreeSet<i32>> = Mutex::new(BTreeSet::new());
-/// Read while a keeper starts, written while somebody looks for orphans: one that has just begun is not
-/// among the keepers yet.
+/// Held for reading while a shim starts, and for writing during a search for orphans. This keeps a
+/// shim that is not registered yet from being mistaken for an orphan.
 static STARTS: RwLock<()> = RwLock::new(());
-/// Children of this process that no keeper left.
+/// Child processes that existed before the first shim started.
 static STRANGERS: OnceLock<Vec<Member>> = OnceLock::new();
 
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// A keeper that this process started.
+/// A handle to a shim process that this agent started.
 #[derive(Debug)]
 pub(super) struct Keeper {
     id: i32,
     child: Child,
 }
 
-/// Starts a keeper.
+/// Starts and registers a shim process.
 pub(super) fn start(mut command: Command) -> io::Result<Keeper> {
-    // Before orphans come here.
+    // Record the existing children before this process can adopt orphans.
     STRANGERS.get_or_init(children);
     set_child_subreaper(Some(getpid()))?;
     let _starts = STARTS.read().unwrap_or_else(PoisonError::into_inner);
@@ -54,20 +54,20 @@ pub(super) fn start(mut command: Command) -> io::Result<Keeper> {
 }
 
 impl Keeper {
-    /// What it and its program write, to be taken once.
+    /// Takes the stdout and stderr pipes, which the shim shares with its program.
     pub(super) fn outputs(&mut self) -> (Option<ChildStdout>, Option<ChildStderr>) {
         (self.child.stdout.take(), self.child.stderr.take())
     }
 
-    /// Waits for its end.
+    /// Waits for the shim to exit.
     ///
     /// # Cancel safety
-    /// May be dropped and called again.
+    /// This method is cancel safe.
     pub(super) async fn end(&mut self) -> io::Result<ExitStatus> {
         self.child.wait().await
     }
 
-    /// Ends what it left behind, once it has ended itself.
+    /// Kills the processes that the shim left behind. Call it after the shim has exited.
     pub(super) async fn end_rest(&self) {
         let group = u32::try_from(self.id).ok().and_then(ControlGroup::of);
         if let Some(group) = &group {
@@ -86,12 +86,13 @@ impl Drop for Keeper {
     }
 }
 
-/// The children of this process.
+/// Returns the direct children of this process.
 fn children() -> Vec<Member> {
     tree::children(getpid().as_raw_pid())
 }
 
-/// Whether it is one of [`STRANGERS`], and not another with the number of one.
+/// Returns true if the process is in [`STRANGERS`]. Compares start times too, because process ids
+/// are reused.
 fn is_stranger(process: &Member) -> bool {
     let known = STRANGERS.get().map(Vec::as_slice).unwrap_or_default();
     known.iter().any(|it| (it.id, it.began) == (process.id, process.began))
@@ -101,7 +102,7 @@ fn keepers<T>(change: impl FnOnce(&mut BTreeSet<i32>) -> T) -> T {
     change(&mut KEEPERS.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// Kills whatever keepers left behind, until nothing of it is there.
+/// Kills orphaned processes repeatedly until none are left.
 async fn end_orphans() {
     let mut pause = FIRST_PAUSE;
     while kill() {
@@ -110,7 +111,7 @@ async fn end_orphans() {
     }
 }
 
-/// Kills the orphans that there are now; whether there were any.
+/// Kills the current orphans. Returns true if there were any.
 fn kill() -> bool {
     let _starts = STARTS.write().unwrap_or_else(PoisonError::into_inner);
     let mut found = false;
@@ -119,7 +120,7 @@ fn kill() -> bool {
             continue;
         }
         found = true;
-        // Before it dies, and what is below it has another parent.
+        // List the descendants first, because they are reparented when the process dies.
         let below = tree::below(child.id);
         tree::signal(child.id, Signal::KILL);
         for member in below {

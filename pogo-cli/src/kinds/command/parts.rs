@@ -1,21 +1,22 @@
-//! The processes that stand between an agent and a program: this program started anew, as something else.
+//! Entry points of the helper processes, which the agent starts by re-executing its own binary.
 
 use std::process::ExitCode;
 
-/// The first argument of a keeper.
+/// The first argument that selects the shim.
 #[cfg(target_os = "linux")]
 pub(super) const KEEP: &str = "keep-program";
-/// The first argument of what becomes the program.
+/// The first argument that selects the helper that executes the program.
 #[cfg(unix)]
 pub(super) const BECOME: &str = "become-program";
 
-/// What shells say of a program that cannot be run.
+/// The exit code that shells use for a program that cannot be executed.
 #[cfg(unix)]
 const NOT_RUN: u8 = 127;
 
-/// Plays the part that an agent started this process for; `None` where it was started by somebody else.
+/// Runs this process as a helper if its arguments select one, and returns the exit code. Otherwise
+/// returns `None`.
 ///
-/// To be called first of all: a keeper is there for as long as its program and has to stay small.
+/// Call this first in `main`: a shim lives as long as its program and must use little memory.
 #[cfg(unix)]
 pub fn play_part() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
@@ -23,7 +24,10 @@ pub fn play_part() -> Option<ExitCode> {
     #[cfg(target_os = "linux")]
     if part == KEEP {
         let kept = super::keeper::keep();
-        return Some(kept.map_or_else(|error| fail("a keeper", &error), |()| ExitCode::SUCCESS));
+        return Some(kept.map_or_else(
+            |error| fail("the program's supervising process", &error),
+            |()| ExitCode::SUCCESS,
+        ));
     }
     if part != BECOME {
         return None;
@@ -35,7 +39,7 @@ pub fn play_part() -> Option<ExitCode> {
     Some(fail(&program.display().to_string(), &error))
 }
 
-/// Plays the part that an agent started this process for; there is none here.
+/// Returns `None`, because this platform has no helper processes.
 #[cfg(not(unix))]
 pub const fn play_part() -> Option<ExitCode> {
     None
@@ -45,13 +49,15 @@ pub const fn play_part() -> Option<ExitCode> {
 fn fail(what: &str, error: &std::io::Error) -> ExitCode {
     use std::io::Write as _;
 
-    // Where standard error is gone the exit code has to do.
+    // If stderr is closed, the exit code still reports the failure.
     drop(writeln!(std::io::stderr(), "pogo: cannot run {what}: {error}"));
     ExitCode::from(NOT_RUN)
 }
 
-/// Becomes a program that ends with its parent, also where that is killed with -9; returns only where
-/// that fails. The system can do that only for a process that asks for it itself.
+/// Replaces this process with the program, and returns only on failure.
+///
+/// On Linux, the program is killed when its parent dies, even by SIGKILL. A process can request
+/// that only for itself, which is why this helper exists.
 #[cfg(unix)]
 fn become_program(
     parent: u32,
@@ -61,7 +67,7 @@ fn become_program(
 ) -> std::io::Error {
     use std::os::unix::process::{CommandExt as _, parent_id};
 
-    // Where there is none the program runs in the keeper's.
+    // If the shim created no cgroup, the program stays in the shim's own.
     #[cfg(target_os = "linux")]
     drop(super::cgroup::ControlGroup::of(parent).map(|group| group.join()));
     if !user.is_empty()
@@ -69,16 +75,16 @@ fn become_program(
     {
         return std::io::Error::other(format!("cannot run as {user}: {error}"));
     }
-    // Last, as a change of user takes the wish back.
+    // This must come last, because changing the user clears the parent-death signal.
     #[cfg(target_os = "linux")]
     if let Err(error) =
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))
     {
         return error.into();
     }
-    // It may have gone before the wish was heard.
+    // The parent may have died before the parent-death signal was set.
     if parent_id() != parent {
-        return std::io::Error::other("its parent has ended");
+        return std::io::Error::other("the parent process has exited");
     }
     std::process::Command::new(program).args(args).exec()
 }

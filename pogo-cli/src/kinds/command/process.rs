@@ -1,4 +1,4 @@
-//! A program under way, as its agent sees it: a line to its keeper.
+//! The agent's handle to a running program, which it controls through the program's shim.
 
 use std::{
     io::{self, Read as _},
@@ -27,18 +27,18 @@ use super::{
     words::{Control, Order, Word},
 };
 
-/// How long dropping one may take until its keeper has killed everything. A keeper that gets no time on a
-/// busy machine kills it later.
+/// How long `drop` blocks while the shim kills the program. On a busy machine the shim may finish
+/// later.
 const KILLED_WITHIN: Duration = Duration::from_millis(50);
 
-/// How long the last lines may take, once nobody is left who could write.
+/// How long to wait for remaining output after all processes have exited.
 const COPIED_WITHIN: Duration = Duration::from_secs(1);
 
-/// A program and all that it started; what is left is killed when this is dropped.
+/// A running program and its descendants. Dropping it kills them all.
 #[derive(Debug)]
 pub(super) struct Process {
     keeper: Keeper,
-    /// Writes down what it says, until nobody can say anything any more.
+    /// Tasks that capture stdout and stderr until the pipes close.
     copies: JoinSet<()>,
     line: Lines<BufReader<UnixStream>>,
     is_gone: bool,
@@ -47,7 +47,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts it; that the program cannot be run shows only as its exit.
+    /// Starts the program under a shim. A failure to execute it is reported by [`Self::exit`].
     pub(super) async fn start(
         scribe: &Scribe,
         settings: &Settings,
@@ -81,38 +81,39 @@ impl Process {
         Ok(Self { keeper, copies, line: BufReader::new(agent).lines(), is_gone: false, renewal })
     }
 
-    /// Asks all of it to end.
+    /// Asks the shim to send SIGTERM to the program and its descendants.
     pub(super) fn terminate(&mut self) {
         Control::Terminate.send(self.stream());
     }
 
-    /// Waits for the end of the program itself; what it started may live on.
+    /// Waits until the program exits or its deadline expires. Its descendants may still be running.
     ///
     /// # Cancel safety
-    /// May be dropped and called again until it has answered.
+    /// This method is cancel safe. Do not call it again after it has returned.
     pub(super) async fn exit(&mut self) -> Exit {
         match self.next_word().await {
             Some(Word::Ended(status)) => {
                 let status = ExitStatus::from_raw(status);
-                // It says "exit status: 3" or "signal: 9 (SIGKILL)".
+                // The text is, for example, "exit status: 3" or "signal: 9 (SIGKILL)".
                 if status.success() { Ok(()) } else { Err(status.to_string().into()) }
             }
             Some(Word::Expired) => Err(DeadlineExpired.into()),
             Some(Word::Refused(why)) => Err(why.into()),
             Some(Word::Gone) | None => {
                 let status = self.keeper.end().await?;
-                Err(format!("its keeper ended before it: {status}").into())
+                Err(format!("the program's supervising process exited unexpectedly: {status}")
+                    .into())
             }
         }
     }
 
-    /// Waits until nothing of it is left.
+    /// Waits until the program and all its descendants have exited.
     ///
     /// # Cancel safety
-    /// May be dropped and called again.
+    /// This method is cancel safe.
     pub(super) async fn gone(&mut self) {
         self.wait_for_end().await;
-        // What it said last is still on its way.
+        // The last output may still be in the pipes.
         let copied = async { while self.copies.join_next().await.is_some() {} };
         drop(timeout(COPIED_WITHIN, copied).await);
     }
@@ -126,7 +127,7 @@ impl Process {
                 }
                 Some(Word::Ended(_) | Word::Refused(_) | Word::Expired) => {}
                 None => {
-                    // Killed by somebody, or it had nothing to keep.
+                    // The shim was killed, or could not start the program.
                     drop(self.keeper.end().await);
                     self.keeper.end_rest().await;
                     self.is_gone = true;
@@ -148,12 +149,13 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         self.renewal = None;
-        // They end with the last that could write, whoever waits for that.
+        // Keep capturing output until the pipes close.
         self.copies.detach_all();
         if self.is_gone {
             return;
         }
-        // Without a handle to wait with, the line closes a moment later all the same.
+        // If the socket cannot be duplicated, skip the wait. Closing it still makes the shim kill
+        // the program.
         let Ok(line) = self.stream().as_fd().try_clone_to_owned() else { return };
         let mut line = std::os::unix::net::UnixStream::from(line);
         let waits = line
@@ -167,7 +169,7 @@ impl Drop for Process {
 }
 
 fn command(settings: &Settings, cx: &ChildContext<Memory>, line: std::os::fd::OwnedFd) -> Command {
-    // This very program, also where its file was replaced meanwhile.
+    // This path names the running binary even if an upgrade has replaced the file.
     let mut command = Command::new("/proc/self/exe");
     command
         .arg0("keeper")

@@ -1,4 +1,4 @@
-//! Which round of a schedule is next: decided from the times, and from what the last instance left.
+//! The checkpointed state of a schedule, and the choice of the next run.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,54 +6,56 @@ use serde::{Deserialize, Serialize};
 
 use super::{schedule::Missed, timetable::Timetable};
 
-/// A round that begins later than this after its due time was missed. Others are late, and each of them
-/// is run: a member takes over in less.
+/// A run that is overdue by more than this counts as missed. Runs that are less late are all
+/// executed, which covers a normal failover.
 const LATE: Duration = Duration::from_secs(10);
 
-/// What a child on a schedule keeps with the cluster, so that each round is run once whoever dies.
+/// The checkpoint of a scheduled child. It prevents a due time from running twice after a failover.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
-    /// By which schedule it went.
+    /// The cron expression and time zone that this state belongs to.
     #[serde(default)]
     schedule: String,
-    /// Up to which due time all is dealt with, in milliseconds since 1970.
+    /// The latest due time that was run or skipped, in milliseconds since the Unix epoch.
     #[serde(default)]
     until: u64,
-    /// The round that was begun and is not known to have ended.
+    /// The due time of a run that started and is not known to have finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     begun: Option<u64>,
-    /// The last round that ended.
+    /// The most recent finished run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) last: Option<Round>,
 }
 
-/// One round, as it is told.
+/// The result of one scheduled run, as shown in the child's status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Round {
     pub(super) due: String,
     pub(super) began: String,
     pub(super) took_ms: u64,
-    /// `ok`, or how it ended.
+    /// `ok`, or a description of the failure.
     pub(super) outcome: String,
 }
 
-/// What is to be done.
+/// The scheduler's next action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Next {
-    /// A round, which was due then.
+    /// Start the run that was due at this time.
     Run(SystemTime),
-    /// Nothing until then.
+    /// Wait until this time.
     Wait(SystemTime),
-    /// The schedule has come to its end.
+    /// The schedule has no further due times.
     Never,
 }
 
 impl Memory {
-    /// Takes up a schedule at `now`; returns the round that was cut off, if there is one. It counts as
-    /// such until it is begun again or has [ended](Self::end): whoever does that may die before.
+    /// Resumes a schedule at `now` and returns the due time of an interrupted run, if any.
+    ///
+    /// The run stays marked as interrupted until it is restarted or [ended](Self::end), in case
+    /// this instance crashes too.
     pub(super) fn resume(&mut self, schedule: &str, now: SystemTime) -> Option<SystemTime> {
         if self.schedule != schedule {
-            // What was due by another one, or before there was any, is nobody's.
+            // A new or changed schedule starts now and does not catch up on earlier due times.
             schedule.clone_into(&mut self.schedule);
             self.until = millis(now);
             self.begun = None;
@@ -70,7 +72,7 @@ impl Memory {
         if !is_missed(due) {
             return Next::Run(due);
         }
-        // However many were missed, one round makes up for them.
+        // One run catches up for all missed runs.
         let last = table.before(now - LATE - Duration::from_secs(1)).unwrap_or(due).max(due);
         match missed {
             Missed::RunOnce => Next::Run(last),
@@ -81,18 +83,18 @@ impl Memory {
         }
     }
 
-    /// A round is dealt with without being run.
+    /// Marks a due time as handled without running it.
     pub(super) fn pass(&mut self, due: SystemTime) {
         self.until = self.until.max(millis(due));
     }
 
-    /// A round begins.
+    /// Records that the run for `due` is starting.
     pub(super) fn begin(&mut self, due: SystemTime) {
         self.pass(due);
         self.begun = Some(millis(due));
     }
 
-    /// The round that was begun has ended.
+    /// Records the result of the run in progress.
     pub(super) fn end(&mut self, round: Round) {
         self.begun = None;
         self.last = Some(round);

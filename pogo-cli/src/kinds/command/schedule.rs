@@ -1,7 +1,7 @@
-//! A program on a schedule: each due time is run once in the cluster, also where its member dies.
+//! Runs a program on a cron schedule, once per due time in the whole cluster.
 //!
-//! Before a round begins the cluster keeps that it does (R9), so whoever takes the child up knows what
-//! was begun, and what is still due.
+//! The scheduler writes a checkpoint before each run. After a failover, its successor therefore
+//! knows which runs have started and which are still due.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
@@ -20,15 +20,16 @@ use super::{
 };
 use crate::text;
 
-/// Clocks may be set: the time of day is looked at this often, so that no round is missed for it.
+/// Maximum time between reads of the wall clock, so that a clock adjustment does not cause a missed
+/// run.
 const LOOK: Duration = Duration::from_secs(5);
-/// How long a program may take to end that makes room for the next round, or has run out of time.
+/// Grace period for a program that exceeds its time limit or is stopped for the next run.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// The variable that tells a program for which due time it runs.
+/// Environment variable that holds the due time of the run.
 pub(super) const DUE: &str = "POGO_DUE";
 
-/// What a schedule says beside its times.
+/// A cron expression and the options that control its runs.
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) schedule: String,
@@ -39,32 +40,32 @@ pub(super) struct Plan {
     pub(super) retry: bool,
 }
 
-/// What becomes of rounds that nobody could run in time.
+/// The policy for runs that could not start on time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Missed {
-    /// One makes up for all of them.
+    /// Run once to catch up for all missed runs.
     #[default]
     RunOnce,
-    /// Nothing.
+    /// Skip the missed runs.
     Skip,
 }
 
-/// What happens where a round is due while the last one runs.
+/// The policy for a run that becomes due while the previous one is still running.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Overlap {
-    /// It is left out.
+    /// Skip the new run.
     #[default]
     Skip,
-    /// It begins after the other, once however many were due.
+    /// Start one run after the previous one finishes, however many became due.
     Wait,
-    /// The other is ended.
+    /// Stop the previous run and start the new one.
     Kill,
 }
 
 impl Plan {
-    /// Checks all that can be known beforehand.
+    /// Validates the cron expression, the time zone and the time limit.
     pub(super) fn check(&self) -> Result<(), String> {
         Timetable::new(&self.schedule, self.timezone.as_deref())?;
         self.limit().map(drop)
@@ -74,31 +75,31 @@ impl Plan {
         let limit = self.time_limit.as_deref().map(text::duration).transpose();
         let limit = limit.map_err(|error| format!("`time_limit`: {error}"))?;
         if limit == Some(Duration::ZERO) {
-            return Err("`time_limit` is zero: leave it out for none".to_owned());
+            return Err("`time_limit` must be greater than zero: omit it for no limit".to_owned());
         }
         Ok(limit)
     }
 }
 
-/// What the schedules of a member came to, for monitoring; a cheap handle.
+/// A shared handle to the metrics of this member's scheduled runs. Cloning it is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct Punctuality(Arc<Mutex<Tally>>);
 
-/// Counted since the member began.
+/// Statistics of scheduled runs since the member started.
 #[derive(Debug, Clone, Default)]
 pub struct Tally {
-    /// How long after their due time rounds began.
+    /// Delay between each run's due time and its start.
     pub delays: Histogram,
-    /// Rounds whose program ended well.
+    /// Number of successful runs.
     pub ok: u64,
-    /// Rounds that ended otherwise.
+    /// Number of failed runs.
     pub failed: u64,
-    /// Rounds that were left out, as the last one ran.
+    /// Number of runs skipped because the previous one was still running.
     pub skipped: u64,
 }
 
 impl Punctuality {
-    /// What was counted so far.
+    /// Returns a snapshot of the statistics.
     pub fn read(&self) -> Tally {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -108,7 +109,7 @@ impl Punctuality {
     }
 }
 
-/// What the child tells everybody.
+/// The status that a scheduled child publishes to the cluster.
 #[derive(Debug, Serialize)]
 struct Told<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,17 +120,17 @@ struct Told<'a> {
     last: Option<&'a Round>,
 }
 
-/// How a round came to its end.
+/// The way in which a scheduled run ended.
 enum End {
-    /// By itself, or for a reason that lies in the schedule.
+    /// The program exited, or was stopped by the time limit or the overlap policy.
     Over(String),
-    /// The child is to stop: its successor learns that the round was cut off.
+    /// The child was asked to stop. Its successor sees the run as interrupted.
     Stopped,
     /// The shim is stopping the program at its deadline. The run counts as interrupted, whatever its exit status.
     Expired(Box<Process>),
 }
 
-/// One child on a schedule.
+/// Runs the schedule of one child.
 pub(super) struct Keeper<'a> {
     pub(super) settings: &'a Settings,
     pub(super) plan: &'a Plan,
@@ -141,7 +142,7 @@ pub(super) struct Keeper<'a> {
 impl Keeper<'_> {
     pub(super) async fn run(self) -> Exit {
         if self.cx.spec().handover == Handover::StartFirst {
-            let why = "a schedule has one keeper at a time: take `handover` out of its spec";
+            let why = "a schedule cannot use start-first handover: remove `handover` from the spec";
             return Err(why.into());
         }
         let table = Timetable::new(&self.plan.schedule, self.plan.timezone.as_deref())?;
@@ -179,7 +180,7 @@ impl Keeper<'_> {
                         return Ok(());
                     }
                     if self.plan.overlap == Overlap::Wait {
-                        // Of the rounds that waited for this one only the last is run.
+                        // Of the runs that became due in the meantime, only the latest is executed.
                         again = table.before(SystemTime::now()).filter(|due| *due > began);
                     }
                 }
@@ -187,7 +188,7 @@ impl Keeper<'_> {
         }
     }
 
-    /// Whether the child is to stop before that.
+    /// Waits until `due`. Returns true if the child is asked to stop first.
     async fn wait_until(&self, due: SystemTime) -> bool {
         loop {
             let Ok(left) = due.duration_since(SystemTime::now()) else { return false };
@@ -198,7 +199,7 @@ impl Keeper<'_> {
         }
     }
 
-    /// Runs one round; whether the child is to stop.
+    /// Executes one scheduled run. Returns true if the child must stop.
     async fn round(
         &self,
         memory: &mut Memory,
@@ -208,7 +209,7 @@ impl Keeper<'_> {
     ) -> Result<bool, pogo::ChildError> {
         let before = memory.clone();
         memory.begin(due);
-        // One that was not begun is the successor's.
+        // If the child stops before the program starts, the successor executes this run.
         if self.keep(memory, &before).await? {
             return Ok(true);
         }
@@ -234,13 +235,14 @@ impl Keeper<'_> {
         let is_well = outcome == OK;
         self.punctuality.count(|it| *(if is_well { &mut it.ok } else { &mut it.failed }) += 1);
         let took = since.elapsed();
-        scribe.write(Pen::Pogo, format!("the round of {due_at} ended after {took:.1?}: {outcome}"));
+        scribe
+            .write(Pen::Pogo, format!("the run due at {due_at} ended after {took:.1?}: {outcome}"));
         memory.end(round(due, began, took, &outcome));
         self.keep(memory, memory).await
     }
 
-    /// Waits until the cluster has `memory`. Where the child is to stop before, `left` is what its successor
-    /// finds; whether it is so.
+    /// Checkpoints `memory`. If the child is asked to stop first, hands over `left` instead and
+    /// returns true.
     async fn keep(&self, memory: &Memory, left: &Memory) -> Result<bool, pogo::ChildError> {
         tokio::select! {
             biased;
@@ -255,7 +257,7 @@ impl Keeper<'_> {
         }
     }
 
-    /// Waits for the end of a program, and acts where it takes too long.
+    /// Waits for the program to exit, and enforces the time limit and the overlap policy.
     async fn watch(
         &self,
         mut process: Process,
@@ -265,16 +267,16 @@ impl Keeper<'_> {
     ) -> End {
         let over = sleep(limit.unwrap_or(Duration::MAX / 4));
         tokio::pin!(over);
-        // What was due before is late, and no reason to end this one.
+        // Due times from before this run started are merely late, and do not count as overlaps.
         let mut last = began;
         loop {
-            // With `wait` the rounds that come are looked at once this one has ended.
+            // With `wait`, new due times are handled after this run finishes.
             let next = match self.plan.overlap {
                 Overlap::Wait => None,
                 Overlap::Skip | Overlap::Kill => table.after(last),
             };
             tokio::select! {
-                // One that has ended by itself was not cut off.
+                // Check for an exit first, so that a finished run is not reported as interrupted.
                 biased;
                 exit = process.exit() => {
                     if has_expired(&exit) {
@@ -298,7 +300,7 @@ impl Keeper<'_> {
                     let Some(next) = next else { continue };
                     if self.plan.overlap == Overlap::Kill {
                         end(process).await;
-                        return End::Over("ended, as the next round was due".to_owned());
+                        return End::Over("stopped because the next run was due".to_owned());
                     }
                     memory.pass(next);
                     self.punctuality.count(|it| it.skipped += 1);
@@ -319,7 +321,7 @@ impl Keeper<'_> {
     }
 }
 
-/// What a round came to whose program ended well.
+/// The outcome of a successful run.
 const OK: &str = "ok";
 
 fn round(due: SystemTime, began: SystemTime, took: Duration, outcome: &str) -> Round {
@@ -327,18 +329,18 @@ fn round(due: SystemTime, began: SystemTime, took: Duration, outcome: &str) -> R
         due: pogo_http::display::rfc3339(due),
         began: pogo_http::display::rfc3339(began),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
-        // It travels with what the child tells, which has a limit.
+        // The outcome is part of the published status, which has a size limit.
         outcome: outcome.chars().take(200).collect(),
     }
 }
 
-/// Ends a program; what takes longer than its grace is killed.
+/// Sends SIGTERM to a program, and kills it if it outlasts the grace period.
 async fn end(mut process: Process) {
     process.terminate();
     drop(timeout(GRACE, process.gone()).await);
 }
 
-/// Resolves when a time of day has come; never without one.
+/// Waits until the wall clock reaches `due`. Never resolves for `None`.
 async fn passes(due: Option<SystemTime>) {
     let Some(due) = due else { return std::future::pending().await };
     while let Ok(left) = due.duration_since(SystemTime::now()) {

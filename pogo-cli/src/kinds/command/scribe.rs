@@ -1,4 +1,4 @@
-//! What a program writes: line by line to whoever asks for it, and to the log of its agent.
+//! Captures a program's output line by line, for `pogo logs` and the agent's log.
 
 use pogo::{
     ChildContext, ChildId,
@@ -6,12 +6,12 @@ use pogo::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
 
-/// Under which the lines stand in the log.
+/// The log target of program output.
 pub(crate) const OUTPUT: &str = "output";
-/// The longest line that stays whole, in bytes: what writes more without an end writes no lines.
+/// Maximum line length in bytes. Longer lines are split.
 const LONGEST: usize = 16 * 1024;
 
-/// Writes down what one run says.
+/// Captures the output of one run.
 #[derive(Debug, Clone)]
 pub(super) struct Scribe {
     output: Output,
@@ -26,12 +26,12 @@ impl Scribe {
         Self { output: output.clone(), child, member, run: cx.run().get() }
     }
 
-    /// The child that it writes for.
+    /// Returns the id of the child whose output is captured.
     pub(super) const fn child(&self) -> &ChildId {
         &self.child
     }
 
-    /// Writes down one line.
+    /// Writes one line to the agent's log and the output buffer.
     pub(super) fn write(&self, pen: Pen, text: String) {
         let (child, run) = (&self.child, self.run);
         let stream = match pen {
@@ -43,11 +43,11 @@ impl Scribe {
         self.output.write(&self.child, (&self.member, self.run), pen, text);
     }
 
-    /// Writes down what comes until it ends.
+    /// Captures lines from a stream until it ends.
     pub(super) async fn copy(self, pen: Pen, from: impl AsyncRead + Unpin) {
         let mut from = BufReader::new(from);
         let mut waiting = Vec::new();
-        // What cannot be read has ended.
+        // Treat a read error as the end of the stream.
         while from.read_buf(&mut waiting).await.is_ok_and(|read| read > 0) {
             while let Some(line) = first_line(&mut waiting) {
                 self.write(pen, line);
@@ -59,7 +59,8 @@ impl Scribe {
     }
 }
 
-/// Takes the first line out of `waiting`, if it is whole or too long.
+/// Removes and returns the first line of `waiting` if it is complete or has reached the maximum
+/// length.
 fn first_line(waiting: &mut Vec<u8>) -> Option<String> {
     let end = waiting.iter().take(LONGEST).position(|byte| *byte == b'\n');
     let taken = end.map(|end| end + 1).or_else(|| (waiting.len() >= LONGEST).then_some(LONGEST))?;

@@ -1,8 +1,8 @@
-//! When a program on a schedule is due.
+//! Computes due times from a cron expression and a time zone.
 //!
-//! Times are those of a place: where its clocks are set forward, a time that does not exist is taken
-//! for the next that does, and where they are set back, one that comes twice is due once. Schedules by
-//! interval, as `*/10 * * * *`, go by the time that passes.
+//! If daylight saving time skips a fixed time, the run is due at the next valid time. If it repeats
+//! a fixed time, the run is due once. Interval schedules such as `*/10 * * * *` follow elapsed
+//! time.
 
 use std::{
     fmt,
@@ -16,7 +16,7 @@ use croner::{
 use jiff::{Timestamp, ZonedDateTime, tz::TimeZone};
 use pogo_http::display::rfc3339;
 
-/// The times at which something is due.
+/// A parsed cron expression with its time zone.
 #[derive(Clone)]
 pub(super) struct Timetable {
     cron: Cron,
@@ -24,46 +24,49 @@ pub(super) struct Timetable {
 }
 
 impl Timetable {
-    /// Reads five fields as `cron` has them, six with seconds before them, or a word as `@daily`. The
-    /// zone is a name as `Europe/Berlin`; without one it is UTC, so that all members agree.
+    /// Parses five cron fields, six with leading seconds, or an alias such as `@daily`. `zone` is a
+    /// name such as `Europe/Berlin`. It defaults to UTC so that all members agree.
     pub(super) fn new(schedule: &str, zone: Option<&str>) -> Result<Self, String> {
         let parser = CronParser::builder()
             .year(Year::Disallowed)
             .fixed_time_rule(FixedTimeRule::NoWildcard)
             .build();
         let cron = parser.parse(schedule).map_err(|error| {
-            format!("{schedule:?} is no schedule ({error}): write it as in \"0 3 * * *\"")
+            format!(
+                "invalid schedule {schedule:?} ({error}): use cron syntax such as \"0 3 * * *\""
+            )
         })?;
         let zone = zone.unwrap_or("UTC");
         let zone = TimeZone::get(zone).map_err(|_unknown| {
-            format!("{zone:?} is no time zone: write it as in \"Europe/Berlin\"")
+            format!("unknown time zone {zone:?}: use a name such as \"Europe/Berlin\"")
         })?;
         let table = Self { cron, zone };
         if table.after(SystemTime::now()).is_none() {
-            return Err(format!("{schedule:?} is never due"));
+            return Err(format!("schedule {schedule:?} is never due: check its day and month"));
         }
         Ok(table)
     }
 
-    /// The first due time after `time`.
+    /// Returns the first due time after `time`.
     pub(super) fn after(&self, time: SystemTime) -> Option<SystemTime> {
         let next = self.cron.find_next_occurrence(&self.local(time)?, false).ok()?;
         SystemTime::try_from(next.timestamp()).ok()
     }
 
-    /// The last due time up to `time`.
+    /// Returns the last due time at or before `time`.
     pub(super) fn before(&self, time: SystemTime) -> Option<SystemTime> {
         let last = self.cron.find_previous_occurrence(&self.local(time)?, true).ok()?;
         SystemTime::try_from(last.timestamp()).ok()
     }
 
-    /// A due time as the clocks of its place show it.
+    /// Formats a time in the schedule's time zone.
     pub(super) fn show(&self, time: SystemTime) -> String {
         let local = self.local(time).map(|it| it.strftime("%Y-%m-%dT%H:%M:%S%:z").to_string());
         local.unwrap_or_else(|| rfc3339(time))
     }
 
-    /// In whole seconds, as nothing is due in between.
+    /// Converts a time to the schedule's time zone, rounded down to cron's resolution of one
+    /// second.
     fn local(&self, time: SystemTime) -> Option<ZonedDateTime> {
         let seconds = time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
         let time = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
@@ -92,7 +95,7 @@ mod tests {
         assert_eq!(table.show(next), "2026-12-21T03:00:00+01:00");
     }
 
-    /// The first due times after a moment, in UTC.
+    /// Returns the first `count` due times after `after`, in UTC.
     fn dues(schedule: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
         let table = Timetable::new(schedule, Some(zone)).unwrap();
         let first = table.after(time(after));
@@ -102,7 +105,7 @@ mod tests {
 
     #[test]
     fn day_of_23_hours_has_each_daily_time_once() {
-        // At two o'clock clocks are set to three.
+        // Clocks jump from 02:00 to 03:00.
         let berlin = |schedule| dues(schedule, "Europe/Berlin", "2026-03-28T12:00:00Z", 2);
         assert_eq!(berlin("30 2 * * *"), ["2026-03-29T01:00:00Z", "2026-03-30T00:30:00Z"]);
         assert_eq!(berlin("0 3 * * *"), ["2026-03-29T01:00:00Z", "2026-03-30T01:00:00Z"]);
@@ -110,7 +113,7 @@ mod tests {
 
     #[test]
     fn day_of_25_hours_has_each_daily_time_once() {
-        // At three o'clock clocks are set to two.
+        // Clocks go back from 03:00 to 02:00.
         let berlin = |schedule| dues(schedule, "Europe/Berlin", "2026-10-24T12:00:00Z", 2);
         assert_eq!(berlin("30 2 * * *"), ["2026-10-25T00:30:00Z", "2026-10-26T01:30:00Z"]);
         assert_eq!(berlin("0 3 * * *"), ["2026-10-25T02:00:00Z", "2026-10-26T02:00:00Z"]);
@@ -137,7 +140,7 @@ mod tests {
     fn what_is_no_schedule_is_refused_with_a_good_form() {
         for (schedule, zone, said) in [
             ("soon", None, "0 3 * * *"),
-            ("61 * * * *", None, "no schedule"),
+            ("61 * * * *", None, "invalid schedule"),
             ("0 0 30 2 *", None, "never due"),
             ("@daily", Some("Berlin"), "Europe/Berlin"),
         ] {

@@ -1,30 +1,30 @@
-//! Processes and what is below them.
+//! Reads the process tree from `/proc`.
 //!
-//! A program that starts others and forgets them, or gives them a session of their own, has them
-//! here still: whoever loses its parent becomes a child of the nearest keeper above it.
+//! Orphaned and daemonised processes stay in a shim's tree, because the shim is their nearest
+//! subreaper.
 
 use std::{collections::BTreeMap, fs};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// One process, as it was when somebody looked.
+/// A snapshot of one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Member {
     pub(super) id: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
-    /// When it began, in hundredths of a second since the machine did.
+    /// Start time in hundredths of a second since boot.
     pub(super) began: u64,
 }
 
-/// The children of a process.
+/// Returns the direct children of a process.
 pub(super) fn children(of: i32) -> Vec<Member> {
     listed(of).unwrap_or_else(|| all().remove(&of).unwrap_or_default())
 }
 
-/// The children of a process, theirs, and so on: parents first.
+/// Returns all descendants of a process, parents first.
 ///
-/// Who gets another parent meanwhile may be missed: whoever wants all of them looks again.
+/// A process that is reparented during the scan may be missed, so callers must scan repeatedly.
 pub(super) fn below(top: i32) -> Vec<Member> {
     if let Some(first) = listed(top) {
         return walk(first, |of| listed(of).unwrap_or_default());
@@ -34,7 +34,7 @@ pub(super) fn below(top: i32) -> Vec<Member> {
     walk(children(top), children)
 }
 
-/// These, their children, and so on.
+/// Returns the given processes and all their descendants, breadth first.
 fn walk(mut found: Vec<Member>, mut children: impl FnMut(i32) -> Vec<Member>) -> Vec<Member> {
     let mut next = 0;
     while let Some(member) = found.get(next) {
@@ -44,16 +44,16 @@ fn walk(mut found: Vec<Member>, mut children: impl FnMut(i32) -> Vec<Member>) ->
     found
 }
 
-/// The children of a process as the system lists them for each of its threads; `None` where it has no such
-/// lists. Hundreds of keepers look at once where a whole machine stops: each reads its own program's
-/// processes here, not those of all.
+/// Returns a process's children from `/proc/PID/task/*/children`, or `None` if the kernel lacks
+/// these files. This is much cheaper than a full scan, which matters when hundreds of shims stop at
+/// once.
 fn listed(of: i32) -> Option<Vec<Member>> {
     let mut found = Vec::new();
-    // One that has gone has no threads, and no children either.
+    // A process that has exited has no threads and no children.
     for thread in fs::read_dir(format!("/proc/{of}/task")).into_iter().flatten().flatten() {
         match fs::read_to_string(thread.path().join("children")) {
             Ok(ids) => found.extend(ids.split_whitespace().filter_map(stat)),
-            // The thread has gone, or there are no lists.
+            // If the thread still exists, the kernel does not provide the file.
             Err(_) if thread.path().exists() => return None,
             Err(_) => {}
         }
@@ -61,10 +61,10 @@ fn listed(of: i32) -> Option<Vec<Member>> {
     Some(found)
 }
 
-/// All processes of this machine, or of this container, by their parents.
+/// Returns all visible processes, grouped by parent id.
 fn all() -> BTreeMap<i32, Vec<Member>> {
     let mut of = BTreeMap::<_, Vec<_>>::new();
-    // Where the list cannot be read nobody is found, and whoever asks looks again.
+    // If `/proc` cannot be read, the result is empty and the caller scans again later.
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let name = entry.file_name();
         let id = name.to_str().filter(|name| name.bytes().all(|it| it.is_ascii_digit()));
@@ -75,19 +75,21 @@ fn all() -> BTreeMap<i32, Vec<Member>> {
     of
 }
 
-/// What the system has on a process; `None` for one that has gone.
+/// Reads `/proc/PID/stat`. Returns `None` if the process no longer exists.
 fn stat(id: &str) -> Option<Member> {
     read(&String::from_utf8_lossy(&fs::read(format!("/proc/{id}/stat")).ok()?))
 }
 
-/// Sends a signal; who has gone, or belongs to another user, does not get it.
+/// Sends a signal. Ignores errors, which mean that the process has exited or belongs to another
+/// user.
 pub(super) fn signal(process: i32, signal: Signal) {
     if let Some(process) = Pid::from_raw(process) {
         let _ = kill_process(process, signal);
     }
 }
 
-/// Reads the line that the system has on a process. Its name is in parentheses and may hold some.
+/// Parses a `/proc/PID/stat` line. The process name is in parentheses and may itself contain
+/// parentheses.
 fn read(stat: &str) -> Option<Member> {
     let (head, rest) = stat.rsplit_once(')')?;
     let id = head.split(' ').next()?.parse().ok()?;

@@ -1,8 +1,8 @@
-//! A program begins when nothing is left of its former run on this machine.
+//! A machine-wide lock that delays a program until its previous run has fully exited.
 //!
-//! A killed agent is known to be dead at once, and others start its children within milliseconds. On a busy
-//! machine that can be sooner than the dead agent's keepers have killed what they keep. So each keeper holds
-//! a name that the system frees with its process, and the next one waits for it.
+//! Other agents take over a killed agent's children within milliseconds. On a busy machine, the old
+//! shims may not have killed their programs by then. Each shim therefore binds an abstract Unix
+//! socket, which the kernel releases when it exits, and the next shim waits for that name.
 
 use std::{
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -18,21 +18,22 @@ use tokio::time::{Instant, sleep};
 
 use super::{Settings, schedule::DUE};
 
-/// Longer than killed processes take to go. What holds a name for longer is a child of the same name and
-/// program in another cluster, or cannot be killed.
+/// Maximum wait for the lock. A holder that takes longer cannot be killed, or belongs to an
+/// identical child in another cluster.
 const LONGEST: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// What the runs of one child have in common, wherever they are.
+/// Returns the lock name, which is the same for all runs of a child on any agent.
 pub(super) fn name(child: &str, settings: &Settings) -> String {
     let mut hasher = DefaultHasher::new();
-    // Two rounds of a schedule are runs of one program, too.
+    // Ignore the due time, so that all runs of a schedule share the lock.
     let env: Vec<_> = settings.env.iter().filter(|(name, _)| *name != DUE).collect();
     (child, &settings.program, &settings.args, env).hash(&mut hasher);
     format!("program-{:016x}", hasher.finish())
 }
 
-/// Waits until no other keeper holds the name, and holds it for as long as the answer lives.
+/// Acquires the lock, which is held until the returned socket is dropped. Returns `None` on a
+/// timeout or error.
 pub(super) async fn wait(name: &str) -> Option<UnixDatagram> {
     let address = SocketAddr::from_abstract_name(name).ok()?;
     let end = Instant::now() + LONGEST;

@@ -1,4 +1,4 @@
-//! The user whose rights a program has, where its agent may give it those.
+//! Runs a program as another user, if the agent has the privileges to do so.
 
 #[cfg(all(unix, not(target_vendor = "apple")))]
 use std::{
@@ -10,18 +10,18 @@ use std::{
 #[cfg(all(unix, not(target_vendor = "apple")))]
 use nix::unistd::{Gid, Uid, User, initgroups, setgid, setgroups, setuid};
 
-/// Whether this system knows the user; else why not.
+/// Checks that `user` is a known user name or a numeric id.
 #[cfg(all(unix, not(target_vendor = "apple")))]
 pub(super) fn check(user: &str) -> Result<(), String> {
     find(user).map(drop).map_err(|error| error.to_string())
 }
 
-/// The variables that tell a program who it is.
+/// Returns `HOME`, `USER` and `LOGNAME` for the user.
 #[cfg(all(unix, not(target_vendor = "apple")))]
 pub(super) fn variables(user: &str) -> Vec<(&'static str, String)> {
     let number = user.parse().ok().map(Uid::from_raw);
     let known = number.map_or_else(|| User::from_name(user), User::from_uid);
-    // One without an entry has no home; the agent's is not its own.
+    // A user without a passwd entry gets `/` instead of inheriting the agent's home directory.
     let (name, home) = match known {
         Ok(Some(user)) => (user.name, user.dir.display().to_string()),
         Ok(None) | Err(_) => (user.to_owned(), "/".to_owned()),
@@ -29,32 +29,33 @@ pub(super) fn variables(user: &str) -> Vec<(&'static str, String)> {
     vec![("HOME", home), ("USER", name.clone()), ("LOGNAME", name)]
 }
 
-/// They are the agent's here, as the program is.
+/// Returns no variables, because programs run as the agent's user on this platform.
 #[cfg(not(all(unix, not(target_vendor = "apple"))))]
 pub(super) fn variables(_: &str) -> Vec<(&'static str, String)> {
     Vec::new()
 }
 
-/// Here programs have the agent's rights.
+/// Rejects every user, because programs run as the agent's user on this platform.
 #[cfg(not(all(unix, not(target_vendor = "apple"))))]
 pub(super) fn check(_: &str) -> Result<(), String> {
-    Err("programs run as the agent's user on this system: leave `user` out".to_owned())
+    Err("programs run as the agent's user on this system: remove `user`".to_owned())
 }
 
-/// Here nobody can take the groups of another.
+/// Fails, because switching users is not supported on this platform.
 #[cfg(target_vendor = "apple")]
 pub(super) fn become_user(user: &str) -> std::io::Result<()> {
     check(user).map_err(std::io::Error::other)
 }
 
-/// Takes the rights of a user, and no others: groups first, as they need what is given up last.
+/// Switches to the user and drops all other privileges. Sets the groups first, because that is not
+/// permitted after `setuid`.
 #[cfg(all(unix, not(target_vendor = "apple")))]
 pub(super) fn become_user(user: &str) -> io::Result<()> {
     let (uid, gid, name) = find(user)?;
     if uid == Uid::effective() {
         return Ok(());
     }
-    // What it writes to is the agent's, and some programs open that anew.
+    // The output pipes belong to the agent's user, and some programs reopen them.
     for output in [io::stdout().as_fd(), io::stderr().as_fd()] {
         fchown(output, Some(uid.as_raw()), Some(gid.as_raw()))?;
     }
@@ -66,7 +67,8 @@ pub(super) fn become_user(user: &str) -> io::Result<()> {
     Ok(setuid(uid)?)
 }
 
-/// A user by name or number; one without an entry has the group of the same number.
+/// Looks up a user by name or numeric id. An id without a passwd entry gets the group with the same
+/// number.
 #[cfg(all(unix, not(target_vendor = "apple")))]
 fn find(user: &str) -> io::Result<(Uid, Gid, Option<CString>)> {
     let number = user.parse::<u32>().ok();

@@ -1,7 +1,7 @@
-//! What an agent and the keeper of a program tell each other.
+//! Messages between the agent and a program's shim.
 //!
-//! Their line is a socket with one end at each. When the agent's end closes, whether it was killed or
-//! has no more patience, the keeper kills what is left.
+//! They communicate over a Unix socket pair. The agent's end closes if the agent dies or the grace
+//! period ends. The shim then kills all remaining processes.
 
 use std::{
     io::{self, Read},
@@ -12,18 +12,19 @@ use serde::{Deserialize, Serialize};
 
 use super::watchdog::Deadline;
 
-/// What to run; the first that a keeper is told.
+/// The first message to a shim, which describes the program to start.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Order {
-    /// Which runs it may not overlap with; see [`turn`](super::turn).
+    /// Name of the lock that prevents overlap with an earlier run; see
+    /// [`run_lock`](super::run_lock).
     pub(super) turn: String,
     pub(super) program: String,
     pub(super) args: Vec<String>,
-    /// Where it runs, if not where its agent does.
+    /// Working directory. Defaults to the agent's.
     pub(super) dir: Option<String>,
-    /// Whose rights it has, if not those of its agent.
+    /// User to run as. Defaults to the agent's.
     pub(super) user: Option<String>,
-    /// How many files it may open, where the agent itself may open more than it was given.
+    /// The open-file limit to restore, if the agent has raised its own.
     pub(super) open_files: Option<u64>,
     /// Initial deadline of a strict or quorum program.
     pub(super) deadline: Option<Deadline>,
@@ -44,28 +45,28 @@ impl Control {
     }
 }
 
-/// What a keeper tells, a line each.
+/// A message from the shim to the agent, sent as one line of JSON.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Word {
-    /// Nothing could be started, and why.
+    /// The program could not be started, for the given reason.
     Refused(String),
-    /// The program itself has ended, with this status as the system writes it.
+    /// The program exited with this raw wait status. Its descendants may still be running.
     Ended(i32),
     /// The deadline has passed, and the shim is stopping the program.
     Expired,
-    /// Nothing of it is left.
+    /// The program and all its descendants have exited.
     Gone,
 }
 
 impl Order {
-    /// As it is sent: its length, then JSON.
+    /// Encodes the request as length-prefixed JSON.
     pub(super) fn to_bytes(&self) -> io::Result<Vec<u8>> {
         let text = serde_json::to_vec(self)?;
         let len = u32::try_from(text.len()).map_err(io::Error::other)?;
         Ok([&len.to_be_bytes(), text.as_slice()].concat())
     }
 
-    /// Takes it from the line, and nothing that follows it.
+    /// Reads one request without consuming any bytes after it.
     pub(super) fn read(mut line: impl Read) -> io::Result<Self> {
         let mut len = [0; 4];
         line.read_exact(&mut len)?;

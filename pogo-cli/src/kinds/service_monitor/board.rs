@@ -1,4 +1,4 @@
-//! The last result of every monitor in this process, for whoever looks.
+//! Shared storage for the latest probe result of every monitor in this process.
 
 use std::{
     collections::BTreeMap,
@@ -14,19 +14,19 @@ use super::{
     service::Service,
 };
 
-/// What a monitor has counted; it travels with the child on a planned move.
+/// A monitor's probe counters. They are handed over in a planned move.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// Probes since the last start from nothing: a crash loses the count.
+    /// Total number of probes. A crash resets it.
     pub probes: u64,
-    /// How many of them found trouble.
+    /// Number of failed probes.
     pub failures: u64,
-    /// How many in a row did, up to the last one.
+    /// Number of failed probes since the last successful one.
     pub consecutive_failures: u64,
 }
 
 impl Tally {
-    /// Counts `probe`.
+    /// Adds a probe's result to the counters.
     pub fn count(&mut self, probe: &Probe) {
         self.probes += 1;
         if probe.outcome.is_ok() {
@@ -45,16 +45,16 @@ pub struct Reading {
     pub service: String,
     /// When the probe ended.
     pub at: Instant,
-    /// How long it took.
+    /// Duration of the probe.
     pub latency: Duration,
-    /// What it found.
+    /// Success, or the reason why the probe failed.
     pub outcome: Result<(), Trouble>,
-    /// The counts up to it.
+    /// The monitor's counters, including this probe.
     pub tally: Tally,
 }
 
 impl Reading {
-    /// The reading of a probe that has just ended.
+    /// Creates a reading for a probe that has just finished.
     pub fn of(service: &Service, probe: Probe, tally: &Tally) -> Self {
         Self {
             service: service.name().to_owned(),
@@ -66,7 +66,7 @@ impl Reading {
     }
 }
 
-/// The last reading of each monitor, and what all of them found; a cheap handle.
+/// The latest reading of each monitor and the totals of each service. Clones share the same data.
 #[derive(Debug, Clone, Default)]
 pub struct Board {
     notes: Arc<Mutex<Notes>>,
@@ -78,17 +78,17 @@ struct Notes {
     totals: BTreeMap<String, Totals>,
 }
 
-/// Probes of a service in this process, whichever monitors made them.
+/// Probe counts of one service, summed over all monitors in this process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// All of them.
+    /// Total number of probes.
     pub probes: u64,
-    /// Those that found trouble.
+    /// Number of failed probes.
     pub failures: u64,
 }
 
 impl Board {
-    /// Puts up the last reading of the monitor `child`.
+    /// Stores the latest reading of the monitor `child` and updates the totals.
     pub fn post(&self, child: &str, reading: Reading) {
         let mut notes = self.notes();
         let totals = notes.totals.entry(reading.service.clone()).or_default();
@@ -97,12 +97,12 @@ impl Board {
         notes.readings.insert(child.to_owned(), reading);
     }
 
-    /// All readings, by child.
+    /// Returns the latest readings by child id.
     pub fn readings(&self) -> BTreeMap<String, Reading> {
         self.notes().readings.clone()
     }
 
-    /// What all probes of a service found.
+    /// Returns the probe counts of a service.
     pub fn totals(&self, service: &str) -> Totals {
         self.notes().totals.get(service).copied().unwrap_or_default()
     }

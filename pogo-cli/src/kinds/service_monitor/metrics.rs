@@ -1,4 +1,5 @@
-//! What the monitors of this member found, as metrics: every probe, not only what the cluster is told.
+//! Prometheus metrics of this member's monitors. Unlike the published status, they reflect every
+//! probe.
 
 use std::{collections::BTreeSet, fmt::Write as _};
 
@@ -6,10 +7,10 @@ use pogo::ChildInfo;
 
 use super::{Board, Reading};
 
-/// Its name, its type, what it says, and its value.
+/// A metric's name, type, help text and value function.
 type Metric = (&'static str, &'static str, &'static str, fn(&Reading) -> String);
 
-/// Of each monitor that runs here, by child and service.
+/// Appends the metrics of all local monitors to `page`, labelled by child and service.
 pub(crate) fn write_metrics(page: &mut String, board: &Board, local: &[ChildInfo]) {
     let here: BTreeSet<_> = local.iter().map(|child| child.id.as_str()).collect();
     let mut readings = board.readings();
@@ -18,7 +19,7 @@ pub(crate) fn write_metrics(page: &mut String, board: &Board, local: &[ChildInfo
         return;
     }
     let metrics: [Metric; 4] = [
-        ("pogo_service_up", "gauge", "1 where the last probe found the service well.", |it| {
+        ("pogo_service_up", "gauge", "1 if the last probe succeeded, otherwise 0.", |it| {
             u8::from(it.outcome.is_ok()).to_string()
         }),
         ("pogo_service_latency_seconds", "gauge", "How long the last probe took.", |it| {
@@ -27,12 +28,12 @@ pub(crate) fn write_metrics(page: &mut String, board: &Board, local: &[ChildInfo
         ("pogo_service_probes_total", "counter", "Probes of the service.", |it| {
             it.tally.probes.to_string()
         }),
-        ("pogo_service_failures_total", "counter", "Those that found trouble.", |it| {
+        ("pogo_service_failures_total", "counter", "Failed probes of the service.", |it| {
             it.tally.failures.to_string()
         }),
     ];
     for (metric, kind, help, value) in metrics {
-        // Writing to a text does not fail, here and below.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(page, "# HELP {metric} {help}\n# TYPE {metric} {kind}");
         for (child, reading) in &readings {
             let (child, service) = (escape(child), escape(&reading.service));
@@ -42,7 +43,7 @@ pub(crate) fn write_metrics(page: &mut String, board: &Board, local: &[ChildInfo
     }
 }
 
-/// As the text format wants it within quotes.
+/// Escapes a label value for the Prometheus text format.
 fn escape(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }

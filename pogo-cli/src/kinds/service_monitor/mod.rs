@@ -1,7 +1,7 @@
-//! `service_monitor`: probes one service at its interval, for as long as it is wanted.
+//! The `service_monitor` kind: probes one service at a fixed interval.
 //!
-//! A service that is down is what the monitor is there to see, so a probe's outcome is data and
-//! never the child's failure. What was counted travels with the child on a planned move.
+//! A failed probe is a result to report and never fails the child. The counters are handed over in
+//! a planned move.
 
 mod board;
 mod metrics;
@@ -28,22 +28,22 @@ pub use self::{
 pub(crate) use self::{metrics::write_metrics, service::Settings};
 use crate::ledger::Ledger;
 
-/// The kind: what every monitor of a member shares.
+/// The `service_monitor` kind, with the state that all monitors of a member share.
 #[derive(Debug, Clone, Default)]
 pub struct ServiceMonitor {
-    /// Where each monitor puts up its last result.
+    /// Receives each monitor's latest result.
     pub board: Board,
-    /// Where each run is written down.
+    /// Records the start and end of each run.
     pub ledger: Ledger,
 }
 
-/// What a monitor hands to its successor.
+/// The state that a monitor hands over to its successor.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Memory {
-    /// What it has counted.
+    /// The probe counters.
     #[serde(flatten)]
     pub tally: Tally,
-    /// What it has told everybody.
+    /// The status last published to the cluster.
     #[serde(default)]
     pub told: Told,
 }
@@ -53,7 +53,7 @@ impl Child for ServiceMonitor {
     type Args = Service;
     type State = Memory;
 
-    #[expect(clippy::renamed_function_params, reason = "says what it is")]
+    #[expect(clippy::renamed_function_params, reason = "the name is more specific")]
     async fn run(&self, service: Service, cx: ChildContext<Memory>) -> Exit {
         let _span = self.ledger.begin(cx.id().as_str(), cx.member().as_str());
         let mut memory = cx.inherited()?.unwrap_or_default();
@@ -89,25 +89,25 @@ impl Child for ServiceMonitor {
     }
 }
 
-/// What a monitor can be asked.
+/// A request that a monitor accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Question {
-    /// How its service is.
+    /// Returns the status of the monitored service.
     Status,
 }
 
-/// What it says to [`Question::Status`].
+/// A monitor's reply to [`Question::Status`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Answer {
     /// The service's name.
     pub service: String,
-    /// The service as the monitor sees it; nothing before its first probe.
+    /// The service's status, or `None` before the first probe.
     #[serde(flatten)]
     pub sight: Option<Sight>,
-    /// What it has counted.
+    /// The probe counters.
     #[serde(flatten)]
     pub tally: Tally,
 }
@@ -117,7 +117,7 @@ impl Callable for ServiceMonitor {
     type Reply = Answer;
 }
 
-/// Tells the cluster, and the log of this member where the service came up or went down.
+/// Publishes a status to the cluster, and logs it if the service went down or recovered.
 fn tell(
     News { sight, turned }: &News,
     service: &Service,
@@ -133,8 +133,8 @@ fn tell(
     cx.tell(sight)
 }
 
-/// When a monitor probes within the interval: its own moment, so that hundreds that start together
-/// do not probe together.
+/// Returns a delay within the interval, derived from the child id, so that monitors that start
+/// together do not probe together.
 fn offset(child: &ChildId, interval: Duration) -> Duration {
     let mut hasher = DefaultHasher::new();
     child.hash(&mut hasher);

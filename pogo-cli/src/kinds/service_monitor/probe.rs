@@ -1,7 +1,7 @@
-//! One look at a service: a real connect, and for HTTP a real request.
+//! Probes a service with a TCP connection or an HTTP request.
 //!
-//! Every probe opens its own connection, because a connection that is kept says nothing of
-//! whether the service still takes new ones. What is found is data: a probe has no error.
+//! Every probe opens a new connection, because a reused one would not show whether the service
+//! still accepts connections. A failure is part of the probe's result.
 
 use std::{io, time::Duration};
 
@@ -21,30 +21,30 @@ use tokio::{
 
 use super::service::{Service, Target};
 
-/// What a probe found.
+/// The result of one probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
-    /// From the start of the probe to its answer.
+    /// Duration of the probe.
     pub latency: Duration,
-    /// Whether the answer was the expected one.
+    /// Success, or the reason why the probe failed.
     pub outcome: Result<(), Trouble>,
 }
 
-/// What was wrong with a service when it was probed.
+/// The reason why a probe failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum Trouble {
-    /// Nothing listens there.
+    /// The connection was refused.
     #[error("refused")]
     Refused,
-    /// No answer came in time.
+    /// The probe timed out.
     #[error("no answer in time")]
     TimedOut,
-    /// The answer had another status than the expected one.
+    /// The response had this unexpected HTTP status.
     #[error("status {0}")]
     Status(u16),
-    /// The connection could not be made, or broke before an answer came.
+    /// The connection could not be established, or broke before the response arrived.
     #[error("{0}")]
     Broken(String),
 }
@@ -88,7 +88,7 @@ async fn get(url: &Uri) -> Result<StatusCode, Trouble> {
     let mut answer = std::pin::pin!(sender.send_request(request));
     let answer = tokio::select! {
         answer = &mut answer => answer,
-        // A connection that ended may have delivered the answer in its last breath.
+        // The connection may have delivered the response just before it closed.
         _ = connection => answer.await,
     };
     answer.map(|answer| answer.status()).map_err(broken)
@@ -98,7 +98,8 @@ fn trouble(error: io::Error) -> Trouble {
     if error.kind() == io::ErrorKind::ConnectionRefused { Trouble::Refused } else { broken(error) }
 }
 
-/// The innermost cause says what happened; what stands around it names only the library's step.
+/// Converts an error to a probe failure using its root cause. The outer errors only name the step
+/// that failed.
 fn broken(error: impl std::error::Error + 'static) -> Trouble {
     let mut cause: &dyn std::error::Error = &error;
     while let Some(source) = cause.source() {

@@ -1,8 +1,7 @@
-//! What a monitor is told: which service, how to probe it, and how often.
+//! A monitor's configuration: the service, how to probe it, and how often.
 //!
-//! The same form is a child's arguments and an entry of a services file, so that an operator
-//! reads in a listing what stands in the file. It is checked where it enters: a [`Service`] in
-//! hand can be probed.
+//! Child arguments and entries of a services file use the same format, so listings match the file.
+//! Input is validated when it is parsed, so every [`Service`] is valid.
 
 use std::{fmt, time::Duration};
 
@@ -22,69 +21,71 @@ pub struct Service {
     timeout: Duration,
 }
 
-/// What a probe talks to.
+/// The endpoint to probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Target {
     /// A TCP connect to `host:port`.
     Tcp(String),
     /// A GET of a URL.
     Http {
-        /// The URL.
+        /// The URL to request.
         url: Uri,
-        /// The status that is good; any 2xx where it is `None`.
+        /// The expected status. `None` accepts any 2xx status.
         expect_status: Option<StatusCode>,
     },
 }
 
-/// Settings that no service can be made of; the text says what to write instead.
+/// The reason why a service's settings are invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServiceError {
     /// The name is empty, too long, or has a control character.
     #[error("`name` must have 1 to {MAX_NAME_BYTES} bytes and no control characters")]
     Name,
-    /// Neither target is given.
+    /// Neither `tcp` nor `http` is set.
     #[error(
         "{0:?} has nothing to probe: give it `tcp = \"host:port\"` or `http = \"http://host/path\"`"
     )]
     NoTarget(String),
-    /// Both targets are given.
-    #[error("{0:?} has both `tcp` and `http`: make two services of it")]
+    /// Both `tcp` and `http` are set.
+    #[error("{0:?} has both `tcp` and `http`: define a separate service for each")]
     TwoTargets(String),
-    /// A status is expected of a TCP connect.
-    #[error("{0:?} has `expect_status`, which only `http` can answer: remove it, or use `http`")]
+    /// `expect_status` is set for a TCP target.
+    #[error("{0:?} has `expect_status`, which requires `http`: remove it, or use `http`")]
     StatusWithoutHttp(String),
-    /// The text is no `host:port`.
+    /// The TCP target is not of the form `host:port`.
     #[error(
         "{0:?} is not a TCP target: write `host:port`, as in \"db.internal:5432\" or \"[::1]:80\""
     )]
     Tcp(String),
-    /// No such port exists.
+    /// The port number is invalid.
     #[error("{0}")]
     Port(String),
-    /// The text is no URL that is probed.
+    /// The HTTP target is not an `http://` URL, or contains credentials.
     #[error("{0:?} is not an HTTP target: write `http://host:port/path`, without user or password")]
     Http(String),
-    /// TLS is not spoken.
-    #[error("{0:?}: https is not probed; probe the port instead, as in `tcp = \"host:443\"`")]
+    /// The URL uses HTTPS, which probes do not support.
+    #[error(
+        "{0:?}: HTTPS probes are not supported; probe the port instead, as in `tcp = \"host:443\"`"
+    )]
     Https(String),
-    /// No such status exists.
+    /// The expected status is outside the range 100 to 599.
     #[error("{0} is not an HTTP status: write a number from 100 to 599")]
     Status(u16),
 }
 
-/// Between two probes where nothing is said.
+/// Default time between probes.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The longest probe where nothing is said.
+/// Default timeout of a probe.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Leaves room for the kind and a number within a child id.
+/// Maximum length of a service name. It leaves space for the kind and a number in a child id.
 const MAX_NAME_BYTES: usize = 200;
 
 impl Service {
-    /// A service with the usual interval and time-out.
+    /// Creates a service with the default interval (5 s) and timeout (2 s).
     ///
     /// # Errors
-    /// [`ServiceError::Name`].
+    /// Returns [`ServiceError::Name`] if the name is invalid.
     pub fn new(name: impl Into<String>, target: Target) -> Result<Self, ServiceError> {
         let name = name.into();
         check_name(&name)?;
@@ -105,32 +106,32 @@ impl Service {
         self
     }
 
-    /// What people call it.
+    /// Returns the service's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// What a probe talks to.
+    /// Returns the endpoint to probe.
     pub const fn target(&self) -> &Target {
         &self.target
     }
 
-    /// The time from one probe to the next.
+    /// Returns the time between probes.
     pub const fn probe_interval(&self) -> Duration {
         self.interval
     }
 
-    /// How long a probe may take.
+    /// Returns the timeout of a probe.
     pub const fn probe_timeout(&self) -> Duration {
         self.timeout
     }
 }
 
 impl Target {
-    /// Checks `host:port`, which may be written as a URL.
+    /// Parses `host:port` or `tcp://host:port`.
     ///
     /// # Errors
-    /// [`ServiceError::Tcp`], [`ServiceError::Port`].
+    /// Returns [`ServiceError::Tcp`] or [`ServiceError::Port`] if the address is invalid.
     pub fn tcp(text: &str) -> Result<Self, ServiceError> {
         let text = BackendUrl::plain(text);
         let wrong = || ServiceError::Tcp(text.to_owned());
@@ -151,14 +152,15 @@ impl Target {
         }
     }
 
-    /// Checks a URL.
+    /// Parses an `http://` URL.
     ///
     /// # Errors
-    /// [`ServiceError::Http`], [`ServiceError::Https`], [`ServiceError::Port`].
+    /// Returns [`ServiceError::Http`] or [`ServiceError::Port`] if the URL is invalid, and
+    /// [`ServiceError::Https`] if it uses HTTPS.
     pub fn http(text: &str, expect_status: Option<StatusCode>) -> Result<Self, ServiceError> {
         let text = BackendUrl::plain(text);
         let wrong = || ServiceError::Http(text.to_owned());
-        // A password must not travel in a child's arguments, where every operator reads it.
+        // Reject credentials, because every operator can read a child's arguments.
         if text.contains('@') {
             return Err(ServiceError::Http("http://..@..".to_owned()));
         }
@@ -188,8 +190,8 @@ impl fmt::Display for Target {
     }
 }
 
-/// A service as it is written down. Each value is checked where it stands, so that the error of a
-/// file points at it.
+/// The serialised form of a service. Each field is validated as it is deserialised, so that an
+/// error points to its position in the file.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Settings {
@@ -209,7 +211,8 @@ pub(crate) struct Settings {
 
 fn name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let given = String::deserialize(deserializer)?;
-    // Children that were started with other names go on: who writes a file is told there.
+    // Accept names that cannot be normalised, so that existing children keep running. Services
+    // files are checked separately.
     let name = text::name(&given).unwrap_or(given);
     check_name(&name).map_err(de::Error::custom)?;
     Ok(name)
@@ -287,7 +290,7 @@ impl From<Service> for Settings {
     }
 }
 
-/// A duration above zero, written as people do.
+/// A positive duration, serialised in a readable form such as `5s`.
 #[derive(Debug, Clone, Copy)]
 struct Period(Duration);
 
@@ -315,7 +318,7 @@ impl de::Visitor<'_> for PeriodVisitor {
     fn visit_str<E: de::Error>(self, v: &str) -> Result<Period, E> {
         match text::duration(v) {
             Ok(Duration::ZERO) => Err(E::custom(format_args!(
-                "{v:?} is no time at all: write a duration above zero, as in \"5s\""
+                "{v:?} is zero: write a duration above zero, as in \"5s\""
             ))),
             Ok(duration) => Ok(Period(duration)),
             Err(error) => Err(E::custom(error)),
@@ -380,7 +383,7 @@ mod tests {
             read(json!({"name": "a", "http": "http://a", "expect_status": 20})).unwrap_err();
         assert!(error.contains("20 is not an HTTP status"), "{error}");
         let error = read(json!({"name": "a", "tcp": "a:1", "expect_status": 200})).unwrap_err();
-        assert!(error.contains("which only `http` can answer"), "{error}");
+        assert!(error.contains("which requires `http`"), "{error}");
     }
 
     #[test]

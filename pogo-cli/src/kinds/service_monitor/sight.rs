@@ -1,8 +1,7 @@
-//! What a monitor tells the whole cluster of its service.
+//! The service status that a monitor publishes to the cluster.
 //!
-//! It travels to every member, so it is told when it changes: up or down, another trouble, or a
-//! latency far from the one that was told. Each probe is among the metrics of the member that made
-//! it.
+//! Every member receives it, so it is published only if the service goes up or down, the error
+//! changes, or the latency changes substantially. Individual probes appear in the local metrics.
 
 use std::time::{Duration, SystemTime};
 
@@ -11,26 +10,26 @@ use tokio::time::Instant;
 
 use super::probe::Probe;
 
-/// A latency is told anew at most this often.
+/// Minimum time before a change in latency alone is published.
 const LATENCY_EVERY: Duration = Duration::from_secs(60);
-/// Latencies below this are all alike.
+/// Latencies below this many milliseconds are treated as equal.
 const QUICK_MS: f64 = 5.0;
 
-/// A service as its monitor sees it.
+/// The status of a monitored service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Sight {
-    /// Whether the last probe found what it expected.
+    /// True if the last probe succeeded.
     pub up: bool,
-    /// Since when, by the clock of the member that saw the change.
+    /// The time at which `up` last changed, by the clock of the member that observed it.
     pub since: String,
-    /// How long a probe took when this was told, in milliseconds.
+    /// Probe latency in milliseconds at the time this status was published.
     pub latency_ms: f64,
-    /// What was wrong when it was last down; it stays while the service is up.
+    /// The most recent probe error. It is retained after the service recovers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
 }
 
-/// What was told, and when; it travels with the child on a planned move.
+/// The last published status and its time. The status is handed over in a planned move.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Told {
@@ -39,22 +38,22 @@ pub struct Told {
     at: Option<Instant>,
 }
 
-/// What is to be told of a probe.
+/// A status change that must be published.
 #[derive(Debug, Clone, PartialEq)]
 pub struct News {
-    /// The service as it is now.
+    /// The new status.
     pub sight: Sight,
-    /// Whether it came up or went down, or is seen for the first time.
+    /// True if the service went up or down, or this was its first probe.
     pub turned: bool,
 }
 
 impl Told {
-    /// What was told last.
+    /// Returns the last published status.
     pub const fn sight(&self) -> Option<&Sight> {
         self.sight.as_ref()
     }
 
-    /// Takes a probe; answers what everybody is to know, if that is anything new.
+    /// Records a probe. Returns the update to publish if the status has changed enough.
     pub fn take(&mut self, probe: &Probe, wall: SystemTime, now: Instant) -> Option<News> {
         let up = probe.outcome.is_ok();
         let trouble = probe.outcome.as_ref().err().map(ToString::to_string);
@@ -76,7 +75,8 @@ impl Told {
         Some(News { sight, turned })
     }
 
-    /// Whether a latency is at least twice or half of the one that was told a while ago.
+    /// Returns true if the latency has at least doubled or halved, and the last update is old
+    /// enough.
     fn is_far_from(&self, latency_ms: f64, now: Instant) -> bool {
         let Some(told) = &self.sight else { return true };
         let (told, latency) = (told.latency_ms.max(QUICK_MS), latency_ms.max(QUICK_MS));
@@ -103,7 +103,7 @@ mod tests {
         assert!(first.turned && first.sight.up);
         assert_eq!(first.sight.since, "1970-01-01T00:00:01Z");
         assert_eq!(told.take(&probe(12, Ok(())), wall(6), at(6)), None);
-        assert_eq!(told.take(&probe(90, Ok(())), wall(11), at(11)), None, "too soon to tell");
+        assert_eq!(told.take(&probe(90, Ok(())), wall(11), at(11)), None, "too soon to publish");
         let down = told.take(&probe(1, Err(Trouble::Refused)), wall(16), at(16)).unwrap();
         assert!(down.turned && !down.sight.up);
         assert_eq!(told.take(&probe(1, Err(Trouble::Refused)), wall(21), at(21)), None);

@@ -1,8 +1,8 @@
-//! How long a run may go on where wanting it is not enough: a strict one while its member's lease
-//! lasts (R16), a quorum one while enough members answer (R17).
+//! Lease and quorum validity. A strict run may continue only while its member's lease is valid
+//! (R16), and a quorum run only while enough members respond to probes (R17).
 //!
-//! Lease and contacts are read when a run would have to stop by what is known of them, and while
-//! one waits for them: a renewal wakes nobody.
+//! Renewals do not wake the node. It reads the lease and the probe results when the last known
+//! deadline is due, and periodically while a child waits for them.
 
 use std::{cmp::Reverse, collections::BTreeMap, num::NonZeroU32, time::Duration};
 
@@ -16,77 +16,80 @@ use crate::{
     time::Timestamp,
 };
 
-/// How long after its grace a run may take to be gone.
+/// Time allowed for killing a run after its grace period.
 const KILL: Duration = Duration::from_millis(100);
-/// The least distance of a deadline from the end of the lease.
+/// Minimum safety margin between a run's deadline and the expiry of the lease.
 const LEAST_MARGIN: Duration = Duration::from_millis(250);
 
-/// What bounds a run.
+/// The condition that must hold for a strict or quorum run to continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Bond {
-    /// The lease, less what it takes to stop.
+    /// The lease must have enough time left to stop the run.
     Lease {
-        /// The time to stop in.
+        /// Time reserved for stopping the run.
         budget: Duration,
     },
-    /// Members that answer, this one among them.
+    /// Enough members must be reachable.
     Quorum {
-        /// How many.
+        /// Required number of members, including this one.
         size: NonZeroU32,
     },
 }
 
-/// The lease and the contacts of this member, and the runs that rest on them.
+/// This member's last known lease and probe results, and the runs that depend on them.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Tenure {
     lease: Option<Timestamp>,
-    /// When probes were sent that were answered, the latest first.
+    /// Send time of the last answered probe for each member, newest first.
     answered: Vec<(Timestamp, BootId)>,
     read_at: Option<Timestamp>,
     ttl: Option<Duration>,
-    /// The window within which a contact counts: that of detection.
+    /// How long an answered probe counts towards a quorum. Equal to the failure detection window.
     window: Duration,
     runs: BTreeMap<Bond, usize>,
-    /// The sizes of quorum that children ask for, and until when this member was to be in each by
-    /// what was known when that last changed.
+    /// For each quorum size in use, the time until which this member was last known to have that
+    /// quorum.
     quorums: BTreeMap<NonZeroU32, Timestamp>,
-    /// How often this member has come into a quorum: what was held before may run elsewhere.
+    /// Number of times this member has gained a quorum. Children held before the last time may now
+    /// run elsewhere.
     returns: u64,
-    /// When it last came into one.
+    /// The time at which this member last gained a quorum.
     returned: Timestamp,
-    /// Whether something waits for a lease or a quorum.
+    /// True if a child is waiting for a lease or a quorum.
     is_awaited: bool,
     pub(in crate::node) prior_graces: PriorGraces,
 }
 
-/// Whether a lease of this length leaves a strict child time to stop in, and room for two lost
-/// renewals (R16).
+/// Returns true if a lease of this length tolerates two lost renewals and still leaves a strict
+/// child time to stop.
 pub fn is_long_enough_a_lease(ttl: Duration) -> bool {
     ttl / 5 + KILL + lease_margin(ttl) + ttl / 2 < ttl
 }
 
 impl Tenure {
-    /// Whether some child asks for a quorum.
+    /// Returns true if this member has seen a child that requires a quorum.
     pub(in crate::node) fn is_about_quorum(&self) -> bool {
         !self.quorums.is_empty()
     }
 
-    /// How often this member has come into a quorum.
+    /// Returns the number of times this member has gained a quorum.
     pub(in crate::node) const fn returns(&self) -> u64 {
         self.returns
     }
 
-    /// When this member last came into a quorum.
+    /// Returns the time at which this member last gained a quorum.
     pub(super) const fn returned(&self) -> Timestamp {
         self.returned
     }
 
-    /// The window of R17.
+    /// Returns the failure detection window, during which an answered probe counts towards a
+    /// quorum.
     pub(super) const fn window(&self) -> Duration {
         self.window
     }
 
-    /// Until when a run with this bond may go on.
+    /// Returns the time at which a run with this requirement must begin to stop, unless it is
+    /// renewed.
     pub(super) fn until(&self, bond: Bond, members: &Members) -> Timestamp {
         match bond {
             Bond::Lease { budget } => match (self.ttl, self.lease) {
@@ -112,7 +115,7 @@ impl Tenure {
         counted.nth(others).map_or(Timestamp::ZERO, |(sent, _)| *sent + self.window)
     }
 
-    /// What keeps a run with this bond from beginning, if anything.
+    /// Returns the reason why a run with this requirement cannot start now, if any.
     pub(super) fn gate(
         &self,
         bond: Bond,
@@ -126,14 +129,15 @@ impl Tenure {
         (self.until(bond, members) <= now).then_some(reason)
     }
 
-    /// Whether a run with this bond has to end: it was over when lease and contacts were last read.
-    /// What was read before that says nothing of the renewals since.
+    /// Returns true if the requirement had already expired when the lease and probe results were
+    /// last read. Comparing with the current time would be wrong, because there may have been
+    /// renewals since.
     pub(super) fn is_over(&self, bond: Bond, now: Timestamp, members: &Members) -> bool {
         self.until(bond, members) <= self.read_at.unwrap_or(now)
     }
 }
 
-/// The bond of a child of this exclusivity, if it has one.
+/// Returns the lease or quorum requirement of a child with this exclusivity, if it has one.
 pub(super) fn bond(
     exclusivity: Exclusivity,
     shutdown: Shutdown,
@@ -149,7 +153,7 @@ pub(super) fn bond(
     }
 }
 
-/// How long a child may take to stop.
+/// Returns how long a child may take to stop.
 pub(super) const fn grace(shutdown: Shutdown) -> Duration {
     match shutdown {
         Shutdown::Grace(grace) => grace,
@@ -158,7 +162,7 @@ pub(super) const fn grace(shutdown: Shutdown) -> Duration {
     }
 }
 
-/// How long before the lease's end a strict run is gone.
+/// Returns the safety margin: how long before its lease expires a strict run must have exited.
 pub fn lease_margin(ttl: Duration) -> Duration {
     if planted("fence margin zero") { Duration::ZERO } else { (ttl / 10).max(LEAST_MARGIN) }
 }
@@ -207,8 +211,9 @@ impl Node {
         bond(self.exclusivity_of(spec), spec.shutdown, self.tenure.ttl)
     }
 
-    /// How long a run that has lost its tenure may take to stop. Where that was found out late, as
-    /// after a pause, there is less time until the lease's deadline, or none (R16).
+    /// Returns the shutdown mode for a run that has lost its lease or quorum. If the loss is
+    /// noticed late, for example after a pause, a strict run gets only the time that remains until
+    /// its deadline.
     pub(super) fn last_grace(&self, spec: &ChildSpec) -> Shutdown {
         match (self.bond_of(spec), spec.shutdown) {
             (_, Shutdown::Immediate) | (None, _) => spec.shutdown,
@@ -223,7 +228,7 @@ impl Node {
         }
     }
 
-    /// A session begins: what was known of the former one's lease does not bear on it.
+    /// Resets tracking for a new session, to which the previous session's lease does not apply.
     pub(in crate::node) fn begin_tenure(&mut self, capabilities: &Capabilities) {
         self.tenure.ttl = capabilities.lease_ttl;
         self.tenure.window = capabilities.detection;
@@ -234,7 +239,8 @@ impl Node {
         }
     }
 
-    /// A child that asks for a quorum makes the session probe all members.
+    /// Starts tracking the quorum that `spec` requires, if any. The first quorum makes the session
+    /// probe all members.
     pub(in crate::node) fn note_quorum(&mut self, spec: &ChildSpec) {
         let Exclusivity::Quorum { size } = self.exclusivity_of(spec) else { return };
         if self.tenure.quorums.contains_key(&size) {
@@ -242,7 +248,7 @@ impl Node {
         }
         if self.tenure.quorums.is_empty() {
             self.emit(Output::ProbeAll(true));
-            // From now on views name all that are seen.
+            // With quorum children, the published view must list every visible member.
             self.publisher.view_changed();
         }
         self.tenure.quorums.insert(size, Timestamp::ZERO);
@@ -250,7 +256,7 @@ impl Node {
         self.await_tenure();
     }
 
-    /// A run begins.
+    /// Registers a starting run and schedules a check at its deadline.
     pub(in crate::node) fn enter_tenure(&mut self, spec: &ChildSpec) {
         let Some(bond) = self.bond_of(spec) else { return };
         *self.tenure.runs.entry(bond).or_default() += 1;
@@ -260,7 +266,7 @@ impl Node {
         }
     }
 
-    /// A run has ended.
+    /// Unregisters a run that has exited.
     pub(in crate::node) fn leave_tenure(&mut self, spec: &ChildSpec) {
         let Some(bond) = self.bond_of(spec) else { return };
         if let Some(count) = self.tenure.runs.get_mut(&bond) {
@@ -271,7 +277,8 @@ impl Node {
         }
     }
 
-    /// A child waits for a lease or a quorum: looks again soon, at once where nobody looked lately.
+    /// Schedules a check because a child is waiting for a lease or quorum. The check is immediate
+    /// unless there was a recent one.
     pub(super) fn await_tenure(&mut self) {
         self.tenure.is_awaited = true;
         let now = self.now.mono;
@@ -284,7 +291,7 @@ impl Node {
         if self.session.is_open() {
             self.emit(Output::ReadContact);
         } else {
-            // There is nothing to be read: what is known is all there is.
+            // Without a session there can be no renewals, so the last known values are current.
             self.tenure.read_at = Some(self.now.mono);
             self.judge_tenure();
         }
@@ -293,7 +300,7 @@ impl Node {
     pub(in crate::node) fn on_contact(&mut self, contact: Contact) {
         let known = std::mem::replace(&mut self.tenure.lease, contact.lease);
         if known.is_some_and(|until| until <= self.now.mono) {
-            // Nobody looked while it may have been over, and claims free.
+            // The lease may have expired unnoticed, and other members may have taken its locks.
             self.doubt_claims();
         }
         self.tenure.read_at = Some(self.now.mono);
@@ -301,7 +308,8 @@ impl Node {
         self.judge_tenure();
     }
 
-    /// Stops what has lost its ground, lets begin what has gained it, and sets the next look.
+    /// Stops runs whose lease or quorum has expired, unblocks waiting children, and schedules the
+    /// next check.
     fn judge_tenure(&mut self) {
         let now = self.now.mono;
         self.timers.disarm(&Timer::Tenure);
@@ -313,7 +321,8 @@ impl Node {
             .map(|bond| (*bond, self.tenure.until(*bond, &self.members)))
             .collect();
         let bounded = |until: &Timestamp| *until > now && *until != Timestamp::MAX;
-        // Looked at before it would be over, so that it is known whether it went on.
+        // Check each quorum shortly before it expires, to tell an unbroken quorum from one that was
+        // lost and regained.
         let early = self.tenure.window / 8;
         let in_them = self.tenure.quorums.values().copied().filter(|until| *until > now);
         let quorums: Vec<_> = in_them
@@ -324,8 +333,8 @@ impl Node {
         if let Some(next) = all.filter(bounded).min() {
             self.timers.arm_by(Timer::Tenure, next);
         }
-        // A member is gone, and by the answers of the others that were read last a run was to end after
-        // they were read: whether it goes on is read now.
+        // A departure can move a deadline into the time since the last read. Read again now to see
+        // whether it was renewed.
         let read_at = self.tenure.read_at.unwrap_or(now);
         if until.iter().any(|(_, until)| read_at < *until && *until <= now) {
             self.timers.arm(Timer::Tenure, now);
@@ -340,8 +349,8 @@ impl Node {
         }
     }
 
-    /// A member has come or is gone. What rested on its being there stops now, and a quorum that it
-    /// makes whole begins now, not at the next look (R17).
+    /// Re-evaluates quorums immediately after a member joins or disappears, instead of at the next
+    /// scheduled check.
     pub(in crate::node) fn judge_changed_quorums(&mut self) {
         if self.tenure.is_about_quorum() {
             self.judge_tenure();
@@ -366,8 +375,10 @@ impl Node {
         }
     }
 
-    /// A member that comes into a quorum does not know what those do whom it has not met since. Where
-    /// it was over by what was known, whether it went on meanwhile nobody knows.
+    /// Updates the quorum deadlines and detects a gained quorum.
+    ///
+    /// If the known deadline had passed, the quorum may have been interrupted. Members that this
+    /// one has not seen may have started children in the meantime, so it must wait for them.
     fn judge_quorums(&mut self) {
         let now = self.now.mono;
         let quorums: Vec<_> = self.tenure.quorums.iter().map(|(size, it)| (*size, *it)).collect();

@@ -1,4 +1,4 @@
-//! What applications ask children by.
+//! The public API for calling children: `call`, `cast` and `call_json`.
 
 use std::{
     fmt,
@@ -26,18 +26,18 @@ use crate::{
     },
 };
 
-/// How long a call waits unless it says otherwise.
+/// Timeout of a call unless the caller sets one.
 const WITHIN: Duration = Duration::from_secs(5);
 
 impl<B> Supervisor<B> {
-    /// Asks a child for a reply, wherever it runs. Awaited, it waits for 5 s;
-    /// [`within`](Calling::within) says otherwise.
+    /// Sends a request to a child on any member and waits for its reply.
     ///
-    /// A child that moves, restarts or is about to start is waited for. It reads a request at most
-    /// once: what it may have read is never sent again, and the error says whether that is so.
+    /// The timeout is 5 s; change it with [`within`](Calling::within). If the child is moving,
+    /// restarting or about to start, the call waits for it. Delivery is at most once: a request
+    /// that the child may have read is never sent again.
     ///
-    /// Within this member nothing is serialised, only cloned. To another member the request goes as
-    /// JSON, over a connection that the backend encrypts where it has a key.
+    /// A request to a local child is cloned, not serialised. A request to another member is sent as
+    /// JSON, and is encrypted if the backend has a key.
     ///
     /// ```
     /// # use pogo_core::{id::ChildId, runtime::{CallError, Callable, MemoryOnly, Supervisor}};
@@ -49,10 +49,11 @@ impl<B> Supervisor<B> {
     /// ```
     ///
     /// # Errors
-    /// [`CallError`]; it says whether the child may have done what it was asked.
+    /// Returns [`CallError`] if there is no reply. [`CallError::may_have_run`] tells whether the
+    /// child may have executed the request.
     ///
     /// # Cancel safety
-    /// Dropping the future withdraws what the child has not read yet.
+    /// Dropping the future withdraws the request if the child has not read it yet.
     pub fn call<'a, C: Callable>(
         &'a self,
         id: &'a ChildId,
@@ -61,14 +62,17 @@ impl<B> Supervisor<B> {
         Calling { desk: &self.inner.desk, id, request, within: WITHIN }
     }
 
-    /// Tells a child something without a reply; resolves once that waits for the run on its member. What
-    /// that run has not read at its end is gone.
+    /// Sends a request to a child without waiting for a reply.
+    ///
+    /// Resolves once the request is in the mailbox of the child's current run. If that run ends
+    /// before reading it, the request is lost.
     ///
     /// # Errors
-    /// [`CallError`]; it says whether the child may read it all the same.
+    /// Returns [`CallError`] if delivery is not confirmed. [`CallError::may_have_run`] tells
+    /// whether the child may still read the request.
     ///
     /// # Cancel safety
-    /// Dropping the future does not withdraw what was handed over.
+    /// Dropping the future does not withdraw a request that was already delivered.
     pub async fn cast<C: Callable>(
         &self,
         id: &ChildId,
@@ -77,13 +81,15 @@ impl<B> Supervisor<B> {
         self.inner.desk.ask(id, &Cast::<C>(request), WITHIN).await.map(|told| told.reply)
     }
 
-    /// As [`call`](Self::call), by who has JSON and not the types of the kind.
+    /// Like [`call`](Self::call), but with raw JSON, for callers that do not have the child's Rust
+    /// types.
     ///
     /// # Errors
-    /// [`CallError`]; it says whether the child may have done what it was asked.
+    /// Returns [`CallError`] if there is no reply. [`CallError::may_have_run`] tells whether the
+    /// child may have executed the request.
     ///
     /// # Cancel safety
-    /// Dropping the future withdraws what the child has not read yet.
+    /// Dropping the future withdraws the request if the child has not read it yet.
     pub async fn call_json(
         &self,
         id: &ChildId,
@@ -94,8 +100,8 @@ impl<B> Supervisor<B> {
     }
 }
 
-/// A call that is about to be made: await it.
-#[must_use = "nothing is asked until this is awaited"]
+/// A call that has not been sent yet. Await it to send the request.
+#[must_use = "the request is not sent until this is awaited"]
 pub struct Calling<'a, C: Callable> {
     desk: &'a Desk,
     id: &'a ChildId,
@@ -104,19 +110,21 @@ pub struct Calling<'a, C: Callable> {
 }
 
 impl<C: Callable> Calling<'_, C> {
-    /// Waits so long for the reply; the child sees how much of it is left.
+    /// Sets the timeout of the call. The child can read the remaining time.
     pub const fn within(mut self, time: Duration) -> Self {
         self.within = time;
         self
     }
 
-    /// Makes the call, and returns with the reply also the token of a strict child.
+    /// Sends the request and returns the reply, together with the fencing token if the child is
+    /// strict.
     ///
     /// # Errors
-    /// [`CallError`]; it says whether the child may have done what it was asked.
+    /// Returns [`CallError`] if there is no reply. [`CallError::may_have_run`] tells whether the
+    /// child may have executed the request.
     ///
     /// # Cancel safety
-    /// Dropping the future withdraws what the child has not read yet.
+    /// Dropping the future withdraws the request if the child has not read it yet.
     pub fn replied(self) -> impl Future<Output = Result<Replied<C::Reply>, CallError>> + Send {
         let Self { desk, id, request, within } = self;
         async move { desk.ask(id, &Call::<C>(request), within).await }
@@ -144,7 +152,7 @@ impl<C: Callable> fmt::Debug for Calling<'_, C> {
     }
 }
 
-/// A driver, as who asks for children sees it; this does not keep its supervisor alive.
+/// A [`Directory`] that queries the supervisor's driver. It does not keep the supervisor alive.
 #[derive(Debug)]
 pub(in crate::runtime) struct Driven(pub(in crate::runtime) mpsc::WeakUnboundedSender<Command>);
 

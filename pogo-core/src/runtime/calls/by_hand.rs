@@ -1,4 +1,4 @@
-//! Calls where a node is driven by hand, as in a simulated cluster.
+//! Calls for a manually driven node, such as a member of a simulated cluster.
 
 use std::{fmt::Debug, sync::Arc, time::Duration};
 
@@ -18,21 +18,21 @@ use crate::{
     runtime::error::Stopped,
 };
 
-/// What a member that is driven by hand knows of the others.
+/// Provides a manually driven member with child locations and connections to other members.
 pub trait Lookout: Debug + Send + Sync + 'static {
-    /// A child as the member sees it, from now on.
+    /// Subscribes to a child's status as this member sees it.
     fn watch(&self, child: &ChildId) -> watch::Receiver<Option<ChildInfo>>;
 
     /// Opens a stream to another member.
     fn open(&self, to: &MemberName) -> Way;
 }
 
-/// Asks children as such a member does; a cheap clone.
+/// Calls children on behalf of a manually driven member. Cloning it is cheap.
 #[derive(Debug, Clone)]
 pub struct Asker(Arc<Desk>);
 
 impl Asker {
-    /// Time is that of `runtime`.
+    /// Creates a caller whose timeouts use the clock of `runtime`.
     pub(in crate::runtime) fn new(here: Arc<Here>, lookout: impl Lookout, runtime: Handle) -> Self {
         let patience = Patience::by(runtime.clone());
         Self(Arc::new(Desk::new(here, Box::new(Seen(lookout)), patience, runtime)))
@@ -46,13 +46,14 @@ impl Asker {
         self.0.observe(event);
     }
 
-    /// Asks a child for a reply, as [`Supervisor::call`](crate::runtime::Supervisor::call) does.
+    /// Calls a child like [`Supervisor::call`](crate::runtime::Supervisor::call).
     ///
     /// # Errors
-    /// [`CallError`]; it says whether the child may have done what it was asked.
+    /// Returns [`CallError`] if there is no reply. [`CallError::may_have_run`] tells whether the
+    /// child may have executed the request.
     ///
     /// # Cancel safety
-    /// Dropping the future withdraws what the child has not read yet.
+    /// Dropping the future withdraws the request if the child has not read it yet.
     pub async fn call<C: Callable>(
         &self,
         id: &ChildId,

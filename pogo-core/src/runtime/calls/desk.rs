@@ -1,4 +1,5 @@
-//! Takes a request to its child, wherever that is, within the time that its caller has.
+//! Routes a request to the member that runs its child, and retries undelivered requests until the
+//! call times out.
 
 use std::{
     collections::BTreeMap,
@@ -31,33 +32,32 @@ use crate::{
     spec::limits,
 };
 
-/// Children of other members whose whereabouts are followed, for who asks them again; above that all are
-/// looked up anew.
+/// Maximum number of cached child locations. The cache is cleared when it is full.
 const ROUTES: usize = 10_000;
-/// What a child is told of its time at most.
+/// Upper bound on the timeout that is reported to a child.
 const MOST: Duration = Duration::from_secs(24 * 60 * 60);
-/// After this a member that was not reached is tried again.
+/// Delay before reconnecting to an unreachable member.
 const AGAIN: Duration = Duration::from_millis(500);
-/// A child that is not listed may just have been started elsewhere: so long the news may take.
+/// How long to wait for an unknown child, which may have just been started through another member.
 const NEWS: Duration = Duration::from_millis(200);
-/// Between two looks where nothing has told of a change.
+/// Initial delay between attempts while the child's status is unchanged. It doubles up to `SELDOM`.
 const SOON: Duration = Duration::from_millis(1);
 const SELDOM: Duration = Duration::from_millis(50);
 
-/// A child as this member sees it, from now on.
+/// A subscription to a child's status as this member sees it.
 pub(in crate::runtime) type Sight = watch::Receiver<Option<ChildInfo>>;
-/// A stream that is being opened to another member.
+/// A future that resolves to a new stream to another member.
 pub type Way = BoxFuture<'static, Result<Stream, MembershipError>>;
 
-/// What is known of the cluster.
+/// The router's source of child locations and connections.
 pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
     fn watch(&self, child: &ChildId) -> BoxFuture<'static, Result<Sight, Stopped>>;
 
-    /// The way to another member; `None` where there is no other of that name.
+    /// Starts connecting to another member. Returns `None` if no other member has that name.
     fn way(&self, member: &MemberName) -> BoxFuture<'static, Result<Option<Way>, Stopped>>;
 }
 
-/// Where a member asks for children.
+/// Routes the outgoing calls of one member.
 #[derive(Debug)]
 pub(in crate::runtime) struct Desk {
     here: Arc<Here>,
@@ -65,11 +65,11 @@ pub(in crate::runtime) struct Desk {
     sights: Mutex<BTreeMap<ChildId, Sight>>,
     lines: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
     patience: Patience,
-    /// Where streams are read and written.
+    /// The runtime that performs connection I/O.
     runtime: Handle,
 }
 
-/// The line to one member.
+/// The connection pool's entry for one member.
 #[derive(Debug, Default)]
 struct Slot {
     state: Mutex<State>,
@@ -81,16 +81,16 @@ struct Slot {
 enum State {
     #[default]
     Closed,
-    /// For all who wait.
+    /// A connection attempt is in progress. All waiting calls share its result.
     Opening(watch::Receiver<Option<Opened>>),
     Open(Arc<Line>),
-    /// Nobody tries again for a while.
+    /// The last attempt failed at this time. The next one waits for `AGAIN`.
     Failed(Instant, Obstacle),
 }
 
 type Opened = Result<Arc<Line>, Obstacle>;
 
-/// Why there is no line.
+/// The reason why a connection could not be opened.
 #[derive(Debug, Clone)]
 enum Obstacle {
     /// No other member has this name now.
@@ -99,18 +99,18 @@ enum Obstacle {
     Error(MembershipError),
 }
 
-/// What a call has come to, for who gives it up.
+/// The progress of a call, used to choose its error if it times out.
 #[derive(Debug, Default)]
 struct Progress {
-    /// A run may have read it.
+    /// True if the child may have read the request.
     is_handed_over: AtomicBool,
-    /// What kept it from that last.
+    /// The error that prevented delivery in the latest attempt.
     obstacle: Mutex<Option<CallError>>,
 }
 
-/// A try without a reply.
+/// The reason why one delivery attempt returned no reply.
 enum Miss {
-    /// No run has read it: the child's next one may.
+    /// The child has not read the request, so it is safe to retry.
     Again,
     Over(CallError),
 }
@@ -147,7 +147,7 @@ impl Desk {
         }
     }
 
-    /// Asks a child, and waits for its reply where it gives one.
+    /// Delivers a request to a child, and waits for the reply if the request expects one.
     pub(super) async fn ask<E: Errand>(
         &self,
         id: &ChildId,
@@ -164,7 +164,7 @@ impl Desk {
                 ended = tries => Some(ended),
                 () = over => None,
             }
-            // What was begun is withdrawn here.
+            // Dropping the unfinished attempt here withdraws its request.
         };
         ended.unwrap_or_else(|| Err(progress.over(id, within)))
     }
@@ -180,7 +180,8 @@ impl Desk {
         let mut sight: Option<Sight> = None;
         let mut absent_since = None;
         loop {
-            // What changes during a try is seen after it.
+            // Mark the status as seen first, so that a change during the attempt triggers an
+            // immediate retry.
             if let Some(sight) = &mut sight {
                 sight.mark_unchanged();
                 drop(lock(&progress.obstacle).take());
@@ -199,7 +200,7 @@ impl Desk {
             match &mut sight {
                 None => sight = Some(self.sight(id).await?),
                 Some(sight) => tokio::select! {
-                    // Where nobody tells any more the supervisor has stopped.
+                    // The channel closes only when the supervisor stops.
                     changed = sight.changed() => changed.map_err(|_closed| Stopped)?,
                     () = self.patience.sleep(pause) => pause = (pause * 2).min(SELDOM),
                 },
@@ -207,7 +208,7 @@ impl Desk {
         }
     }
 
-    /// Asks a run of this member.
+    /// Makes one attempt to call a child that runs on this member.
     async fn ask_here<E: Errand>(
         &self,
         run: &Arc<Run>,
@@ -238,7 +239,7 @@ impl Desk {
         replied
     }
 
-    /// Asks the member that runs the child, as far as is known here.
+    /// Makes one attempt to call the child on the member that runs it according to the local view.
     async fn ask_there<E: Errand>(
         &self,
         id: &ChildId,
@@ -300,7 +301,7 @@ impl Desk {
         if is_replaced { Err(Miss::lost(id)) } else { Ok(replied) }
     }
 
-    /// The child as this member sees it.
+    /// Returns a cached subscription to the child's status, creating it if necessary.
     async fn sight(&self, id: &ChildId) -> Result<Sight, Stopped> {
         if let Some(sight) = lock(&self.sights).get(id) {
             return Ok(sight.clone());
@@ -314,7 +315,8 @@ impl Desk {
         Ok(sight)
     }
 
-    /// The line to a member, opened where there is none; `None` where that may be so later.
+    /// Returns an established connection to `member`, opening one if necessary. Returns `None`
+    /// after a temporary failure.
     async fn line(
         &self,
         id: &ChildId,
@@ -344,8 +346,11 @@ impl Desk {
         Ok(None)
     }
 
-    /// What is known of a line, or who tells once it stands. It is opened by a task where it is read,
-    /// so that neither a caller's runtime nor their patience ends it.
+    /// Returns the result of the last connection attempt, or a receiver for the attempt in
+    /// progress.
+    ///
+    /// A separate task connects, so that the attempt survives a caller that times out or whose
+    /// runtime shuts down.
     fn open(
         &self,
         slot: &Arc<Slot>,
@@ -363,7 +368,7 @@ impl Desk {
         let (tell, opening) = watch::channel(None);
         *state = State::Opening(opening.clone());
         drop(state);
-        // Those of members that have gone.
+        // Remove unused entries, such as those of members that have left.
         lock(&self.lines).retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_open());
         let (slot, runtime) = (Arc::clone(slot), self.runtime.clone());
         let way = self.directory.way(member);
@@ -420,22 +425,22 @@ fn holder<E: Errand>(id: &ChildId, child: Option<&ChildInfo>) -> Result<MemberNa
     child.member.clone().filter(|_| !awaits_restart).ok_or(Miss::Again)
 }
 
-/// Whether another member runs the child by now.
+/// Returns true if the child is listed on a member other than `member`.
 fn is_elsewhere(child: Option<&ChildInfo>, member: &MemberName) -> bool {
     let owner = child.and_then(|child| child.member.as_ref());
     owner.is_some_and(|owner| owner != member)
 }
 
-/// Resolves once that is so.
+/// Waits until the child is listed on a member other than `member`.
 async fn runs_elsewhere(mut sight: Sight, member: &MemberName) {
     if sight.wait_for(|child| is_elsewhere(child.as_ref(), member)).await.is_err() {
-        // Nobody tells any more.
+        // The supervisor has stopped, so the status will not change again.
         std::future::pending::<()>().await;
     }
 }
 
 impl Progress {
-    /// Why a call had no reply in its time.
+    /// Returns the error for a call that has timed out.
     fn over(self, id: &ChildId, within: Duration) -> CallError {
         let may_have_run = self.is_handed_over.into_inner();
         let obstacle = self.obstacle.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -450,7 +455,7 @@ impl Miss {
     }
 }
 
-/// What an answer as JSON comes to.
+/// Converts a response with a JSON body into a typed reply or an error.
 fn settle<E: Errand>(
     id: &ChildId,
     (outcome, body): (Outcome, Bytes),
@@ -481,7 +486,7 @@ fn illegible(id: &ChildId, error: &serde_json::Error) -> Miss {
     Miss::Over(CallError::Illegible { id: id.clone(), reason: error.to_string() })
 }
 
-/// A request in a mailbox, which is taken out again where nobody waits any more.
+/// A guard that withdraws a request from the mailbox if its call is cancelled.
 struct Open<'a> {
     run: &'a Run,
     letter: u64,
@@ -497,7 +502,7 @@ impl Drop for Open<'_> {
     }
 }
 
-/// What a panic left behind is still whole: all is changed in single steps.
+/// Locks the state and ignores poisoning, because no update can be left half done.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

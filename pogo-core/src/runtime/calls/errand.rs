@@ -1,4 +1,4 @@
-//! The forms of a request: with the types of its kind, without a reply, or as JSON.
+//! The three request types: typed call, cast (no reply) and raw JSON call.
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
@@ -10,26 +10,26 @@ use super::{
     wire::Outcome,
 };
 
-/// A request, as often as it takes to hand it over.
+/// A request that can be delivered locally or remotely, in as many attempts as needed.
 pub(in crate::runtime) trait Errand: Send + Sync {
     type Reply: Send;
 
-    /// Only a child of this kind can read it.
+    /// The kind that the child must have, or `None` to accept any kind.
     const KIND: Option<&'static str>;
-    /// Whether it is over once it waits for the child.
+    /// True if the caller waits for a reply; false if the request is complete once it is queued.
     const REPLIES: bool;
 
-    /// Puts it into the mailbox of a run here.
+    /// Queues the request in the mailbox of a local run.
     fn put(&self, mailbox: &Mailbox, until: Instant) -> Result<Given<Self::Reply>, Unread>;
 
-    /// Its form for another member.
+    /// Serialises the request for another member.
     fn to_json(&self) -> Result<Vec<u8>, serde_json::Error>;
 
-    /// The reply from there.
+    /// Deserialises a JSON reply.
     fn read(reply: &[u8]) -> Result<Self::Reply, serde_json::Error>;
 }
 
-/// A request that waits in a mailbox.
+/// A handle to a request that is queued in a mailbox.
 pub(in crate::runtime) struct Given<R> {
     pub(super) letter: u64,
     pub(super) answer: Awaited<R>,
@@ -38,11 +38,11 @@ pub(in crate::runtime) struct Given<R> {
 pub(super) enum Awaited<R> {
     Value(oneshot::Receiver<Heard<R>>),
     Json(oneshot::Receiver<(Outcome, Bytes)>),
-    /// None is wanted; this stands for it.
+    /// No reply is expected. The call returns this value immediately.
     Nothing(R),
 }
 
-/// A call of a kind that is known here.
+/// A call with the request and reply types of the kind `C`.
 pub(super) struct Call<'a, C: Callable>(pub(super) &'a C::Request);
 
 impl<C: Callable> Errand for Call<'_, C> {
@@ -66,7 +66,7 @@ impl<C: Callable> Errand for Call<'_, C> {
     }
 }
 
-/// The same without a reply.
+/// A typed request that expects no reply.
 pub(super) struct Cast<'a, C: Callable>(pub(super) &'a C::Request);
 
 impl<C: Callable> Errand for Cast<'_, C> {
@@ -89,7 +89,7 @@ impl<C: Callable> Errand for Cast<'_, C> {
     }
 }
 
-/// A call by somebody who has JSON and no types.
+/// A call whose request and reply are raw JSON.
 pub(super) struct Untyped<'a>(pub(super) &'a RawValue);
 
 impl Errand for Untyped<'_> {

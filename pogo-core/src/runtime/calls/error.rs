@@ -1,4 +1,4 @@
-//! Why a child gave no reply, and whether it may have done what it was asked.
+//! The error type of calls.
 
 use std::time::Duration;
 
@@ -7,92 +7,101 @@ use crate::{
     runtime::error::Stopped,
 };
 
-/// A call without a reply. [`may_have_run`](Self::may_have_run) says whether the child may have done
-/// what it was asked; nothing is ever asked twice.
+/// The reason why a call returned no reply.
+///
+/// Use [`may_have_run`](Self::may_have_run) to decide whether a retry is safe. Pogo itself never
+/// delivers a request twice.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// The cluster has no such child, as this member sees it. It did not run.
-    #[error("no child {id:?} is present")]
+    /// This member knows no child with that id. The request was not executed.
+    #[error("child {id:?} not found")]
     NotFound {
-        /// The child.
+        /// The child that was called.
         id: ChildId,
     },
-    /// The child is of another kind, or of another type of the same name. It did not run.
-    #[error("{id:?} is of another kind than {kind:?}")]
+    /// The child has a different kind, or a different Rust type with the same kind name. The
+    /// request was not executed.
+    #[error("{id:?} is not of the expected kind {kind:?}")]
     OtherKind {
-        /// The child.
+        /// The child that was called.
         id: ChildId,
-        /// The kind that was asked for.
+        /// The kind that the caller expected.
         kind: &'static str,
     },
-    /// The request is above [`limits::CALL_BYTES`](crate::spec::limits::CALL_BYTES). It did not run.
-    #[error("the request has {len} bytes as JSON, at most {max} are allowed")]
+    /// The request exceeds [`limits::CALL_BYTES`](crate::spec::limits::CALL_BYTES). It was not
+    /// executed.
+    #[error("the request is too large: {len} bytes as JSON, but the limit is {max}")]
     TooLarge {
-        /// Its length in bytes.
+        /// The size of the serialised request in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
     },
-    /// The request has no JSON form, or one that the child cannot read. It did not run.
-    #[error("{id:?} cannot read the request: {reason}")]
+    /// The request could not be serialised, or the child could not deserialise it. It was not
+    /// executed.
+    #[error("invalid request for {id:?}: {reason}")]
     Illegible {
-        /// The child.
+        /// The child that was called.
         id: ChildId,
-        /// What the reader said.
+        /// The JSON error message.
         reason: String,
     },
-    /// So many requests wait for the child that this one was turned away. It did not run.
-    #[error("{id:?} is busy: the most requests that may wait for it do")]
+    /// Too many requests are pending. This one was rejected and not executed.
+    #[error(
+        "{id:?} is busy: too many pending requests; this one was not delivered and can be retried"
+    )]
     Busy {
-        /// The child.
+        /// The child that was called.
         id: ChildId,
     },
-    /// The time is over.
+    /// No reply arrived before the timeout.
     #[error(
-        "no reply of {id:?} within {within:?}: {}",
-        if *.may_have_run { "it may have done what it was asked" } else { "it has not read the request" }
+        "no reply from {id:?} within {within:?}: {}",
+        if *.may_have_run { "it may have executed the request" } else { "it has not read the request" }
     )]
     Timeout {
-        /// The child.
+        /// The child that was called.
         id: ChildId,
-        /// How long it was waited for.
+        /// The timeout of the call.
         within: Duration,
         /// Whether the child may have read the request.
         may_have_run: bool,
     },
-    /// Members cannot reach each other for calls. It did not run.
-    #[error("no way to {member:?}, which runs {id:?}: {reason}")]
+    /// This member cannot connect to the member that runs the child. The request was not executed.
+    #[error("cannot connect to member {member:?}, which runs {id:?}: {reason}")]
     NoWay {
-        /// The child.
+        /// The child that was called.
         id: ChildId,
-        /// Its member.
+        /// The member that runs the child.
         member: MemberName,
-        /// What is in the way.
+        /// The connection error message.
         reason: String,
     },
-    /// The child read the request, and ended, dropped it or was cut off before it replied. It may have
-    /// run.
-    #[error("{id:?} has read the request and gave no reply")]
+    /// No reply will arrive: the child exited or dropped the reply handle, the connection broke, or
+    /// the child's member failed. The request may have been executed.
+    #[error(
+        "{id:?} stopped, became unreachable or did not reply; it may have executed the request"
+    )]
     Lost {
-        /// The child.
+        /// The child that was called.
         id: ChildId,
     },
-    /// The child did what it was asked, and its reply cannot be read here.
-    #[error("the reply of {id:?} cannot be read: {reason}")]
+    /// The child executed the request, but its reply could not be sent or deserialised.
+    #[error("{id:?} executed the request, but its reply is unusable: {reason}")]
     Reply {
-        /// The child.
+        /// The child that was called.
         id: ChildId,
-        /// What is wrong with it.
+        /// The reason why the reply is unusable.
         reason: String,
     },
-    /// The supervisor that was asked has stopped. It did not run.
+    /// The calling supervisor has stopped. The request was not executed.
     #[error(transparent)]
     Stopped(#[from] Stopped),
 }
 
 impl CallError {
-    /// Whether the child may have done what it was asked. Where it has not, asking again is safe.
+    /// Returns true if the child may have executed the request. If false, a retry is safe.
     pub const fn may_have_run(&self) -> bool {
         match self {
             Self::Timeout { may_have_run, .. } => *may_have_run,
@@ -107,7 +116,8 @@ impl CallError {
         }
     }
 
-    /// Whether the same call may succeed later.
+    /// Returns true if the error is temporary. Check [`may_have_run`](Self::may_have_run) before
+    /// retrying a request that is not idempotent.
     pub const fn is_retryable(&self) -> bool {
         matches!(
             self,

@@ -1,4 +1,4 @@
-//! The runs of this member that can be asked.
+//! The registry of local runs that can receive calls.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -6,18 +6,18 @@ use rustc_hash::FxHashMap;
 
 use crate::{id::ChildId, runtime::run::Run};
 
-/// Runs by their child. Where two of one child overlap, the later one is asked.
+/// Local runs by child id. If two runs of a child overlap, the newer one receives the calls.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Here(RwLock<FxHashMap<ChildId, Arc<Run>>>);
 
 impl Here {
-    /// A run begins.
+    /// Registers a run that is starting.
     pub(in crate::runtime) fn begin(&self, run: Arc<Run>) {
         let mut runs = self.0.write().unwrap_or_else(PoisonError::into_inner);
         runs.insert(run.start.child.clone(), run);
     }
 
-    /// Nothing of a run is left.
+    /// Unregisters a run that has exited, unless a newer run has replaced it.
     pub(in crate::runtime) fn end(&self, run: &Run) {
         let mut runs = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if runs.get(&run.start.child).is_some_and(|it| it.start.run == run.start.run) {

@@ -1,5 +1,5 @@
-//! What holds of the frames in which members ask each other, whatever bytes come: no panic, and what was understood is
-//! understood again after it was written anew. The fuzz targets of gossip call this, which panics where a law is broken.
+//! Fuzz properties of the call protocol, used by the gossip fuzz targets. Decoding arbitrary bytes
+//! never panics, and every decoded frame survives a round trip.
 
 use std::fmt::Debug;
 
@@ -12,10 +12,10 @@ use super::{
 };
 use crate::id::ChildId;
 
-/// Of what comes to a member, and of what comes back.
+/// Checks the properties by decoding `bytes` both as requests and as responses.
 ///
 /// # Panics
-/// Where a law is broken.
+/// Panics if a property is violated.
 pub fn frames(bytes: &[u8]) {
     frames_of::<Question>(bytes);
     frames_of::<Answer>(bytes);
@@ -31,7 +31,7 @@ fn frames_of<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) 
     }
 }
 
-/// Frames as members send them, one of each kind, for a corpus.
+/// Returns one valid frame of each type, as a seed corpus.
 pub fn samples() -> Vec<Vec<u8>> {
     let question = |number, child| Question::Call {
         number,
@@ -58,7 +58,7 @@ pub fn samples() -> Vec<Vec<u8>> {
 fn sample(head: &impl Serialize) -> Vec<u8> {
     let mut frame = Vec::new();
     let has_form = put(head, b"{\"add\":1}", &mut frame).is_ok();
-    debug_assert!(has_form, "a head of a few bytes has a form");
+    debug_assert!(has_form, "a small header must be encodable");
     frame
 }
 

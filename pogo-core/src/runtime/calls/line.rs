@@ -1,4 +1,4 @@
-//! A stream over which this member asks for children of another.
+//! An outbound connection that multiplexes calls to the children of one other member.
 
 use std::{
     collections::BTreeMap,
@@ -25,21 +25,21 @@ use super::{
 };
 use crate::membership::Stream;
 
-/// The number of a question that nobody asks: its answer shows that the other end lives.
+/// Reserved request number for heartbeats. A response to it shows that the other member is alive.
 pub(super) const PULSE: u64 = u64::MAX;
-/// How often that is looked at.
+/// Time between heartbeats, and the time allowed for a response.
 pub(super) const PULSE_EVERY: Duration = Duration::from_secs(15);
 
 /// Reserved response number by which a leaving member asks the caller to send no new requests, and to close the
 /// connection once the pending ones are answered. Older releases ignore it.
 pub(super) const GO_AWAY: u64 = u64::MAX - 1;
 
-/// From so many on that wait, questions go out together.
+/// If more requests than this are pending, new ones are written in batches.
 const MANY: usize = 4;
 
 type Waiting = BTreeMap<u64, oneshot::Sender<(Outcome, Bytes)>>;
 
-/// A stream to another member; it closes when this is dropped.
+/// A connection to another member. Dropping it closes the stream.
 #[derive(Debug)]
 pub(super) struct Line {
     shared: Arc<Shared>,
@@ -50,9 +50,9 @@ pub(super) struct Line {
 struct Shared {
     out: Out,
     last: AtomicU64,
-    /// How often something has come.
+    /// Number of successful reads, used to detect a silent peer.
     heard: AtomicU64,
-    /// `None` once the stream has ended.
+    /// Pending requests by number, or `None` once the stream has closed.
     waiting: Mutex<Option<Waiting>>,
     phase: watch::Sender<Phase>,
     /// Notified when the connection is closing and no request is pending.
@@ -69,14 +69,14 @@ enum Phase {
     Closing,
 }
 
-/// Why a question has no answer.
+/// The reason why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Broken {
-    /// The stream has ended, before anything was sent.
+    /// The connection closed before the request was sent.
     Before,
-    /// After that: the question may have been read.
+    /// The connection closed after the request was sent, so the child may have read it.
     After,
-    /// So much waits to be sent that this was not.
+    /// The send buffer is full, so the request was not sent.
     Full,
 }
 
@@ -119,9 +119,9 @@ impl Line {
         reached.is_ok_and(|phase| *phase == Phase::Established)
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request and waits for its response.
     ///
-    /// Dropping the future tells the other member that nobody waits.
+    /// Dropping the future sends a cancellation to the other member.
     pub(super) async fn ask(
         &self,
         question: impl FnOnce(u64) -> Question,
@@ -189,7 +189,7 @@ impl Shared {
                     _ => {}
                 }
                 if let Some(asker) = self.remove(number) {
-                    // Who asked may have gone.
+                    // The caller may have stopped waiting.
                     drop(asker.send((outcome, body)));
                 }
             }
@@ -197,11 +197,12 @@ impl Shared {
         Ok(())
     }
 
-    /// Returns once the other end says nothing any more, as after a power cut.
+    /// Sends heartbeats, and returns if nothing is received for a whole interval, for example after
+    /// a power failure.
     async fn listen(&self) {
         loop {
             let heard = self.heard.load(Ordering::Relaxed);
-            // Where the stream has ended the others return.
+            // The read and write loops detect a closed stream.
             drop(self.out.send(&Question::Cancel { number: PULSE }, &[], true));
             sleep(PULSE_EVERY).await;
             if self.heard.load(Ordering::Relaxed) == heard {
@@ -210,7 +211,7 @@ impl Shared {
         }
     }
 
-    /// Whoever waits learns that no answer will come.
+    /// Closes the connection and fails all pending requests.
     fn close(&self) {
         self.advance(Phase::Closing);
         self.out.close();
@@ -218,13 +219,13 @@ impl Shared {
         drop(waiting);
     }
 
-    /// What a panic left behind is still whole: all is changed in single steps.
+    /// Locks the state and ignores poisoning, because no update can be left half done.
     fn lock(&self) -> MutexGuard<'_, Option<Waiting>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A question without its answer.
+/// A guard that cancels a pending request when it is dropped.
 struct Open<'a> {
     shared: &'a Shared,
     number: u64,
@@ -237,7 +238,7 @@ impl Drop for Open<'_> {
             return;
         }
         if self.shared.remove(self.number).is_some() {
-            // Where the stream has ended there is nobody to tell.
+            // If the stream has closed, the request is already cancelled.
             drop(self.shared.out.send(&Question::Cancel { number: self.number }, &[], true));
         }
     }

@@ -1,4 +1,4 @@
-//! What a run was asked and has not read yet, and the way back to whoever asked.
+//! The queue of unread requests of a run, and the handles used to reply to them.
 
 use std::{
     any::{Any, TypeId},
@@ -22,7 +22,7 @@ use crate::{
     spec::limits,
 };
 
-/// The requests that wait for one run, in the order in which they came.
+/// A bounded FIFO queue of requests for one run.
 #[derive(Default)]
 pub(in crate::runtime) struct Mailbox {
     letters: Mutex<Letters>,
@@ -32,34 +32,35 @@ pub(in crate::runtime) struct Mailbox {
 #[derive(Default)]
 struct Letters {
     waiting: VecDeque<(u64, Letter)>,
-    /// Of requests as bytes, together.
+    /// Total size of the queued JSON requests in bytes.
     bytes: usize,
     last: u64,
     is_closed: bool,
 }
 
-/// One request, and until when somebody waits for its reply.
+/// A queued request and its caller's deadline.
 pub(super) struct Letter {
     pub(super) until: Instant,
     pub(super) what: What,
 }
 
 pub(super) enum What {
-    /// As it was given, by somebody of this process.
+    /// A typed request from a local caller.
     Value(Box<dyn Asked>),
-    /// As JSON.
+    /// A JSON request and the handle for its response.
     Json(Bytes, Back),
 }
 
-/// An [`Ask`] whose types are erased.
+/// A type-erased [`Ask`].
 pub(super) trait Asked: Send {
-    /// Whether a child of this type can read it: two types may have the name of one kind.
+    /// Returns true if the request is for this child type. The kind name is not enough, because two
+    /// types can share it.
     fn is_for(&self, kind: TypeId) -> bool;
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
     fn give_back(self: Box<Self>, why: Unread);
 }
 
-/// A request with its types; the reply of a cast is not wanted.
+/// A typed request and its reply channel. A cast has no channel.
 pub(super) struct Ask<C: Callable> {
     pub(super) request: C::Request,
     pub(super) back: Option<oneshot::Sender<Heard<C::Reply>>>,
@@ -76,14 +77,14 @@ impl<C: Callable> Asked for Ask<C> {
 
     fn give_back(self: Box<Self>, why: Unread) {
         if let Some(back) = self.back {
-            // Who asked may have gone.
+            // The caller may have stopped waiting.
             drop(back.send(Err(why)));
         }
     }
 }
 
 impl Mailbox {
-    /// Puts a request behind the others; returns its number, by which it can be withdrawn.
+    /// Appends a request and returns the sequence number with which it can be withdrawn.
     pub(super) fn put(&self, letter: Letter) -> Result<u64, Unread> {
         let bytes = letter.bytes();
         let refusal = {
@@ -108,7 +109,7 @@ impl Mailbox {
         Err(refusal)
     }
 
-    /// Takes a request out that was not read yet; whether it was there.
+    /// Removes an unread request. Returns false if it is no longer queued.
     pub(super) fn withdraw(&self, number: u64) -> bool {
         let taken = {
             let mut letters = self.lock();
@@ -117,11 +118,11 @@ impl Mailbox {
             letters.bytes -= taken.as_ref().map_or(0, |(_, letter)| letter.bytes());
             taken
         };
-        // Dropped without the lock: it answers for itself.
+        // Dropping a request sends a response, so it must happen outside the lock.
         taken.is_some()
     }
 
-    /// The next request that the run can read.
+    /// Waits for the next valid request. Invalid and expired requests are rejected and skipped.
     pub(in crate::runtime) async fn next<C: Callable>(
         &self,
         run: &Arc<Run>,
@@ -138,7 +139,8 @@ impl Mailbox {
         }
     }
 
-    /// Gives everything back that was not read, and all that comes from now on.
+    /// Rejects all queued and future requests, so that their callers retry with the child's next
+    /// run.
     pub(in crate::runtime) fn close(&self) {
         let unread = {
             let mut letters = self.lock();
@@ -156,13 +158,14 @@ impl Mailbox {
         let (_, letter) = letters.waiting.pop_front()?;
         letters.bytes -= letter.bytes();
         if !letters.waiting.is_empty() {
-            // Where several read, each that came wakes one: the next must not wait for another.
+            // `Notify` stores only one permit, so pass the wake-up on in case several tasks are
+            // reading.
             self.came.notify_one();
         }
         Some(letter)
     }
 
-    /// What a panic left behind is still whole: all is changed in single steps.
+    /// Locks the state and ignores poisoning, because no update can be left half done.
     fn lock(&self) -> MutexGuard<'_, Letters> {
         self.letters.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -189,7 +192,8 @@ impl Letter {
         }
     }
 
-    /// What the child reads; `None` where it cannot, which is told.
+    /// Decodes the request for the child. If it is invalid or has expired, notifies the caller and
+    /// returns `None`.
     fn open<C: Callable>(self, run: &Arc<Run>) -> Option<(C::Request, ReplyTo<C::Reply>)> {
         let (until, run) = (self.until, Arc::clone(run));
         let (request, back) = match self.what {
@@ -218,7 +222,8 @@ impl Letter {
     }
 }
 
-/// The way back to whoever asked a child. Dropped, it tells them that no reply will come.
+/// A handle for replying to one request. Dropping it fails the call with
+/// [`CallError::Lost`](super::CallError::Lost).
 pub struct ReplyTo<R> {
     to: To<R>,
     run: Arc<Run>,
@@ -232,7 +237,7 @@ enum To<R> {
 }
 
 impl<R> ReplyTo<R> {
-    /// Whether somebody still waits: not after a cast, and no more where the caller has given up.
+    /// Returns true if the caller is still waiting. Returns false for a cast or a cancelled call.
     pub fn is_wanted(&self) -> bool {
         match &self.to {
             To::Nobody => false,
@@ -241,15 +246,17 @@ impl<R> ReplyTo<R> {
         }
     }
 
-    /// How long the caller waits from now on.
+    /// Returns the time until the call times out.
     pub fn time_left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
     }
 }
 
 impl<R: Serialize> ReplyTo<R> {
-    /// Replies. Whoever asked may have gone; then nobody hears it. Nor does anybody once the run is
-    /// over, or its lease where it is strict: its successor speaks for the child then.
+    /// Sends the reply.
+    ///
+    /// The reply is discarded if the caller has stopped waiting. It is also discarded if the run
+    /// has ended or a strict run's lease has expired, because a successor may already be running.
     pub fn send(self, reply: R) {
         if !self.run.may_speak() {
             return;
@@ -264,7 +271,7 @@ impl<R: Serialize> ReplyTo<R> {
                     Ok(reply) if reply.len() <= limits::CALL_BYTES => back.answer(outcome, &reply),
                     Ok(reply) => {
                         let (len, max) = (reply.len(), limits::CALL_BYTES);
-                        let why = format!("it has {len} bytes as JSON, at most {max} are allowed");
+                        let why = format!("it is {len} bytes as JSON, but the limit is {max}");
                         back.answer(Outcome::Unsaid(why), &[]);
                     }
                     Err(error) => back.answer(Outcome::Unsaid(shorten(error.to_string())), &[]),
@@ -280,18 +287,19 @@ impl<R> fmt::Debug for ReplyTo<R> {
     }
 }
 
-/// The way back for replies as JSON; each question gets one answer, also where this is dropped.
+/// Sends exactly one response to a JSON request. If dropped unused, it responds with
+/// [`Outcome::Lost`].
 pub(super) struct Back(Option<Way>);
 
 enum Way {
-    /// To another member, for the question of this number.
+    /// A remote caller's connection and request number.
     Line(Arc<Served>, u64),
-    /// To somebody here who has no types either.
+    /// A local caller that sent raw JSON.
     Here(oneshot::Sender<(Outcome, Bytes)>),
 }
 
 impl Back {
-    /// Where no reply is wanted.
+    /// Returns a responder that discards the response, for casts.
     pub(super) const fn nowhere() -> Self {
         Self(None)
     }

@@ -1,12 +1,12 @@
-//! Asking children, wherever they run.
+//! Request-response calls to children on any member.
 //!
-//! Each run has a mailbox, which its code reads when it likes. Whoever asks a child of this member puts a
-//! value there; what is asked of another member goes as JSON over a line of its own, beside all that
-//! carries membership, and is served there. Where a child is, and that it moves, is known from the
-//! records like everything else (R1), so no member has to be asked for it.
+//! Each run has a mailbox that the child reads at its own pace. A local caller queues a typed
+//! value. A remote caller sends JSON over a connection that is separate from membership traffic.
+//! The router finds the child in the local copy of the cluster state, so no lookup request is
+//! needed.
 //!
-//! What was handed over is never handed over again: only a request that no run has read is taken to
-//! the child's next run (R29).
+//! Delivery is at most once. A request is retried with the child's next run only if it is certain
+//! that no run has read it (R29).
 
 mod asking;
 mod by_hand;
@@ -40,39 +40,42 @@ pub(super) use self::{
 use super::child::Child;
 use crate::id::FencingToken;
 
-/// A kind whose children answer requests, by [`ChildContext::called`](super::ChildContext::called).
+/// A kind of child that handles requests, which it receives from
+/// [`ChildContext::called`](super::ChildContext::called).
 pub trait Callable: Child {
-    /// What they are asked. On the way to another member it is JSON.
+    /// The request type. It is sent as JSON between members.
     type Request: Serialize + DeserializeOwned + Clone + Send + Sync + 'static;
 
-    /// What they reply.
+    /// The reply type. It is sent as JSON between members.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
 }
 
-/// A child's reply, and the token under which it spoke.
+/// A child's reply and the fencing token of the instance that sent it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Replied<R> {
-    /// What it said.
+    /// The value that the child replied with.
     pub reply: R,
-    /// Of a strict child: whatever was written under a lower token is older than this reply.
+    /// The fencing token, if the child is strict. Anything written with a lower token is older than
+    /// this reply.
     pub token: Option<FencingToken>,
 }
 
-/// What becomes of a request of this process.
+/// The result of a typed request to a local child.
 type Heard<R> = Result<Replied<R>, Unread>;
 
-/// Why a request was not read, and never will be. New ones come last.
+/// The reason why a run will never read a request. This is part of the wire format: add new
+/// variants at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum Unread {
-    /// The child does not run here, or no more.
+    /// The child is not running on this member.
     NotHere,
-    /// It is of another kind.
+    /// The child has a different kind than the caller expected.
     OtherKind,
-    /// The most requests that may wait do.
+    /// Too many requests are pending.
     Busy,
-    /// Nobody waits for it any more.
+    /// The caller's deadline has passed.
     Expired,
-    /// The child's code cannot read it.
+    /// The request could not be deserialised.
     Illegible(String),
 }

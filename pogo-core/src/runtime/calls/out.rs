@@ -1,4 +1,5 @@
-//! What is written to a stream: at once where it takes it, else by a task that gathers what has come.
+//! A buffered frame writer. It writes immediately if the stream is ready, and otherwise in batches
+//! from a background task.
 
 use std::{
     io,
@@ -19,9 +20,10 @@ use tokio::{
 use super::wire;
 use crate::{membership::Stream, spec::limits};
 
-/// How long the other end may take nothing before it is given up.
+/// The connection fails if a write makes no progress for this long.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// From here on what is written makes room for what is not.
+/// Number of already written bytes above which the buffer is compacted. Also the capacity kept
+/// while idle.
 const WRITTEN: usize = 64 * 1024;
 
 /// The sending half of a stream.
@@ -31,21 +33,21 @@ pub(super) struct Out {
 }
 
 struct Half {
-    /// `None` once it is closed.
+    /// The stream, or `None` after it was closed.
     stream: Option<WriteHalf<Stream>>,
     bytes: Vec<u8>,
-    /// How many of them are written.
+    /// Length of the prefix of `bytes` that has been written.
     written: usize,
-    /// Somebody else writes what is there.
+    /// True while the background task is responsible for flushing the buffer.
     is_busy: bool,
 }
 
-/// Why a frame does not go out.
+/// The reason why a frame was not sent.
 #[derive(Debug)]
 pub(super) enum Unsent {
     /// The stream is closed.
     Closed,
-    /// The other end takes what there is too slowly for this one.
+    /// The send buffer is full because the peer reads too slowly.
     Full,
 }
 
@@ -55,8 +57,8 @@ impl Out {
         Self { half: Mutex::new(half), wake: Notify::new() }
     }
 
-    /// Sends a frame, at once unless others will follow soon: many in one write cost what one does. One
-    /// without a body goes out however much waits.
+    /// Queues a frame, and tries to write it immediately if `at_once` is set. Pass false to batch
+    /// it with the following frames. Frames without a body are exempt from the buffer limit.
     pub(super) fn send(
         &self,
         head: &impl Serialize,
@@ -76,7 +78,8 @@ impl Out {
         if half.is_busy {
             return Ok(());
         }
-        // Whoever is woken by this has nothing to do: where more is to be written, the task asks again.
+        // No waker is needed: if the write is incomplete, the background task polls the stream
+        // again.
         let is_written =
             at_once && matches!(half.write(&mut Context::from_waker(Waker::noop())), Ok(true));
         half.is_busy = !is_written;
@@ -87,11 +90,11 @@ impl Out {
         Ok(())
     }
 
-    /// Writes what was not written at once, until the stream breaks or is closed.
+    /// Flushes buffered frames until the stream fails or is closed.
     pub(super) async fn write_rest(&self) -> io::Result<()> {
         loop {
             self.wake.notified().await;
-            // Whoever is about to send something as well does so first.
+            // Let other tasks add their frames to this batch.
             yield_now().await;
             let mut is_over = false;
             while !is_over {
@@ -103,7 +106,7 @@ impl Out {
                             half.is_busy = false;
                             Poll::Ready(Ok(true))
                         }
-                        // Patience begins anew with each byte that is taken.
+                        // Any progress restarts the write timeout.
                         Ok(false) if half.written != before => Poll::Ready(Ok(false)),
                         Ok(false) => Poll::Pending,
                         Err(error) => Poll::Ready(Err(error)),
@@ -114,21 +117,22 @@ impl Out {
         }
     }
 
-    /// Nothing is sent any more.
+    /// Closes the writer. Buffered frames are not sent.
     pub(super) fn close(&self) {
         let stream = self.lock().stream.take();
         drop(stream);
         self.wake.notify_one();
     }
 
-    /// What a panic left behind is still whole: all is changed in single steps.
+    /// Locks the state and ignores poisoning, because no update can be left half done.
     fn lock(&self) -> MutexGuard<'_, Half> {
         self.half.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Half {
-    /// Writes what the stream takes now; whether that was all.
+    /// Writes as much as possible without blocking. Returns true if everything was written and
+    /// flushed.
     fn write(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let stream = self.stream.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         while let Some(rest) = self.bytes.get(self.written..).filter(|rest| !rest.is_empty()) {
@@ -148,7 +152,7 @@ impl Half {
         }
     }
 
-    /// Forgets what is written, once that is most of what there is.
+    /// Removes the written prefix once it takes up more than half of the buffer.
     fn make_room(&mut self) {
         if self.written > WRITTEN && self.written > self.bytes.len() / 2 {
             self.bytes.drain(..self.written);

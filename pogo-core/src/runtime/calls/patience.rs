@@ -1,7 +1,7 @@
-//! The clock by which callers wait.
+//! The timer for call timeouts.
 //!
-//! Neither their own runtime's, which jumps where a test has paused it, nor the driver's, which ends with
-//! its supervisor.
+//! It has its own runtime. The caller's clock jumps ahead if a test has paused it, and the driver's
+//! runtime stops with its supervisor.
 
 use std::{
     sync::{OnceLock, mpsc},
@@ -14,23 +14,23 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-/// Real time, on a thread that begins with the first call of the process.
+/// The process-wide real-time timer runtime. Its thread starts with the first call.
 static REAL: OnceLock<Option<Handle>> = OnceLock::new();
 
-/// Where nothing else is said, real time.
+/// A source of timeouts. The default uses real time.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Patience(Option<Handle>);
 
 impl Patience {
-    /// The time of a runtime that outlives all calls.
+    /// Creates a timer that uses the clock of the given runtime, which must outlive all calls.
     pub(super) const fn by(clock: Handle) -> Self {
         Self(Some(clock))
     }
 
-    /// Resolves after that time.
+    /// Returns a future that resolves after `time`.
     pub(super) fn sleep(&self, time: Duration) -> Sleep {
         let clock = self.0.as_ref().or_else(|| REAL.get_or_init(begin).as_ref());
-        // Where the system gives no thread, the caller's own clock has to do.
+        // Fall back to the caller's clock if the timer thread could not be started.
         let _clock = clock.map(Handle::enter);
         sleep(time)
     }
@@ -40,7 +40,7 @@ fn begin() -> Option<Handle> {
     let (tell, told) = mpsc::channel();
     let clock = thread::Builder::new().name("pogo-clock".to_owned()).spawn(move || {
         let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
-        // Whoever asked waits for it.
+        // The receiver is waiting, so this cannot fail.
         drop(tell.send(runtime.handle().clone()));
         runtime.block_on(std::future::pending::<()>());
     });

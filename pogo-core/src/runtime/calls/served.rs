@@ -1,4 +1,4 @@
-//! A stream over which another member asks for children here.
+//! An inbound connection over which another member calls local children.
 
 use std::{
     collections::BTreeMap,
@@ -24,12 +24,12 @@ use super::{
 };
 use crate::{id::ChildId, membership::Stream, runtime::run::Run, spec::limits};
 
-/// From so many on that are open, answers go out together.
+/// If at least this many requests are pending, responses are written in batches.
 const MANY: usize = 4;
-/// A day: nobody waits for longer.
+/// Upper bound on a caller's timeout: one day, in milliseconds.
 const MOST_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// The questions of one stream that have no answer yet.
+/// An inbound connection and its unanswered requests.
 #[derive(Debug)]
 pub(super) struct Served {
     out: Out,
@@ -39,24 +39,25 @@ pub(super) struct Served {
 #[derive(Debug, Default)]
 struct Open {
     questions: BTreeMap<u64, Asked>,
-    /// Of all their requests together.
+    /// Total size of the pending requests in bytes.
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct Asked {
     bytes: usize,
-    /// The letter by which it waits for a run.
+    /// The run that has the request in its mailbox, and the sequence number there.
     letter: Option<(Arc<Run>, u64)>,
 }
 
-/// Ends a stream however its task does.
+/// A guard that closes the connection and withdraws its unread requests, even if the task is
+/// aborted.
 struct Ending(Arc<Served>);
 
 impl Drop for Ending {
     fn drop(&mut self) {
         self.0.out.close();
-        // Not under the lock: a letter that is taken out answers for itself.
+        // Withdrawing a request sends a response, which takes this lock again.
         let open = std::mem::take(&mut *self.0.lock());
         for (run, letter) in open.questions.into_values().filter_map(|asked| asked.letter) {
             run.mailbox.withdraw(letter);
@@ -64,7 +65,7 @@ impl Drop for Ending {
     }
 }
 
-/// Answers what comes over a stream, until that ends or says what is no question.
+/// Serves requests until the stream closes or delivers a malformed frame.
 pub(super) async fn serve(here: Arc<Here>, stream: Stream, mut is_leaving: watch::Receiver<bool>) {
     let (reader, writer) = tokio::io::split(stream);
     let served = Arc::new(Served { out: Out::new(writer), open: Mutex::default() });
@@ -76,7 +77,7 @@ pub(super) async fn serve(here: Arc<Here>, stream: Stream, mut is_leaving: watch
         // Requests may still be in flight, so it is the caller that closes the connection.
         std::future::pending::<()>().await;
     };
-    // Either ends the other; and nobody who asked over it waits any more.
+    // The connection ends as soon as reading or writing ends.
     tokio::select! {
         _ = served.out.write_rest() => {}
         _ = served.read(&here, reader) => {}
@@ -87,7 +88,7 @@ pub(super) async fn serve(here: Arc<Here>, stream: Stream, mut is_leaving: watch
 impl Served {
     async fn read(self: &Arc<Self>, here: &Here, mut reader: ReadHalf<Stream>) -> io::Result<()> {
         let mut came = BytesMut::with_capacity(8 * 1024);
-        // Whoever lives says so.
+        // A live caller sends heartbeats, so a long silence means that it is gone.
         while timeout(PULSE_EVERY * 4, reader.read_buf(&mut came)).await?? > 0 {
             while let Some((question, body)) = wire::take(&mut came).map_err(io::Error::other)? {
                 match question {
@@ -97,7 +98,7 @@ impl Served {
                     }
                     Question::Cancel { number: PULSE } => {
                         let alive = Answer { number: PULSE, outcome: Outcome::Taken };
-                        // Where the stream has ended nobody waits.
+                        // If the stream has closed, the caller is no longer waiting.
                         drop(self.out.send(&alive, &[], true));
                     }
                     Question::Cancel { number } => {
@@ -121,7 +122,7 @@ impl Served {
         request: Bytes,
     ) {
         let refuse = |why| {
-            // Where the stream has ended nobody waits.
+            // If the stream has closed, the caller is no longer waiting.
             drop(self.out.send(&Answer { number, outcome: Outcome::Unread(why) }, &[], true));
         };
         let Some(run) = here.run(child) else { return refuse(Unread::NotHere) };
@@ -134,19 +135,20 @@ impl Served {
         let back = if replies { Back::line(Arc::clone(self), number) } else { Back::nowhere() };
         match run.mailbox.put(Letter { until, what: What::Json(request, back) }) {
             Ok(letter) if replies => {
-                // It may have its answer by now.
+                // The child may have replied already.
                 if let Some(asked) = self.lock().questions.get_mut(&number) {
                     asked.letter = Some((run, letter));
                 }
             }
             Ok(_) => self.answer(number, Outcome::Taken, &[]),
-            // Where a reply was wanted the refusal is on its way.
+            // For a call, the mailbox has already sent the rejection. A cast needs it sent here.
             Err(why) if !replies => self.answer(number, Outcome::Unread(why), &[]),
             Err(_) => {}
         }
     }
 
-    /// Notes a question; false where one member has too many.
+    /// Registers a pending request. Returns false if the connection is at its limit or the number
+    /// is in use.
     fn open(&self, number: u64, bytes: usize) -> bool {
         let mut open = self.lock();
         let is_full = open.questions.len() >= limits::CALLS_OPEN
@@ -166,25 +168,25 @@ impl Served {
         Some(asked)
     }
 
-    /// Answers a question that still is open.
+    /// Sends the response to a request, unless it was already answered or cancelled.
     pub(super) fn answer(&self, number: u64, outcome: Outcome, body: &[u8]) {
         if self.close(number).is_none() {
             return;
         }
         let many = self.lock().questions.len() >= MANY;
         if let Err(Unsent::Full) = self.out.send(&Answer { number, outcome }, body, !many) {
-            let why = "too much waits to be sent to whoever asked".to_owned();
-            // Where the stream has ended nobody waits.
+            let why = "the send buffer of the caller's connection is full".to_owned();
+            // If the stream has closed, the caller is no longer waiting.
             drop(self.out.send(&Answer { number, outcome: Outcome::Unsaid(why) }, &[], true));
         }
     }
 
-    /// Whether somebody waits for the answer.
+    /// Returns true if the caller is still waiting for this request's response.
     pub(super) fn is_open(&self, number: u64) -> bool {
         self.lock().questions.contains_key(&number)
     }
 
-    /// What a panic left behind is still whole: all is changed in single steps.
+    /// Locks the state and ignores poisoning, because no update can be left half done.
     fn lock(&self) -> MutexGuard<'_, Open> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }

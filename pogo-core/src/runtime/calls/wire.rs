@@ -1,4 +1,5 @@
-//! Questions and answers as bytes: a length, a head, and what children say in JSON, which is the rest.
+//! The wire format of calls. A frame consists of a length prefix, a postcard header and a JSON
+//! body.
 
 use bytes::{Buf, Bytes, BytesMut};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -6,57 +7,58 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::Unread;
 use crate::{id::ChildId, spec::limits};
 
-/// The length before each frame.
+/// Size of the length prefix in bytes.
 const LENGTH: usize = 4;
-/// What the head of a frame may have at most.
+/// Space allowed for a frame's header, in bytes.
 const HEAD: usize = 1024;
 
-/// What one member asks another. New ones come last.
+/// The header of a frame sent by the caller. Add new variants at the end.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Question {
-    /// What follows is for this child.
+    /// A request for a child. The frame's body holds the request.
     Call {
         number: u64,
-        /// How long the one who asks still waits.
+        /// Remaining timeout of the call in milliseconds.
         within_ms: u64,
         child: ChildId,
-        /// Of this kind; empty where that does not matter.
+        /// The kind that the child must have. An empty string accepts any kind.
         kind: String,
-        /// Whether a reply is wanted, or only that the child will read it.
+        /// True if the caller expects a reply; false if it only needs confirmation that the request
+        /// is queued.
         replies: bool,
     },
-    /// Nobody waits for the answer any more.
+    /// The caller has stopped waiting for this request.
     Cancel { number: u64 },
 }
 
-/// What became of a question.
+/// The header of the response to the request with the same number.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Answer {
     pub(super) number: u64,
     pub(super) outcome: Outcome,
 }
 
-/// New ones come last.
+/// The result of a request. Add new variants at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Outcome {
-    /// What follows is the child's reply, with its token where it is strict.
+    /// The frame's body holds the child's reply. A strict child includes its fencing token.
     Replied { token: Option<u64> },
-    /// It waits for the child, and no reply is wanted.
+    /// The cast was queued in the child's mailbox.
     Taken,
-    /// The child has not read it, and never will.
+    /// The child has not read the request and never will.
     Unread(Unread),
-    /// The child has read it, and nothing more will come.
+    /// The child read the request but will not reply.
     Lost,
-    /// The child has read it, and its reply cannot be sent.
+    /// The child replied, but the reply could not be sent for the given reason.
     Unsaid(String),
 }
 
-/// Bytes that are no frame of this protocol.
+/// The bytes are not a valid frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("what came is no frame of this protocol")]
+#[error("malformed frame in the call protocol")]
 pub(super) struct Malformed;
 
-/// Appends a frame.
+/// Encodes a frame and appends it to `out`.
 pub(super) fn put(head: &impl Serialize, body: &[u8], out: &mut Vec<u8>) -> Result<(), Malformed> {
     let start = out.len();
     out.extend_from_slice(&[0; LENGTH]);
@@ -72,7 +74,7 @@ pub(super) fn put(head: &impl Serialize, body: &[u8], out: &mut Vec<u8>) -> Resu
     Err(Malformed)
 }
 
-/// Takes the next frame off what has come, once it is there whole.
+/// Removes and decodes the first frame in the buffer. Returns `None` if it is incomplete.
 pub(super) fn take<T: DeserializeOwned>(
     came: &mut BytesMut,
 ) -> Result<Option<(T, Bytes)>, Malformed> {
