@@ -13,10 +13,10 @@ use serde::de::DeserializeOwned;
 use tokio::{runtime::Handle, sync::mpsc};
 
 use super::{
-    calls::{Asker, Door, Lookout},
+    calls::{Asker, ClusterView, Listener},
     child::{Child, Exit},
     context::ChildContext,
-    fence::{Fence, Lease, Told},
+    fence::{Fence, Lease, ManualLease},
     kind::{Closure, Kinds, Typed},
     run::Notice,
     runs::Runs,
@@ -80,7 +80,7 @@ pub struct ChildRunner {
     runs: Runs,
     notices: mpsc::UnboundedReceiver<Notice>,
     /// The listener for calls from other members.
-    door: Option<Door>,
+    listener: Option<Listener>,
     /// A notice that `poll` received and `take_inputs` has not yet processed.
     next: Option<Notice>,
     leases: Option<Leases>,
@@ -91,7 +91,7 @@ struct Leases {
     clock: Arc<dyn Clock>,
     ttl: Duration,
     /// The number and lease of the most recent session.
-    last: Option<(u64, Arc<Told>)>,
+    last: Option<(u64, Arc<ManualLease>)>,
 }
 
 impl fmt::Debug for Leases {
@@ -105,7 +105,7 @@ impl ChildRunner {
     pub fn new(kinds: ChildKinds, runtime: Handle) -> Self {
         let (sender, notices) = mpsc::unbounded_channel();
         let runs = Runs::new(kinds.0, runtime, sender);
-        Self { runs, notices, door: None, next: None, leases: None }
+        Self { runs, notices, listener: None, next: None, leases: None }
     }
 
     /// Makes strict runs stop before their session's lease expires, as a real supervisor does.
@@ -133,7 +133,8 @@ impl ChildRunner {
     pub fn start(&mut self, member: MemberName, start: StartChild) {
         let strict = self.leases.as_ref().filter(|_| start.token.is_some());
         let fence = strict.map(|Leases { clock, ttl, last }| {
-            let lease = last.as_ref().map(|(_, lease)| Arc::<Told>::clone(lease) as Arc<dyn Lease>);
+            let lease =
+                last.as_ref().map(|(_, lease)| Arc::<ManualLease>::clone(lease) as Arc<dyn Lease>);
             Fence::over(lease, Arc::clone(clock), *ttl)
         });
         self.runs.start(member, start, fence);
@@ -157,13 +158,13 @@ impl ChildRunner {
 
     /// Returns a client that calls children on behalf of this member. It uses the argument to
     /// locate children and connect to other members.
-    pub fn asker(&self, lookout: impl Lookout) -> Asker {
-        Asker::new(self.runs.here(), lookout, self.runs.runtime().clone())
+    pub fn asker(&self, view: impl ClusterView) -> Asker {
+        Asker::new(self.runs.local_runs(), view, self.runs.runtime().clone())
     }
 
     /// Starts serving calls that other members send over `streams`.
     pub fn listen(&mut self, streams: mpsc::Receiver<Incoming>) {
-        self.door = Some(Door::open(self.runs.here(), streams, self.runs.runtime()));
+        self.listener = Some(Listener::open(self.runs.local_runs(), streams, self.runs.runtime()));
     }
 
     /// Stops serving calls gracefully, as a member does before it leaves.
@@ -173,10 +174,10 @@ impl ChildRunner {
     /// # Cancel safety
     /// Dropping the future aborts the remaining connections.
     pub fn stop_listening(&mut self) -> impl Future<Output = ()> + Send + use<> {
-        let door = self.door.take();
+        let listener = self.listener.take();
         async {
-            if let Some(door) = door {
-                door.close().await;
+            if let Some(listener) = listener {
+                listener.close().await;
             }
         }
     }

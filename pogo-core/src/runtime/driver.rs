@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::{
-    calls::{Desk, Door, Way},
+    calls::{Listener, PendingStream, Router},
     clock::SystemClock,
     events::{Observers, Subscription},
     fence::Fence,
@@ -64,7 +64,7 @@ pub(super) enum Command {
     /// Watches the status of one child.
     Watch(ChildId, oneshot::Sender<watch::Receiver<Option<ChildInfo>>>),
     /// Opens a stream to the named member, if it exists.
-    Way(MemberName, oneshot::Sender<Option<Way>>),
+    Connect(MemberName, oneshot::Sender<Option<PendingStream>>),
     /// Shuts the supervisor down.
     Shutdown,
 }
@@ -78,8 +78,8 @@ pub(super) struct Driver {
     pub(super) line: Line,
     pub(super) runs: Runs,
     /// The listener for calls from other members, if the backend supports streams.
-    pub(super) door: Option<Door>,
-    pub(super) desk: Arc<Desk>,
+    pub(super) listener: Option<Listener>,
+    pub(super) router: Arc<Router>,
     /// Yields the node's leave request once incoming calls have been drained.
     pub(super) leaving: JoinSet<RequestId>,
     pub(super) notices: mpsc::UnboundedReceiver<Notice>,
@@ -190,7 +190,8 @@ impl Driver {
     fn joined(&mut self) -> bool {
         let streams = self.line.presence().and_then(|presence| presence.incoming_streams());
         let runs = &self.runs;
-        self.door = streams.map(|streams| Door::open(runs.here(), streams, runs.runtime()));
+        self.listener =
+            streams.map(|streams| Listener::open(runs.local_runs(), streams, runs.runtime()));
         let capabilities = self.capabilities.clone();
         self.handle(Input::Joined { me: self.me.clone(), capabilities })
     }
@@ -252,7 +253,7 @@ impl Driver {
             }
             Command::StopDeadline(spec, reply) => drop(reply.send(self.stop_deadline(&spec))),
             Command::Wake(after, reply) => drop(tokio::spawn(wake(after, reply))),
-            Command::Way(member, reply) => drop(reply.send(self.way(&member))),
+            Command::Connect(member, reply) => drop(reply.send(self.connect(&member))),
             Command::Subscribe(sieve, reply) => {
                 drop(reply.send(self.observers.subscribe(sieve, self.node.inspect())));
             }
@@ -271,7 +272,7 @@ impl Driver {
         Some(StopDeadline { stop_in: stop_at.since(now), kill_in: kill_at.since(now) })
     }
 
-    fn way(&self, member: &MemberName) -> Option<Way> {
+    fn connect(&self, member: &MemberName) -> Option<PendingStream> {
         let members = self.node.inspect().members();
         let member = members.into_iter().find(|it| !it.is_me && it.id.name == *member)?;
         Some(self.line.presence()?.open_stream(&member.id))
@@ -289,11 +290,11 @@ impl Driver {
     /// the outcome of calls in flight unknown.
     fn leave(&mut self, id: RequestId) {
         self.warn_of_forgotten();
-        let Some(door) = self.door.take() else {
+        let Some(listener) = self.listener.take() else {
             return self.line.request(id, MembershipRequest::Leave);
         };
         self.leaving.spawn(async move {
-            door.close().await;
+            listener.close().await;
             id
         });
     }
@@ -349,7 +350,7 @@ impl Driver {
                 }
             }
             Output::Event(event) => {
-                self.desk.observe(&event);
+                self.router.observe(&event);
                 self.tally.note(now.mono, &event, self.node.inspect());
                 self.observers.publish(event, self.node.inspect());
             }

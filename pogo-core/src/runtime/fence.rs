@@ -27,9 +27,9 @@ pub(super) trait Lease: Send + Sync {
 }
 
 /// The lease of a backend session.
-struct Held(Arc<dyn Presence>);
+struct SessionLease(Arc<dyn Presence>);
 
-impl Lease for Held {
+impl Lease for SessionLease {
     fn deadline(&self) -> Option<Timestamp> {
         self.0.lease_deadline()
     }
@@ -37,15 +37,15 @@ impl Lease for Held {
 
 /// A lease that is renewed explicitly, for manually driven nodes.
 #[derive(Debug, Default)]
-pub(super) struct Told(AtomicU64);
+pub(super) struct ManualLease(AtomicU64);
 
-impl Told {
+impl ManualLease {
     pub(super) fn renew(&self, until: Timestamp) {
         self.0.fetch_max(until.as_nanos(), Ordering::AcqRel);
     }
 }
 
-impl Lease for Told {
+impl Lease for ManualLease {
     fn deadline(&self) -> Option<Timestamp> {
         Some(Timestamp::from_nanos(self.0.load(Ordering::Acquire)))
     }
@@ -53,9 +53,9 @@ impl Lease for Told {
 
 /// The deadline until which a strict run may be polled. Cloning it is cheap.
 #[derive(Clone)]
-pub(super) struct Fence(Arc<Terms>);
+pub(super) struct Fence(Arc<Inner>);
 
-struct Terms {
+struct Inner {
     /// The lease. If there is none, the run is never polled.
     lease: Option<Arc<dyn Lease>>,
     clock: Arc<dyn Clock>,
@@ -71,7 +71,7 @@ impl Fence {
         clock: Arc<dyn Clock>,
         ttl: Duration,
     ) -> Self {
-        let lease = presence.map(|presence| Arc::new(Held(presence)) as Arc<dyn Lease>);
+        let lease = presence.map(|presence| Arc::new(SessionLease(presence)) as Arc<dyn Lease>);
         Self::over(lease, clock, ttl)
     }
 
@@ -81,7 +81,7 @@ impl Fence {
         ttl: Duration,
     ) -> Self {
         let last = AtomicU64::new(0);
-        let fence = Self(Arc::new(Terms { lease, clock, margin: lease_margin(ttl), last }));
+        let fence = Self(Arc::new(Inner { lease, clock, margin: lease_margin(ttl), last }));
         // Cache the expiry now, in case the session ends before the first poll.
         fence.deadline();
         fence
@@ -90,8 +90,8 @@ impl Fence {
     /// Returns the time from which the run is no longer polled. Each lease renewal extends it.
     pub(super) fn deadline(&self) -> Timestamp {
         let lease = self.0.lease.as_ref().and_then(|lease| lease.deadline());
-        let told = lease.map_or(0, Timestamp::as_nanos);
-        let known = self.0.last.fetch_max(told, Ordering::AcqRel).max(told);
+        let reported = lease.map_or(0, Timestamp::as_nanos);
+        let known = self.0.last.fetch_max(reported, Ordering::AcqRel).max(reported);
         Timestamp::from_nanos(known).earlier_by(self.0.margin)
     }
 

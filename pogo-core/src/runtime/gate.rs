@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn run_of_a_process_that_stands_still_goes_on_with_it() {
+    async fn paused_run_resumes_when_the_gate_opens() {
         let gate = Arc::<Gate>::default();
         gate.close();
         let its = Arc::clone(&gate);

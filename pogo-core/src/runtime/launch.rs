@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{
-    calls::{Desk, Driven, Patience},
+    calls::{CallTimer, DriverDirectory, Router},
     clock::SystemClock,
     driver::{Command, Driver, Inbox},
     error::StartError,
@@ -102,8 +102,9 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     let runs = Runs::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
         .abort_past_deadline(plan.abort_past_deadline)
         .with_driver(command_sender.downgrade());
-    let directory = Box::new(Driven(command_sender.downgrade()));
-    let desk = Arc::new(Desk::new(runs.here(), directory, Patience::default(), plan.runtime));
+    let directory = Box::new(DriverDirectory(command_sender.downgrade()));
+    let router =
+        Arc::new(Router::new(runs.local_runs(), directory, CallTimer::default(), plan.runtime));
     let driver = Driver {
         node: Node::new(plan.config, boot, seed, plan.clock.now()),
         clock: plan.clock,
@@ -111,8 +112,8 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         me,
         line: Line::new(plan.joining, session),
         runs,
-        door: None,
-        desk: Arc::clone(&desk),
+        listener: None,
+        router: Arc::clone(&router),
         leaving: JoinSet::new(),
         notices,
         inbox: Inbox::new(commands),
@@ -120,7 +121,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         tally: Tally::default(),
         ready: ready_sender,
     };
-    (driver, Inner { commands: command_sender, ready, kinds: plan.kinds, desk })
+    (driver, Inner { commands: command_sender, ready, kinds: plan.kinds, router })
 }
 
 /// Submits the initial children (R20), retrying after transient backend errors.

@@ -40,7 +40,8 @@ mod supervisor;
 #[cfg(test)]
 mod tests;
 
-pub use self::calls::laws;
+#[doc(hidden)]
+pub use self::calls::{ClusterView as Lookout, fuzz, fuzz as laws};
 #[doc(hidden)]
 pub use self::sieve::Sieve;
 /// Used by a [`Builder`] to open a backend from a URL.
@@ -50,7 +51,7 @@ pub use crate::backend::{
 
 pub use self::{
     builder::Builder,
-    calls::{Asker, CallError, Callable, Calling, Lookout, Replied, ReplyTo, Way},
+    calls::{Asker, CallError, Callable, Calling, ClusterView, PendingStream, Replied, ReplyTo},
     child::{Child, ChildError, Exit},
     child_runner::{ChildKinds, ChildRunner},
     clock::SystemClock,
@@ -62,3 +63,7 @@ pub use self::{
     stop_deadline::StopDeadline,
     supervisor::{Batch, DrainOutcome, Supervisor},
 };
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `PendingStream`")]
+pub type Way = PendingStream;

@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use super::{
-    calls::Here,
+    calls::LocalRuns,
     deadline::{KILL, enforce, outlive_driver},
     driver::Command,
     fence::Fence,
@@ -44,7 +44,7 @@ pub(super) struct Runs {
     runtime: Handle,
     notices: UnboundedSender<Notice>,
     /// The local runs that can receive calls.
-    here: Arc<Here>,
+    registry: Arc<LocalRuns>,
     /// Suspends polling while a process pause is simulated.
     gate: Arc<Gate>,
     /// The driver's command channel, or `None` if the node is driven manually.
@@ -78,7 +78,7 @@ impl Runs {
             kinds,
             runtime,
             notices,
-            here: Arc::default(),
+            registry: Arc::default(),
             gate: Arc::default(),
             commands: None,
             abort_past_deadline: false,
@@ -104,8 +104,8 @@ impl Runs {
     }
 
     /// Returns the table of local runs that can receive calls.
-    pub(super) fn here(&self) -> Arc<Here> {
-        Arc::clone(&self.here)
+    pub(super) fn local_runs(&self) -> Arc<LocalRuns> {
+        Arc::clone(&self.registry)
     }
 
     /// Returns the runtime on which children are spawned.
@@ -120,7 +120,7 @@ impl Runs {
         let line = (self.notices.clone(), self.commands.clone());
         let guards = (fence, Arc::clone(&self.gate));
         let run = Run::new(start, member, guards, self.runtime.clone(), line);
-        self.here.begin(Arc::clone(&run));
+        self.registry.begin(Arc::clone(&run));
         self.prepared.push(run.prepare(code));
         self.live.insert(id, Live { run, alarm: None, stops_until: Timestamp::MAX });
         if self.prepared.len() >= TOGETHER {
@@ -206,7 +206,7 @@ impl Runs {
             }
             Notice::Exited(run, end) => {
                 let live = self.live.remove(&run)?;
-                self.here.end(&live.run);
+                self.registry.end(&live.run);
                 if let Some((at, _)) = live.alarm {
                     self.alarms.remove(&(at, run));
                 }
@@ -305,7 +305,7 @@ impl Drop for Runs {
             live.run.tell(|control| control.abort = true);
             // Callers share this table. A strict run left in it would keep the session's lease
             // alive.
-            self.here.end(&live.run);
+            self.registry.end(&live.run);
         }
         let strict = |live: &Live| live.run.fence.is_some().then(|| Arc::clone(&live.run));
         let strict: Vec<_> = self.live.values().filter_map(strict).collect();

@@ -5,7 +5,7 @@ use std::{fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
-    builder::Builder, calls::Desk, driver::Command, error::Stopped, events::Events, kind::Kinds,
+    builder::Builder, calls::Router, driver::Command, error::Stopped, events::Events, kind::Kinds,
     metrics::Metrics,
 };
 use crate::{
@@ -75,7 +75,7 @@ pub(super) struct Inner {
     /// Whether the node is ready. The channel closes when the driver thread exits.
     pub(super) ready: watch::Receiver<bool>,
     pub(super) kinds: Kinds,
-    pub(super) desk: Arc<Desk>,
+    pub(super) router: Arc<Router>,
 }
 
 impl<B: Backends> Supervisor<B> {

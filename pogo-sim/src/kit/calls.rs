@@ -13,7 +13,7 @@ use pogo_core::{
     id::{ChildId, MemberName},
     membership::{Incoming, MembershipError, Stream},
     node::ChildInfo,
-    runtime::{Asker, ChildRunner, Lookout, Way},
+    runtime::{Asker, ChildRunner, ClusterView, PendingStream},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split},
@@ -169,7 +169,7 @@ struct Eyes {
     process: Process,
 }
 
-impl Lookout for Eyes {
+impl ClusterView for Eyes {
     fn watch(&self, child: &ChildId) -> watch::Receiver<Option<ChildInfo>> {
         let mut shared = self.net.lock();
         let sight = shared.seats.get_mut(&self.process.0).map(|seat| {
@@ -179,7 +179,7 @@ impl Lookout for Eyes {
         sight.unwrap_or_else(|| watch::Sender::new(None).subscribe())
     }
 
-    fn open(&self, to: &MemberName) -> Way {
+    fn open(&self, to: &MemberName) -> PendingStream {
         let (net, from, to) = (self.net.clone(), self.process.clone(), to.clone());
         Box::pin(async move {
             let unavailable = || MembershipError::Unavailable {

@@ -19,12 +19,12 @@ pub(super) struct ControlGroup(PathBuf);
 impl ControlGroup {
     /// Returns the cgroup for the shim with this process id, without creating it. It lies below the
     /// current process's cgroup, which the agent and its shims share.
-    pub(super) fn of(keeper: u32) -> Option<Self> {
+    pub(super) fn of(shim: u32) -> Option<Self> {
         let own = fs::read_to_string("/proc/self/cgroup").ok()?;
         let own = own.lines().find_map(|line| line.strip_prefix("0::/"))?;
         let mut roots = ROOTS.iter().map(|root| Path::new(root).join(own));
         let parent = roots.find(|it| it.join("cgroup.controllers").exists())?;
-        Some(Self(parent.join(format!("program-{keeper}"))))
+        Some(Self(parent.join(format!("program-{shim}"))))
     }
 
     /// Creates the cgroup. Returns `None` if that fails or the kernel lacks `cgroup.kill`.

@@ -10,29 +10,29 @@
 #[cfg(target_os = "linux")]
 mod cgroup;
 #[cfg(target_os = "linux")]
-mod control;
-#[cfg(not(target_os = "linux"))]
-mod elsewhere;
-#[cfg(target_os = "linux")]
-mod keeper;
+mod control_socket;
+mod cron;
 #[cfg(target_os = "linux")]
 mod orphans;
-mod parts;
+mod output_capture;
 #[cfg(target_os = "linux")]
 mod process;
-mod rounds;
+#[cfg(not(target_os = "linux"))]
+mod process_portable;
+#[cfg(target_os = "linux")]
+mod process_tree;
+mod reexec;
+#[cfg(target_os = "linux")]
+mod run_lock;
 mod schedule;
-mod scribe;
-mod timetable;
+mod schedule_state;
 #[cfg(target_os = "linux")]
-mod tree;
+mod shim;
 #[cfg(target_os = "linux")]
-mod turn;
+mod shim_protocol;
 mod user;
 #[cfg(target_os = "linux")]
 mod watchdog;
-#[cfg(target_os = "linux")]
-mod words;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,23 +49,23 @@ use pogo::{
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-#[cfg(not(target_os = "linux"))]
-use self::elsewhere::Process;
+pub(crate) use self::output_capture::OUTPUT;
 #[cfg(target_os = "linux")]
 use self::process::Process;
-pub(crate) use self::scribe::OUTPUT;
-pub use self::{
-    parts::play_part,
-    rounds::Memory,
-    schedule::{Missed, Overlap, Punctuality, Tally},
-};
+#[cfg(not(target_os = "linux"))]
+use self::process_portable::Process;
 use self::{
-    schedule::{Keeper, Plan},
-    scribe::Scribe,
+    output_capture::OutputCapture,
+    schedule::{ScheduleOptions, Scheduler},
+};
+pub use self::{
+    reexec::play_part,
+    schedule::{Missed, Overlap, Punctuality, Tally},
+    schedule_state::Memory,
 };
 
 /// How long descendants may take to exit after the program itself has exited.
-const REST_WITHIN: Duration = Duration::from_secs(1);
+const DESCENDANTS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a run whose deadline has expired waits for the supervisor's own stop request.
 const STOP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -126,8 +126,8 @@ struct Settings {
 
 impl Settings {
     /// Returns the schedule settings, or `None` for a program that runs continuously.
-    fn plan(&self) -> Option<Plan> {
-        Some(Plan {
+    fn plan(&self) -> Option<ScheduleOptions> {
+        Some(ScheduleOptions {
             schedule: self.schedule.clone()?,
             timezone: self.timezone.clone(),
             missed: self.missed.unwrap_or_default(),
@@ -232,32 +232,32 @@ impl Child for Command {
         let Program(settings) = program;
         if let Some(plan) = &settings.plan() {
             let (output, punctuality) = (&self.output, &self.punctuality);
-            return Keeper { settings: &settings, plan, output, punctuality, cx }.run().await;
+            return Scheduler { settings: &settings, plan, output, punctuality, cx }.run().await;
         }
-        let scribe = Scribe::new(&self.output, &cx);
-        let mut process = Process::start(&scribe, &settings, &cx).await?;
-        scribe.write(Pen::Pogo, "started".to_owned());
+        let capture = OutputCapture::new(&self.output, &cx);
+        let mut process = Process::start(&capture, &settings, &cx).await?;
+        capture.write(Pen::Pogo, "started".to_owned());
         cx.ready();
         let ended = tokio::select! {
             exit = process.exit() => Some(exit),
             _ = cx.stopping() => None,
         };
         if ended.as_ref().is_some_and(has_expired) {
-            return finish_expired(process, &scribe, &cx).await;
+            return finish_expired(process, &capture, &cx).await;
         }
         process.terminate();
         if let Some(exit) = ended {
             // Processes that take longer are killed when `process` is dropped.
-            drop(timeout(REST_WITHIN, process.gone()).await);
+            drop(timeout(DESCENDANTS_TIMEOUT, process.gone()).await);
             let how =
                 exit.as_ref().map_or_else(ToString::to_string, |()| "exit status: 0".to_owned());
-            scribe.write(Pen::Pogo, format!("ended: {how}"));
+            capture.write(Pen::Pogo, format!("ended: {how}"));
             return exit;
         }
         // The stop was requested, so any exit status is a success. If the grace period ends first,
         // this future is dropped, which kills all remaining processes.
         process.gone().await;
-        scribe.write(Pen::Pogo, "stopped on request".to_owned());
+        capture.write(Pen::Pogo, "stopped on request".to_owned());
         Ok(())
     }
 }
@@ -271,9 +271,14 @@ fn has_expired(exit: &Exit) -> bool {
 ///
 /// The supervisor normally notices the same expiry and stops the run, which is not a failure. If the lease or quorum
 /// was renewed at the last moment, the run fails instead, so that its restart policy applies.
-async fn finish_expired(mut process: Process, scribe: &Scribe, cx: &ChildContext<Memory>) -> Exit {
-    scribe.write(Pen::Pogo, DeadlineExpired.to_string());
-    let grace = if let Shutdown::Grace(grace) = cx.spec().shutdown { grace } else { REST_WITHIN };
+async fn finish_expired(
+    mut process: Process,
+    capture: &OutputCapture,
+    cx: &ChildContext<Memory>,
+) -> Exit {
+    capture.write(Pen::Pogo, DeadlineExpired.to_string());
+    let grace =
+        if let Shutdown::Grace(grace) = cx.spec().shutdown { grace } else { DESCENDANTS_TIMEOUT };
     drop(timeout(grace, process.gone()).await);
     drop(process);
     timeout(STOP_REQUEST_TIMEOUT, cx.stopping()).await.map_err(|_elapsed| DeadlineExpired)?;
@@ -300,8 +305,10 @@ impl TryFrom<Settings> for Program {
             return Err(CommandError::Nul(text.clone()));
         }
         // Dynamic loader variables could inject arbitrary code into an allowed program.
-        let steers = |name: &str| name.starts_with("LD_") || name.starts_with("DYLD_");
-        let is_bad = |name: &&String| name.is_empty() || name.contains(['=', '\0']) || steers(name);
+        let is_loader_variable = |name: &str| name.starts_with("LD_") || name.starts_with("DYLD_");
+        let is_bad = |name: &&String| {
+            name.is_empty() || name.contains(['=', '\0']) || is_loader_variable(name)
+        };
         match settings.env.keys().find(is_bad) {
             Some(name) => Err(CommandError::Variable(name.clone())),
             None => Ok(Self(settings)),
@@ -382,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn args_that_no_process_can_be_started_from_are_refused() {
+    fn invalid_args_are_rejected() {
         assert!(refusal(json!({"program": "env"})).contains("not an absolute path"));
         assert!(refusal(json!({"args": []})).contains("program"));
         assert!(refusal(json!({"program": "/b", "cwd": "/"})).contains("unknown field `cwd`"));

@@ -20,40 +20,40 @@ use tokio::{
 
 use super::{
     cgroup::ControlGroup,
-    tree::{self, Member},
+    process_tree::{self, ProcessInfo},
 };
 
 /// Process ids of the shims that have not been reaped yet.
-static KEEPERS: Mutex<BTreeSet<i32>> = Mutex::new(BTreeSet::new());
+static SHIMS: Mutex<BTreeSet<i32>> = Mutex::new(BTreeSet::new());
 /// Held for reading while a shim starts, and for writing during a search for orphans. This keeps a
 /// shim that is not registered yet from being mistaken for an orphan.
 static STARTS: RwLock<()> = RwLock::new(());
 /// Child processes that existed before the first shim started.
-static STRANGERS: OnceLock<Vec<Member>> = OnceLock::new();
+static PREEXISTING: OnceLock<Vec<ProcessInfo>> = OnceLock::new();
 
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// A handle to a shim process that this agent started.
 #[derive(Debug)]
-pub(super) struct Keeper {
+pub(super) struct Shim {
     id: i32,
     child: Child,
 }
 
 /// Starts and registers a shim process.
-pub(super) fn start(mut command: Command) -> io::Result<Keeper> {
+pub(super) fn start(mut command: Command) -> io::Result<Shim> {
     // Record the existing children before this process can adopt orphans.
-    STRANGERS.get_or_init(children);
+    PREEXISTING.get_or_init(children);
     set_child_subreaper(Some(getpid()))?;
     let _starts = STARTS.read().unwrap_or_else(PoisonError::into_inner);
     let child = command.spawn()?;
     let id = child.id().and_then(|id| i32::try_from(id).ok()).unwrap_or_default();
-    keepers(|all| all.insert(id));
-    Ok(Keeper { id, child })
+    with_shims(|all| all.insert(id));
+    Ok(Shim { id, child })
 }
 
-impl Keeper {
+impl Shim {
     /// Takes the stdout and stderr pipes, which the shim shares with its program.
     pub(super) fn outputs(&mut self) -> (Option<ChildStdout>, Option<ChildStderr>) {
         (self.child.stdout.take(), self.child.stderr.take())
@@ -68,42 +68,42 @@ impl Keeper {
     }
 
     /// Kills the processes that the shim left behind. Call it after the shim has exited.
-    pub(super) async fn end_rest(&self) {
+    pub(super) async fn kill_descendants(&self) {
         let group = u32::try_from(self.id).ok().and_then(ControlGroup::of);
         if let Some(group) = &group {
             group.kill();
         }
-        end_orphans().await;
+        kill_orphans().await;
         if let Some(group) = &group {
             group.remove();
         }
     }
 }
 
-impl Drop for Keeper {
+impl Drop for Shim {
     fn drop(&mut self) {
-        keepers(|all| all.remove(&self.id));
+        with_shims(|all| all.remove(&self.id));
     }
 }
 
 /// Returns the direct children of this process.
-fn children() -> Vec<Member> {
-    tree::children(getpid().as_raw_pid())
+fn children() -> Vec<ProcessInfo> {
+    process_tree::children(getpid().as_raw_pid())
 }
 
-/// Returns true if the process is in [`STRANGERS`]. Compares start times too, because process ids
+/// Returns true if the process is in [`PREEXISTING`]. Compares start times too, because process ids
 /// are reused.
-fn is_stranger(process: &Member) -> bool {
-    let known = STRANGERS.get().map(Vec::as_slice).unwrap_or_default();
-    known.iter().any(|it| (it.id, it.began) == (process.id, process.began))
+fn is_preexisting(process: &ProcessInfo) -> bool {
+    let known = PREEXISTING.get().map(Vec::as_slice).unwrap_or_default();
+    known.iter().any(|it| (it.id, it.start_time) == (process.id, process.start_time))
 }
 
-fn keepers<T>(change: impl FnOnce(&mut BTreeSet<i32>) -> T) -> T {
-    change(&mut KEEPERS.lock().unwrap_or_else(PoisonError::into_inner))
+fn with_shims<T>(change: impl FnOnce(&mut BTreeSet<i32>) -> T) -> T {
+    change(&mut SHIMS.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 /// Kills orphaned processes repeatedly until none are left.
-async fn end_orphans() {
+async fn kill_orphans() {
     let mut pause = FIRST_PAUSE;
     while kill() {
         sleep(pause).await;
@@ -116,15 +116,15 @@ fn kill() -> bool {
     let _starts = STARTS.write().unwrap_or_else(PoisonError::into_inner);
     let mut found = false;
     for child in children() {
-        if is_stranger(&child) || keepers(|all| all.contains(&child.id)) {
+        if is_preexisting(&child) || with_shims(|all| all.contains(&child.id)) {
             continue;
         }
         found = true;
         // List the descendants first, because they are reparented when the process dies.
-        let below = tree::below(child.id);
-        tree::signal(child.id, Signal::KILL);
-        for member in below {
-            tree::signal(member.id, Signal::KILL);
+        let descendants = process_tree::descendants(child.id);
+        process_tree::signal(child.id, Signal::KILL);
+        for process in descendants {
+            process_tree::signal(process.id, Signal::KILL);
         }
         let _ = waitpid(Pid::from_raw(child.id), WaitOptions::NOHANG);
     }

@@ -19,28 +19,28 @@ use tokio::{
 
 use super::{
     DeadlineExpired, Memory, Settings,
-    orphans::{self, Keeper},
-    parts::KEEP,
-    scribe::Scribe,
-    set_environment, turn,
+    orphans::{self, Shim},
+    output_capture::OutputCapture,
+    reexec::SHIM_ARG,
+    run_lock, set_environment,
+    shim_protocol::{Control, LaunchRequest, ShimStatus},
     watchdog::{Deadline, Renewal},
-    words::{Control, Order, Word},
 };
 
 /// How long `drop` blocks while the shim kills the program. On a busy machine the shim may finish
 /// later.
-const KILLED_WITHIN: Duration = Duration::from_millis(50);
+const KILL_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long to wait for remaining output after all processes have exited.
-const COPIED_WITHIN: Duration = Duration::from_secs(1);
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A running program and its descendants. Dropping it kills them all.
 #[derive(Debug)]
 pub(super) struct Process {
-    keeper: Keeper,
+    shim: Shim,
     /// Tasks that capture stdout and stderr until the pipes close.
     copies: JoinSet<()>,
-    line: Lines<BufReader<UnixStream>>,
+    socket: Lines<BufReader<UnixStream>>,
     is_gone: bool,
     /// Present if the program is strict or needs a quorum.
     renewal: Option<Renewal>,
@@ -49,25 +49,25 @@ pub(super) struct Process {
 impl Process {
     /// Starts the program under a shim. A failure to execute it is reported by [`Self::exit`].
     pub(super) async fn start(
-        scribe: &Scribe,
+        capture: &OutputCapture,
         settings: &Settings,
         cx: &ChildContext<Memory>,
     ) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let mut agent = UnixStream::from_std(ours)?;
-        let mut keeper = orphans::start(command(settings, cx, theirs.into()))?;
+        let mut shim = orphans::start(command(settings, cx, theirs.into()))?;
         let mut copies = JoinSet::new();
-        let (stdout, stderr) = keeper.outputs();
+        let (stdout, stderr) = shim.outputs();
         if let Some(stdout) = stdout {
-            copies.spawn(scribe.clone().copy(Pen::Stdout, stdout));
+            copies.spawn(capture.clone().copy(Pen::Stdout, stdout));
         }
         if let Some(stderr) = stderr {
-            copies.spawn(scribe.clone().copy(Pen::Stderr, stderr));
+            copies.spawn(capture.clone().copy(Pen::Stderr, stderr));
         }
         let deadline = Deadline::of(cx).await.map_err(io::Error::other)?;
-        let order = Order {
-            turn: turn::name(scribe.child().as_str(), settings),
+        let request = LaunchRequest {
+            lock: run_lock::name(capture.child().as_str(), settings),
             program: settings.program.clone(),
             args: settings.args.clone(),
             dir: settings.dir.clone(),
@@ -75,10 +75,10 @@ impl Process {
             open_files: crate::agent::open_files::given(),
             deadline,
         };
-        agent.write_all(&order.to_bytes()?).await?;
+        agent.write_all(&request.to_bytes()?).await?;
         let renew = |_| Renewal::start(cx.clone(), agent.as_fd().try_clone_to_owned()?);
         let renewal = deadline.map(renew).transpose()?;
-        Ok(Self { keeper, copies, line: BufReader::new(agent).lines(), is_gone: false, renewal })
+        Ok(Self { shim, copies, socket: BufReader::new(agent).lines(), is_gone: false, renewal })
     }
 
     /// Asks the shim to send SIGTERM to the program and its descendants.
@@ -91,16 +91,16 @@ impl Process {
     /// # Cancel safety
     /// This method is cancel safe. Do not call it again after it has returned.
     pub(super) async fn exit(&mut self) -> Exit {
-        match self.next_word().await {
-            Some(Word::Ended(status)) => {
+        match self.next_status().await {
+            Some(ShimStatus::Ended(status)) => {
                 let status = ExitStatus::from_raw(status);
                 // The text is, for example, "exit status: 3" or "signal: 9 (SIGKILL)".
                 if status.success() { Ok(()) } else { Err(status.to_string().into()) }
             }
-            Some(Word::Expired) => Err(DeadlineExpired.into()),
-            Some(Word::Refused(why)) => Err(why.into()),
-            Some(Word::Gone) | None => {
-                let status = self.keeper.end().await?;
+            Some(ShimStatus::Expired) => Err(DeadlineExpired.into()),
+            Some(ShimStatus::Refused(why)) => Err(why.into()),
+            Some(ShimStatus::Gone) | None => {
+                let status = self.shim.end().await?;
                 Err(format!("the program's supervising process exited unexpectedly: {status}")
                     .into())
             }
@@ -115,34 +115,34 @@ impl Process {
         self.wait_for_end().await;
         // The last output may still be in the pipes.
         let copied = async { while self.copies.join_next().await.is_some() {} };
-        drop(timeout(COPIED_WITHIN, copied).await);
+        drop(timeout(OUTPUT_TIMEOUT, copied).await);
     }
 
     async fn wait_for_end(&mut self) {
         while !self.is_gone {
-            match self.next_word().await {
-                Some(Word::Gone) => {
-                    drop(self.keeper.end().await);
+            match self.next_status().await {
+                Some(ShimStatus::Gone) => {
+                    drop(self.shim.end().await);
                     self.is_gone = true;
                 }
-                Some(Word::Ended(_) | Word::Refused(_) | Word::Expired) => {}
+                Some(ShimStatus::Ended(_) | ShimStatus::Refused(_) | ShimStatus::Expired) => {}
                 None => {
                     // The shim was killed, or could not start the program.
-                    drop(self.keeper.end().await);
-                    self.keeper.end_rest().await;
+                    drop(self.shim.end().await);
+                    self.shim.kill_descendants().await;
                     self.is_gone = true;
                 }
             }
         }
     }
 
-    async fn next_word(&mut self) -> Option<Word> {
-        let line = self.line.next_line().await.ok()??;
+    async fn next_status(&mut self) -> Option<ShimStatus> {
+        let line = self.socket.next_line().await.ok()??;
         serde_json::from_str(&line).ok()
     }
 
     fn stream(&mut self) -> &UnixStream {
-        self.line.get_ref().get_ref()
+        self.socket.get_ref().get_ref()
     }
 }
 
@@ -156,25 +156,29 @@ impl Drop for Process {
         }
         // If the socket cannot be duplicated, skip the wait. Closing it still makes the shim kill
         // the program.
-        let Ok(line) = self.stream().as_fd().try_clone_to_owned() else { return };
-        let mut line = std::os::unix::net::UnixStream::from(line);
-        let waits = line
+        let Ok(socket) = self.stream().as_fd().try_clone_to_owned() else { return };
+        let mut socket = std::os::unix::net::UnixStream::from(socket);
+        let waits = socket
             .shutdown(Shutdown::Write)
-            .and_then(|()| line.set_nonblocking(false))
-            .and_then(|()| line.set_read_timeout(Some(KILLED_WITHIN)));
+            .and_then(|()| socket.set_nonblocking(false))
+            .and_then(|()| socket.set_read_timeout(Some(KILL_TIMEOUT)));
         if waits.is_ok() {
-            drop(line.read_to_end(&mut Vec::new()));
+            drop(socket.read_to_end(&mut Vec::new()));
         }
     }
 }
 
-fn command(settings: &Settings, cx: &ChildContext<Memory>, line: std::os::fd::OwnedFd) -> Command {
+fn command(
+    settings: &Settings,
+    cx: &ChildContext<Memory>,
+    socket: std::os::fd::OwnedFd,
+) -> Command {
     // This path names the running binary even if an upgrade has replaced the file.
     let mut command = Command::new("/proc/self/exe");
     command
         .arg0("keeper")
-        .arg(KEEP)
-        .stdin(Stdio::from(line))
+        .arg(SHIM_ARG)
+        .stdin(Stdio::from(socket))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
     set_environment(&mut command, settings, cx.token());

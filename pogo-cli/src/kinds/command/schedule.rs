@@ -13,16 +13,17 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::{
-    Process, REST_WITHIN, Settings, finish_expired, has_expired,
-    rounds::{Memory, Next, Round},
-    scribe::Scribe,
-    timetable::Timetable,
+    DESCENDANTS_TIMEOUT, Process, Settings,
+    cron::CronSchedule,
+    finish_expired, has_expired,
+    output_capture::OutputCapture,
+    schedule_state::{Memory, Next, RunResult},
 };
 use crate::text;
 
 /// Maximum time between reads of the wall clock, so that a clock adjustment does not cause a missed
 /// run.
-const LOOK: Duration = Duration::from_secs(5);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Grace period for a program that exceeds its time limit or is stopped for the next run.
 const GRACE: Duration = Duration::from_secs(5);
 
@@ -31,7 +32,7 @@ pub(super) const DUE: &str = "POGO_DUE";
 
 /// A cron expression and the options that control its runs.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct ScheduleOptions {
     pub(super) schedule: String,
     pub(super) timezone: Option<String>,
     pub(super) missed: Missed,
@@ -64,10 +65,10 @@ pub enum Overlap {
     Kill,
 }
 
-impl Plan {
+impl ScheduleOptions {
     /// Validates the cron expression, the time zone and the time limit.
     pub(super) fn check(&self) -> Result<(), String> {
-        Timetable::new(&self.schedule, self.timezone.as_deref())?;
+        CronSchedule::new(&self.schedule, self.timezone.as_deref())?;
         self.limit().map(drop)
     }
 
@@ -111,13 +112,13 @@ impl Punctuality {
 
 /// The status that a scheduled child publishes to the cluster.
 #[derive(Debug, Serialize)]
-struct Told<'a> {
+struct PublishedStatus<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     running_since: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    last: Option<&'a Round>,
+    last: Option<&'a RunResult>,
 }
 
 /// The way in which a scheduled run ended.
@@ -131,37 +132,37 @@ enum End {
 }
 
 /// Runs the schedule of one child.
-pub(super) struct Keeper<'a> {
+pub(super) struct Scheduler<'a> {
     pub(super) settings: &'a Settings,
-    pub(super) plan: &'a Plan,
+    pub(super) plan: &'a ScheduleOptions,
     pub(super) output: &'a Output,
     pub(super) punctuality: &'a Punctuality,
     pub(super) cx: ChildContext<Memory>,
 }
 
-impl Keeper<'_> {
+impl Scheduler<'_> {
     pub(super) async fn run(self) -> Exit {
         if self.cx.spec().handover == Handover::StartFirst {
             let why = "a schedule cannot use start-first handover: remove `handover` from the spec";
             return Err(why.into());
         }
-        let table = Timetable::new(&self.plan.schedule, self.plan.timezone.as_deref())?;
+        let table = CronSchedule::new(&self.plan.schedule, self.plan.timezone.as_deref())?;
         let limit = self.plan.limit()?;
-        let mut memory = self.cx.inherited()?.unwrap_or_default();
+        let mut state = self.cx.inherited()?.unwrap_or_default();
         let written = format!("{} {:?}", self.plan.schedule, self.plan.timezone);
-        let cut_off = memory.resume(&written, SystemTime::now());
-        let mut again = cut_off.filter(|_| self.plan.retry);
-        if let (Some(due), None) = (cut_off, again) {
-            memory.end(round(due, due, Duration::ZERO, "cut off"));
+        let interrupted = state.resume(&written, SystemTime::now());
+        let mut again = interrupted.filter(|_| self.plan.retry);
+        if let (Some(due), None) = (interrupted, again) {
+            state.end(round(due, due, Duration::ZERO, "cut off"));
         }
         self.cx.ready();
-        if self.keep(&memory, &memory).await? {
+        if self.keep(&state, &state).await? {
             return Ok(());
         }
         loop {
             let next = match again.take() {
                 Some(due) => Next::Run(due),
-                None => memory.next(&table, self.plan.missed, SystemTime::now()),
+                None => state.next(&table, self.plan.missed, SystemTime::now()),
             };
             match next {
                 Next::Never => {
@@ -169,14 +170,14 @@ impl Keeper<'_> {
                     return Ok(());
                 }
                 Next::Wait(due) => {
-                    self.tell(&memory, Some(table.show(due)), None)?;
+                    self.tell(&state, Some(table.show(due)), None)?;
                     if self.wait_until(due).await {
                         return Ok(());
                     }
                 }
                 Next::Run(due) => {
                     let began = SystemTime::now();
-                    if self.round(&mut memory, &table, due, limit).await? {
+                    if self.round(&mut state, &table, due, limit).await? {
                         return Ok(());
                     }
                     if self.plan.overlap == Overlap::Wait {
@@ -191,9 +192,9 @@ impl Keeper<'_> {
     /// Waits until `due`. Returns true if the child is asked to stop first.
     async fn wait_until(&self, due: SystemTime) -> bool {
         loop {
-            let Ok(left) = due.duration_since(SystemTime::now()) else { return false };
+            let Ok(remaining) = due.duration_since(SystemTime::now()) else { return false };
             tokio::select! {
-                () = sleep(left.min(LOOK)) => {}
+                () = sleep(remaining.min(CLOCK_CHECK_INTERVAL)) => {}
                 _ = self.cx.stopping() => return true,
             }
         }
@@ -202,55 +203,55 @@ impl Keeper<'_> {
     /// Executes one scheduled run. Returns true if the child must stop.
     async fn round(
         &self,
-        memory: &mut Memory,
-        table: &Timetable,
+        state: &mut Memory,
+        table: &CronSchedule,
         due: SystemTime,
         limit: Option<Duration>,
     ) -> Result<bool, pogo::ChildError> {
-        let before = memory.clone();
-        memory.begin(due);
+        let before = state.clone();
+        state.begin(due);
         // If the child stops before the program starts, the successor executes this run.
-        if self.keep(memory, &before).await? {
+        if self.keep(state, &before).await? {
             return Ok(true);
         }
         let (began, since) = (SystemTime::now(), Instant::now());
         self.punctuality.count(|it| it.delays.take(began.duration_since(due).unwrap_or_default()));
         let next = table.after(began.max(due)).map(|next| table.show(next));
-        self.tell(memory, next, Some(began))?;
-        let scribe = Scribe::new(self.output, &self.cx);
+        self.tell(state, next, Some(began))?;
+        let capture = OutputCapture::new(self.output, &self.cx);
         let due_at = pogo_http::display::rfc3339(due);
         let mut settings = self.settings.clone();
         settings.env.insert(DUE.to_owned(), due_at.clone());
-        let end = match Process::start(&scribe, &settings, &self.cx).await {
-            Ok(process) => self.watch(process, memory, table, (began.max(due), limit)).await,
+        let end = match Process::start(&capture, &settings, &self.cx).await {
+            Ok(process) => self.watch(process, state, table, (began.max(due), limit)).await,
             Err(error) => End::Over(format!("cannot start: {error}")),
         };
         let outcome = match end {
             End::Over(outcome) => outcome,
             End::Stopped => return Ok(true),
             End::Expired(process) => {
-                return finish_expired(*process, &scribe, &self.cx).await.map(|()| true);
+                return finish_expired(*process, &capture, &self.cx).await.map(|()| true);
             }
         };
-        let is_well = outcome == OK;
-        self.punctuality.count(|it| *(if is_well { &mut it.ok } else { &mut it.failed }) += 1);
+        let succeeded = outcome == OK;
+        self.punctuality.count(|it| *(if succeeded { &mut it.ok } else { &mut it.failed }) += 1);
         let took = since.elapsed();
-        scribe
+        capture
             .write(Pen::Pogo, format!("the run due at {due_at} ended after {took:.1?}: {outcome}"));
-        memory.end(round(due, began, took, &outcome));
-        self.keep(memory, memory).await
+        state.end(round(due, began, took, &outcome));
+        self.keep(state, state).await
     }
 
-    /// Checkpoints `memory`. If the child is asked to stop first, hands over `left` instead and
+    /// Checkpoints `state`. If the child is asked to stop first, hands over `remaining` instead and
     /// returns true.
-    async fn keep(&self, memory: &Memory, left: &Memory) -> Result<bool, pogo::ChildError> {
+    async fn keep(&self, state: &Memory, remaining: &Memory) -> Result<bool, pogo::ChildError> {
         tokio::select! {
             biased;
             _ = self.cx.stopping() => {
-                self.cx.hand_over(left)?;
+                self.cx.hand_over(remaining)?;
                 Ok(true)
             }
-            kept = self.cx.keep(memory) => {
+            kept = self.cx.keep(state) => {
                 kept?;
                 Ok(false)
             }
@@ -261,8 +262,8 @@ impl Keeper<'_> {
     async fn watch(
         &self,
         mut process: Process,
-        memory: &mut Memory,
-        table: &Timetable,
+        state: &mut Memory,
+        table: &CronSchedule,
         (began, limit): (SystemTime, Option<Duration>),
     ) -> End {
         let over = sleep(limit.unwrap_or(Duration::MAX / 4));
@@ -283,7 +284,7 @@ impl Keeper<'_> {
                         return End::Expired(Box::new(process));
                     }
                     process.terminate();
-                    drop(timeout(REST_WITHIN, process.gone()).await);
+                    drop(timeout(DESCENDANTS_TIMEOUT, process.gone()).await);
                     return End::Over(exit.map_or_else(|error| error.to_string(), |()| OK.to_owned()));
                 }
                 () = &mut over => {
@@ -296,13 +297,13 @@ impl Keeper<'_> {
                     process.gone().await;
                     return End::Stopped;
                 }
-                () = passes(next) => {
+                () = sleep_until_due(next) => {
                     let Some(next) = next else { continue };
                     if self.plan.overlap == Overlap::Kill {
                         end(process).await;
                         return End::Over("stopped because the next run was due".to_owned());
                     }
-                    memory.pass(next);
+                    state.pass(next);
                     self.punctuality.count(|it| it.skipped += 1);
                     last = next;
                 }
@@ -312,20 +313,20 @@ impl Keeper<'_> {
 
     fn tell(
         &self,
-        memory: &Memory,
+        state: &Memory,
         next: Option<String>,
         running_since: Option<SystemTime>,
     ) -> Result<(), pogo::FindingError> {
         let running_since = running_since.map(pogo_http::display::rfc3339);
-        self.cx.tell(&Told { next, running_since, last: memory.last.as_ref() })
+        self.cx.tell(&PublishedStatus { next, running_since, last: state.last.as_ref() })
     }
 }
 
 /// The outcome of a successful run.
 const OK: &str = "ok";
 
-fn round(due: SystemTime, began: SystemTime, took: Duration, outcome: &str) -> Round {
-    Round {
+fn round(due: SystemTime, began: SystemTime, took: Duration, outcome: &str) -> RunResult {
+    RunResult {
         due: pogo_http::display::rfc3339(due),
         began: pogo_http::display::rfc3339(began),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
@@ -341,9 +342,9 @@ async fn end(mut process: Process) {
 }
 
 /// Waits until the wall clock reaches `due`. Never resolves for `None`.
-async fn passes(due: Option<SystemTime>) {
+async fn sleep_until_due(due: Option<SystemTime>) {
     let Some(due) = due else { return std::future::pending().await };
-    while let Ok(left) = due.duration_since(SystemTime::now()) {
-        sleep(left.min(LOOK)).await;
+    while let Ok(remaining) = due.duration_since(SystemTime::now()) {
+        sleep(remaining.min(CLOCK_CHECK_INTERVAL)).await;
     }
 }

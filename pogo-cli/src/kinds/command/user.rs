@@ -43,14 +43,14 @@ pub(super) fn check(_: &str) -> Result<(), String> {
 
 /// Fails, because switching users is not supported on this platform.
 #[cfg(target_vendor = "apple")]
-pub(super) fn become_user(user: &str) -> std::io::Result<()> {
+pub(super) fn switch_user(user: &str) -> std::io::Result<()> {
     check(user).map_err(std::io::Error::other)
 }
 
 /// Switches to the user and drops all other privileges. Sets the groups first, because that is not
 /// permitted after `setuid`.
 #[cfg(all(unix, not(target_vendor = "apple")))]
-pub(super) fn become_user(user: &str) -> io::Result<()> {
+pub(super) fn switch_user(user: &str) -> io::Result<()> {
     let (uid, gid, name) = find(user)?;
     if uid == Uid::effective() {
         return Ok(());

@@ -14,7 +14,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{Memory, words::Control};
+use super::{Memory, shim_protocol::Control};
 
 /// Minimum time between two renewals.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);

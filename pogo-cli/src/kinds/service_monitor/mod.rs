@@ -3,11 +3,11 @@
 //! A failed probe is a result to report and never fails the child. The counters are handed over in
 //! a planned move.
 
-mod board;
 mod metrics;
 mod probe;
+mod readings;
 mod service;
-mod sight;
+mod status;
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -19,13 +19,13 @@ use pogo::{Callable, Child, ChildContext, ChildId, Exit, FindingError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-pub use self::{
-    board::{Board, Reading, Tally, Totals},
-    probe::{Probe, Trouble, probe},
-    service::{Service, ServiceError, Target},
-    sight::{News, Sight, Told},
-};
 pub(crate) use self::{metrics::write_metrics, service::Settings};
+pub use self::{
+    probe::{Probe, Trouble, probe},
+    readings::{Board, Reading, Tally, Totals},
+    service::{Service, ServiceError, Target},
+    status::{News, Sight, Told},
+};
 use crate::ledger::Ledger;
 
 /// The `service_monitor` kind, with the state that all monitors of a member share.
@@ -56,9 +56,9 @@ impl Child for ServiceMonitor {
     #[expect(clippy::renamed_function_params, reason = "the name is more specific")]
     async fn run(&self, service: Service, cx: ChildContext<Memory>) -> Exit {
         let _span = self.ledger.begin(cx.id().as_str(), cx.member().as_str());
-        let mut memory = cx.inherited()?.unwrap_or_default();
+        let mut state = cx.inherited()?.unwrap_or_default();
         cx.ready();
-        if let Some(sight) = memory.told.sight() {
+        if let Some(sight) = state.told.sight() {
             cx.tell(sight)?;
         }
         let interval = service.probe_interval();
@@ -73,17 +73,17 @@ impl Child for ServiceMonitor {
                 tokio::select! {
                     probe = &mut next => break probe,
                     (Question::Status, reply) = cx.called::<Self>() => {
-                        let (service, sight) = (service.name().to_owned(), memory.told.sight());
-                        reply.send(Answer { service, sight: sight.cloned(), tally: memory.tally.clone() });
+                        let (service, sight) = (service.name().to_owned(), state.told.sight());
+                        reply.send(Answer { service, sight: sight.cloned(), tally: state.tally.clone() });
                     }
-                    _ = cx.stopping() => return Ok(cx.hand_over(&memory)?),
+                    _ = cx.stopping() => return Ok(cx.hand_over(&state)?),
                 }
             };
-            memory.tally.count(&probe);
-            if let Some(news) = memory.told.take(&probe, SystemTime::now(), Instant::now()) {
+            state.tally.count(&probe);
+            if let Some(news) = state.told.take(&probe, SystemTime::now(), Instant::now()) {
                 tell(&news, &service, &cx)?;
             }
-            let reading = Reading::of(&service, probe, &memory.tally);
+            let reading = Reading::of(&service, probe, &state.tally);
             self.board.post(cx.id().as_str(), reading);
         }
     }

@@ -55,14 +55,14 @@ pub enum Trouble {
 /// Dropping the future closes the connection.
 pub async fn probe(service: &Service) -> Probe {
     let begun = Instant::now();
-    let outcome = match timeout(service.probe_timeout(), look(service.target())).await {
+    let outcome = match timeout(service.probe_timeout(), check(service.target())).await {
         Ok(outcome) => outcome,
         Err(_) => Err(Trouble::TimedOut),
     };
     Probe { latency: begun.elapsed(), outcome }
 }
 
-async fn look(target: &Target) -> Result<(), Trouble> {
+async fn check(target: &Target) -> Result<(), Trouble> {
     match target {
         Target::Tcp(address) => TcpStream::connect(address).await.map(drop).map_err(trouble),
         Target::Http { url, expect_status } => {

@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn target_is_taken_as_people_write_it() {
+    fn common_target_spellings_are_accepted() {
         for text in [" db:5432 ", "tcp://db:5432/", "\"db:5432\"", "TCP://db:5432"] {
             assert_eq!(Target::tcp(text), Ok(Target::Tcp("db:5432".to_owned())), "{text}");
         }

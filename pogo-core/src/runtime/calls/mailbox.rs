@@ -15,7 +15,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Callable, Heard, Replied, Unread, served::Served, wire::Outcome};
+use super::{Callable, LocalResult, Replied, Unread, inbound::Inbound, wire::Outcome};
 use crate::{
     id::FencingToken,
     runtime::run::{Run, shorten},
@@ -25,13 +25,13 @@ use crate::{
 /// A bounded FIFO queue of requests for one run.
 #[derive(Default)]
 pub(in crate::runtime) struct Mailbox {
-    letters: Mutex<Letters>,
-    came: Notify,
+    queue: Mutex<Queue>,
+    arrived: Notify,
 }
 
 #[derive(Default)]
-struct Letters {
-    waiting: VecDeque<(u64, Letter)>,
+struct Queue {
+    waiting: VecDeque<(u64, Envelope)>,
     /// Total size of the queued JSON requests in bytes.
     bytes: usize,
     last: u64,
@@ -39,34 +39,34 @@ struct Letters {
 }
 
 /// A queued request and its caller's deadline.
-pub(super) struct Letter {
-    pub(super) until: Instant,
-    pub(super) what: What,
+pub(super) struct Envelope {
+    pub(super) deadline: Instant,
+    pub(super) payload: Payload,
 }
 
-pub(super) enum What {
+pub(super) enum Payload {
     /// A typed request from a local caller.
-    Value(Box<dyn Asked>),
+    Value(Box<dyn ErasedRequest>),
     /// A JSON request and the handle for its response.
-    Json(Bytes, Back),
+    Json(Bytes, Responder),
 }
 
-/// A type-erased [`Ask`].
-pub(super) trait Asked: Send {
+/// A type-erased [`TypedRequest`].
+pub(super) trait ErasedRequest: Send {
     /// Returns true if the request is for this child type. The kind name is not enough, because two
     /// types can share it.
     fn is_for(&self, kind: TypeId) -> bool;
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
-    fn give_back(self: Box<Self>, why: Unread);
+    fn reject(self: Box<Self>, why: Unread);
 }
 
 /// A typed request and its reply channel. A cast has no channel.
-pub(super) struct Ask<C: Callable> {
+pub(super) struct TypedRequest<C: Callable> {
     pub(super) request: C::Request,
-    pub(super) back: Option<oneshot::Sender<Heard<C::Reply>>>,
+    pub(super) responder: Option<oneshot::Sender<LocalResult<C::Reply>>>,
 }
 
-impl<C: Callable> Asked for Ask<C> {
+impl<C: Callable> ErasedRequest for TypedRequest<C> {
     fn is_for(&self, kind: TypeId) -> bool {
         kind == TypeId::of::<C>()
     }
@@ -75,47 +75,47 @@ impl<C: Callable> Asked for Ask<C> {
         self
     }
 
-    fn give_back(self: Box<Self>, why: Unread) {
-        if let Some(back) = self.back {
+    fn reject(self: Box<Self>, why: Unread) {
+        if let Some(responder) = self.responder {
             // The caller may have stopped waiting.
-            drop(back.send(Err(why)));
+            drop(responder.send(Err(why)));
         }
     }
 }
 
 impl Mailbox {
     /// Appends a request and returns the sequence number with which it can be withdrawn.
-    pub(super) fn put(&self, letter: Letter) -> Result<u64, Unread> {
-        let bytes = letter.bytes();
+    pub(super) fn put(&self, envelope: Envelope) -> Result<u64, Unread> {
+        let bytes = envelope.bytes();
         let refusal = {
-            let mut letters = self.lock();
-            if letters.is_closed {
+            let mut queue = self.lock();
+            if queue.is_closed {
                 Unread::NotHere
-            } else if letters.waiting.len() >= limits::CALLS_WAITING
-                || letters.bytes + bytes > limits::CALL_BYTES_WAITING
+            } else if queue.waiting.len() >= limits::CALLS_WAITING
+                || queue.bytes + bytes > limits::CALL_BYTES_WAITING
             {
                 Unread::Busy
             } else {
-                letters.last += 1;
-                letters.bytes += bytes;
-                let number = letters.last;
-                letters.waiting.push_back((number, letter));
-                drop(letters);
-                self.came.notify_one();
+                queue.last += 1;
+                queue.bytes += bytes;
+                let number = queue.last;
+                queue.waiting.push_back((number, envelope));
+                drop(queue);
+                self.arrived.notify_one();
                 return Ok(number);
             }
         };
-        letter.give_back(refusal.clone());
+        envelope.reject(refusal.clone());
         Err(refusal)
     }
 
     /// Removes an unread request. Returns false if it is no longer queued.
     pub(super) fn withdraw(&self, number: u64) -> bool {
         let taken = {
-            let mut letters = self.lock();
-            let at = letters.waiting.binary_search_by_key(&number, |(number, _)| *number);
-            let taken = at.ok().and_then(|at| letters.waiting.remove(at));
-            letters.bytes -= taken.as_ref().map_or(0, |(_, letter)| letter.bytes());
+            let mut queue = self.lock();
+            let at = queue.waiting.binary_search_by_key(&number, |(number, _)| *number);
+            let taken = at.ok().and_then(|at| queue.waiting.remove(at));
+            queue.bytes -= taken.as_ref().map_or(0, |(_, envelope)| envelope.bytes());
             taken
         };
         // Dropping a request sends a response, so it must happen outside the lock.
@@ -129,12 +129,12 @@ impl Mailbox {
     ) -> (C::Request, ReplyTo<C::Reply>) {
         loop {
             match self.take() {
-                Some(letter) => {
-                    if let Some(read) = letter.open::<C>(run) {
+                Some(envelope) => {
+                    if let Some(read) = envelope.decode::<C>(run) {
                         return read;
                     }
                 }
-                None => self.came.notified().await,
+                None => self.arrived.notified().await,
             }
         }
     }
@@ -143,31 +143,31 @@ impl Mailbox {
     /// run.
     pub(in crate::runtime) fn close(&self) {
         let unread = {
-            let mut letters = self.lock();
-            letters.is_closed = true;
-            letters.bytes = 0;
-            std::mem::take(&mut letters.waiting)
+            let mut queue = self.lock();
+            queue.is_closed = true;
+            queue.bytes = 0;
+            std::mem::take(&mut queue.waiting)
         };
-        for (_, letter) in unread {
-            letter.give_back(Unread::NotHere);
+        for (_, envelope) in unread {
+            envelope.reject(Unread::NotHere);
         }
     }
 
-    fn take(&self) -> Option<Letter> {
-        let mut letters = self.lock();
-        let (_, letter) = letters.waiting.pop_front()?;
-        letters.bytes -= letter.bytes();
-        if !letters.waiting.is_empty() {
+    fn take(&self) -> Option<Envelope> {
+        let mut queue = self.lock();
+        let (_, envelope) = queue.waiting.pop_front()?;
+        queue.bytes -= envelope.bytes();
+        if !queue.waiting.is_empty() {
             // `Notify` stores only one permit, so pass the wake-up on in case several tasks are
             // reading.
-            self.came.notify_one();
+            self.arrived.notify_one();
         }
-        Some(letter)
+        Some(envelope)
     }
 
     /// Locks the state and ignores poisoning, because no update can be left half done.
-    fn lock(&self) -> MutexGuard<'_, Letters> {
-        self.letters.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -177,78 +177,79 @@ impl fmt::Debug for Mailbox {
     }
 }
 
-impl Letter {
+impl Envelope {
     const fn bytes(&self) -> usize {
-        match &self.what {
-            What::Value(_) => 0,
-            What::Json(request, _) => request.len(),
+        match &self.payload {
+            Payload::Value(_) => 0,
+            Payload::Json(request, _) => request.len(),
         }
     }
 
-    fn give_back(self, why: Unread) {
-        match self.what {
-            What::Value(asked) => asked.give_back(why),
-            What::Json(_, back) => back.answer(Outcome::Unread(why), &[]),
+    fn reject(self, why: Unread) {
+        match self.payload {
+            Payload::Value(asked) => asked.reject(why),
+            Payload::Json(_, responder) => responder.answer(Outcome::Unread(why), &[]),
         }
     }
 
     /// Decodes the request for the child. If it is invalid or has expired, notifies the caller and
     /// returns `None`.
-    fn open<C: Callable>(self, run: &Arc<Run>) -> Option<(C::Request, ReplyTo<C::Reply>)> {
-        let (until, run) = (self.until, Arc::clone(run));
-        let (request, back) = match self.what {
-            What::Value(asked) if !asked.is_for(TypeId::of::<C>()) => {
-                asked.give_back(Unread::OtherKind);
+    fn decode<C: Callable>(self, run: &Arc<Run>) -> Option<(C::Request, ReplyTo<C::Reply>)> {
+        let (deadline, run) = (self.deadline, Arc::clone(run));
+        let (request, responder) = match self.payload {
+            Payload::Value(asked) if !asked.is_for(TypeId::of::<C>()) => {
+                asked.reject(Unread::OtherKind);
                 return None;
             }
-            What::Value(asked) => {
-                let Ask { request, back } = *asked.into_any().downcast::<Ask<C>>().ok()?;
-                (request, back.map_or(To::Nobody, To::Value))
+            Payload::Value(asked) => {
+                let TypedRequest { request, responder } =
+                    *asked.into_any().downcast::<TypedRequest<C>>().ok()?;
+                (request, responder.map_or(ReplyChannel::Discard, ReplyChannel::Value))
             }
-            What::Json(_, back) if back.0.is_some() && until <= Instant::now() => {
-                back.answer(Outcome::Unread(Unread::Expired), &[]);
+            Payload::Json(_, responder) if responder.0.is_some() && deadline <= Instant::now() => {
+                responder.answer(Outcome::Unread(Unread::Expired), &[]);
                 return None;
             }
-            What::Json(request, back) => match serde_json::from_slice(&request) {
-                Ok(request) => (request, To::Json(back)),
+            Payload::Json(request, responder) => match serde_json::from_slice(&request) {
+                Ok(request) => (request, ReplyChannel::Json(responder)),
                 Err(error) => {
                     let why = Unread::Illegible(shorten(error.to_string()));
-                    back.answer(Outcome::Unread(why), &[]);
+                    responder.answer(Outcome::Unread(why), &[]);
                     return None;
                 }
             },
         };
-        Some((request, ReplyTo { to: back, run, until }))
+        Some((request, ReplyTo { to: responder, run, deadline }))
     }
 }
 
 /// A handle for replying to one request. Dropping it fails the call with
 /// [`CallError::Lost`](super::CallError::Lost).
 pub struct ReplyTo<R> {
-    to: To<R>,
+    to: ReplyChannel<R>,
     run: Arc<Run>,
-    until: Instant,
+    deadline: Instant,
 }
 
-enum To<R> {
-    Nobody,
-    Value(oneshot::Sender<Heard<R>>),
-    Json(Back),
+enum ReplyChannel<R> {
+    Discard,
+    Value(oneshot::Sender<LocalResult<R>>),
+    Json(Responder),
 }
 
 impl<R> ReplyTo<R> {
     /// Returns true if the caller is still waiting. Returns false for a cast or a cancelled call.
     pub fn is_wanted(&self) -> bool {
         match &self.to {
-            To::Nobody => false,
-            To::Value(back) => !back.is_closed(),
-            To::Json(back) => back.is_wanted(),
+            ReplyChannel::Discard => false,
+            ReplyChannel::Value(responder) => !responder.is_closed(),
+            ReplyChannel::Json(responder) => responder.is_wanted(),
         }
     }
 
     /// Returns the time until the call times out.
     pub fn time_left(&self) -> Duration {
-        self.until.saturating_duration_since(Instant::now())
+        self.deadline.saturating_duration_since(Instant::now())
     }
 }
 
@@ -263,18 +264,22 @@ impl<R: Serialize> ReplyTo<R> {
         }
         let token = self.run.start.token;
         match self.to {
-            To::Nobody => {}
-            To::Value(back) => drop(back.send(Ok(Replied { reply, token }))),
-            To::Json(back) => {
+            ReplyChannel::Discard => {}
+            ReplyChannel::Value(responder) => drop(responder.send(Ok(Replied { reply, token }))),
+            ReplyChannel::Json(responder) => {
                 let outcome = Outcome::Replied { token: token.map(FencingToken::get) };
                 match serde_json::to_vec(&reply) {
-                    Ok(reply) if reply.len() <= limits::CALL_BYTES => back.answer(outcome, &reply),
+                    Ok(reply) if reply.len() <= limits::CALL_BYTES => {
+                        responder.answer(outcome, &reply);
+                    }
                     Ok(reply) => {
                         let (len, max) = (reply.len(), limits::CALL_BYTES);
                         let why = format!("it is {len} bytes as JSON, but the limit is {max}");
-                        back.answer(Outcome::Unsaid(why), &[]);
+                        responder.answer(Outcome::Unsaid(why), &[]);
                     }
-                    Err(error) => back.answer(Outcome::Unsaid(shorten(error.to_string())), &[]),
+                    Err(error) => {
+                        responder.answer(Outcome::Unsaid(shorten(error.to_string())), &[]);
+                    }
                 }
             }
         }
@@ -289,54 +294,54 @@ impl<R> fmt::Debug for ReplyTo<R> {
 
 /// Sends exactly one response to a JSON request. If dropped unused, it responds with
 /// [`Outcome::Lost`].
-pub(super) struct Back(Option<Way>);
+pub(super) struct Responder(Option<Destination>);
 
-enum Way {
+enum Destination {
     /// A remote caller's connection and request number.
-    Line(Arc<Served>, u64),
+    Remote(Arc<Inbound>, u64),
     /// A local caller that sent raw JSON.
-    Here(oneshot::Sender<(Outcome, Bytes)>),
+    Local(oneshot::Sender<(Outcome, Bytes)>),
 }
 
-impl Back {
+impl Responder {
     /// Returns a responder that discards the response, for casts.
-    pub(super) const fn nowhere() -> Self {
+    pub(super) const fn discard() -> Self {
         Self(None)
     }
 
-    pub(super) const fn line(served: Arc<Served>, number: u64) -> Self {
-        Self(Some(Way::Line(served, number)))
+    pub(super) const fn remote(inbound: Arc<Inbound>, number: u64) -> Self {
+        Self(Some(Destination::Remote(inbound, number)))
     }
 
-    pub(super) const fn here(asker: oneshot::Sender<(Outcome, Bytes)>) -> Self {
-        Self(Some(Way::Here(asker)))
+    pub(super) const fn local(caller: oneshot::Sender<(Outcome, Bytes)>) -> Self {
+        Self(Some(Destination::Local(caller)))
     }
 
     pub(super) fn answer(mut self, outcome: Outcome, body: &[u8]) {
-        self.tell(outcome, body);
+        self.send_once(outcome, body);
     }
 
     fn is_wanted(&self) -> bool {
         match &self.0 {
             None => false,
-            Some(Way::Line(served, number)) => served.is_open(*number),
-            Some(Way::Here(asker)) => !asker.is_closed(),
+            Some(Destination::Remote(inbound, number)) => inbound.is_open(*number),
+            Some(Destination::Local(caller)) => !caller.is_closed(),
         }
     }
 
-    fn tell(&mut self, outcome: Outcome, body: &[u8]) {
+    fn send_once(&mut self, outcome: Outcome, body: &[u8]) {
         match self.0.take() {
             None => {}
-            Some(Way::Line(served, number)) => served.answer(number, outcome, body),
-            Some(Way::Here(asker)) => {
-                drop(asker.send((outcome, Bytes::copy_from_slice(body))));
+            Some(Destination::Remote(inbound, number)) => inbound.answer(number, outcome, body),
+            Some(Destination::Local(caller)) => {
+                drop(caller.send((outcome, Bytes::copy_from_slice(body))));
             }
         }
     }
 }
 
-impl Drop for Back {
+impl Drop for Responder {
     fn drop(&mut self) {
-        self.tell(Outcome::Lost, &[]);
+        self.send_once(Outcome::Lost, &[]);
     }
 }

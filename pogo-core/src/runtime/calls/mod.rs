@@ -8,34 +8,35 @@
 //! Delivery is at most once. A request is retried with the child's next run only if it is certain
 //! that no run has read it (R29).
 
-mod asking;
-mod by_hand;
-mod desk;
-mod door;
-mod errand;
+mod api;
 mod error;
-mod here;
-pub mod laws;
-mod line;
+mod frame_writer;
+pub mod fuzz;
+mod inbound;
+mod listener;
+mod local_runs;
 mod mailbox;
-mod out;
-mod patience;
-mod served;
+mod manual;
+mod outbound;
+mod request;
+mod router;
 #[cfg(test)]
 mod tests;
+mod timer;
 mod wire;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use self::{
-    asking::Calling,
-    by_hand::{Asker, Lookout},
-    desk::Way,
+    api::Calling,
     error::CallError,
     mailbox::ReplyTo,
+    manual::{Asker, ClusterView},
+    router::PendingStream,
 };
 pub(super) use self::{
-    asking::Driven, desk::Desk, door::Door, here::Here, mailbox::Mailbox, patience::Patience,
+    api::DriverDirectory, listener::Listener, local_runs::LocalRuns, mailbox::Mailbox,
+    router::Router, timer::CallTimer,
 };
 use super::child::Child;
 use crate::id::FencingToken;
@@ -62,7 +63,7 @@ pub struct Replied<R> {
 }
 
 /// The result of a typed request to a local child.
-type Heard<R> = Result<Replied<R>, Unread>;
+type LocalResult<R> = Result<Replied<R>, Unread>;
 
 /// The reason why a run will never read a request. This is part of the wire format: add new
 /// variants at the end.

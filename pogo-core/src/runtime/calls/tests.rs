@@ -11,7 +11,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Asker, CallError, Callable, Lookout, Way};
+use super::{Asker, CallError, Callable, ClusterView, PendingStream};
 use crate::{
     id::{BootId, ChildId, Incarnation, MemberId, MemberName, RunId},
     membership::{DownReason, Incoming, Stream},
@@ -51,12 +51,12 @@ struct View {
     new: mpsc::Sender<Incoming>,
 }
 
-impl Lookout for View {
+impl ClusterView for View {
     fn watch(&self, _child: &ChildId) -> watch::Receiver<Option<ChildInfo>> {
         self.child.clone()
     }
 
-    fn open(&self, to: &MemberName) -> Way {
+    fn open(&self, to: &MemberName) -> PendingStream {
         let (ours, theirs) = duplex(1024);
         let member = if to.as_str() == "old" { &self.old } else { &self.new };
         drop(member.try_send(Box::new(|| Ok(Box::new(theirs) as Stream))));

@@ -14,7 +14,7 @@ const HEAD: usize = 1024;
 
 /// The header of a frame sent by the caller. Add new variants at the end.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Question {
+pub(super) enum RequestHeader {
     /// A request for a child. The frame's body holds the request.
     Call {
         number: u64,
@@ -33,7 +33,7 @@ pub(super) enum Question {
 
 /// The header of the response to the request with the same number.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Answer {
+pub(super) struct ResponseHeader {
     pub(super) number: u64,
     pub(super) outcome: Outcome,
 }
@@ -76,19 +76,19 @@ pub(super) fn put(head: &impl Serialize, body: &[u8], out: &mut Vec<u8>) -> Resu
 
 /// Removes and decodes the first frame in the buffer. Returns `None` if it is incomplete.
 pub(super) fn take<T: DeserializeOwned>(
-    came: &mut BytesMut,
+    buffer: &mut BytesMut,
 ) -> Result<Option<(T, Bytes)>, Malformed> {
-    let Some(length) = came.first_chunk::<LENGTH>() else { return Ok(None) };
+    let Some(length) = buffer.first_chunk::<LENGTH>() else { return Ok(None) };
     let length = usize::try_from(u32::from_le_bytes(*length)).map_err(|_error| Malformed)?;
     if length > limits::CALL_BYTES + HEAD {
         return Err(Malformed);
     }
-    if came.len() < LENGTH + length {
-        came.reserve(LENGTH + length - came.len());
+    if buffer.len() < LENGTH + length {
+        buffer.reserve(LENGTH + length - buffer.len());
         return Ok(None);
     }
-    came.advance(LENGTH);
-    let frame = came.split_to(length).freeze();
+    buffer.advance(LENGTH);
+    let frame = buffer.split_to(length).freeze();
     let (head, rest) = postcard::take_from_bytes(&frame).map_err(|_error| Malformed)?;
     let body = frame.slice_ref(rest);
     Ok(Some((head, body)))
@@ -100,48 +100,48 @@ mod tests {
 
     use super::*;
 
-    fn call(number: u64) -> Question {
+    fn call(number: u64) -> RequestHeader {
         let (child, kind) = (ChildId::new("a/1").unwrap(), "a".to_owned());
-        Question::Call { number, within_ms: 5, child, kind, replies: true }
+        RequestHeader::Call { number, within_ms: 5, child, kind, replies: true }
     }
 
     #[test]
-    fn frames_come_out_as_they_went_in_however_they_are_cut() {
+    fn frames_round_trip_when_received_byte_by_byte() {
         let mut bytes = Vec::new();
         put(&call(1), b"{}", &mut bytes).unwrap();
-        put(&Question::Cancel { number: 1 }, b"", &mut bytes).unwrap();
-        let mut came = BytesMut::new();
+        put(&RequestHeader::Cancel { number: 1 }, b"", &mut bytes).unwrap();
+        let mut buffer = BytesMut::new();
         let mut taken = Vec::new();
         for byte in bytes {
-            came.extend_from_slice(&[byte]);
-            taken.extend(take::<Question>(&mut came).unwrap());
+            buffer.extend_from_slice(&[byte]);
+            taken.extend(take::<RequestHeader>(&mut buffer).unwrap());
         }
-        let cancel = (Question::Cancel { number: 1 }, Bytes::new());
+        let cancel = (RequestHeader::Cancel { number: 1 }, Bytes::new());
         assert_eq!(taken, [(call(1), Bytes::from_static(b"{}")), cancel]);
-        assert!(came.is_empty());
+        assert!(buffer.is_empty());
     }
 
     #[test]
-    fn length_above_the_limit_is_refused_before_anything_is_kept() {
-        let mut came = BytesMut::from(&u32::MAX.to_le_bytes()[..]);
-        assert_eq!(take::<Question>(&mut came), Err(Malformed));
-        assert!(came.capacity() < limits::CALL_BYTES);
+    fn oversized_frame_is_rejected_before_allocation() {
+        let mut buffer = BytesMut::from(&u32::MAX.to_le_bytes()[..]);
+        assert_eq!(take::<RequestHeader>(&mut buffer), Err(Malformed));
+        assert!(buffer.capacity() < limits::CALL_BYTES);
     }
 
     proptest! {
         #[test]
-        fn bytes_of_anybody_are_a_frame_or_refused(bytes: Vec<u8>) {
+        fn arbitrary_bytes_are_decoded_or_rejected(bytes: Vec<u8>) {
             for framed in [false, true] {
-                let mut came = BytesMut::new();
+                let mut buffer = BytesMut::new();
                 if framed {
-                    came.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
+                    buffer.extend_from_slice(&u32::try_from(bytes.len()).unwrap().to_le_bytes());
                 }
-                came.extend_from_slice(&bytes);
-                while let Ok(Some((_, body))) = take::<Question>(&mut came.clone()) {
+                buffer.extend_from_slice(&bytes);
+                while let Ok(Some((_, body))) = take::<RequestHeader>(&mut buffer.clone()) {
                     prop_assert!(body.len() <= bytes.len());
-                    if take::<Question>(&mut came).is_err() { break; }
+                    if take::<RequestHeader>(&mut buffer).is_err() { break; }
                 }
-                drop(take::<Answer>(&mut came));
+                drop(take::<ResponseHeader>(&mut buffer));
             }
         }
     }

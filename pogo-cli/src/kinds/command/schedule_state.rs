@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
-use super::{schedule::Missed, timetable::Timetable};
+use super::{cron::CronSchedule, schedule::Missed};
 
 /// A run that is overdue by more than this counts as missed. Runs that are less late are all
 /// executed, which covers a normal failover.
@@ -24,12 +24,12 @@ pub struct Memory {
     begun: Option<u64>,
     /// The most recent finished run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) last: Option<Round>,
+    pub(super) last: Option<RunResult>,
 }
 
 /// The result of one scheduled run, as shown in the child's status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Round {
+pub(super) struct RunResult {
     pub(super) due: String,
     pub(super) began: String,
     pub(super) took_ms: u64,
@@ -63,7 +63,7 @@ impl Memory {
         self.begun.map(time)
     }
 
-    pub(super) fn next(&mut self, table: &Timetable, missed: Missed, now: SystemTime) -> Next {
+    pub(super) fn next(&mut self, table: &CronSchedule, missed: Missed, now: SystemTime) -> Next {
         let Some(due) = table.after(time(self.until)) else { return Next::Never };
         if due > now {
             return Next::Wait(due);
@@ -95,7 +95,7 @@ impl Memory {
     }
 
     /// Records the result of the run in progress.
-    pub(super) fn end(&mut self, round: Round) {
+    pub(super) fn end(&mut self, round: RunResult) {
         self.begun = None;
         self.last = Some(round);
     }
@@ -118,70 +118,67 @@ mod tests {
         humantime::parse_rfc3339(text).unwrap()
     }
 
-    fn begun(schedule: &str, now: &str) -> (Memory, Timetable) {
-        let mut memory = Memory::default();
-        assert_eq!(memory.resume(schedule, at(now)), None);
-        (memory, Timetable::new(schedule, None).unwrap())
+    fn begun(schedule: &str, now: &str) -> (Memory, CronSchedule) {
+        let mut state = Memory::default();
+        assert_eq!(state.resume(schedule, at(now)), None);
+        (state, CronSchedule::new(schedule, None).unwrap())
     }
 
     #[test]
     fn new_schedule_begins_with_the_next_due_time() {
-        let (mut memory, table) = begun("0 3 * * *", "2026-06-01T12:00:00Z");
-        let next = memory.next(&table, Missed::RunOnce, at("2026-06-01T12:00:00Z"));
+        let (mut state, table) = begun("0 3 * * *", "2026-06-01T12:00:00Z");
+        let next = state.next(&table, Missed::RunOnce, at("2026-06-01T12:00:00Z"));
         assert_eq!(next, Next::Wait(at("2026-06-02T03:00:00Z")));
-        let next = memory.next(&table, Missed::RunOnce, at("2026-06-02T03:00:00.005Z"));
+        let next = state.next(&table, Missed::RunOnce, at("2026-06-02T03:00:00.005Z"));
         assert_eq!(next, Next::Run(at("2026-06-02T03:00:00Z")));
-        memory.begin(at("2026-06-02T03:00:00Z"));
-        let next = memory.next(&table, Missed::RunOnce, at("2026-06-02T03:00:01Z"));
+        state.begin(at("2026-06-02T03:00:00Z"));
+        let next = state.next(&table, Missed::RunOnce, at("2026-06-02T03:00:01Z"));
         assert_eq!(next, Next::Wait(at("2026-06-03T03:00:00Z")));
     }
 
     #[test]
-    fn rounds_that_fell_into_a_failover_are_run_each() {
-        let (mut memory, table) = begun("* * * * * *", "2026-06-01T12:00:00Z");
+    fn all_runs_due_during_a_failover_are_executed() {
+        let (mut state, table) = begun("* * * * * *", "2026-06-01T12:00:00Z");
         let now = at("2026-06-01T12:00:03.5Z");
         let mut run = Vec::new();
-        while let Next::Run(due) = memory.next(&table, Missed::Skip, now) {
-            memory.begin(due);
+        while let Next::Run(due) = state.next(&table, Missed::Skip, now) {
+            state.begin(due);
             run.push(due);
         }
         assert_eq!(run, [1, 2, 3].map(|s| at("2026-06-01T12:00:00Z") + Duration::from_secs(s)));
     }
 
     #[test]
-    fn rounds_of_an_outage_are_made_up_for_once_or_not_at_all() {
-        let (mut memory, table) = begun("0 * * * *", "2026-06-01T12:30:00Z");
+    fn missed_runs_are_caught_up_once_or_skipped() {
+        let (mut state, table) = begun("0 * * * *", "2026-06-01T12:30:00Z");
         let now = at("2026-06-01T17:30:00Z");
-        let mut other = memory.clone();
-        assert_eq!(
-            memory.next(&table, Missed::RunOnce, now),
-            Next::Run(at("2026-06-01T17:00:00Z"))
-        );
+        let mut other = state.clone();
+        assert_eq!(state.next(&table, Missed::RunOnce, now), Next::Run(at("2026-06-01T17:00:00Z")));
         assert_eq!(other.next(&table, Missed::Skip, now), Next::Wait(at("2026-06-01T18:00:00Z")));
     }
 
     #[test]
-    fn successor_learns_which_round_was_cut_off() {
-        let (mut memory, _) = begun("0 3 * * *", "2026-06-01T12:00:00Z");
+    fn successor_learns_which_run_was_interrupted() {
+        let (mut state, _) = begun("0 3 * * *", "2026-06-01T12:00:00Z");
         let due = at("2026-06-02T03:00:00Z");
-        memory.begin(due);
-        let kept = serde_json::to_string(&memory).unwrap();
+        state.begin(due);
+        let kept = serde_json::to_string(&state).unwrap();
         let mut next: Memory = serde_json::from_str(&kept).unwrap();
         assert_eq!(next.resume("0 3 * * *", at("2026-06-02T03:05:00Z")), Some(due));
         let text = String::new;
-        next.end(Round { due: text(), began: text(), took_ms: 0, outcome: text() });
+        next.end(RunResult { due: text(), began: text(), took_ms: 0, outcome: text() });
         assert_eq!(next.resume("0 3 * * *", at("2026-06-02T03:05:00Z")), None);
     }
 
     #[test]
-    fn changed_schedule_owes_nothing_of_the_former() {
-        let (mut memory, _) = begun("0 3 * * *", "2026-06-01T12:00:00Z");
-        memory.begin(at("2026-06-02T03:00:00Z"));
+    fn changed_schedule_does_not_catch_up() {
+        let (mut state, _) = begun("0 3 * * *", "2026-06-01T12:00:00Z");
+        state.begin(at("2026-06-02T03:00:00Z"));
         let now = at("2026-06-02T12:00:00Z");
-        assert_eq!(memory.resume("0 5 * * *", now), None);
-        let table = Timetable::new("0 5 * * *", None).unwrap();
+        assert_eq!(state.resume("0 5 * * *", now), None);
+        let table = CronSchedule::new("0 5 * * *", None).unwrap();
         assert_eq!(
-            memory.next(&table, Missed::RunOnce, now),
+            state.next(&table, Missed::RunOnce, now),
             Next::Wait(at("2026-06-03T05:00:00Z"))
         );
     }

@@ -9,18 +9,18 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
 /// The log target of program output.
 pub(crate) const OUTPUT: &str = "output";
 /// Maximum line length in bytes. Longer lines are split.
-const LONGEST: usize = 16 * 1024;
+const MAX_LINE_BYTES: usize = 16 * 1024;
 
 /// Captures the output of one run.
 #[derive(Debug, Clone)]
-pub(super) struct Scribe {
+pub(super) struct OutputCapture {
     output: Output,
     child: ChildId,
     member: String,
     run: u64,
 }
 
-impl Scribe {
+impl OutputCapture {
     pub(super) fn new<S>(output: &Output, cx: &ChildContext<S>) -> Self {
         let (child, member) = (cx.id().clone(), cx.member().to_string());
         Self { output: output.clone(), child, member, run: cx.run().get() }
@@ -62,8 +62,10 @@ impl Scribe {
 /// Removes and returns the first line of `waiting` if it is complete or has reached the maximum
 /// length.
 fn first_line(waiting: &mut Vec<u8>) -> Option<String> {
-    let end = waiting.iter().take(LONGEST).position(|byte| *byte == b'\n');
-    let taken = end.map(|end| end + 1).or_else(|| (waiting.len() >= LONGEST).then_some(LONGEST))?;
+    let end = waiting.iter().take(MAX_LINE_BYTES).position(|byte| *byte == b'\n');
+    let taken = end
+        .map(|end| end + 1)
+        .or_else(|| (waiting.len() >= MAX_LINE_BYTES).then_some(MAX_LINE_BYTES))?;
     let rest = waiting.split_off(taken);
     Some(text(&std::mem::replace(waiting, rest)))
 }
@@ -78,13 +80,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_taken_as_they_are_and_endless_ones_in_pieces() {
+    fn output_is_split_at_newlines_and_at_the_length_limit() {
         let mut waiting = b"one\r\n\ntwo".to_vec();
         assert_eq!(first_line(&mut waiting).as_deref(), Some("one"));
         assert_eq!(first_line(&mut waiting).as_deref(), Some(""));
         assert_eq!((first_line(&mut waiting), waiting.as_slice()), (None, &b"two"[..]));
-        let mut waiting = vec![b'x'; LONGEST + 3];
-        assert_eq!(first_line(&mut waiting).unwrap().len(), LONGEST);
+        let mut waiting = vec![b'x'; MAX_LINE_BYTES + 3];
+        assert_eq!(first_line(&mut waiting).unwrap().len(), MAX_LINE_BYTES);
         assert_eq!(waiting.len(), 3);
         assert_eq!(text(b"\xff\n"), "\u{fffd}");
     }

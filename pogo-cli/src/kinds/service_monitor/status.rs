@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_are_told_and_since_when_they_hold() {
+    fn only_changes_are_published() {
         let start = Instant::now();
         let wall = |s| SystemTime::UNIX_EPOCH + Duration::from_secs(s);
         let at = |s| start + Duration::from_secs(s);

@@ -15,13 +15,13 @@ use tokio::{
 };
 
 /// The process-wide real-time timer runtime. Its thread starts with the first call.
-static REAL: OnceLock<Option<Handle>> = OnceLock::new();
+static REAL_TIME: OnceLock<Option<Handle>> = OnceLock::new();
 
 /// A source of timeouts. The default uses real time.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct Patience(Option<Handle>);
+pub(in crate::runtime) struct CallTimer(Option<Handle>);
 
-impl Patience {
+impl CallTimer {
     /// Creates a timer that uses the clock of the given runtime, which must outlive all calls.
     pub(super) const fn by(clock: Handle) -> Self {
         Self(Some(clock))
@@ -29,20 +29,20 @@ impl Patience {
 
     /// Returns a future that resolves after `time`.
     pub(super) fn sleep(&self, time: Duration) -> Sleep {
-        let clock = self.0.as_ref().or_else(|| REAL.get_or_init(begin).as_ref());
+        let clock = self.0.as_ref().or_else(|| REAL_TIME.get_or_init(start_thread).as_ref());
         // Fall back to the caller's clock if the timer thread could not be started.
         let _clock = clock.map(Handle::enter);
         sleep(time)
     }
 }
 
-fn begin() -> Option<Handle> {
-    let (tell, told) = mpsc::channel();
+fn start_thread() -> Option<Handle> {
+    let (sender, receiver) = mpsc::channel();
     let clock = thread::Builder::new().name("pogo-clock".to_owned()).spawn(move || {
         let Ok(runtime) = Builder::new_current_thread().enable_time().build() else { return };
         // The receiver is waiting, so this cannot fail.
-        drop(tell.send(runtime.handle().clone()));
+        drop(sender.send(runtime.handle().clone()));
         runtime.block_on(std::future::pending::<()>());
     });
-    clock.ok().and_then(|_| told.recv().ok())
+    clock.ok().and_then(|_| receiver.recv().ok())
 }

@@ -69,11 +69,11 @@ impl Reading {
 /// The latest reading of each monitor and the totals of each service. Clones share the same data.
 #[derive(Debug, Clone, Default)]
 pub struct Board {
-    notes: Arc<Mutex<Notes>>,
+    inner: Arc<Mutex<Inner>>,
 }
 
 #[derive(Debug, Default)]
-struct Notes {
+struct Inner {
     readings: BTreeMap<String, Reading>,
     totals: BTreeMap<String, Totals>,
 }
@@ -90,24 +90,24 @@ pub struct Totals {
 impl Board {
     /// Stores the latest reading of the monitor `child` and updates the totals.
     pub fn post(&self, child: &str, reading: Reading) {
-        let mut notes = self.notes();
-        let totals = notes.totals.entry(reading.service.clone()).or_default();
+        let mut inner = self.inner();
+        let totals = inner.totals.entry(reading.service.clone()).or_default();
         totals.probes += 1;
         totals.failures += u64::from(reading.outcome.is_err());
-        notes.readings.insert(child.to_owned(), reading);
+        inner.readings.insert(child.to_owned(), reading);
     }
 
     /// Returns the latest readings by child id.
     pub fn readings(&self) -> BTreeMap<String, Reading> {
-        self.notes().readings.clone()
+        self.inner().readings.clone()
     }
 
     /// Returns the probe counts of a service.
     pub fn totals(&self, service: &str) -> Totals {
-        self.notes().totals.get(service).copied().unwrap_or_default()
+        self.inner().totals.get(service).copied().unwrap_or_default()
     }
 
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -20,38 +20,38 @@ use tokio::{
 };
 
 use super::{
-    out::{Out, Unsent},
-    wire::{self, Answer, Outcome, Question},
+    frame_writer::{FrameWriter, WriteError},
+    wire::{self, Outcome, RequestHeader, ResponseHeader},
 };
 use crate::membership::Stream;
 
 /// Reserved request number for heartbeats. A response to it shows that the other member is alive.
-pub(super) const PULSE: u64 = u64::MAX;
+pub(super) const HEARTBEAT: u64 = u64::MAX;
 /// Time between heartbeats, and the time allowed for a response.
-pub(super) const PULSE_EVERY: Duration = Duration::from_secs(15);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Reserved response number by which a leaving member asks the caller to send no new requests, and to close the
 /// connection once the pending ones are answered. Older releases ignore it.
 pub(super) const GO_AWAY: u64 = u64::MAX - 1;
 
 /// If more requests than this are pending, new ones are written in batches.
-const MANY: usize = 4;
+const BATCH_THRESHOLD: usize = 4;
 
 type Waiting = BTreeMap<u64, oneshot::Sender<(Outcome, Bytes)>>;
 
 /// A connection to another member. Dropping it closes the stream.
 #[derive(Debug)]
-pub(super) struct Line {
+pub(super) struct Outbound {
     shared: Arc<Shared>,
     task: AbortHandle,
 }
 
 #[derive(Debug)]
 struct Shared {
-    out: Out,
+    out: FrameWriter,
     last: AtomicU64,
     /// Number of successful reads, used to detect a silent peer.
-    heard: AtomicU64,
+    reads: AtomicU64,
     /// Pending requests by number, or `None` once the stream has closed.
     waiting: Mutex<Option<Waiting>>,
     phase: watch::Sender<Phase>,
@@ -71,35 +71,35 @@ enum Phase {
 
 /// The reason why a request got no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Broken {
+pub(super) enum SendError {
     /// The connection closed before the request was sent.
-    Before,
+    ClosedBeforeSend,
     /// The connection closed after the request was sent, so the child may have read it.
-    After,
+    ClosedAfterSend,
     /// The send buffer is full, so the request was not sent.
     Full,
 }
 
-impl Line {
+impl Outbound {
     pub(super) fn new(stream: Stream, runtime: &Handle) -> Self {
         let (reader, writer) = tokio::io::split(stream);
         let shared = Arc::new(Shared {
-            out: Out::new(writer),
+            out: FrameWriter::new(writer),
             last: AtomicU64::new(0),
-            heard: AtomicU64::new(0),
+            reads: AtomicU64::new(0),
             waiting: Mutex::new(Some(Waiting::new())),
             phase: watch::Sender::new(Phase::Connecting),
             drained: Notify::new(),
         });
-        let both = Arc::clone(&shared);
+        let task_shared = Arc::clone(&shared);
         let task = runtime.spawn(async move {
             tokio::select! {
-                _ = both.out.write_rest() => {}
-                _ = both.read(reader) => {}
-                () = both.listen() => {}
-                () = both.drained.notified() => {}
+                _ = task_shared.out.flush_loop() => {}
+                _ = task_shared.read(reader) => {}
+                () = task_shared.send_heartbeats() => {}
+                () = task_shared.drained.notified() => {}
             }
-            both.close();
+            task_shared.close();
         });
         Self { shared, task: task.abort_handle() }
     }
@@ -122,35 +122,36 @@ impl Line {
     /// Sends a request and waits for its response.
     ///
     /// Dropping the future sends a cancellation to the other member.
-    pub(super) async fn ask(
+    pub(super) async fn send(
         &self,
-        question: impl FnOnce(u64) -> Question,
+        header: impl FnOnce(u64) -> RequestHeader,
         body: &[u8],
-    ) -> Result<(Outcome, Bytes), Broken> {
+    ) -> Result<(Outcome, Bytes), SendError> {
         let number = self.shared.last.fetch_add(1, Ordering::Relaxed);
         let (sender, answer) = oneshot::channel();
         let many = {
             let mut waiting = self.shared.lock();
-            let waiting = waiting.as_mut().filter(|_| !self.is_over()).ok_or(Broken::Before)?;
+            let waiting =
+                waiting.as_mut().filter(|_| !self.is_over()).ok_or(SendError::ClosedBeforeSend)?;
             waiting.insert(number, sender);
-            waiting.len() > MANY
+            waiting.len() > BATCH_THRESHOLD
         };
-        let mut open = Open { shared: &self.shared, number, is_answered: false };
-        if let Err(unsent) = self.shared.out.send(&question(number), body, !many) {
-            open.is_answered = true;
+        let mut guard = CancelGuard { shared: &self.shared, number, is_answered: false };
+        if let Err(unsent) = self.shared.out.send(&header(number), body, !many) {
+            guard.is_answered = true;
             drop(self.shared.remove(number));
             return Err(match unsent {
-                Unsent::Full => Broken::Full,
-                Unsent::Closed => Broken::Before,
+                WriteError::Full => SendError::Full,
+                WriteError::Closed => SendError::ClosedBeforeSend,
             });
         }
         let answer = answer.await;
-        open.is_answered = true;
-        answer.map_err(|_closed| Broken::After)
+        guard.is_answered = true;
+        answer.map_err(|_closed| SendError::ClosedAfterSend)
     }
 }
 
-impl Drop for Line {
+impl Drop for Outbound {
     fn drop(&mut self) {
         self.task.abort();
         self.shared.close();
@@ -178,19 +179,19 @@ impl Shared {
     }
 
     async fn read(&self, mut reader: ReadHalf<Stream>) -> io::Result<()> {
-        let mut came = BytesMut::with_capacity(8 * 1024);
-        while reader.read_buf(&mut came).await? > 0 {
-            self.heard.fetch_add(1, Ordering::Relaxed);
-            while let Some((answer, body)) = wire::take(&mut came).map_err(io::Error::other)? {
-                let Answer { number, outcome } = answer;
+        let mut buffer = BytesMut::with_capacity(8 * 1024);
+        while reader.read_buf(&mut buffer).await? > 0 {
+            self.reads.fetch_add(1, Ordering::Relaxed);
+            while let Some((answer, body)) = wire::take(&mut buffer).map_err(io::Error::other)? {
+                let ResponseHeader { number, outcome } = answer;
                 match number {
-                    PULSE => self.advance(Phase::Established),
+                    HEARTBEAT => self.advance(Phase::Established),
                     GO_AWAY => self.advance(Phase::Closing),
                     _ => {}
                 }
-                if let Some(asker) = self.remove(number) {
+                if let Some(caller) = self.remove(number) {
                     // The caller may have stopped waiting.
-                    drop(asker.send((outcome, body)));
+                    drop(caller.send((outcome, body)));
                 }
             }
         }
@@ -199,13 +200,13 @@ impl Shared {
 
     /// Sends heartbeats, and returns if nothing is received for a whole interval, for example after
     /// a power failure.
-    async fn listen(&self) {
+    async fn send_heartbeats(&self) {
         loop {
-            let heard = self.heard.load(Ordering::Relaxed);
+            let reads = self.reads.load(Ordering::Relaxed);
             // The read and write loops detect a closed stream.
-            drop(self.out.send(&Question::Cancel { number: PULSE }, &[], true));
-            sleep(PULSE_EVERY).await;
-            if self.heard.load(Ordering::Relaxed) == heard {
+            drop(self.out.send(&RequestHeader::Cancel { number: HEARTBEAT }, &[], true));
+            sleep(HEARTBEAT_INTERVAL).await;
+            if self.reads.load(Ordering::Relaxed) == reads {
                 return;
             }
         }
@@ -226,20 +227,20 @@ impl Shared {
 }
 
 /// A guard that cancels a pending request when it is dropped.
-struct Open<'a> {
+struct CancelGuard<'a> {
     shared: &'a Shared,
     number: u64,
     is_answered: bool,
 }
 
-impl Drop for Open<'_> {
+impl Drop for CancelGuard<'_> {
     fn drop(&mut self) {
         if self.is_answered {
             return;
         }
         if self.shared.remove(self.number).is_some() {
             // If the stream has closed, the request is already cancelled.
-            drop(self.shared.out.send(&Question::Cancel { number: self.number }, &[], true));
+            drop(self.shared.out.send(&RequestHeader::Cancel { number: self.number }, &[], true));
         }
     }
 }

@@ -18,12 +18,12 @@ use pogo_http::display::rfc3339;
 
 /// A parsed cron expression with its time zone.
 #[derive(Clone)]
-pub(super) struct Timetable {
+pub(super) struct CronSchedule {
     cron: Cron,
     zone: TimeZone,
 }
 
-impl Timetable {
+impl CronSchedule {
     /// Parses five cron fields, six with leading seconds, or an alias such as `@daily`. `zone` is a
     /// name such as `Europe/Berlin`. It defaults to UTC so that all members agree.
     pub(super) fn new(schedule: &str, zone: Option<&str>) -> Result<Self, String> {
@@ -74,7 +74,7 @@ impl Timetable {
     }
 }
 
-impl fmt::Debug for Timetable {
+impl fmt::Debug for CronSchedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Timetable").field(&self.cron.as_str()).finish()
     }
@@ -89,15 +89,15 @@ mod tests {
     }
 
     #[test]
-    fn due_times_are_shown_by_the_clocks_of_their_place() {
-        let table = Timetable::new("0 3 * * *", Some("Europe/Berlin")).unwrap();
+    fn due_times_are_shown_in_their_time_zone() {
+        let table = CronSchedule::new("0 3 * * *", Some("Europe/Berlin")).unwrap();
         let next = table.after(time("2026-12-20T11:00:00Z")).unwrap();
         assert_eq!(table.show(next), "2026-12-21T03:00:00+01:00");
     }
 
     /// Returns the first `count` due times after `after`, in UTC.
     fn dues(schedule: &str, zone: &str, after: &str, count: usize) -> Vec<String> {
-        let table = Timetable::new(schedule, Some(zone)).unwrap();
+        let table = CronSchedule::new(schedule, Some(zone)).unwrap();
         let first = table.after(time(after));
         let all = std::iter::successors(first, |last| table.after(*last)).take(count);
         all.map(|due| humantime::format_rfc3339(due).to_string()).collect()
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_go_by_the_time_that_passes() {
+    fn intervals_follow_elapsed_time() {
         let hours = dues("0 * * * *", "Europe/Berlin", "2026-10-24T23:30:00Z", 4);
         let wanted = ["2026-10-25T00:00:00Z", "2026-10-25T01:00:00Z", "2026-10-25T02:00:00Z"];
         assert_eq!(hours[..3], wanted);
@@ -130,23 +130,23 @@ mod tests {
 
     #[test]
     fn last_due_time_is_found_from_any_moment() {
-        let table = Timetable::new("0 3 * * *", None).unwrap();
+        let table = CronSchedule::new("0 3 * * *", None).unwrap();
         let before = |at| humantime::format_rfc3339(table.before(time(at)).unwrap()).to_string();
         assert_eq!(before("2026-06-02T03:00:00Z"), "2026-06-02T03:00:00Z");
         assert_eq!(before("2026-06-02T02:59:59.5Z"), "2026-06-01T03:00:00Z");
     }
 
     #[test]
-    fn what_is_no_schedule_is_refused_with_a_good_form() {
+    fn invalid_schedule_is_rejected_with_an_example() {
         for (schedule, zone, said) in [
             ("soon", None, "0 3 * * *"),
             ("61 * * * *", None, "invalid schedule"),
             ("0 0 30 2 *", None, "never due"),
             ("@daily", Some("Berlin"), "Europe/Berlin"),
         ] {
-            let error = Timetable::new(schedule, zone).unwrap_err();
+            let error = CronSchedule::new(schedule, zone).unwrap_err();
             assert!(error.contains(said), "{schedule}: {error}");
         }
-        assert!(Timetable::new("@daily", Some("Europe/Berlin")).is_ok());
+        assert!(CronSchedule::new("@daily", Some("Europe/Berlin")).is_ok());
     }
 }

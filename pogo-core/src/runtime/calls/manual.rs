@@ -7,10 +7,10 @@ use tokio::{runtime::Handle, sync::watch};
 
 use super::{
     CallError, Callable,
-    desk::{Desk, Directory, Way},
-    errand::Call,
-    here::Here,
-    patience::Patience,
+    local_runs::LocalRuns,
+    request::Call,
+    router::{Directory, PendingStream, Router},
+    timer::CallTimer,
 };
 use crate::{
     id::{ChildId, MemberName},
@@ -19,23 +19,27 @@ use crate::{
 };
 
 /// Provides a manually driven member with child locations and connections to other members.
-pub trait Lookout: Debug + Send + Sync + 'static {
+pub trait ClusterView: Debug + Send + Sync + 'static {
     /// Subscribes to a child's status as this member sees it.
     fn watch(&self, child: &ChildId) -> watch::Receiver<Option<ChildInfo>>;
 
     /// Opens a stream to another member.
-    fn open(&self, to: &MemberName) -> Way;
+    fn open(&self, to: &MemberName) -> PendingStream;
 }
 
 /// Calls children on behalf of a manually driven member. Cloning it is cheap.
 #[derive(Debug, Clone)]
-pub struct Asker(Arc<Desk>);
+pub struct Asker(Arc<Router>);
 
 impl Asker {
     /// Creates a caller whose timeouts use the clock of `runtime`.
-    pub(in crate::runtime) fn new(here: Arc<Here>, lookout: impl Lookout, runtime: Handle) -> Self {
-        let patience = Patience::by(runtime.clone());
-        Self(Arc::new(Desk::new(here, Box::new(Seen(lookout)), patience, runtime)))
+    pub(in crate::runtime) fn new(
+        local_runs: Arc<LocalRuns>,
+        view: impl ClusterView,
+        runtime: Handle,
+    ) -> Self {
+        let timer = CallTimer::by(runtime.clone());
+        Self(Arc::new(Router::new(local_runs, Box::new(ViewDirectory(view)), timer, runtime)))
     }
 
     /// Passes on an event of the member's node.
@@ -60,24 +64,27 @@ impl Asker {
         request: &C::Request,
         within: Duration,
     ) -> Result<C::Reply, CallError> {
-        self.0.ask(id, &Call::<C>(request), within).await.map(|replied| replied.reply)
+        self.0.send(id, &Call::<C>(request), within).await.map(|replied| replied.reply)
     }
 }
 
 #[derive(Debug)]
-struct Seen<L>(L);
+struct ViewDirectory<L>(L);
 
-impl<L: Lookout> Directory for Seen<L> {
+impl<L: ClusterView> Directory for ViewDirectory<L> {
     fn watch(
         &self,
         child: &ChildId,
     ) -> BoxFuture<'static, Result<watch::Receiver<Option<ChildInfo>>, Stopped>> {
-        let sight = self.0.watch(child);
-        Box::pin(async { Ok(sight) })
+        let status = self.0.watch(child);
+        Box::pin(async { Ok(status) })
     }
 
-    fn way(&self, member: &MemberName) -> BoxFuture<'static, Result<Option<Way>, Stopped>> {
-        let way = self.0.open(member);
-        Box::pin(async { Ok(Some(way)) })
+    fn connect(
+        &self,
+        member: &MemberName,
+    ) -> BoxFuture<'static, Result<Option<PendingStream>, Stopped>> {
+        let connect = self.0.open(member);
+        Box::pin(async { Ok(Some(connect)) })
     }
 }

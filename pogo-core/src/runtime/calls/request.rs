@@ -5,13 +5,13 @@ use serde_json::value::RawValue;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
-    Callable, Heard, Unread,
-    mailbox::{Ask, Back, Letter, Mailbox, What},
+    Callable, LocalResult, Unread,
+    mailbox::{Envelope, Mailbox, Payload, Responder, TypedRequest},
     wire::Outcome,
 };
 
 /// A request that can be delivered locally or remotely, in as many attempts as needed.
-pub(in crate::runtime) trait Errand: Send + Sync {
+pub(in crate::runtime) trait CallRequest: Send + Sync {
     type Reply: Send;
 
     /// The kind that the child must have, or `None` to accept any kind.
@@ -20,7 +20,7 @@ pub(in crate::runtime) trait Errand: Send + Sync {
     const REPLIES: bool;
 
     /// Queues the request in the mailbox of a local run.
-    fn put(&self, mailbox: &Mailbox, until: Instant) -> Result<Given<Self::Reply>, Unread>;
+    fn put(&self, mailbox: &Mailbox, deadline: Instant) -> Result<Queued<Self::Reply>, Unread>;
 
     /// Serialises the request for another member.
     fn to_json(&self) -> Result<Vec<u8>, serde_json::Error>;
@@ -30,13 +30,13 @@ pub(in crate::runtime) trait Errand: Send + Sync {
 }
 
 /// A handle to a request that is queued in a mailbox.
-pub(in crate::runtime) struct Given<R> {
-    pub(super) letter: u64,
-    pub(super) answer: Awaited<R>,
+pub(in crate::runtime) struct Queued<R> {
+    pub(super) envelope: u64,
+    pub(super) answer: PendingReply<R>,
 }
 
-pub(super) enum Awaited<R> {
-    Value(oneshot::Receiver<Heard<R>>),
+pub(super) enum PendingReply<R> {
+    Value(oneshot::Receiver<LocalResult<R>>),
     Json(oneshot::Receiver<(Outcome, Bytes)>),
     /// No reply is expected. The call returns this value immediately.
     Nothing(R),
@@ -45,16 +45,17 @@ pub(super) enum Awaited<R> {
 /// A call with the request and reply types of the kind `C`.
 pub(super) struct Call<'a, C: Callable>(pub(super) &'a C::Request);
 
-impl<C: Callable> Errand for Call<'_, C> {
+impl<C: Callable> CallRequest for Call<'_, C> {
     type Reply = C::Reply;
     const KIND: Option<&'static str> = Some(C::KIND);
     const REPLIES: bool = true;
 
-    fn put(&self, mailbox: &Mailbox, until: Instant) -> Result<Given<C::Reply>, Unread> {
-        let (back, answer) = oneshot::channel();
-        let asked = Box::new(Ask::<C> { request: self.0.clone(), back: Some(back) });
-        let letter = mailbox.put(Letter { until, what: What::Value(asked) })?;
-        Ok(Given { letter, answer: Awaited::Value(answer) })
+    fn put(&self, mailbox: &Mailbox, deadline: Instant) -> Result<Queued<C::Reply>, Unread> {
+        let (responder, answer) = oneshot::channel();
+        let asked =
+            Box::new(TypedRequest::<C> { request: self.0.clone(), responder: Some(responder) });
+        let envelope = mailbox.put(Envelope { deadline, payload: Payload::Value(asked) })?;
+        Ok(Queued { envelope, answer: PendingReply::Value(answer) })
     }
 
     fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
@@ -69,15 +70,15 @@ impl<C: Callable> Errand for Call<'_, C> {
 /// A typed request that expects no reply.
 pub(super) struct Cast<'a, C: Callable>(pub(super) &'a C::Request);
 
-impl<C: Callable> Errand for Cast<'_, C> {
+impl<C: Callable> CallRequest for Cast<'_, C> {
     type Reply = ();
     const KIND: Option<&'static str> = Some(C::KIND);
     const REPLIES: bool = false;
 
-    fn put(&self, mailbox: &Mailbox, until: Instant) -> Result<Given<()>, Unread> {
-        let asked = Box::new(Ask::<C> { request: self.0.clone(), back: None });
-        let letter = mailbox.put(Letter { until, what: What::Value(asked) })?;
-        Ok(Given { letter, answer: Awaited::Nothing(()) })
+    fn put(&self, mailbox: &Mailbox, deadline: Instant) -> Result<Queued<()>, Unread> {
+        let asked = Box::new(TypedRequest::<C> { request: self.0.clone(), responder: None });
+        let envelope = mailbox.put(Envelope { deadline, payload: Payload::Value(asked) })?;
+        Ok(Queued { envelope, answer: PendingReply::Nothing(()) })
     }
 
     fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
@@ -92,17 +93,17 @@ impl<C: Callable> Errand for Cast<'_, C> {
 /// A call whose request and reply are raw JSON.
 pub(super) struct Untyped<'a>(pub(super) &'a RawValue);
 
-impl Errand for Untyped<'_> {
+impl CallRequest for Untyped<'_> {
     type Reply = Box<RawValue>;
     const KIND: Option<&'static str> = None;
     const REPLIES: bool = true;
 
-    fn put(&self, mailbox: &Mailbox, until: Instant) -> Result<Given<Self::Reply>, Unread> {
-        let (back, answer) = oneshot::channel();
+    fn put(&self, mailbox: &Mailbox, deadline: Instant) -> Result<Queued<Self::Reply>, Unread> {
+        let (responder, answer) = oneshot::channel();
         let request = Bytes::copy_from_slice(self.0.get().as_bytes());
-        let what = What::Json(request, Back::here(back));
-        let letter = mailbox.put(Letter { until, what })?;
-        Ok(Given { letter, answer: Awaited::Json(answer) })
+        let payload = Payload::Json(request, Responder::local(responder));
+        let envelope = mailbox.put(Envelope { deadline, payload })?;
+        Ok(Queued { envelope, answer: PendingReply::Json(answer) })
     }
 
     fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {

@@ -13,8 +13,8 @@ use tokio::sync::{mpsc, watch};
 
 use super::{
     CallError, Callable, Replied,
-    desk::{Desk, Directory, Way},
-    errand::{Call, Cast, Untyped},
+    request::{Call, Cast, Untyped},
+    router::{Directory, PendingStream, Router},
 };
 use crate::{
     id::{ChildId, MemberName},
@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// Timeout of a call unless the caller sets one.
-const WITHIN: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<B> Supervisor<B> {
     /// Sends a request to a child on any member and waits for its reply.
@@ -59,7 +59,7 @@ impl<B> Supervisor<B> {
         id: &'a ChildId,
         request: &'a C::Request,
     ) -> Calling<'a, C> {
-        Calling { desk: &self.inner.desk, id, request, within: WITHIN }
+        Calling { router: &self.inner.router, id, request, within: DEFAULT_TIMEOUT }
     }
 
     /// Sends a request to a child without waiting for a reply.
@@ -78,7 +78,11 @@ impl<B> Supervisor<B> {
         id: &ChildId,
         request: &C::Request,
     ) -> Result<(), CallError> {
-        self.inner.desk.ask(id, &Cast::<C>(request), WITHIN).await.map(|told| told.reply)
+        self.inner
+            .router
+            .send(id, &Cast::<C>(request), DEFAULT_TIMEOUT)
+            .await
+            .map(|queued| queued.reply)
     }
 
     /// Like [`call`](Self::call), but with raw JSON, for callers that do not have the child's Rust
@@ -96,14 +100,14 @@ impl<B> Supervisor<B> {
         request: &RawValue,
         within: Duration,
     ) -> Result<Replied<Box<RawValue>>, CallError> {
-        self.inner.desk.ask(id, &Untyped(request), within).await
+        self.inner.router.send(id, &Untyped(request), within).await
     }
 }
 
 /// A call that has not been sent yet. Await it to send the request.
 #[must_use = "the request is not sent until this is awaited"]
 pub struct Calling<'a, C: Callable> {
-    desk: &'a Desk,
+    router: &'a Router,
     id: &'a ChildId,
     request: &'a C::Request,
     within: Duration,
@@ -126,8 +130,8 @@ impl<C: Callable> Calling<'_, C> {
     /// # Cancel safety
     /// Dropping the future withdraws the request if the child has not read it yet.
     pub fn replied(self) -> impl Future<Output = Result<Replied<C::Reply>, CallError>> + Send {
-        let Self { desk, id, request, within } = self;
-        async move { desk.ask(id, &Call::<C>(request), within).await }
+        let Self { router, id, request, within } = self;
+        async move { router.send(id, &Call::<C>(request), within).await }
     }
 }
 
@@ -136,9 +140,9 @@ impl<'a, C: Callable> IntoFuture for Calling<'a, C> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { desk, id, request, within } = self;
+        let Self { router, id, request, within } = self;
         Box::pin(async move {
-            desk.ask(id, &Call::<C>(request), within).await.map(|replied| replied.reply)
+            router.send(id, &Call::<C>(request), within).await.map(|replied| replied.reply)
         })
     }
 }
@@ -154,21 +158,26 @@ impl<C: Callable> fmt::Debug for Calling<'_, C> {
 
 /// A [`Directory`] that queries the supervisor's driver. It does not keep the supervisor alive.
 #[derive(Debug)]
-pub(in crate::runtime) struct Driven(pub(in crate::runtime) mpsc::WeakUnboundedSender<Command>);
+pub(in crate::runtime) struct DriverDirectory(
+    pub(in crate::runtime) mpsc::WeakUnboundedSender<Command>,
+);
 
-impl Directory for Driven {
+impl Directory for DriverDirectory {
     fn watch(
         &self,
         child: &ChildId,
     ) -> BoxFuture<'static, Result<watch::Receiver<Option<ChildInfo>>, Stopped>> {
         let child = child.clone();
-        let asked = self.0.upgrade().map(|it| ask(&it, |reply| Command::Watch(child, reply)));
-        Box::pin(async { asked.ok_or(Stopped)?.await })
+        let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Watch(child, reply)));
+        Box::pin(async { response.ok_or(Stopped)?.await })
     }
 
-    fn way(&self, member: &MemberName) -> BoxFuture<'static, Result<Option<Way>, Stopped>> {
+    fn connect(
+        &self,
+        member: &MemberName,
+    ) -> BoxFuture<'static, Result<Option<PendingStream>, Stopped>> {
         let member = member.clone();
-        let asked = self.0.upgrade().map(|it| ask(&it, |reply| Command::Way(member, reply)));
-        Box::pin(async { asked.ok_or(Stopped)?.await })
+        let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Connect(member, reply)));
+        Box::pin(async { response.ok_or(Stopped)?.await })
     }
 }

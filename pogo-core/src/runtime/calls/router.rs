@@ -18,11 +18,11 @@ use tokio::{runtime::Handle, sync::watch, time::Instant};
 
 use super::{
     CallError, Replied, Unread,
-    errand::{Awaited, Errand},
-    here::Here,
-    line::{Broken, Line},
-    patience::Patience,
-    wire::{Outcome, Question},
+    local_runs::LocalRuns,
+    outbound::{Outbound, SendError},
+    request::{CallRequest, PendingReply},
+    timer::CallTimer,
+    wire::{Outcome, RequestHeader},
 };
 use crate::{
     id::{ChildId, FencingToken, MemberName},
@@ -33,38 +33,41 @@ use crate::{
 };
 
 /// Maximum number of cached child locations. The cache is cleared when it is full.
-const ROUTES: usize = 10_000;
+const MAX_CACHED_ROUTES: usize = 10_000;
 /// Upper bound on the timeout that is reported to a child.
-const MOST: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// Delay before reconnecting to an unreachable member.
-const AGAIN: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// How long to wait for an unknown child, which may have just been started through another member.
-const NEWS: Duration = Duration::from_millis(200);
-/// Initial delay between attempts while the child's status is unchanged. It doubles up to `SELDOM`.
-const SOON: Duration = Duration::from_millis(1);
-const SELDOM: Duration = Duration::from_millis(50);
+const PROPAGATION_WAIT: Duration = Duration::from_millis(200);
+/// Initial delay between attempts while the child's status is unchanged. It doubles up to `MAX_RETRY_DELAY`.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A subscription to a child's status as this member sees it.
-pub(in crate::runtime) type Sight = watch::Receiver<Option<ChildInfo>>;
+pub(in crate::runtime) type ChildStatus = watch::Receiver<Option<ChildInfo>>;
 /// A future that resolves to a new stream to another member.
-pub type Way = BoxFuture<'static, Result<Stream, MembershipError>>;
+pub type PendingStream = BoxFuture<'static, Result<Stream, MembershipError>>;
 
 /// The router's source of child locations and connections.
 pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
-    fn watch(&self, child: &ChildId) -> BoxFuture<'static, Result<Sight, Stopped>>;
+    fn watch(&self, child: &ChildId) -> BoxFuture<'static, Result<ChildStatus, Stopped>>;
 
     /// Starts connecting to another member. Returns `None` if no other member has that name.
-    fn way(&self, member: &MemberName) -> BoxFuture<'static, Result<Option<Way>, Stopped>>;
+    fn connect(
+        &self,
+        member: &MemberName,
+    ) -> BoxFuture<'static, Result<Option<PendingStream>, Stopped>>;
 }
 
 /// Routes the outgoing calls of one member.
 #[derive(Debug)]
-pub(in crate::runtime) struct Desk {
-    here: Arc<Here>,
+pub(in crate::runtime) struct Router {
+    local_runs: Arc<LocalRuns>,
     directory: Box<dyn Directory>,
-    sights: Mutex<BTreeMap<ChildId, Sight>>,
-    lines: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
-    patience: Patience,
+    statuses: Mutex<BTreeMap<ChildId, ChildStatus>>,
+    connections: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
+    timer: CallTimer,
     /// The runtime that performs connection I/O.
     runtime: Handle,
 }
@@ -83,18 +86,18 @@ enum State {
     Closed,
     /// A connection attempt is in progress. All waiting calls share its result.
     Opening(watch::Receiver<Option<Opened>>),
-    Open(Arc<Line>),
-    /// The last attempt failed at this time. The next one waits for `AGAIN`.
-    Failed(Instant, Obstacle),
+    Open(Arc<Outbound>),
+    /// The last attempt failed at this time. The next one waits for `RECONNECT_DELAY`.
+    Failed(Instant, ConnectError),
 }
 
-type Opened = Result<Arc<Line>, Obstacle>;
+type Opened = Result<Arc<Outbound>, ConnectError>;
 
 /// The reason why a connection could not be opened.
 #[derive(Debug, Clone)]
-enum Obstacle {
+enum ConnectError {
     /// No other member has this name now.
-    Nobody,
+    UnknownMember,
     Stopped,
     Error(MembershipError),
 }
@@ -103,33 +106,33 @@ enum Obstacle {
 #[derive(Debug, Default)]
 struct Progress {
     /// True if the child may have read the request.
-    is_handed_over: AtomicBool,
+    may_be_delivered: AtomicBool,
     /// The error that prevented delivery in the latest attempt.
-    obstacle: Mutex<Option<CallError>>,
+    last_error: Mutex<Option<CallError>>,
 }
 
 /// The reason why one delivery attempt returned no reply.
-enum Miss {
+enum AttemptError {
     /// The child has not read the request, so it is safe to retry.
-    Again,
-    Over(CallError),
+    Retry,
+    Fatal(CallError),
 }
 
-impl From<Stopped> for Miss {
+impl From<Stopped> for AttemptError {
     fn from(stopped: Stopped) -> Self {
-        Self::Over(stopped.into())
+        Self::Fatal(stopped.into())
     }
 }
 
-impl Desk {
+impl Router {
     pub(in crate::runtime) fn new(
-        here: Arc<Here>,
+        local_runs: Arc<LocalRuns>,
         directory: Box<dyn Directory>,
-        patience: Patience,
+        timer: CallTimer,
         runtime: Handle,
     ) -> Self {
-        let (sights, lines) = (Mutex::default(), Mutex::default());
-        Self { here, directory, sights, lines, patience, runtime }
+        let (statuses, connections) = (Mutex::default(), Mutex::default());
+        Self { local_runs, directory, statuses, connections, timer, runtime }
     }
 
     /// Tracks member failures, so that calls do not wait for a response that will never arrive.
@@ -141,208 +144,210 @@ impl Desk {
         } else {
             return;
         };
-        if let Some(slot) = lock(&self.lines).get(&member.name) {
+        if let Some(slot) = lock(&self.connections).get(&member.name) {
             slot.has_failed
                 .send_if_modified(|old| std::mem::replace(old, has_failed) != has_failed);
         }
     }
 
     /// Delivers a request to a child, and waits for the reply if the request expects one.
-    pub(super) async fn ask<E: Errand>(
+    pub(super) async fn send<E: CallRequest>(
         &self,
         id: &ChildId,
-        errand: &E,
+        call: &E,
         within: Duration,
     ) -> Result<Replied<E::Reply>, CallError> {
         let progress = Progress::default();
         let ended = {
-            let over = pin!(self.patience.sleep(within));
-            let until = Instant::now() + within.min(MOST);
-            let tries = pin!(self.try_until(id, errand, until, &progress));
+            let timed_out = pin!(self.timer.sleep(within));
+            let deadline = Instant::now() + within.min(MAX_TIMEOUT);
+            let tries = pin!(self.try_until(id, call, deadline, &progress));
             tokio::select! {
                 biased;
                 ended = tries => Some(ended),
-                () = over => None,
+                () = timed_out => None,
             }
             // Dropping the unfinished attempt here withdraws its request.
         };
-        ended.unwrap_or_else(|| Err(progress.over(id, within)))
+        ended.unwrap_or_else(|| Err(progress.timed_out(id, within)))
     }
 
-    async fn try_until<E: Errand>(
+    async fn try_until<E: CallRequest>(
         &self,
         id: &ChildId,
-        errand: &E,
-        until: Instant,
+        call: &E,
+        deadline: Instant,
         progress: &Progress,
     ) -> Result<Replied<E::Reply>, CallError> {
-        let mut pause = SOON;
-        let mut sight: Option<Sight> = None;
+        let mut pause = MIN_RETRY_DELAY;
+        let mut status: Option<ChildStatus> = None;
         let mut absent_since = None;
         loop {
             // Mark the status as seen first, so that a change during the attempt triggers an
             // immediate retry.
-            if let Some(sight) = &mut sight {
-                sight.mark_unchanged();
-                drop(lock(&progress.obstacle).take());
+            if let Some(status) = &mut status {
+                status.mark_unchanged();
+                drop(lock(&progress.last_error).take());
             }
-            let tried = match self.here.run(id) {
-                Some(run) => self.ask_here(&run, errand, until, progress).await,
-                None => self.ask_there(id, errand, until, progress).await,
+            let tried = match self.local_runs.run(id) {
+                Some(run) => self.call_local(&run, call, deadline, progress).await,
+                None => self.call_remote(id, call, deadline, progress).await,
             };
             match tried {
                 Ok(replied) => return Ok(replied),
-                Err(Miss::Over(CallError::NotFound { .. }))
-                    if absent_since.get_or_insert_with(Instant::now).elapsed() < NEWS => {}
-                Err(Miss::Over(error)) => return Err(error),
-                Err(Miss::Again) => {}
+                Err(AttemptError::Fatal(CallError::NotFound { .. }))
+                    if absent_since.get_or_insert_with(Instant::now).elapsed()
+                        < PROPAGATION_WAIT => {}
+                Err(AttemptError::Fatal(error)) => return Err(error),
+                Err(AttemptError::Retry) => {}
             }
-            match &mut sight {
-                None => sight = Some(self.sight(id).await?),
-                Some(sight) => tokio::select! {
+            match &mut status {
+                None => status = Some(self.status(id).await?),
+                Some(status) => tokio::select! {
                     // The channel closes only when the supervisor stops.
-                    changed = sight.changed() => changed.map_err(|_closed| Stopped)?,
-                    () = self.patience.sleep(pause) => pause = (pause * 2).min(SELDOM),
+                    changed = status.changed() => changed.map_err(|_closed| Stopped)?,
+                    () = self.timer.sleep(pause) => pause = (pause * 2).min(MAX_RETRY_DELAY),
                 },
             }
         }
     }
 
     /// Makes one attempt to call a child that runs on this member.
-    async fn ask_here<E: Errand>(
+    async fn call_local<E: CallRequest>(
         &self,
         run: &Arc<Run>,
-        errand: &E,
-        until: Instant,
+        call: &E,
+        deadline: Instant,
         progress: &Progress,
-    ) -> Result<Replied<E::Reply>, Miss> {
+    ) -> Result<Replied<E::Reply>, AttemptError> {
         let id = &run.start.child;
         if E::KIND.is_some_and(|kind| run.start.spec.kind.as_str() != kind) {
-            return Err(unread::<E>(id, Unread::OtherKind));
+            return Err(rejection::<E>(id, Unread::OtherKind));
         }
-        let given = errand.put(&run.mailbox, until).map_err(|why| unread::<E>(id, why))?;
-        progress.is_handed_over.store(true, Ordering::Relaxed);
-        let mut open = Open { run, letter: given.letter, progress, is_over: false };
-        let heard = match given.answer {
-            Awaited::Value(answer) => answer.await.map_err(|_dropped| Miss::lost(id)),
-            Awaited::Json(answer) => {
-                let answer = answer.await.map_err(|_dropped| Miss::lost(id));
-                answer.and_then(|answer| settle::<E>(id, answer)).map(Ok)
+        let queued = call.put(&run.mailbox, deadline).map_err(|why| rejection::<E>(id, why))?;
+        progress.may_be_delivered.store(true, Ordering::Relaxed);
+        let mut open = WithdrawGuard { run, envelope: queued.envelope, progress, is_over: false };
+        let response = match queued.answer {
+            PendingReply::Value(answer) => answer.await.map_err(|_dropped| AttemptError::lost(id)),
+            PendingReply::Json(answer) => {
+                let answer = answer.await.map_err(|_dropped| AttemptError::lost(id));
+                answer.and_then(|answer| decode_response::<E>(id, answer)).map(Ok)
             }
-            Awaited::Nothing(reply) => Ok(Ok(Replied { reply, token: None })),
+            PendingReply::Nothing(reply) => Ok(Ok(Replied { reply, token: None })),
         };
         open.is_over = true;
-        let replied = heard.and_then(|heard| heard.map_err(|why| unread::<E>(id, why)));
-        if matches!(replied, Err(Miss::Again)) {
-            progress.is_handed_over.store(false, Ordering::Relaxed);
+        let replied = response.and_then(|response| response.map_err(|why| rejection::<E>(id, why)));
+        if matches!(replied, Err(AttemptError::Retry)) {
+            progress.may_be_delivered.store(false, Ordering::Relaxed);
         }
         replied
     }
 
     /// Makes one attempt to call the child on the member that runs it according to the local view.
-    async fn ask_there<E: Errand>(
+    async fn call_remote<E: CallRequest>(
         &self,
         id: &ChildId,
-        errand: &E,
-        until: Instant,
+        call: &E,
+        deadline: Instant,
         progress: &Progress,
-    ) -> Result<Replied<E::Reply>, Miss> {
-        let sight = self.sight(id).await?;
-        let member = holder::<E>(id, sight.borrow().as_ref())?;
-        let slot = Arc::clone(lock(&self.lines).entry(member.clone()).or_default());
+    ) -> Result<Replied<E::Reply>, AttemptError> {
+        let status = self.status(id).await?;
+        let member = holder::<E>(id, status.borrow().as_ref())?;
+        let slot = Arc::clone(lock(&self.connections).entry(member.clone()).or_default());
         let failure = Failure(slot.has_failed.subscribe());
-        let line = tokio::select! {
+        let connection = tokio::select! {
             biased;
-            line = self.line(id, &slot, &member, progress) => line?.ok_or(Miss::Again)?,
+            connection = self.connection(id, &slot, &member, progress) => connection?.ok_or(AttemptError::Retry)?,
             // Connecting to a member that has left can take longer than the caller waits.
-            () = runs_elsewhere(sight.clone(), &member) => return Err(Miss::Again),
+            () = runs_elsewhere(status.clone(), &member) => return Err(AttemptError::Retry),
         };
-        let request = errand.to_json().map_err(|error| illegible(id, &error))?;
+        let request = call.to_json().map_err(|error| invalid_request(id, &error))?;
         if request.len() > limits::CALL_BYTES {
             let (len, max) = (request.len(), limits::CALL_BYTES);
-            return Err(Miss::Over(CallError::TooLarge { len, max }));
+            return Err(AttemptError::Fatal(CallError::TooLarge { len, max }));
         }
-        let left = until.saturating_duration_since(Instant::now()).as_millis();
-        let question = |number| Question::Call {
+        let left = deadline.saturating_duration_since(Instant::now()).as_millis();
+        let header = |number| RequestHeader::Call {
             number,
             within_ms: u64::try_from(left).unwrap_or(u64::MAX),
             child: id.clone(),
             kind: E::KIND.unwrap_or_default().to_owned(),
             replies: E::REPLIES,
         };
-        progress.is_handed_over.store(true, Ordering::Relaxed);
+        progress.may_be_delivered.store(true, Ordering::Relaxed);
         // A move alone is no reason to give up. News of the move can overtake the response, and only the
         // response says whether the old instance read the request.
         let failed_over = async {
             failure.wait().await;
-            runs_elsewhere(sight.clone(), &member).await;
+            runs_elsewhere(status.clone(), &member).await;
         };
         let answer = tokio::select! {
             biased;
-            answer = line.ask(question, &request) => answer,
-            () = failed_over => Err(Broken::After),
+            answer = connection.send(header, &request) => answer,
+            () = failed_over => Err(SendError::ClosedAfterSend),
         };
         let answer = match answer {
             Ok(answer) => answer,
-            Err(Broken::After) => return Err(Miss::lost(id)),
+            Err(SendError::ClosedAfterSend) => return Err(AttemptError::lost(id)),
             Err(before) => {
-                progress.is_handed_over.store(false, Ordering::Relaxed);
-                let busy = Miss::Over(CallError::Busy { id: id.clone() });
-                return Err(if before == Broken::Full { busy } else { Miss::Again });
+                progress.may_be_delivered.store(false, Ordering::Relaxed);
+                let busy = AttemptError::Fatal(CallError::Busy { id: id.clone() });
+                return Err(if before == SendError::Full { busy } else { AttemptError::Retry });
             }
         };
         if matches!(answer.0, Outcome::Unread(_)) {
-            progress.is_handed_over.store(false, Ordering::Relaxed);
+            progress.may_be_delivered.store(false, Ordering::Relaxed);
         }
-        let replied = settle::<E>(id, answer)?;
+        let replied = decode_response::<E>(id, answer)?;
         // After a failover the successor may lack the state that this reply is based on.
         let is_replaced = failure.has_occurred()
-            && (self.here.run(id).is_some() || is_elsewhere(sight.borrow().as_ref(), &member));
-        if is_replaced { Err(Miss::lost(id)) } else { Ok(replied) }
+            && (self.local_runs.run(id).is_some()
+                || is_elsewhere(status.borrow().as_ref(), &member));
+        if is_replaced { Err(AttemptError::lost(id)) } else { Ok(replied) }
     }
 
     /// Returns a cached subscription to the child's status, creating it if necessary.
-    async fn sight(&self, id: &ChildId) -> Result<Sight, Stopped> {
-        if let Some(sight) = lock(&self.sights).get(id) {
-            return Ok(sight.clone());
+    async fn status(&self, id: &ChildId) -> Result<ChildStatus, Stopped> {
+        if let Some(status) = lock(&self.statuses).get(id) {
+            return Ok(status.clone());
         }
-        let sight = self.directory.watch(id).await?;
-        let mut sights = lock(&self.sights);
-        if sights.len() >= ROUTES {
-            sights.clear();
+        let status = self.directory.watch(id).await?;
+        let mut statuses = lock(&self.statuses);
+        if statuses.len() >= MAX_CACHED_ROUTES {
+            statuses.clear();
         }
-        sights.insert(id.clone(), sight.clone());
-        Ok(sight)
+        statuses.insert(id.clone(), status.clone());
+        Ok(status)
     }
 
     /// Returns an established connection to `member`, opening one if necessary. Returns `None`
     /// after a temporary failure.
-    async fn line(
+    async fn connection(
         &self,
         id: &ChildId,
         slot: &Arc<Slot>,
         member: &MemberName,
         progress: &Progress,
-    ) -> Result<Option<Arc<Line>>, Miss> {
+    ) -> Result<Option<Arc<Outbound>>, AttemptError> {
         let opened = match self.open(slot, member) {
             Ok(opened) => opened,
             Err(mut opening) => match opening.wait_for(Option::is_some).await {
-                Ok(opened) => opened.clone().unwrap_or(Err(Obstacle::Nobody)),
-                Err(_closed) => Err(Obstacle::Nobody),
+                Ok(opened) => opened.clone().unwrap_or(Err(ConnectError::UnknownMember)),
+                Err(_closed) => Err(ConnectError::UnknownMember),
             },
         };
         let error = match opened {
-            Ok(line) => return Ok(line.established().await.then_some(line)),
-            Err(Obstacle::Nobody) => return Ok(None),
-            Err(Obstacle::Stopped) => return Err(Stopped.into()),
-            Err(Obstacle::Error(error)) => error,
+            Ok(connection) => return Ok(connection.established().await.then_some(connection)),
+            Err(ConnectError::UnknownMember) => return Ok(None),
+            Err(ConnectError::Stopped) => return Err(Stopped.into()),
+            Err(ConnectError::Error(error)) => error,
         };
         let (id, member, reason) = (id.clone(), member.clone(), error.to_string());
-        let no_way = CallError::NoWay { id, member, reason };
+        let unreachable = CallError::NoWay { id, member, reason };
         if !error.is_retryable() {
-            return Err(Miss::Over(no_way));
+            return Err(AttemptError::Fatal(unreachable));
         }
-        *lock(&progress.obstacle) = Some(no_way);
+        *lock(&progress.last_error) = Some(unreachable);
         Ok(None)
     }
 
@@ -358,33 +363,37 @@ impl Desk {
     ) -> Result<Opened, watch::Receiver<Option<Opened>>> {
         let mut state = lock(&slot.state);
         match &*state {
-            State::Open(line) if !line.is_over() => return Ok(Ok(Arc::clone(line))),
-            State::Failed(at, why) if at.elapsed() < AGAIN => return Ok(Err(why.clone())),
+            State::Open(connection) if !connection.is_over() => {
+                return Ok(Ok(Arc::clone(connection)));
+            }
+            State::Failed(at, why) if at.elapsed() < RECONNECT_DELAY => {
+                return Ok(Err(why.clone()));
+            }
             State::Opening(opening) if opening.has_changed().is_ok() => {
                 return Err(opening.clone());
             }
             State::Closed | State::Open(_) | State::Failed(..) | State::Opening(_) => {}
         }
-        let (tell, opening) = watch::channel(None);
+        let (sender, opening) = watch::channel(None);
         *state = State::Opening(opening.clone());
         drop(state);
         // Remove unused entries, such as those of members that have left.
-        lock(&self.lines).retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_open());
+        lock(&self.connections).retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_open());
         let (slot, runtime) = (Arc::clone(slot), self.runtime.clone());
-        let way = self.directory.way(member);
+        let connect = self.directory.connect(member);
         self.runtime.spawn(async move {
-            let opened = match way.await {
-                Err(Stopped) => Err(Obstacle::Stopped),
-                Ok(None) => Err(Obstacle::Nobody),
-                Ok(Some(way)) => way.await.map_err(Obstacle::Error),
+            let opened = match connect.await {
+                Err(Stopped) => Err(ConnectError::Stopped),
+                Ok(None) => Err(ConnectError::UnknownMember),
+                Ok(Some(connect)) => connect.await.map_err(ConnectError::Error),
             };
-            let opened = opened.map(|stream| Arc::new(Line::new(stream, &runtime)));
+            let opened = opened.map(|stream| Arc::new(Outbound::new(stream, &runtime)));
             *lock(&slot.state) = match &opened {
-                Ok(line) => State::Open(Arc::clone(line)),
-                Err(Obstacle::Nobody) => State::Closed,
+                Ok(connection) => State::Open(Arc::clone(connection)),
+                Err(ConnectError::UnknownMember) => State::Closed,
                 Err(why) => State::Failed(Instant::now(), why.clone()),
             };
-            tell.send_replace(Some(opened));
+            sender.send_replace(Some(opened));
         });
         Err(opening)
     }
@@ -392,7 +401,7 @@ impl Desk {
 
 impl Slot {
     fn is_open(&self) -> bool {
-        matches!(&*lock(&self.state), State::Open(line) if !line.is_over())
+        matches!(&*lock(&self.state), State::Open(connection) if !connection.is_over())
     }
 }
 
@@ -414,15 +423,18 @@ impl Failure {
 }
 
 /// Returns the member to send a request to, given the child's status in the local view.
-fn holder<E: Errand>(id: &ChildId, child: Option<&ChildInfo>) -> Result<MemberName, Miss> {
-    let child = child.ok_or_else(|| Miss::Over(CallError::NotFound { id: id.clone() }))?;
+fn holder<E: CallRequest>(
+    id: &ChildId,
+    child: Option<&ChildInfo>,
+) -> Result<MemberName, AttemptError> {
+    let child = child.ok_or_else(|| AttemptError::Fatal(CallError::NotFound { id: id.clone() }))?;
     if E::KIND.is_some_and(|kind| child.kind.as_str() != kind) {
-        return Err(unread::<E>(id, Unread::OtherKind));
+        return Err(rejection::<E>(id, Unread::OtherKind));
     }
     // A child that waits for a restart has no run that could read the request.
     let awaits_restart =
         matches!(child.status, Status::Backoff { .. } | Status::Quarantined { .. });
-    child.member.clone().filter(|_| !awaits_restart).ok_or(Miss::Again)
+    child.member.clone().filter(|_| !awaits_restart).ok_or(AttemptError::Retry)
 }
 
 /// Returns true if the child is listed on a member other than `member`.
@@ -432,8 +444,8 @@ fn is_elsewhere(child: Option<&ChildInfo>, member: &MemberName) -> bool {
 }
 
 /// Waits until the child is listed on a member other than `member`.
-async fn runs_elsewhere(mut sight: Sight, member: &MemberName) {
-    if sight.wait_for(|child| is_elsewhere(child.as_ref(), member)).await.is_err() {
+async fn runs_elsewhere(mut status: ChildStatus, member: &MemberName) {
+    if status.wait_for(|child| is_elsewhere(child.as_ref(), member)).await.is_err() {
         // The supervisor has stopped, so the status will not change again.
         std::future::pending::<()>().await;
     }
@@ -441,63 +453,63 @@ async fn runs_elsewhere(mut sight: Sight, member: &MemberName) {
 
 impl Progress {
     /// Returns the error for a call that has timed out.
-    fn over(self, id: &ChildId, within: Duration) -> CallError {
-        let may_have_run = self.is_handed_over.into_inner();
-        let obstacle = self.obstacle.into_inner().unwrap_or_else(PoisonError::into_inner);
+    fn timed_out(self, id: &ChildId, within: Duration) -> CallError {
+        let may_have_run = self.may_be_delivered.into_inner();
+        let last_error = self.last_error.into_inner().unwrap_or_else(PoisonError::into_inner);
         let timeout = || CallError::Timeout { id: id.clone(), within, may_have_run };
-        obstacle.filter(|_| !may_have_run).unwrap_or_else(timeout)
+        last_error.filter(|_| !may_have_run).unwrap_or_else(timeout)
     }
 }
 
-impl Miss {
+impl AttemptError {
     fn lost(id: &ChildId) -> Self {
-        Self::Over(CallError::Lost { id: id.clone() })
+        Self::Fatal(CallError::Lost { id: id.clone() })
     }
 }
 
 /// Converts a response with a JSON body into a typed reply or an error.
-fn settle<E: Errand>(
+fn decode_response<E: CallRequest>(
     id: &ChildId,
     (outcome, body): (Outcome, Bytes),
-) -> Result<Replied<E::Reply>, Miss> {
-    let reply = |reason: String| Miss::Over(CallError::Reply { id: id.clone(), reason });
+) -> Result<Replied<E::Reply>, AttemptError> {
+    let reply = |reason: String| AttemptError::Fatal(CallError::Reply { id: id.clone(), reason });
     let token = match outcome {
         Outcome::Replied { token } => token.map(FencingToken::new),
         Outcome::Taken => None,
-        Outcome::Unread(why) => return Err(unread::<E>(id, why)),
-        Outcome::Lost => return Err(Miss::lost(id)),
+        Outcome::Unread(why) => return Err(rejection::<E>(id, why)),
+        Outcome::Lost => return Err(AttemptError::lost(id)),
         Outcome::Unsaid(why) => return Err(reply(why)),
     };
     let read = E::read(&body).map_err(|error| reply(error.to_string()))?;
     Ok(Replied { reply: read, token })
 }
 
-fn unread<E: Errand>(id: &ChildId, why: Unread) -> Miss {
+fn rejection<E: CallRequest>(id: &ChildId, why: Unread) -> AttemptError {
     let id = id.clone();
-    Miss::Over(match why {
-        Unread::NotHere | Unread::Expired => return Miss::Again,
+    AttemptError::Fatal(match why {
+        Unread::NotHere | Unread::Expired => return AttemptError::Retry,
         Unread::OtherKind => CallError::OtherKind { id, kind: E::KIND.unwrap_or_default() },
         Unread::Busy => CallError::Busy { id },
         Unread::Illegible(reason) => CallError::Illegible { id, reason },
     })
 }
 
-fn illegible(id: &ChildId, error: &serde_json::Error) -> Miss {
-    Miss::Over(CallError::Illegible { id: id.clone(), reason: error.to_string() })
+fn invalid_request(id: &ChildId, error: &serde_json::Error) -> AttemptError {
+    AttemptError::Fatal(CallError::Illegible { id: id.clone(), reason: error.to_string() })
 }
 
 /// A guard that withdraws a request from the mailbox if its call is cancelled.
-struct Open<'a> {
+struct WithdrawGuard<'a> {
     run: &'a Run,
-    letter: u64,
+    envelope: u64,
     progress: &'a Progress,
     is_over: bool,
 }
 
-impl Drop for Open<'_> {
+impl Drop for WithdrawGuard<'_> {
     fn drop(&mut self) {
-        if !self.is_over && self.run.mailbox.withdraw(self.letter) {
-            self.progress.is_handed_over.store(false, Ordering::Relaxed);
+        if !self.is_over && self.run.mailbox.withdraw(self.envelope) {
+            self.progress.may_be_delivered.store(false, Ordering::Relaxed);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::{io, process::Stdio};
 use pogo::{ChildContext, Exit, http::Pen};
 use tokio::process::{Child, Command};
 
-use super::{Memory, Settings, scribe::Scribe, set_environment};
+use super::{Memory, Settings, output_capture::OutputCapture, set_environment};
 
 /// A running program. Dropping it kills the rest of its process group.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ impl Process {
     /// Starts the program. A failure to execute it is reported by [`Self::exit`].
     #[expect(clippy::unused_async, reason = "the Linux version is async")]
     pub(super) async fn start(
-        scribe: &Scribe,
+        capture: &OutputCapture,
         settings: &Settings,
         cx: &ChildContext<Memory>,
     ) -> io::Result<Self> {
@@ -32,10 +32,10 @@ impl Process {
         let mut child = command.kill_on_drop(true).spawn()?;
         // These tasks end when the last writer closes the pipe.
         if let Some(stdout) = child.stdout.take() {
-            tokio::spawn(scribe.clone().copy(Pen::Stdout, stdout));
+            tokio::spawn(capture.clone().copy(Pen::Stdout, stdout));
         }
         if let Some(stderr) = child.stderr.take() {
-            tokio::spawn(scribe.clone().copy(Pen::Stderr, stderr));
+            tokio::spawn(capture.clone().copy(Pen::Stderr, stderr));
         }
         let group = Group::of(&child);
         Ok(Self { child, group })
@@ -68,7 +68,7 @@ impl Drop for Process {
 #[cfg(unix)]
 fn command(settings: &Settings) -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.arg(super::parts::BECOME).arg(std::process::id().to_string());
+    command.arg(super::reexec::EXEC_ARG).arg(std::process::id().to_string());
     command.arg(settings.user.as_deref().unwrap_or_default());
     command.arg(&settings.program).args(&settings.args);
     command.stdin(Stdio::null()).process_group(0);

@@ -14,10 +14,10 @@ use super::watchdog::Deadline;
 
 /// The first message to a shim, which describes the program to start.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Order {
+pub(super) struct LaunchRequest {
     /// Name of the lock that prevents overlap with an earlier run; see
     /// [`run_lock`](super::run_lock).
-    pub(super) turn: String,
+    pub(super) lock: String,
     pub(super) program: String,
     pub(super) args: Vec<String>,
     /// Working directory. Defaults to the agent's.
@@ -47,7 +47,7 @@ impl Control {
 
 /// A message from the shim to the agent, sent as one line of JSON.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Word {
+pub(super) enum ShimStatus {
     /// The program could not be started, for the given reason.
     Refused(String),
     /// The program exited with this raw wait status. Its descendants may still be running.
@@ -58,7 +58,7 @@ pub(super) enum Word {
     Gone,
 }
 
-impl Order {
+impl LaunchRequest {
     /// Encodes the request as length-prefixed JSON.
     pub(super) fn to_bytes(&self) -> io::Result<Vec<u8>> {
         let text = serde_json::to_vec(self)?;
@@ -76,7 +76,7 @@ impl Order {
     }
 }
 
-impl Word {
+impl ShimStatus {
     pub(super) fn send(&self, socket: impl AsFd) {
         send_line(self, socket);
     }
@@ -98,9 +98,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn order_is_read_without_what_follows_it() {
-        let order = Order {
-            turn: "t".to_owned(),
+    fn reading_a_launch_request_leaves_later_bytes() {
+        let request = LaunchRequest {
+            lock: "t".to_owned(),
             program: "/b".to_owned(),
             args: vec!["\n".to_owned()],
             dir: None,
@@ -108,10 +108,10 @@ mod tests {
             open_files: None,
             deadline: None,
         };
-        let mut sent = order.to_bytes().unwrap();
+        let mut sent = request.to_bytes().unwrap();
         sent.push(b'x');
         let mut line = sent.as_slice();
-        assert_eq!(Order::read(&mut line).unwrap(), order);
+        assert_eq!(LaunchRequest::read(&mut line).unwrap(), request);
         assert_eq!(line, b"x");
     }
 }

@@ -8,9 +8,9 @@ use crate::{id::ChildId, runtime::run::Run};
 
 /// Local runs by child id. If two runs of a child overlap, the newer one receives the calls.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct Here(RwLock<FxHashMap<ChildId, Arc<Run>>>);
+pub(in crate::runtime) struct LocalRuns(RwLock<FxHashMap<ChildId, Arc<Run>>>);
 
-impl Here {
+impl LocalRuns {
     /// Registers a run that is starting.
     pub(in crate::runtime) fn begin(&self, run: Arc<Run>) {
         let mut runs = self.0.write().unwrap_or_else(PoisonError::into_inner);

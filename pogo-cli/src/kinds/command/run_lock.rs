@@ -20,8 +20,8 @@ use super::{Settings, schedule::DUE};
 
 /// Maximum wait for the lock. A holder that takes longer cannot be killed, or belongs to an
 /// identical child in another cluster.
-const LONGEST: Duration = Duration::from_secs(2);
-const PAUSE: Duration = Duration::from_millis(5);
+const TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_millis(5);
 
 /// Returns the lock name, which is the same for all runs of a child on any agent.
 pub(super) fn name(child: &str, settings: &Settings) -> String {
@@ -36,12 +36,12 @@ pub(super) fn name(child: &str, settings: &Settings) -> String {
 /// timeout or error.
 pub(super) async fn wait(name: &str) -> Option<UnixDatagram> {
     let address = SocketAddr::from_abstract_name(name).ok()?;
-    let end = Instant::now() + LONGEST;
+    let end = Instant::now() + TIMEOUT;
     loop {
         match UnixDatagram::bind_addr(&address) {
-            Ok(turn) => return Some(turn),
+            Ok(lock) => return Some(lock),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < end => {
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
             Err(_) => return None,
         }

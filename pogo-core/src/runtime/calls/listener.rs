@@ -9,7 +9,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{here::Here, served::serve};
+use super::{inbound::serve, local_runs::LocalRuns};
 use crate::membership::Incoming;
 
 /// Maximum number of connections served at once. Each calling member uses one; further ones wait.
@@ -19,21 +19,21 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves incoming calls. Dropping it aborts all connections.
 #[derive(Debug)]
-pub(in crate::runtime) struct Door {
+pub(in crate::runtime) struct Listener {
     task: AbortHandle,
     /// Each open connection holds one receiver.
     is_leaving: watch::Sender<bool>,
 }
 
-impl Door {
+impl Listener {
     /// Starts serving on the children's runtime, so that calls cannot delay membership traffic.
     pub(in crate::runtime) fn open(
-        here: Arc<Here>,
+        local_runs: Arc<LocalRuns>,
         streams: mpsc::Receiver<Incoming>,
         runtime: &Handle,
     ) -> Self {
         let is_leaving = watch::Sender::new(false);
-        let task = runtime.spawn(accept(here, streams, is_leaving.clone())).abort_handle();
+        let task = runtime.spawn(accept(local_runs, streams, is_leaving.clone())).abort_handle();
         Self { task, is_leaving }
     }
 
@@ -45,14 +45,14 @@ impl Door {
     }
 }
 
-impl Drop for Door {
+impl Drop for Listener {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
 async fn accept(
-    here: Arc<Here>,
+    local_runs: Arc<LocalRuns>,
     mut streams: mpsc::Receiver<Incoming>,
     is_leaving: watch::Sender<bool>,
 ) {
@@ -64,7 +64,7 @@ async fn accept(
                 // Subscribe before checking, so that `close` waits for every connection that is served.
                 let is_leaving = is_leaving.subscribe();
                 if !*is_leaving.borrow() && let Ok(stream) = incoming() {
-                    connections.spawn(serve(Arc::clone(&here), stream, is_leaving));
+                    connections.spawn(serve(Arc::clone(&local_runs), stream, is_leaving));
                 }
             }
             Some(_) = connections.join_next() => {}

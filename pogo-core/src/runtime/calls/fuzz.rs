@@ -8,7 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     Unread,
-    wire::{Answer, Outcome, Question, put, take},
+    wire::{Outcome, RequestHeader, ResponseHeader, put, take},
 };
 use crate::id::ChildId;
 
@@ -17,31 +17,31 @@ use crate::id::ChildId;
 /// # Panics
 /// Panics if a property is violated.
 pub fn frames(bytes: &[u8]) {
-    frames_of::<Question>(bytes);
-    frames_of::<Answer>(bytes);
+    frames_of::<RequestHeader>(bytes);
+    frames_of::<ResponseHeader>(bytes);
 }
 
 fn frames_of<T: Serialize + DeserializeOwned + PartialEq + Debug>(bytes: &[u8]) {
-    let mut came = BytesMut::from(bytes);
-    while let Ok(Some((head, body))) = take::<T>(&mut came) {
+    let mut buffer = BytesMut::from(bytes);
+    while let Ok(Some((head, body))) = take::<T>(&mut buffer) {
         let mut again = Vec::new();
         assert_eq!(put(&head, &body, &mut again), Ok(()), "{head:?}");
-        let understood = take::<T>(&mut BytesMut::from(&again[..]));
-        assert_eq!(understood, Ok(Some((head, body))));
+        let decoded = take::<T>(&mut BytesMut::from(&again[..]));
+        assert_eq!(decoded, Ok(Some((head, body))));
     }
 }
 
 /// Returns one valid frame of each type, as a seed corpus.
 pub fn samples() -> Vec<Vec<u8>> {
-    let question = |number, child| Question::Call {
+    let header = |number, child| RequestHeader::Call {
         number,
         within_ms: 5_000,
         child,
         kind: "counter".to_owned(),
         replies: true,
     };
-    let questions = ChildId::new("counter/1").map(|child| question(300, child)).into_iter();
-    let questions = questions.chain([Question::Cancel { number: u64::MAX }]);
+    let questions = ChildId::new("counter/1").map(|child| header(300, child)).into_iter();
+    let questions = questions.chain([RequestHeader::Cancel { number: u64::MAX }]);
     let outcomes = [
         Outcome::Replied { token: Some(7) },
         Outcome::Taken,
@@ -49,7 +49,7 @@ pub fn samples() -> Vec<Vec<u8>> {
         Outcome::Lost,
         Outcome::Unsaid("no JSON".to_owned()),
     ];
-    let answers = outcomes.into_iter().map(|outcome| Answer { number: 300, outcome });
+    let answers = outcomes.into_iter().map(|outcome| ResponseHeader { number: 300, outcome });
     let mut samples: Vec<_> = questions.map(|it| sample(&it)).collect();
     samples.extend(answers.map(|it| sample(&it)));
     samples
@@ -57,8 +57,8 @@ pub fn samples() -> Vec<Vec<u8>> {
 
 fn sample(head: &impl Serialize) -> Vec<u8> {
     let mut frame = Vec::new();
-    let has_form = put(head, b"{\"add\":1}", &mut frame).is_ok();
-    debug_assert!(has_form, "a small header must be encodable");
+    let is_encoded = put(head, b"{\"add\":1}", &mut frame).is_ok();
+    debug_assert!(is_encoded, "a small header must be encodable");
     frame
 }
 
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn laws_hold_for_real_frames_and_whatever_is_one_bit_away() {
+    fn properties_hold_for_valid_frames_and_single_bit_flips() {
         for mut sample in samples() {
             assert!(sample.len() > 10);
             frames(&sample);

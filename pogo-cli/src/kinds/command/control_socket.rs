@@ -6,8 +6,8 @@ use rustix::io::Errno;
 use tokio::{io::Interest, net::UnixStream, time::timeout};
 
 use super::{
+    shim_protocol::{Control, ShimStatus},
     watchdog::{Deadline, uptime},
-    words::{Control, Word},
 };
 
 /// Maximum time between two deadline checks. Timers stop during suspend, but the deadline's clock does not.
@@ -37,7 +37,7 @@ impl ControlSocket {
         Self { socket, buffer: Vec::new(), deadline, instruction: Instruction::Run }
     }
 
-    pub(super) fn send(&self, status: &Word) {
+    pub(super) fn send(&self, status: &ShimStatus) {
         status.send(&self.socket);
     }
 
@@ -51,7 +51,7 @@ impl ControlSocket {
             Some(_) | None => return self.instruction,
         };
         if self.instruction == Instruction::Run {
-            self.send(&Word::Expired);
+            self.send(&ShimStatus::Expired);
         }
         self.instruction = self.instruction.max(due);
         self.instruction
@@ -131,7 +131,7 @@ mod tests {
         (ControlSocket::new(UnixStream::from_std(shim).unwrap(), deadline), agent)
     }
 
-    fn statuses(shim: ControlSocket, mut agent: net::UnixStream) -> Vec<Word> {
+    fn statuses(shim: ControlSocket, mut agent: net::UnixStream) -> Vec<ShimStatus> {
         drop(shim);
         let mut text = String::new();
         agent.read_to_string(&mut text).unwrap();
@@ -141,8 +141,8 @@ mod tests {
     #[tokio::test]
     async fn status_is_sent_before_the_socket_was_ever_polled() {
         let (shim, agent) = connect(None);
-        shim.send(&Word::Ended(0));
-        assert_eq!(statuses(shim, agent), [Word::Ended(0)]);
+        shim.send(&ShimStatus::Ended(0));
+        assert_eq!(statuses(shim, agent), [ShimStatus::Ended(0)]);
     }
 
     #[tokio::test]
@@ -151,7 +151,7 @@ mod tests {
         assert_eq!(shim.instruction(at(9)), Instruction::Run);
         assert_eq!(shim.instruction(at(10)), Instruction::Terminate);
         assert_eq!(shim.instruction(at(12)), Instruction::Kill);
-        assert_eq!(statuses(shim, agent), [Word::Expired]);
+        assert_eq!(statuses(shim, agent), [ShimStatus::Expired]);
     }
 
     #[tokio::test]

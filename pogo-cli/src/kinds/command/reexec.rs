@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 /// The first argument that selects the shim.
 #[cfg(target_os = "linux")]
-pub(super) const KEEP: &str = "keep-program";
+pub(super) const SHIM_ARG: &str = "keep-program";
 /// The first argument that selects the helper that executes the program.
 #[cfg(unix)]
-pub(super) const BECOME: &str = "become-program";
+pub(super) const EXEC_ARG: &str = "become-program";
 
 /// The exit code that shells use for a program that cannot be executed.
 #[cfg(unix)]
@@ -22,20 +22,20 @@ pub fn play_part() -> Option<ExitCode> {
     let mut args = std::env::args_os().skip(1);
     let part = args.next()?;
     #[cfg(target_os = "linux")]
-    if part == KEEP {
-        let kept = super::keeper::keep();
-        return Some(kept.map_or_else(
+    if part == SHIM_ARG {
+        let result = super::shim::run();
+        return Some(result.map_or_else(
             |error| fail("the program's supervising process", &error),
             |()| ExitCode::SUCCESS,
         ));
     }
-    if part != BECOME {
+    if part != EXEC_ARG {
         return None;
     }
     let parent = args.next()?.to_str()?.parse().ok()?;
     let user = args.next()?;
     let program = args.next()?;
-    let error = become_program(parent, user.to_str().unwrap_or_default(), &program, args);
+    let error = exec_program(parent, user.to_str().unwrap_or_default(), &program, args);
     Some(fail(&program.display().to_string(), &error))
 }
 
@@ -59,7 +59,7 @@ fn fail(what: &str, error: &std::io::Error) -> ExitCode {
 /// On Linux, the program is killed when its parent dies, even by SIGKILL. A process can request
 /// that only for itself, which is why this helper exists.
 #[cfg(unix)]
-fn become_program(
+fn exec_program(
     parent: u32,
     user: &str,
     program: &std::ffi::OsStr,
@@ -71,7 +71,7 @@ fn become_program(
     #[cfg(target_os = "linux")]
     drop(super::cgroup::ControlGroup::of(parent).map(|group| group.join()));
     if !user.is_empty()
-        && let Err(error) = super::user::become_user(user)
+        && let Err(error) = super::user::switch_user(user)
     {
         return std::io::Error::other(format!("cannot run as {user}: {error}"));
     }

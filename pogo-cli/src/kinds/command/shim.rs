@@ -30,12 +30,11 @@ use tokio::{
 
 use super::{
     cgroup::ControlGroup,
-    control::{ControlSocket, Instruction},
-    parts,
-    tree::{self, Member},
-    turn,
+    control_socket::{ControlSocket, Instruction},
+    process_tree::{self, ProcessInfo},
+    reexec, run_lock,
+    shim_protocol::{LaunchRequest, ShimStatus},
     watchdog::uptime,
-    words::{Order, Word},
 };
 
 /// The shim's name in process listings. Its command line mentions neither the agent nor the
@@ -43,47 +42,49 @@ use super::{
 const NAME: &str = "keeper";
 /// How long the process group may take to exit after SIGTERM before the shim scans for descendants
 /// outside it.
-const ENDS_WITHIN: Duration = Duration::from_millis(250);
+const TERM_SCAN_DELAY: Duration = Duration::from_millis(250);
 /// How long the process group may take to exit after SIGKILL before the shim scans. Only a lack of
 /// CPU time makes it this slow.
-const DIES_WITHIN: Duration = Duration::from_secs(1);
-/// Initial time between process scans. It doubles up to `SELDOM`.
-const SOON: Duration = Duration::from_millis(10);
-const SELDOM: Duration = Duration::from_secs(1);
+const KILL_SCAN_DELAY: Duration = Duration::from_secs(1);
+/// Initial time between process scans. It doubles up to `MAX_SCAN_INTERVAL`.
+const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(10);
+const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the shim: reads the launch request from standard input, starts the program, and returns
 /// when all its processes have exited.
-pub(super) fn keep() -> io::Result<()> {
+pub(super) fn run() -> io::Result<()> {
     let mut agent = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let ends = signal(SignalKind::child())?;
-        turn_a_deaf_ear()?;
+        let child_exits = signal(SignalKind::child())?;
+        ignore_signals()?;
         fs::write("/proc/self/comm", NAME)?;
         // Start a new session, so that Ctrl-C in the agent's terminal reaches only the agent.
         setsid()?;
         set_child_subreaper(Some(getpid()))?;
         // If the agent has already exited, there is nothing to start.
-        let Ok(order) = Order::read(agent.by_ref()) else { return Ok(()) };
+        let Ok(request) = LaunchRequest::read(agent.by_ref()) else { return Ok(()) };
         agent.set_nonblocking(true)?;
-        let mut agent = ControlSocket::new(UnixStream::from_std(agent)?, order.deadline);
-        let _turn = tokio::select! {
-            turn = turn::wait(&order.turn) => turn,
+        let mut agent = ControlSocket::new(UnixStream::from_std(agent)?, request.deadline);
+        let _lock = tokio::select! {
+            lock = run_lock::wait(&request.lock) => lock,
             _ = agent.escalation(Instruction::Run) => None,
         };
         // Never start a program that was stopped, or whose deadline passed, in the meantime.
         if agent.instruction(uptime()) != Instruction::Run {
-            agent.send(&Word::Gone);
+            agent.send(&ShimStatus::Gone);
             return Ok(());
         }
         let group = ControlGroup::of(std::process::id()).and_then(ControlGroup::make);
-        match start(&order) {
+        match start(&request) {
             Ok(program) => {
                 let group = group.as_ref();
-                let keeper = Keeper { agent, program, has_ended: false, group, stage: Stage::Runs };
-                keeper.stay(ends).await;
+                let shim = Shim { agent, program, has_ended: false, group, stage: Stage::Running };
+                shim.supervise(child_exits).await;
             }
-            Err(error) => agent.send(&Word::Refused(format!("cannot start a process: {error}"))),
+            Err(error) => {
+                agent.send(&ShimStatus::Refused(format!("cannot start a process: {error}")));
+            }
         }
         if let Some(group) = group {
             group.remove();
@@ -94,7 +95,7 @@ pub(super) fn keep() -> io::Result<()> {
 
 /// Ignores signals sent to a whole service or session. They are meant for the program, and the shim
 /// must outlive it.
-fn turn_a_deaf_ear() -> io::Result<()> {
+fn ignore_signals() -> io::Result<()> {
     use SignalKind as Kind;
     for kind in [Kind::terminate(), Kind::interrupt(), Kind::hangup(), Kind::quit()] {
         drop(signal(kind)?);
@@ -106,15 +107,15 @@ fn turn_a_deaf_ear() -> io::Result<()> {
 }
 
 /// Starts the program in a new process group and returns its process id.
-fn start(order: &Order) -> io::Result<i32> {
-    if let Some(most) = order.open_files {
+fn start(request: &LaunchRequest) -> io::Result<i32> {
+    if let Some(most) = request.open_files {
         crate::agent::open_files::limit(most)?;
     }
     let mut command = Command::new("/proc/self/exe");
-    command.arg(parts::BECOME).arg(std::process::id().to_string());
-    command.arg(order.user.as_deref().unwrap_or_default());
-    command.arg(&order.program).args(&order.args);
-    if let Some(dir) = &order.dir {
+    command.arg(reexec::EXEC_ARG).arg(std::process::id().to_string());
+    command.arg(request.user.as_deref().unwrap_or_default());
+    command.arg(&request.program).args(&request.args);
+    if let Some(dir) = &request.dir {
         command.current_dir(dir);
     }
     // The program inherits the shim's stdout and stderr, which the agent reads.
@@ -124,7 +125,7 @@ fn start(order: &Order) -> io::Result<i32> {
 
 /// Supervises a running program and its descendants.
 #[derive(Debug)]
-struct Keeper<'a> {
+struct Shim<'a> {
     agent: ControlSocket,
     /// The program's process id, which is also its process group id.
     program: i32,
@@ -135,36 +136,36 @@ struct Keeper<'a> {
 
 #[derive(Debug)]
 enum Stage {
-    Runs,
+    Running,
     /// The program has been sent SIGTERM.
-    Ends(Ending),
+    Terminating(Termination),
     /// The program has been sent SIGKILL.
-    Dies(Looks),
+    Killing(ScanBackoff),
 }
 
-impl Keeper<'_> {
+impl Shim<'_> {
     /// Follows the agent's instructions and the deadline until all descendants have exited.
-    async fn stay(mut self, mut ends: Signals) {
+    async fn supervise(mut self, mut child_exits: Signals) {
         while self.reap() {
-            let look = self.next_look();
+            let scan = self.next_scan();
             let current = match self.stage {
-                Stage::Runs => Instruction::Run,
-                Stage::Ends(_) => Instruction::Terminate,
-                Stage::Dies(_) => Instruction::Kill,
+                Stage::Running => Instruction::Run,
+                Stage::Terminating(_) => Instruction::Terminate,
+                Stage::Killing(_) => Instruction::Kill,
             };
             tokio::select! {
-                _ = ends.recv() => {}
+                _ = child_exits.recv() => {}
                 instruction = self.agent.escalation(current) => match instruction {
                     Instruction::Run => {}
                     Instruction::Terminate => self.terminate(),
                     Instruction::Kill => self.kill(),
                 },
-                () = sleep_until(look.unwrap_or_else(Instant::now)), if look.is_some() => {
-                    self.look();
+                () = sleep_until(scan.unwrap_or_else(Instant::now)), if scan.is_some() => {
+                    self.scan();
                 }
             }
         }
-        self.agent.send(&Word::Gone);
+        self.agent.send(&ShimStatus::Gone);
     }
 
     /// Reaps exited child processes. Returns true if any are still running.
@@ -174,7 +175,7 @@ impl Keeper<'_> {
                 Ok(Some((process, status))) => {
                     if self.program == process.as_raw_pid() && !self.has_ended {
                         self.has_ended = true;
-                        self.agent.send(&Word::Ended(status.as_raw()));
+                        self.agent.send(&ShimStatus::Ended(status.as_raw()));
                     }
                 }
                 Ok(None) => return true,
@@ -185,8 +186,8 @@ impl Keeper<'_> {
     }
 
     fn terminate(&mut self) {
-        if matches!(self.stage, Stage::Runs) {
-            self.stage = Stage::Ends(Ending::new(self.signal(Signal::TERM)));
+        if matches!(self.stage, Stage::Running) {
+            self.stage = Stage::Terminating(Termination::new(self.signal(Signal::TERM)));
         }
     }
 
@@ -195,7 +196,7 @@ impl Keeper<'_> {
             group.kill();
         }
         self.signal(Signal::KILL);
-        self.stage = Stage::Dies(Looks::new(DIES_WITHIN));
+        self.stage = Stage::Killing(ScanBackoff::new(KILL_SCAN_DELAY));
     }
 
     /// Signals the program's process group, which is cheap and usually reaches every descendant.
@@ -207,27 +208,27 @@ impl Keeper<'_> {
     }
 
     /// Returns when to scan next for descendants that the group signal missed.
-    fn next_look(&self) -> Option<Instant> {
-        let looks = match &self.stage {
-            Stage::Runs => return None,
-            Stage::Ends(ending) => &ending.looks,
-            Stage::Dies(looks) => looks,
+    fn next_scan(&self) -> Option<Instant> {
+        let scans = match &self.stage {
+            Stage::Running => return None,
+            Stage::Terminating(termination) => &termination.scans,
+            Stage::Killing(scans) => scans,
         };
         let group = Pid::from_raw(self.program)?;
         let is_there = !self.has_ended || test_kill_process_group(group).is_ok();
-        Some(looks.next(is_there))
+        Some(scans.next(is_there))
     }
 
-    fn look(&mut self) {
-        let all = tree::below(getpid().as_raw_pid());
+    fn scan(&mut self) {
+        let all = process_tree::descendants(getpid().as_raw_pid());
         match &mut self.stage {
-            Stage::Runs => {}
-            Stage::Ends(ending) => ending.ask(&all),
-            Stage::Dies(looks) => {
-                for member in &all {
-                    tree::signal(member.id, Signal::KILL);
+            Stage::Running => {}
+            Stage::Terminating(termination) => termination.signal_remaining(&all),
+            Stage::Killing(scans) => {
+                for process in &all {
+                    process_tree::signal(process.id, Signal::KILL);
                 }
-                looks.put_off();
+                scans.back_off();
             }
         }
     }
@@ -235,26 +236,26 @@ impl Keeper<'_> {
 
 /// Exponential backoff for process scans, because hundreds of shims may be scanning at once.
 #[derive(Debug)]
-struct Looks {
+struct ScanBackoff {
     last: Instant,
     pause: Duration,
     /// Minimum delay of a scan while the process group still exists.
-    patience: Duration,
+    group_delay: Duration,
 }
 
-impl Looks {
-    fn new(patience: Duration) -> Self {
-        Self { last: Instant::now(), pause: Duration::ZERO, patience }
+impl ScanBackoff {
+    fn new(group_delay: Duration) -> Self {
+        Self { last: Instant::now(), pause: Duration::ZERO, group_delay }
     }
 
     /// Returns the time of the next scan. It is sooner once the group has exited, because all
     /// remaining processes are outside it.
     fn next(&self, group_is_there: bool) -> Instant {
-        self.last + if group_is_there { self.pause.max(self.patience) } else { self.pause }
+        self.last + if group_is_there { self.pause.max(self.group_delay) } else { self.pause }
     }
 
-    fn put_off(&mut self) {
-        self.pause = (self.pause * 2).clamp(SOON, SELDOM);
+    fn back_off(&mut self) {
+        self.pause = (self.pause * 2).clamp(MIN_SCAN_INTERVAL, MAX_SCAN_INTERVAL);
         self.last = Instant::now();
     }
 }
@@ -262,34 +263,37 @@ impl Looks {
 /// Tracks which processes were sent SIGTERM. Each gets it once, because some programs treat a
 /// second one as a forced exit.
 #[derive(Debug)]
-struct Ending {
+struct Termination {
     /// The process group that was signalled as a whole.
     group: Option<i32>,
-    /// The time of that signal, in the unit of [`tree::Member::began`].
+    /// The time of that signal, in the unit of [`process_tree::ProcessInfo::start_time`].
     at: u64,
-    asked: BTreeSet<i32>,
-    looks: Looks,
+    signalled: BTreeSet<i32>,
+    scans: ScanBackoff,
 }
 
-impl Ending {
+impl Termination {
     fn new(group: Option<i32>) -> Self {
         let at = u64::try_from(uptime().as_millis() / 10).unwrap_or_default();
         // If the group could not be signalled, scan immediately.
-        let patience = group.map_or(Duration::ZERO, |_| ENDS_WITHIN);
-        Self { group, at, asked: BTreeSet::new(), looks: Looks::new(patience) }
+        let group_delay = group.map_or(Duration::ZERO, |_| TERM_SCAN_DELAY);
+        Self { group, at, signalled: BTreeSet::new(), scans: ScanBackoff::new(group_delay) }
     }
 
     /// Sends SIGTERM to processes that have not received it. A process started after the first
     /// signal is probably doing cleanup, and is spared until its parent exits.
-    fn ask(&mut self, all: &[Member]) {
+    fn signal_remaining(&mut self, all: &[ProcessInfo]) {
         let me = getpid().as_raw_pid();
-        for member in all {
-            let is_old = member.began <= self.at;
-            let was_asked = is_old && self.group == Some(member.group);
-            if !was_asked && (is_old || member.parent == me) && self.asked.insert(member.id) {
-                tree::signal(member.id, Signal::TERM);
+        for process in all {
+            let is_old = process.start_time <= self.at;
+            let was_signalled = is_old && self.group == Some(process.group);
+            if !was_signalled
+                && (is_old || process.parent == me)
+                && self.signalled.insert(process.id)
+            {
+                process_tree::signal(process.id, Signal::TERM);
             }
         }
-        self.looks.put_off();
+        self.scans.back_off();
     }
 }

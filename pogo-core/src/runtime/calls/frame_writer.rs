@@ -21,18 +21,18 @@ use super::wire;
 use crate::{membership::Stream, spec::limits};
 
 /// The connection fails if a write makes no progress for this long.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of already written bytes above which the buffer is compacted. Also the capacity kept
 /// while idle.
-const WRITTEN: usize = 64 * 1024;
+const COMPACT_THRESHOLD: usize = 64 * 1024;
 
 /// The sending half of a stream.
-pub(super) struct Out {
-    half: Mutex<Half>,
+pub(super) struct FrameWriter {
+    state: Mutex<State>,
     wake: Notify,
 }
 
-struct Half {
+struct State {
     /// The stream, or `None` after it was closed.
     stream: Option<WriteHalf<Stream>>,
     bytes: Vec<u8>,
@@ -44,17 +44,17 @@ struct Half {
 
 /// The reason why a frame was not sent.
 #[derive(Debug)]
-pub(super) enum Unsent {
+pub(super) enum WriteError {
     /// The stream is closed.
     Closed,
     /// The send buffer is full because the peer reads too slowly.
     Full,
 }
 
-impl Out {
+impl FrameWriter {
     pub(super) fn new(stream: WriteHalf<Stream>) -> Self {
-        let half = Half { stream: Some(stream), bytes: Vec::new(), written: 0, is_busy: false };
-        Self { half: Mutex::new(half), wake: Notify::new() }
+        let state = State { stream: Some(stream), bytes: Vec::new(), written: 0, is_busy: false };
+        Self { state: Mutex::new(state), wake: Notify::new() }
     }
 
     /// Queues a frame, and tries to write it immediately if `at_once` is set. Pass false to batch
@@ -64,34 +64,34 @@ impl Out {
         head: &impl Serialize,
         body: &[u8],
         at_once: bool,
-    ) -> Result<(), Unsent> {
-        let mut half = self.lock();
-        if half.stream.is_none() {
-            return Err(Unsent::Closed);
+    ) -> Result<(), WriteError> {
+        let mut state = self.lock();
+        if state.stream.is_none() {
+            return Err(WriteError::Closed);
         }
-        let waiting = half.bytes.len() - half.written;
+        let waiting = state.bytes.len() - state.written;
         if !body.is_empty() && waiting + body.len() > limits::CALL_BYTES_WAITING {
-            return Err(Unsent::Full);
+            return Err(WriteError::Full);
         }
-        half.make_room();
-        wire::put(head, body, &mut half.bytes).map_err(|_malformed| Unsent::Closed)?;
-        if half.is_busy {
+        state.compact();
+        wire::put(head, body, &mut state.bytes).map_err(|_malformed| WriteError::Closed)?;
+        if state.is_busy {
             return Ok(());
         }
         // No waker is needed: if the write is incomplete, the background task polls the stream
         // again.
         let is_written =
-            at_once && matches!(half.write(&mut Context::from_waker(Waker::noop())), Ok(true));
-        half.is_busy = !is_written;
-        if half.is_busy {
-            drop(half);
+            at_once && matches!(state.write(&mut Context::from_waker(Waker::noop())), Ok(true));
+        state.is_busy = !is_written;
+        if state.is_busy {
+            drop(state);
             self.wake.notify_one();
         }
         Ok(())
     }
 
     /// Flushes buffered frames until the stream fails or is closed.
-    pub(super) async fn write_rest(&self) -> io::Result<()> {
+    pub(super) async fn flush_loop(&self) -> io::Result<()> {
         loop {
             self.wake.notified().await;
             // Let other tasks add their frames to this batch.
@@ -100,19 +100,19 @@ impl Out {
             while !is_over {
                 let before = self.lock().written;
                 let progress = std::future::poll_fn(|context| {
-                    let mut half = self.lock();
-                    match half.write(context) {
+                    let mut state = self.lock();
+                    match state.write(context) {
                         Ok(true) => {
-                            half.is_busy = false;
+                            state.is_busy = false;
                             Poll::Ready(Ok(true))
                         }
                         // Any progress restarts the write timeout.
-                        Ok(false) if half.written != before => Poll::Ready(Ok(false)),
+                        Ok(false) if state.written != before => Poll::Ready(Ok(false)),
                         Ok(false) => Poll::Pending,
                         Err(error) => Poll::Ready(Err(error)),
                     }
                 });
-                is_over = timeout(PATIENCE, progress).await??;
+                is_over = timeout(WRITE_TIMEOUT, progress).await??;
             }
         }
     }
@@ -125,12 +125,12 @@ impl Out {
     }
 
     /// Locks the state and ignores poisoning, because no update can be left half done.
-    fn lock(&self) -> MutexGuard<'_, Half> {
-        self.half.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Half {
+impl State {
     /// Writes as much as possible without blocking. Returns true if everything was written and
     /// flushed.
     fn write(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
@@ -144,7 +144,7 @@ impl Half {
             }
         }
         self.bytes.clear();
-        self.bytes.shrink_to(WRITTEN);
+        self.bytes.shrink_to(COMPACT_THRESHOLD);
         self.written = 0;
         match Pin::new(stream).poll_flush(context) {
             Poll::Ready(flushed) => flushed.map(|()| true),
@@ -153,15 +153,15 @@ impl Half {
     }
 
     /// Removes the written prefix once it takes up more than half of the buffer.
-    fn make_room(&mut self) {
-        if self.written > WRITTEN && self.written > self.bytes.len() / 2 {
+    fn compact(&mut self) {
+        if self.written > COMPACT_THRESHOLD && self.written > self.bytes.len() / 2 {
             self.bytes.drain(..self.written);
             self.written = 0;
         }
     }
 }
 
-impl std::fmt::Debug for Out {
+impl std::fmt::Debug for FrameWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Out").field("is_open", &self.lock().stream.is_some()).finish()
     }

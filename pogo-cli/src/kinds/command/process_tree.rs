@@ -9,23 +9,23 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// A snapshot of one process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Member {
+pub(super) struct ProcessInfo {
     pub(super) id: i32,
     pub(super) parent: i32,
     pub(super) group: i32,
     /// Start time in hundredths of a second since boot.
-    pub(super) began: u64,
+    pub(super) start_time: u64,
 }
 
 /// Returns the direct children of a process.
-pub(super) fn children(of: i32) -> Vec<Member> {
+pub(super) fn children(of: i32) -> Vec<ProcessInfo> {
     listed(of).unwrap_or_else(|| all().remove(&of).unwrap_or_default())
 }
 
 /// Returns all descendants of a process, parents first.
 ///
 /// A process that is reparented during the scan may be missed, so callers must scan repeatedly.
-pub(super) fn below(top: i32) -> Vec<Member> {
+pub(super) fn descendants(top: i32) -> Vec<ProcessInfo> {
     if let Some(first) = listed(top) {
         return walk(first, |of| listed(of).unwrap_or_default());
     }
@@ -35,10 +35,13 @@ pub(super) fn below(top: i32) -> Vec<Member> {
 }
 
 /// Returns the given processes and all their descendants, breadth first.
-fn walk(mut found: Vec<Member>, mut children: impl FnMut(i32) -> Vec<Member>) -> Vec<Member> {
+fn walk(
+    mut found: Vec<ProcessInfo>,
+    mut children: impl FnMut(i32) -> Vec<ProcessInfo>,
+) -> Vec<ProcessInfo> {
     let mut next = 0;
-    while let Some(member) = found.get(next) {
-        found.extend(children(member.id));
+    while let Some(process) = found.get(next) {
+        found.extend(children(process.id));
         next += 1;
     }
     found
@@ -47,7 +50,7 @@ fn walk(mut found: Vec<Member>, mut children: impl FnMut(i32) -> Vec<Member>) ->
 /// Returns a process's children from `/proc/PID/task/*/children`, or `None` if the kernel lacks
 /// these files. This is much cheaper than a full scan, which matters when hundreds of shims stop at
 /// once.
-fn listed(of: i32) -> Option<Vec<Member>> {
+fn listed(of: i32) -> Option<Vec<ProcessInfo>> {
     let mut found = Vec::new();
     // A process that has exited has no threads and no children.
     for thread in fs::read_dir(format!("/proc/{of}/task")).into_iter().flatten().flatten() {
@@ -62,21 +65,21 @@ fn listed(of: i32) -> Option<Vec<Member>> {
 }
 
 /// Returns all visible processes, grouped by parent id.
-fn all() -> BTreeMap<i32, Vec<Member>> {
+fn all() -> BTreeMap<i32, Vec<ProcessInfo>> {
     let mut of = BTreeMap::<_, Vec<_>>::new();
     // If `/proc` cannot be read, the result is empty and the caller scans again later.
     for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
         let name = entry.file_name();
         let id = name.to_str().filter(|name| name.bytes().all(|it| it.is_ascii_digit()));
-        if let Some(member) = id.and_then(stat) {
-            of.entry(member.parent).or_default().push(member);
+        if let Some(process) = id.and_then(stat) {
+            of.entry(process.parent).or_default().push(process);
         }
     }
     of
 }
 
 /// Reads `/proc/PID/stat`. Returns `None` if the process no longer exists.
-fn stat(id: &str) -> Option<Member> {
+fn stat(id: &str) -> Option<ProcessInfo> {
     read(&String::from_utf8_lossy(&fs::read(format!("/proc/{id}/stat")).ok()?))
 }
 
@@ -90,14 +93,14 @@ pub(super) fn signal(process: i32, signal: Signal) {
 
 /// Parses a `/proc/PID/stat` line. The process name is in parentheses and may itself contain
 /// parentheses.
-fn read(stat: &str) -> Option<Member> {
+fn read(stat: &str) -> Option<ProcessInfo> {
     let (head, rest) = stat.rsplit_once(')')?;
     let id = head.split(' ').next()?.parse().ok()?;
     let fields: Vec<_> = rest.split_whitespace().collect();
     let parent = fields.get(1)?.parse().ok()?;
     let group = fields.get(2)?.parse().ok()?;
-    let began = fields.get(19)?.parse().ok()?;
-    Some(Member { id, parent, group, began })
+    let start_time = fields.get(19)?.parse().ok()?;
+    Some(ProcessInfo { id, parent, group, start_time })
 }
 
 #[cfg(test)]
@@ -109,17 +112,17 @@ mod tests {
     #[test]
     fn name_with_spaces_and_parentheses_is_skipped() {
         let stat = "12 (a) S (b c) S 3 4 5 0 -1 4194560 0 0 0 0 0 0 0 0 20 0 1 0 6789 0 0";
-        assert_eq!(read(stat), Some(Member { id: 12, parent: 3, group: 4, began: 6789 }));
+        assert_eq!(read(stat), Some(ProcessInfo { id: 12, parent: 3, group: 4, start_time: 6789 }));
         assert_eq!(read("12 (a"), None);
     }
 
     #[test]
-    fn processes_below_one_are_found_through_those_between() {
-        let member = |id, parent| Member { id, parent, group: 0, began: 0 };
-        let all = [member(2, 1), member(3, 2), member(4, 3), member(5, 1)];
+    fn indirect_descendants_are_found() {
+        let process = |id, parent| ProcessInfo { id, parent, group: 0, start_time: 0 };
+        let all = [process(2, 1), process(3, 2), process(4, 3), process(5, 1)];
         let children = |of| all.into_iter().filter(|it| it.parent == of).collect();
-        let below: Vec<_> = walk(children(2), children).iter().map(|it| it.id).collect();
-        assert_eq!(below, [3, 4]);
+        let descendants: Vec<_> = walk(children(2), children).iter().map(|it| it.id).collect();
+        assert_eq!(descendants, [3, 4]);
     }
 
     #[test]
@@ -127,7 +130,7 @@ mod tests {
         let start = || Command::new("/bin/sleep").arg("60").spawn().unwrap();
         let mut children = [start(), thread::spawn(start).join().unwrap()];
         let me = i32::try_from(std::process::id()).unwrap();
-        let ids = |found: Vec<Member>| found.iter().map(|it| it.id).collect::<BTreeSet<_>>();
+        let ids = |found: Vec<ProcessInfo>| found.iter().map(|it| it.id).collect::<BTreeSet<_>>();
         let among_all = ids(all().remove(&me).unwrap_or_default());
         let listed = listed(me).map(ids);
         for child in &mut children {
