@@ -1,4 +1,4 @@
-//! Whole clusters under seeds, in virtual time.
+//! Integration tests that simulate whole clusters deterministically.
 
 #[cfg(test)]
 mod conformance;

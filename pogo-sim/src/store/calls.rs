@@ -1,4 +1,4 @@
-//! Requests of a session: the way to the server and back, and what goes wrong on it.
+//! Models the round trip of a store request, including timeouts and lost replies.
 
 use bytes::Bytes;
 use pogo_core::{
@@ -11,10 +11,10 @@ use super::{
     SessionId, Step, StoreModel, Told, ambiguous, client::Open, denied, past::Known, unavailable,
 };
 
-/// Writes in 1,000 that a full store has done when it refuses them.
+/// The probability, per 1,000, that a full store applies a write but still returns an error.
 const RUNS_IN_FULL: u32 = 200;
 
-/// A request on its way.
+/// A request in flight to the server.
 #[derive(Debug, Clone)]
 pub(super) struct Call {
     session: SessionId,
@@ -26,7 +26,7 @@ pub(super) struct Call {
 }
 
 impl StoreModel {
-    /// Sends what a session asks; the answer comes in time.
+    /// Sends a session's request. The response arrives through [`poll_told`](Self::poll_told).
     pub fn request(
         &mut self,
         now: Timestamp,
@@ -83,13 +83,13 @@ impl StoreModel {
         (len > max).then_some(MembershipError::TooLarge { len, max })
     }
 
-    /// A request reaches the server, whether or not its sender still runs.
+    /// Handles a request's arrival at the server, even if its sender has since crashed.
     pub(super) fn arrive(&mut self, at: Timestamp, call: &Call) {
         let Call { session, link, life, member, id, request } = call;
         let (session, id) = (*session, *id);
         let (pace, patience) = (self.pace, self.patience());
         let is_whole = self.clients.get(&session).is_none_or(|client| client.link == *link);
-        // A server that came back with other data knows none of the connections from before.
+        // A server that restarted with different data has dropped all earlier connections.
         let arrives = is_whole && self.server.life == *life;
         if !arrives || !self.faults.is_answered(&member.name, session) {
             self.lose_reply(at, session, id);
@@ -116,7 +116,7 @@ impl StoreModel {
         }
     }
 
-    /// What the server answers, having done it or not.
+    /// Applies or rejects a request and returns the server's response.
     fn run(
         &mut self,
         at: Timestamp,
@@ -137,14 +137,14 @@ impl StoreModel {
         if is_refused { Answer::Failed(ambiguous("the store has no space left")) } else { answer }
     }
 
-    /// Whether a write is refused by a full store only after it has run.
+    /// Decides at random whether a full store applies a write before returning an error.
     fn runs_in_full(&mut self, session: SessionId) -> bool {
         let pace = self.pace;
         let client = self.clients.get_mut(&session);
         client.is_some_and(|client| client.line.chance("store full", &pace, RUNS_IN_FULL))
     }
 
-    /// Nothing more will be heard of a request.
+    /// Drops a request's reply and schedules the client's timeout.
     fn lose_reply(&mut self, at: Timestamp, session: SessionId, id: RequestId) {
         let sent = self.clients.get(&session).and_then(|client| client.open.get(&id));
         if let Some(sent) = sent.map(|open| open.sent) {
@@ -177,7 +177,7 @@ impl StoreModel {
         }
         if let Answer::Failed(MembershipError::Denied { .. }) = &answer {
             self.break_link(at, session, "access is denied");
-            // Its word may come when that has passed.
+            // Access may have been restored while the error was in flight.
             if !self.faults.is_denied(&name) {
                 self.reconnect_soon(at, |other| *other == name);
             }
@@ -188,8 +188,8 @@ impl StoreModel {
         }
     }
 
-    /// Takes note of claims that others hold, of which the feed tells when they are free; and of the
-    /// session's end, of which its feed tells no more.
+    /// Records what an applied request means for the session's watch: a contended lock needs a
+    /// notification when it is released, and a leave ends all notifications.
     fn note_applied(&mut self, session: SessionId, request: &MembershipRequest, answer: &Answer) {
         let Some(client) = self.clients.get_mut(&session) else { return };
         match (request, answer) {
@@ -207,7 +207,7 @@ impl StoreModel {
         }
     }
 
-    /// A request has had no answer for too long: it may have run, and the connection is in doubt.
+    /// Fails a timed-out request as ambiguous and checks whether the connection is broken.
     pub(super) fn no_reply(&mut self, at: Timestamp, session: SessionId, id: RequestId) {
         let Some(client) = self.clients.get_mut(&session) else { return };
         let Some(open) = client.open.remove(&id) else { return };
@@ -224,7 +224,7 @@ impl StoreModel {
     }
 }
 
-/// Whether a request needs space. A leave only takes away.
+/// Returns whether a request needs free space in the store. A leave only deletes data.
 const fn is_write(request: &MembershipRequest) -> bool {
     !matches!(request, MembershipRequest::Get(_) | MembershipRequest::Leave)
 }

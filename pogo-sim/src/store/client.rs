@@ -1,4 +1,4 @@
-//! A member's adapter to the store: what it knows of its session.
+//! The client-side state of a session with the simulated store.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -20,17 +20,17 @@ use super::{
 };
 use crate::draw::Draws;
 
-/// How fast the store is.
+/// The latency parameters of the store.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pace {
     pub(super) draws: Draws,
     pub(super) latency: Duration,
     pub(super) delay: Duration,
-    /// By how much everything takes longer.
+    /// The slowdown factor applied to all delays.
     pub(super) slow: u32,
 }
 
-/// Who draws times: a process, and how often it did.
+/// A per-connection random stream for sampling delays.
 #[derive(Debug, Clone)]
 pub(super) struct Line {
     pub(super) name: MemberName,
@@ -39,7 +39,7 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// The line of a process' join of this number: no two joins draw the same.
+    /// Creates an independent random stream for a process's `join`-th join attempt.
     pub(super) const fn new(name: MemberName, boot: BootId, join: u64) -> Self {
         Self { name, boot, drawn: join << 32 }
     }
@@ -49,19 +49,19 @@ impl Line {
         u64::try_from(self.boot.bits() >> 64).unwrap_or_default().wrapping_add(self.drawn)
     }
 
-    /// The time of one way between client and server.
+    /// Samples the one-way latency between client and server.
     pub(super) fn way(&mut self, pace: &Pace) -> Duration {
         let counter = self.next();
         let mean = pace.latency / 2 * pace.slow;
         pace.draws.exponential("store way", self.name.as_str(), counter, mean)
     }
 
-    /// The time of so many ways, one after the other.
+    /// Samples the total latency of `count` consecutive one-way trips.
     pub(super) fn ways(&mut self, pace: &Pace, count: usize) -> Duration {
         (0..count).map(|_| self.way(pace)).sum()
     }
 
-    /// The time from a commit to its event.
+    /// Samples the delay between a commit and its watch event.
     pub(super) fn feed_delay(&mut self, pace: &Pace) -> Duration {
         self.below("store feed", pace, pace.delay * 2 * pace.slow)
     }
@@ -84,79 +84,79 @@ impl Line {
 /// What a process remembers between its sessions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Memory {
-    /// How often it tried to join.
+    /// The number of join attempts.
     pub(super) joins: u64,
-    /// The highest epoch that it ever saw.
+    /// The highest store epoch that the process has seen.
     pub(super) epoch: Option<u64>,
-    /// What it knows of the store.
+    /// The latest changes that the process wrote or saw, used to detect data loss.
     pub(super) known: Known,
     pub(super) incarnation: Incarnation,
-    /// Its last lease: what stands under it goes when it joins again.
+    /// The previous lease, which is revoked with its keys when the process rejoins.
     pub(super) lease: Option<SessionId>,
-    /// Whether its member was last told that the store is out of reach.
+    /// Whether the last health event reported the store as unreachable.
     pub(super) is_degraded: bool,
 }
 
-/// A request without its answer yet.
+/// A request that is waiting for its response.
 #[derive(Debug, Clone)]
 pub(super) struct Open {
     pub(super) sent: Timestamp,
     pub(super) is_leave: bool,
-    /// What its answer shows.
+    /// The store changes that the response will confirm.
     pub(super) shows: Known,
 }
 
-/// One session's client.
+/// The store client of one session.
 #[derive(Debug, Clone)]
 pub(super) struct Client {
     pub(super) session: SessionId,
     pub(super) id: MemberId,
     pub(super) line: Line,
-    /// The life of the server that it is connected to.
+    /// The store generation that the client is connected to.
     pub(super) life: u64,
-    /// Whether it holds the connection to be whole.
+    /// Whether the client believes that its connection works.
     pub(super) is_up: bool,
-    /// Counts connections: what a broken one carried is lost.
+    /// The current connection's number. Messages on earlier connections are dropped.
     pub(super) link: u64,
-    /// The connection that has taken the place of the former ones: writes go through no other.
+    /// The connection that has fenced off its predecessors. Only this connection may write.
     pub(super) taken: u64,
-    /// It has left, and only waits to be told so.
+    /// Whether the server has applied the leave request and only its reply is outstanding.
     pub(super) has_left: bool,
-    /// Its process does not run for a while.
+    /// Whether the client's process is paused.
     pub(super) is_paused: bool,
-    /// Counts the chains of renewals, of which one goes on.
+    /// The ID of the current lease renewal loop. Incrementing it cancels the previous loop.
     pub(super) chain: u64,
     confirmed: Timestamp,
-    /// Renewals under way: when each is confirmed, and when it was sent.
+    /// Lease renewals in flight, as (confirmation time, send time).
     acks: VecDeque<(Timestamp, Timestamp)>,
     pub(super) open: BTreeMap<RequestId, Open>,
-    /// No request overtakes another.
+    /// The arrival time of the latest request, used to keep requests in order.
     pub(super) last_arrival: Timestamp,
     pub(super) last_reply: Timestamp,
-    /// The highest revision that an answer told of.
+    /// The highest revision seen in a response.
     pub(super) known: u64,
-    /// The revision that its feed tells next.
+    /// The next revision that the watch will deliver.
     pub(super) next: u64,
-    /// No event overtakes another.
+    /// The delivery time of the latest event, used to keep events in order.
     pub(super) last_due: Timestamp,
-    /// When its next commit is due, and which that is.
+    /// The delivery time and revision of the next commit.
     pub(super) due: Option<(Timestamp, u64)>,
-    /// Counts snapshots.
+    /// The number of snapshot reads started.
     pub(super) reads: u64,
-    /// The snapshot that it waits for.
+    /// The number of the snapshot read in progress, if any.
     pub(super) reading: Option<u64>,
-    /// `Synced` is told once the feed has told this revision.
+    /// The revision that the watch must deliver before `Synced` is emitted.
     pub(super) syncs_at: Option<u64>,
-    /// Claims that it was told others hold.
+    /// The locks that this client failed to acquire and is waiting for.
     pub(super) waiting: BTreeSet<Key>,
 }
 
-/// What a commit means for a member.
+/// The effect of a commit on one member.
 #[derive(Debug)]
 pub(super) enum Heard {
-    /// These events.
+    /// The member receives these events.
     Events(Vec<Event>),
-    /// Its own presence is gone.
+    /// The member's own membership record was deleted.
     Evicted,
 }
 
@@ -189,12 +189,13 @@ impl Client {
         }
     }
 
-    /// Whether its feed goes on: its connection is whole, and to the server that it joined.
+    /// Returns whether the client can receive events: it is running and connected to the current
+    /// store generation.
     pub(super) const fn can_read(&self, server: &Server) -> bool {
         self.is_up && !self.has_left && !self.is_paused && self.life == server.life
     }
 
-    /// Whether it is connected, its session is there, and its feed is at the end of the log.
+    /// Returns whether the client is connected, has a valid session and has read the whole log.
     pub(super) fn is_settled(&self, server: &Server) -> bool {
         self.can_read(server)
             && self.taken == self.link
@@ -204,26 +205,26 @@ impl Client {
             && server.is_open(&self.id, self.session)
     }
 
-    /// When the last renewal was sent that was confirmed by now.
+    /// Returns the send time of the latest lease renewal confirmed by `now`.
     pub(super) fn renewed(&self, now: Timestamp) -> Timestamp {
         let acked = self.acks.iter().filter(|(at, _)| *at <= now).map(|(_, sent)| *sent);
         acked.max().map_or(self.confirmed, |sent| sent.max(self.confirmed))
     }
 
-    /// A renewal was applied, and what confirms it comes at `at`.
+    /// Records an applied renewal whose confirmation will arrive at `at`.
     pub(super) fn await_ack(&mut self, now: Timestamp, at: Timestamp, sent: Timestamp) {
         self.confirmed = self.renewed(now);
         self.acks.retain(|(at, _)| *at > now);
         self.acks.push_back((at, sent));
     }
 
-    /// What would have confirmed renewals goes with the connection.
+    /// Discards the renewal confirmations in flight on a broken connection.
     pub(super) fn lose_acks(&mut self, now: Timestamp) {
         self.confirmed = self.renewed(now);
         self.acks.clear();
     }
 
-    /// What a commit means for this member.
+    /// Translates a commit into events for this member.
     pub(super) fn hear(&mut self, commit: &Commit) -> Heard {
         let mut events = Vec::new();
         let (mut shared, mut owned, mut freed) = (Vec::new(), Vec::new(), Vec::new());
@@ -251,7 +252,7 @@ impl Client {
                     owned.push(OwnedUpdate { key: key.clone(), value });
                 }
                 (Path::Claim(key), None, _) if self.waiting.remove(key) => freed.push(key.clone()),
-                // An operator deleted it: whoever gives one back has no need to be told.
+                // An operator deleted this member's lock. A voluntary release needs no event.
                 (Path::Claim(key), None, _) if commit.author.as_ref() == Some(&self.id) => {
                     freed.push(key.clone());
                 }
@@ -261,7 +262,7 @@ impl Client {
         if !shared.is_empty() {
             events.push(Event::Shared(shared));
         }
-        // Without an author they went with their owner, whose end tells that.
+        // With no author, the records were deleted with their owner, which `MemberDown` implies.
         if let Some(author) = commit.author.as_ref().filter(|_| !owned.is_empty()) {
             events.push(Event::Owned(author.clone(), owned));
         }

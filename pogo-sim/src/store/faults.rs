@@ -1,4 +1,4 @@
-//! What goes wrong with a store, or with a member's way to it.
+//! Fault injection for the simulated store and the connections to it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,40 +18,41 @@ use super::{
     server::Backup,
 };
 
-/// How long a store is without a leader at least; at most it is twice that.
+/// The minimum duration of a leader election. The maximum is twice this.
 pub(crate) const ELECTION: Duration = Duration::from_secs(2);
 
-/// The faults that are in force.
+/// The active store faults.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Faults {
     is_out: bool,
     is_full: bool,
     /// Sessions whose connection leads to a server that hangs.
     hanging: BTreeSet<SessionId>,
-    /// The election that is under way.
+    /// The number of the leader election in progress, if any.
     election: Option<u64>,
     elections: u64,
     cut_off: BTreeSet<MemberName>,
     denied: BTreeSet<MemberName>,
     stale: BTreeMap<MemberName, Duration>,
-    /// Names in none of the groups share one more; and which of them all has the store.
+    /// The sides of the partition. Unlisted members form one more side. Only the side at index
+    /// `authority` reaches the store.
     groups: Vec<BTreeSet<MemberName>>,
     authority: usize,
     backup: Option<Backup>,
 }
 
 impl Faults {
-    /// Whether the server answers nobody.
+    /// Returns whether the store is unavailable to all members.
     pub(super) const fn is_down(&self) -> bool {
         self.is_out || self.election.is_some()
     }
 
-    /// Whether a member of this name reaches the server, and the server answers.
+    /// Returns whether the store is up and this member can reach it.
     pub(super) fn is_reachable(&self, name: &MemberName) -> bool {
         !self.is_down() && !self.cut_off.contains(name) && self.is_near(name)
     }
 
-    /// Whether a session's requests are answered: its member reaches a server that does not hang.
+    /// Returns whether a session's server is reachable and not hung.
     pub(super) fn is_answered(&self, name: &MemberName, session: SessionId) -> bool {
         self.is_reachable(name) && !self.is_hanging(session)
     }
@@ -60,12 +61,12 @@ impl Faults {
         self.hanging.contains(&session)
     }
 
-    /// A session's connection is gone, and the next one leads to another server.
+    /// Detaches a session from its hung server, so that it reconnects to a healthy one.
     pub(super) fn leave_server(&mut self, session: SessionId) {
         self.hanging.remove(&session);
     }
 
-    /// Whether the server takes no writes.
+    /// Returns whether the store is out of space and rejects writes.
     pub(super) const fn is_full(&self) -> bool {
         self.is_full
     }
@@ -84,13 +85,14 @@ impl Faults {
 }
 
 impl StoreModel {
-    /// A process ends without a word. What it sent may still arrive; its lease runs out.
+    /// Crashes a session's process. Requests in flight may still arrive, and the lease expires
+    /// later.
     pub fn crash(&mut self, session: SessionId) {
         self.joiners.remove(&session);
         self.clients.remove(&session);
     }
 
-    /// Begins or ends an outage of the whole store. Afterwards every lease has its full time again
+    /// Begins or ends an outage of the whole store. Ending it resets every lease to its full TTL
     /// (R22).
     pub fn set_outage(&mut self, now: Timestamp, outage: bool) {
         let was_down = self.faults.is_down();
@@ -98,8 +100,8 @@ impl StoreModel {
         self.after_down(now, was_down);
     }
 
-    /// The leader goes: nothing is answered for 2 to 4 s. A best-effort store also loses its last
-    /// `lost` writes, or cannot say that it lost none.
+    /// Fails the leader, which makes the store unavailable for 2 to 4 s. A best-effort store also
+    /// loses its last `lost` writes, and its clients assume data loss even if `lost` is 0.
     pub fn fail_over(&mut self, now: Timestamp, lost: u64) {
         let was_down = self.faults.is_down();
         self.faults.elections += 1;
@@ -121,15 +123,15 @@ impl StoreModel {
         }
     }
 
-    /// The server that a member is connected to hangs on its disk, and another one leads in its place:
-    /// it goes on acknowledging renewals, which count no more, and answers nothing else.
+    /// Turns a member's server into a hung, deposed leader. The server still acknowledges lease
+    /// renewals, which have no effect, and answers nothing else.
     pub fn hang(&mut self, member: &MemberName) {
         let there = self.clients.iter().filter(|(_, it)| it.id.name == *member && it.is_up);
         self.faults.hanging.extend(there.map(|(session, _)| *session));
     }
 
-    /// The store has no space left: it refuses writes and new leases, and goes on renewing and reading.
-    /// Or it takes them again.
+    /// Sets whether the store is out of space. A full store rejects writes and new leases, but
+    /// still serves reads and renewals.
     pub fn set_full(&mut self, now: Timestamp, full: bool) {
         self.faults.is_full = full;
         if !full {
@@ -139,8 +141,8 @@ impl StoreModel {
         }
     }
 
-    /// Everything that the store does takes so many times longer from now on. What is under way in
-    /// feeds comes at the new pace, too, and a renewal under way at a slower one is not waited for.
+    /// Multiplies all store delays by `factor`, including those of watch events in flight. If the
+    /// store becomes faster, clients renew their leases at once.
     pub fn set_slow(&mut self, now: Timestamp, factor: u32) {
         let former = std::mem::replace(&mut self.pace.slow, factor.max(1));
         self.let_feeds_go(now, |_| true);
@@ -149,13 +151,13 @@ impl StoreModel {
         }
     }
 
-    /// Changes how long events take, those under way too.
+    /// Sets the mean delay of watch events, including those in flight.
     pub fn set_delay(&mut self, now: Timestamp, delay: Duration) {
         self.pace.delay = delay;
         self.let_feeds_go(now, |_| true);
     }
 
-    /// Cuts a member off from the store, or lets it back.
+    /// Sets whether a member is unable to reach the store.
     pub fn set_cut_off(&mut self, now: Timestamp, member: &MemberName, cut_off: bool) {
         if cut_off {
             self.faults.cut_off.insert(member.clone());
@@ -164,7 +166,7 @@ impl StoreModel {
         }
     }
 
-    /// Refuses a member's credentials, or accepts them again.
+    /// Sets whether the store rejects a member's credentials.
     pub fn set_denied(&mut self, now: Timestamp, member: &MemberName, denied: bool) {
         if denied {
             self.faults.denied.insert(member.clone());
@@ -173,8 +175,8 @@ impl StoreModel {
         }
     }
 
-    /// Holds a member's feed back by so much from now on. What is held back comes at once when that
-    /// ends.
+    /// Adds a delay to a member's watch events. Zero ends the fault and releases the delayed
+    /// events.
     pub fn set_stale(&mut self, now: Timestamp, member: &MemberName, by: Duration) {
         if !by.is_zero() {
             self.faults.stale.insert(member.clone(), by);
@@ -183,7 +185,7 @@ impl StoreModel {
         }
     }
 
-    /// Draws anew when the next commit comes.
+    /// Reschedules the next watch event of the selected members, using the current delays.
     fn let_feeds_go(&mut self, now: Timestamp, whose: impl Fn(&MemberName) -> bool) {
         let held = self.clients.iter_mut().filter(|(_, client)| whose(&client.id.name));
         let mut sessions = Vec::new();
@@ -196,44 +198,42 @@ impl StoreModel {
         }
     }
 
-    /// By how much everything that the store does takes longer.
+    /// Returns the store's current slowdown factor.
     pub const fn slow(&self) -> u32 {
         self.pace.slow
     }
 
-    /// Whether anything is wrong that lasts until it is ended.
+    /// Returns whether any persistent fault is active.
     pub fn is_faulty(&self) -> bool {
         let faults = &self.faults;
         self.pace.slow != 1 || !faults.stale.is_empty() || self.is_divided()
     }
 
-    /// Whether some members, or all of them, do not reach the store or have no access to it: they
-    /// hear nothing of the others.
+    /// Returns whether a fault prevents any member from communicating through the store.
     pub fn is_divided(&self) -> bool {
         let Faults { cut_off, denied, groups, .. } = &self.faults;
         let is_cut = !cut_off.is_empty() || !denied.is_empty() || !groups.is_empty();
         let hangs = self.faults.hanging.iter().any(|session| self.clients.contains_key(session));
-        // Where nobody can write, nobody hears of the others either.
+        // A full store counts too: members that cannot write cannot inform each other.
         is_cut || hangs || self.faults.is_full || self.faults.is_down() || self.is_too_slow()
     }
 
-    /// Whether the store is so slow that a member may not hear in time that its lease was renewed:
-    /// of renewals every quarter of it, R16 leaves a little more than a third to an answer. That is
-    /// the same for a member as being cut off.
+    /// Returns whether lease confirmations may arrive too late, which isolates a member in effect.
+    /// With a renewal every quarter TTL, a response has just over a third of the TTL to arrive
+    /// (R16).
     fn is_too_slow(&self) -> bool {
-        // A draw of a way is at most ten times its mean, which is half of the latency; a renewal and
-        // the read that confirms it are four.
+        // A one-way trip takes at most five times `latency`, and a confirmed renewal needs four.
         let longest = self.pace.latency * 20 * self.pace.slow;
         self.pace.slow > 1 && longest > self.config.lease_ttl / 3
     }
 
-    /// The most that any member's feed is held back.
+    /// Returns the largest extra watch delay of any member.
     pub fn most_stale(&self) -> Duration {
         self.faults.stale.values().max().copied().unwrap_or_default()
     }
 
-    /// Divides the members: the group of most of them keeps the store; of two, that of the lowest
-    /// name. Names in no group share one more. No groups end the division.
+    /// Partitions the members. Only the largest group reaches the store; the lowest member name
+    /// breaks ties. Unlisted members form one more group. An empty list heals the partition.
     pub fn divide(&mut self, now: Timestamp, groups: &[BTreeSet<MemberName>]) {
         let was_near: BTreeSet<MemberName> =
             self.names().filter(|n| self.faults.is_near(n)).collect();
@@ -245,7 +245,7 @@ impl StoreModel {
         self.reconnect_soon(now, |name| back.contains(name));
     }
 
-    /// Loses what is on its way to a member: its feed begins anew with a snapshot.
+    /// Drops a member's pending watch events, which forces it to read a new snapshot.
     pub fn lose_events(&mut self, now: Timestamp, member: &MemberName) {
         let sessions = self.clients.iter().filter(|(_, client)| client.id.name == *member);
         for session in sessions.map(|(session, _)| *session).collect::<Vec<_>>() {
@@ -253,19 +253,19 @@ impl StoreModel {
         }
     }
 
-    /// Forgets the log: whoever is behind finds nothing to go on from.
+    /// Compacts the log. Watchers that are behind must read a new snapshot.
     pub fn compact(&mut self) {
         self.server.compact();
     }
 
-    /// Ends a member's stay against its will; its claims stay until its lease has run out.
+    /// Forcibly ends a member's session. Its locks remain until its lease expires.
     pub fn evict(&mut self, now: Timestamp, member: &MemberName) {
         self.server.evict(now, member);
         self.wake_feeds(now);
     }
 
-    /// Ends a member's lease before its time, its claims with it: a fault of the store that only
-    /// fencing tokens withstand.
+    /// Expires a member's lease early and frees its locks. Only fencing tokens protect against
+    /// this.
     pub fn expire(&mut self, now: Timestamp, member: &MemberName) {
         if let Some((_, Some(session))) = self.server.member(member) {
             self.server.revoke(now, session, DownReason::Failed);
@@ -273,16 +273,16 @@ impl StoreModel {
         }
     }
 
-    /// An operator deletes the claim of a child; nothing happens where nobody holds it.
+    /// Deletes a child's lock, as an operator might. Does nothing if the lock is free.
     pub fn unclaim(&mut self, now: Timestamp, child: &ChildId) {
         let key = Key::new(child.as_str());
         let Some(owner) = self.server.claims().remove(&key) else { return };
-        // Its holder hears of it like those who wait for the claim.
+        // Naming the holder as the author notifies it along with the waiting members.
         self.server.commit(now, Some(owner), DownReason::Failed, vec![(Path::Claim(key), None)]);
         self.wake_feeds(now);
     }
 
-    /// Who holds the claim of each child, and with which token.
+    /// Returns the holder and fencing token of each child's lock.
     pub fn holders(&self) -> BTreeMap<ChildId, (BootId, FencingToken)> {
         let claim = |(path, entry): (&Path, &Entry)| match (path, &entry.value) {
             (Path::Claim(key), Value::Claim(owner, token)) => {
@@ -293,19 +293,19 @@ impl StoreModel {
         self.server.entries().filter_map(claim).collect()
     }
 
-    /// The server comes back empty.
+    /// Restarts the server with no data.
     pub fn wipe(&mut self, now: Timestamp) {
         self.server.wipe(now);
         self.restart(now);
     }
 
-    /// Keeps a copy of all data.
+    /// Takes a backup of all data.
     pub fn back_up(&mut self) {
         self.faults.backup = Some(self.server.backup());
     }
 
-    /// The server comes back with the last copy; nothing happens where there is none. Answers
-    /// whether there was one.
+    /// Restarts the server from the last backup. Returns `false`, and does nothing, if there is
+    /// none.
     pub fn restore(&mut self, now: Timestamp) -> bool {
         let Some(backup) = self.faults.backup.clone() else { return false };
         self.server.restore(now, &backup);
@@ -313,21 +313,22 @@ impl StoreModel {
         true
     }
 
-    /// The same, but the store has its old id and a revision above all that it ever had: only those
-    /// notice who miss something that they wrote or saw. The operator sees to the epoch where the copy has
-    /// an old one.
+    /// Restores the last backup under the old cluster ID and with a bumped revision. Only clients
+    /// that miss a change they wrote or saw can detect this. If the backup's epoch is outdated,
+    /// raises it as an operator would.
     pub fn restore_above(&mut self, now: Timestamp) -> bool {
         let Some(backup) = self.faults.backup.clone() else { return false };
         self.server.restore_above(now, &backup);
         self.restart(now);
-        // A copy from before another loss: who comes first may not know of the epoch since (R18).
+        // The backup predates an earlier data loss, and rejoining members may not know the newer
+        // epoch.
         if self.server.epoch() < Some(self.last_epoch) {
             self.begin_epoch(now, self.last_epoch + 1, true);
         }
         true
     }
 
-    /// Ends all faults that last.
+    /// Ends all persistent faults.
     pub fn heal(&mut self, now: Timestamp) {
         let was_down = self.faults.is_down();
         let backup = self.faults.backup.take();
@@ -345,7 +346,7 @@ impl StoreModel {
         self.clients.values().map(|client| client.id.name.clone())
     }
 
-    /// Connections break where the server has gone, and are made anew where it is back.
+    /// Resets connections if the store just went down, or reconnects clients if it just came back.
     fn after_down(&mut self, now: Timestamp, was_down: bool) {
         match (was_down, self.faults.is_down()) {
             (false, true) => self.reset_links(now),
@@ -358,14 +359,14 @@ impl StoreModel {
         }
     }
 
-    /// The server was away for a moment.
+    /// Simulates a quick server restart: all clients disconnect and reconnect.
     fn restart(&mut self, now: Timestamp) {
         self.reset_links(now);
         self.arm_sweep();
         self.reconnect_soon(now, |_| true);
     }
 
-    /// Those who reach the server's machine see at once that it answers no more.
+    /// Resets the connection of every client that can reach the server's machine.
     fn reset_links(&mut self, now: Timestamp) {
         let faults = &self.faults;
         let near = self.clients.iter().filter(|(_, client)| {
@@ -382,7 +383,7 @@ fn group_of(groups: &[BTreeSet<MemberName>], name: &MemberName) -> usize {
     groups.iter().position(|group| group.contains(name)).unwrap_or(groups.len())
 }
 
-/// The group of most members; of two, that of the lowest name.
+/// Returns the index of the largest group. The lowest member name breaks ties.
 fn largest(groups: &[BTreeSet<MemberName>], live: &BTreeSet<MemberName>) -> usize {
     let mut sizes: BTreeMap<usize, usize> = BTreeMap::new();
     for name in live {

@@ -1,4 +1,4 @@
-//! Feeds: a snapshot at a revision, then the log from the next one on.
+//! Watch streams: each client reads a snapshot, then follows the log from the next revision.
 
 use std::collections::BTreeMap;
 
@@ -17,18 +17,18 @@ use super::{
     server::{Server, Watch},
 };
 
-/// Records in one event of a snapshot.
+/// The maximum number of records per snapshot event.
 const CHUNK: usize = 1_000;
 
 impl StoreModel {
-    /// Lets watchers know that there may be something for them.
+    /// Schedules delivery of new commits to all watchers.
     pub(super) fn wake_feeds(&mut self, at: Timestamp) {
         for session in self.clients.keys().copied().collect::<Vec<_>>() {
             self.wake_feed(at, session);
         }
     }
 
-    /// Draws when a watcher's next commit is due, where that was not drawn yet.
+    /// Schedules delivery of a watcher's next commit, unless it is already scheduled.
     pub(super) fn wake_feed(&mut self, now: Timestamp, session: SessionId) {
         let pace = self.pace;
         let Some(client) = self.clients.get_mut(&session) else { return };
@@ -50,7 +50,7 @@ impl StoreModel {
         }
     }
 
-    /// Tells a member of the commit that is due at it.
+    /// Delivers the commit that is due to a session.
     pub(super) fn deliver(&mut self, at: Timestamp, session: SessionId) {
         let Some(client) = self.clients.get_mut(&session) else { return };
         let Some((_, revision)) = client.due.filter(|(due, _)| *due <= at) else { return };
@@ -79,7 +79,7 @@ impl StoreModel {
         self.wake_feed(at, session);
     }
 
-    /// Reads a snapshot, as the log does not go on from where this feed is.
+    /// Starts a snapshot read, because the watch cannot resume from its current revision.
     pub(super) fn begin_snapshot(&mut self, now: Timestamp, session: SessionId) {
         let pace = self.pace;
         let Some(client) = self.clients.get_mut(&session) else { return };
@@ -90,7 +90,7 @@ impl StoreModel {
         self.add(at, Step::Read(session, reads));
     }
 
-    /// The read of a snapshot reaches the server.
+    /// Handles a snapshot request at the server.
     pub(super) fn read(&mut self, at: Timestamp, session: SessionId, reads: u64) {
         let pace = self.pace;
         let Some(client) = self.clients.get_mut(&session) else { return };
@@ -109,7 +109,7 @@ impl StoreModel {
         self.add(back, Step::Snapshot(session, reads, snapshot));
     }
 
-    /// A snapshot reaches the client.
+    /// Handles a snapshot's arrival at the client.
     pub(super) fn take_snapshot(
         &mut self,
         at: Timestamp,
@@ -135,7 +135,7 @@ impl StoreModel {
         self.wake_feed(at, session);
     }
 
-    /// Tells that the snapshot is complete, once the feed is as far as the member's own writes.
+    /// Emits `Synced` once the watch has caught up with the member's own writes.
     pub(super) fn sync(&mut self, session: SessionId) {
         let Some(client) = self.clients.get_mut(&session) else { return };
         if client.syncs_at.is_none_or(|revision| client.next <= revision) {
@@ -146,7 +146,7 @@ impl StoreModel {
         self.recover(session);
     }
 
-    /// A feed goes on after its connection was broken.
+    /// Resumes a watch after a reconnect.
     pub(super) fn resume_feed(&mut self, now: Timestamp, session: SessionId) {
         let Some(client) = self.clients.get_mut(&session) else { return };
         client.due = None;
@@ -158,13 +158,13 @@ impl StoreModel {
     }
 }
 
-/// All that there was at a revision.
+/// The store's contents at one revision.
 #[derive(Debug, Clone)]
 pub(super) struct Snapshot {
-    /// From `Reset` up to where `Synced` comes.
+    /// The snapshot's events, from `Reset` up to but excluding `Synced`.
     pub(super) events: Vec<Event>,
     revision: u64,
-    /// The last change of a shared record in it.
+    /// The latest change to a shared record that the snapshot includes.
     pub(super) saw: Option<Mark>,
 }
 

@@ -1,4 +1,4 @@
-//! Joining: names (R13), the epoch (R18), and the first snapshot.
+//! The join protocol: name conflicts (R13), epoch recovery (R18) and the first snapshot.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -20,10 +20,10 @@ use super::{
     unavailable,
 };
 
-/// Leases of nobody's are numbered from the top.
+/// The base ID of leases that block locks after data loss. They count down to avoid session IDs.
 const SETTLING: u64 = u64::MAX;
 
-/// A process on its way into the cluster.
+/// A process whose join is in progress.
 #[derive(Debug, Clone)]
 pub(super) struct Joiner {
     line: Line,
@@ -31,16 +31,16 @@ pub(super) struct Joiner {
     metadata: MemberMetadata,
     wall: WallTime,
     sent: Timestamp,
-    /// The lease that its name is held under, and how often that was renewed when it looked first.
+    /// The lease that holds the requested name, and its renewal count at the first check.
     watched: Option<(SessionId, u64)>,
-    /// Whether it waits for that lease to expire.
+    /// Whether the process is waiting for the watched lease to expire.
     is_heir: bool,
-    /// Its process does not run for a while: nobody renews the lease that it is given.
+    /// Whether the process is paused, in which case it does not renew its new lease.
     is_paused: bool,
 }
 
 impl StoreModel {
-    /// A process asks for a session; the answer comes in time.
+    /// Starts a join. The result arrives through [`poll_told`](Self::poll_told).
     pub fn join(
         &mut self,
         now: Now,
@@ -68,7 +68,7 @@ impl StoreModel {
         }
     }
 
-    /// A join reaches the server.
+    /// Handles a join request at the server.
     pub(super) fn join_arrives(&mut self, at: Timestamp, session: SessionId) {
         let Some(joiner) = self.joiners.get(&session) else { return };
         let boot = joiner.line.boot;
@@ -92,7 +92,7 @@ impl StoreModel {
         }
     }
 
-    /// The lease of the name was watched for long enough to see it renewed, if anybody does.
+    /// Rechecks the lease on the requested name, after enough time for a live holder to renew it.
     pub(super) fn look_again(&mut self, at: Timestamp, session: SessionId) {
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
         let name = joiner.choice.wished();
@@ -116,13 +116,13 @@ impl StoreModel {
         }
     }
 
-    /// The names whose heirs wait for a lease to expire.
+    /// Returns the names for which a joining process awaits the old lease's expiry.
     pub(super) fn heirs(&self) -> BTreeSet<MemberName> {
         let heirs = self.joiners.values().filter(|joiner| joiner.is_heir);
         heirs.map(|joiner| joiner.line.name.clone()).collect()
     }
 
-    /// Whoever holds the name lives after all.
+    /// Rejects the processes waiting for `holder`'s name, because it has renewed its lease.
     pub(super) fn refuse_heirs(&mut self, holder: SessionId) {
         let watches = |joiner: &Joiner| {
             joiner.is_heir && joiner.watched.is_some_and(|(lease, _)| lease == holder)
@@ -135,7 +135,7 @@ impl StoreModel {
         }
     }
 
-    /// Heirs whose name has become free join.
+    /// Admits the waiting processes whose name has become free.
     pub(super) fn let_heirs_in(&mut self, at: Timestamp) {
         let is_free = |joiner: &Joiner| self.server.member(&joiner.line.name).is_none();
         let heirs = self.joiners.iter().filter(|(_, joiner)| joiner.is_heir && is_free(joiner));
@@ -183,13 +183,13 @@ impl StoreModel {
             self.server.member(name).is_some_and(|(info, _)| info.id.boot != boot)
         };
         match choice {
-            // Whoever has it may be about to go: that is found out next.
+            // The current holder may have crashed. The caller checks its lease next.
             NameChoice::Exactly(name) => Ok(name.clone()),
             NameChoice::Suffixed(_) => choice.choose(is_taken),
         }
     }
 
-    /// The server gives a lease, takes the member in, and reads the snapshot.
+    /// Grants a lease, registers the member and reads its first snapshot.
     fn grant(&mut self, at: Timestamp, session: SessionId, name: MemberName) {
         let pace = self.pace;
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
@@ -197,7 +197,7 @@ impl StoreModel {
         joiner.is_heir = false;
         let back = joiner.line.way(&pace);
         let is_lost = joiner.line.chance("store reply", &pace, self.config.lost_replies);
-        // Renewals of an heir count from when the lease was granted, not from its first try.
+        // After waiting for a name, the lease counts from the grant, not from the first request.
         let sent = if joiner.watched.is_some() { at } else { sent };
         let (line, wall, metadata) = (joiner.line.clone(), joiner.wall, joiner.metadata.clone());
 
@@ -246,8 +246,8 @@ impl StoreModel {
         }
     }
 
-    /// Begins a new epoch where the store is new, or has lost data since this process last saw it:
-    /// tokens grow for ever, and whoever held a claim has the time to find out (R18).
+    /// Begins a new epoch if the store is new or has lost data since this process last saw it. This
+    /// keeps fencing tokens increasing and gives former lock holders time to notice (R18).
     fn raise_epoch(&mut self, at: Timestamp, boot: BootId) {
         let memory = self.memories.get(&boot);
         let known = memory.and_then(|memory| memory.epoch);
@@ -261,21 +261,21 @@ impl StoreModel {
             }
             (Some(there), _) if has_lost && !is_sure => there + 1,
             _ => {
-                // Where somebody has begun an epoch since, that ended them, and those that there are go on.
+                // If another member has already begun a new epoch, it revoked the old leases then.
                 if has_lost && !is_sure {
                     self.server.revoke_former(at);
                 }
                 return;
             }
         };
-        // Those who know the newest one may be gone, or away: the operator sees to that (R18).
+        // Members that know the newest epoch may be gone. Model the operator who supplies it (R18).
         let next = next.max(self.last_epoch + 1);
-        // On a store that is new nobody holds anything.
+        // A new store has no former lock holders to wait for.
         self.begin_epoch(at, next, known.is_some() || has_lost);
     }
 
-    /// Writes a new epoch. Where one was lost, claims wait for one TTL: whoever holds one from
-    /// before has that time to find out.
+    /// Writes a new epoch. If `settles` is set, no lock is granted for one TTL, so that former
+    /// holders can notice the data loss.
     pub(super) fn begin_epoch(&mut self, at: Timestamp, epoch: u64, settles: bool) {
         self.last_epoch = self.last_epoch.max(epoch);
         let entry = Entry { value: Value::Epoch(epoch, self.server.life), lease: None };
@@ -292,14 +292,14 @@ impl StoreModel {
         self.arm_sweep();
     }
 
-    /// The operator ends that nobody knows the store's epoch, as whoever knew it is gone (R18).
+    /// Raises the epoch if it is unknown after data loss, as an operator would (R18).
     pub fn bump_epoch(&mut self, now: Timestamp) {
         if !self.server.is_epoch_sure() && self.server.life > 0 {
             self.begin_epoch(now, self.last_epoch + 1, true);
         }
     }
 
-    /// The server's answer to a join reaches the client.
+    /// Handles a successful join response at the client.
     pub(super) fn joined(&mut self, at: Timestamp, mut client: Client, snapshot: Snapshot) {
         let session = client.session;
         let Some(joiner) = self.joiners.get(&session) else { return };

@@ -1,4 +1,4 @@
-//! What a store keeps: keys, their values, and the log of their changes.
+//! The store's data model: keys, values and commits.
 
 use bytes::Bytes;
 use pogo_core::{
@@ -10,29 +10,29 @@ use pogo_core::{
 
 use super::SessionId;
 
-/// Where a value stands. The order is that of a snapshot: members come before their records.
+/// A key in the store. Variants are in snapshot order, so members precede their records.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Path {
-    /// The count of the store's lives (R18).
+    /// The epoch, which increases after each data loss (R18).
     Epoch,
-    /// There for one TTL after the epoch rose: no claim is granted meanwhile.
+    /// A marker that blocks new locks for one TTL after the epoch increases.
     Settling,
-    /// The last incarnation under a name (R13).
+    /// The latest incarnation number of a member name (R13).
     Seen(MemberName),
-    /// A member's presence.
+    /// A member's registration.
     Member(MemberName),
     /// A shared record.
     Shared(Key),
-    /// A member's own record.
+    /// A record that one member owns and that is deleted with its session.
     Owned(MemberName, Key),
-    /// A claim.
+    /// A child's lock.
     Claim(Key),
 }
 
-/// What stands at a path, each kind under its own.
+/// A value in the store. Each variant belongs to the `Path` variant of the same name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Value {
-    /// With the server's life in which it began: in another one, data was lost since.
+    /// The epoch and the store generation that wrote it. A different generation implies data loss.
     Epoch(u64, u64),
     Settling,
     Seen(Incarnation),
@@ -42,14 +42,14 @@ pub(super) enum Value {
     Claim(MemberId, FencingToken),
 }
 
-/// A value, and the session whose end takes it along.
+/// A value and the lease, if any, whose expiry deletes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) value: Value,
     pub(super) lease: Option<SessionId>,
 }
 
-/// One path that changed; what stood there before is kept for watchers, and to undo it.
+/// A change to one key. The old value is kept for watchers and for rollback.
 #[derive(Debug, Clone)]
 pub(super) struct Change {
     pub(super) path: Path,
@@ -58,12 +58,12 @@ pub(super) struct Change {
 }
 
 impl Commit {
-    /// Whether it changes a shared record.
+    /// Returns whether the commit changes a shared record.
     pub(super) fn is_shared(&self) -> bool {
         self.changes.iter().any(|change| matches!(change.path, Path::Shared(_)))
     }
 
-    /// The epoch that it begins, if it does.
+    /// Returns the epoch that the commit writes, if any.
     pub(super) fn epoch(&self) -> Option<u64> {
         let values = self.changes.iter().filter_map(|change| change.after.as_ref());
         values
@@ -75,13 +75,13 @@ impl Commit {
     }
 }
 
-/// Changes that happened at once.
+/// A set of changes applied atomically.
 #[derive(Debug, Clone)]
 pub(super) struct Commit {
     pub(super) at: Timestamp,
-    /// Whose batch of owned records it is, where it is one.
+    /// The member that published the owned records in this commit, if any.
     pub(super) author: Option<MemberId>,
-    /// Why the members that it takes away are gone.
+    /// The reason reported for any members that this commit removes.
     pub(super) why: DownReason,
     pub(super) changes: Vec<Change>,
 }

@@ -1,4 +1,4 @@
-//! Leases: renewals, what happens where they fail, and connections that break and come back.
+//! Lease renewal, lease expiry and reconnection.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use pogo_core::{
 
 use super::{SessionId, Step, StoreModel, ambiguous, client::Client};
 
-/// Clients that lost their connection try again within this.
+/// The maximum delay before a disconnected client reconnects.
 const RECONNECT: Duration = Duration::from_millis(500);
-/// A renewal counts once a read after its acknowledgement has shown the lease (R16): so many ways more.
+/// The number of one-way trips for the read that confirms a lease renewal (R16).
 const CONFIRMED: usize = 2;
 
 impl StoreModel {
-    /// Begins a new chain of renewals, the first of them sent at `sent`.
+    /// Restarts a session's lease renewal loop, with the first renewal sent at `sent`.
     pub(super) fn begin_renewals(&mut self, now: Timestamp, session: SessionId, sent: Timestamp) {
         let pace = self.pace;
         let Some(client) = self.clients.get_mut(&session) else { return };
@@ -27,7 +27,7 @@ impl StoreModel {
         self.add(arrival, Step::Renew(session, chain, sent));
     }
 
-    /// Every client that is connected sends a renewal now.
+    /// Makes every connected client renew its lease now.
     pub(super) fn renew_all(&mut self, now: Timestamp) {
         let sends = |client: &Client| client.is_up && !client.is_paused && !client.has_left;
         let clients = self.clients.iter().filter(|(_, client)| sends(client));
@@ -36,11 +36,11 @@ impl StoreModel {
         }
     }
 
-    /// A renewal reaches the server, or nobody.
+    /// Handles a lease renewal at the server, or schedules a timeout if it cannot arrive.
     pub(super) fn renew(&mut self, at: Timestamp, session: SessionId, chain: u64, sent: Timestamp) {
         let (pace, patience, every) = (self.pace, self.patience(), self.config.lease_ttl / 4);
         let Some(client) = self.clients.get_mut(&session) else { return };
-        // One that pauses sends nothing; resuming begins a new chain.
+        // A paused client sends nothing. Resuming restarts its renewal loop.
         if client.chain != chain || client.has_left || client.is_paused {
             return;
         }
@@ -53,7 +53,8 @@ impl StoreModel {
         let is_hanging = self.faults.is_hanging(session);
         self.reached.unconfirmed |= is_hanging;
         if is_hanging && !planted("renewal counts without its confirmation") {
-            // The server acknowledges it though the lease runs on, and the read after that hangs.
+            // A hung server acknowledges without extending the lease, and the confirming read
+            // hangs.
             let there = client.line.way(&pace);
             self.add((sent + patience).max(at), Step::Notice(session, chain));
             let late = sent + self.config.lease_ttl / 8;
@@ -77,7 +78,7 @@ impl StoreModel {
         self.refuse_heirs(session);
     }
 
-    /// A renewal that is late is asked of another server beside the one that the client is connected to.
+    /// Handles a fallback renewal, which a client sends to a second server if the first is late.
     pub(super) fn stand_in(&mut self, at: Timestamp, session: SessionId, sent: Timestamp) {
         let pace = self.pace;
         let Some(client) = self.clients.get_mut(&session) else { return };
@@ -92,7 +93,7 @@ impl StoreModel {
         }
     }
 
-    /// A client has waited for something in vain; where that was a renewal, its chain has ended with it.
+    /// Handles a client timeout. `chain` identifies the renewal loop if a renewal timed out.
     pub(super) fn notice(&mut self, at: Timestamp, session: SessionId, chain: Option<u64>) {
         let Some(client) = self.clients.get(&session) else { return };
         let is_last = chain == Some(client.chain);
@@ -102,17 +103,17 @@ impl StoreModel {
         } else if !self.faults.is_reachable(&name) {
             self.break_link(at, session, "the store does not answer");
         } else if self.faults.is_hanging(session) {
-            // Other servers are well: the next connection goes to one of them.
+            // The other servers are healthy, so reconnect to one of them.
             self.break_link(at, session, "the server does not answer");
             self.reconnect_soon(at, |other| *other == name);
         } else if is_last {
-            // What was in the way is gone, and so is the answer.
+            // The fault has ended, but the renewal was lost. Reconnecting restarts the loop.
             self.break_link(at, session, "the store did not answer");
             self.reconnect_soon(at, |other| *other == name);
         }
     }
 
-    /// A client knows that its connection is broken.
+    /// Marks a client's connection as broken and reports the backend as degraded.
     pub(super) fn break_link(&mut self, at: Timestamp, session: SessionId, reason: &str) {
         let Some(client) = self.clients.get_mut(&session).filter(|client| client.is_up) else {
             return;
@@ -125,7 +126,7 @@ impl StoreModel {
         self.degrade(session, reason);
     }
 
-    /// A client's connection is reset: what was under way on it may have run.
+    /// Resets a client's connection and fails its pending requests as ambiguous.
     pub(super) fn reset_link(&mut self, at: Timestamp, session: SessionId) {
         self.break_link(at, session, "the store does not answer");
         let Some(client) = self.clients.get_mut(&session) else { return };
@@ -152,7 +153,7 @@ impl StoreModel {
         }
     }
 
-    /// Clients try to connect again, each in its own time.
+    /// Schedules a reconnect for each selected client after a random delay.
     pub(super) fn reconnect_soon(&mut self, now: Timestamp, who: impl Fn(&MemberName) -> bool) {
         let pace = self.pace;
         let mut steps = Vec::new();
@@ -168,8 +169,8 @@ impl StoreModel {
         }
     }
 
-    /// A client is connected again: its lease comes first, then its feed goes on where it was. Where
-    /// nothing can be written its connection takes the place of the former one later.
+    /// Reconnects a client: renews its lease, then resumes its watch. If the store is full, fencing
+    /// off the old connection is postponed, because that needs a write.
     pub(super) fn reconnect(&mut self, at: Timestamp, session: SessionId, link: u64) {
         let pace = self.pace;
         let Some(client) = self.clients.get_mut(&session) else { return };
@@ -181,12 +182,13 @@ impl StoreModel {
         if client.life != self.server.life {
             let memory = self.memories.get(&client.id.boot);
             if memory.is_none_or(|memory| memory.known.is_lost(&self.server)) {
-                // Others may be lost with the same blow: who is gone is not known yet (R22).
+                // The same loss may end other sessions, so missing members may still be running
+                // (R22).
                 self.degrade(session, "the store has lost data");
                 self.end(session);
                 return;
             }
-            // It has all that this client knows of, so nothing shows that it was restored.
+            // The store has every change that this client knows, so the restore goes unnoticed.
             client.life = self.server.life;
         }
         self.faults.leave_server(session);
@@ -209,7 +211,7 @@ impl StoreModel {
         self.resume_feed(at, session);
     }
 
-    /// The session has ended, and its member is told so.
+    /// Ends a session, fails its pending requests and notifies the member.
     pub(super) fn end(&mut self, session: SessionId) {
         let Some(client) = self.clients.remove(&session) else { return };
         self.ended.insert(session, client.renewed(Timestamp::MAX));
@@ -221,7 +223,7 @@ impl StoreModel {
         }
     }
 
-    /// A process stops running for a while, or goes on.
+    /// Pauses or resumes a session's process.
     pub fn set_paused(&mut self, now: Timestamp, session: SessionId, paused: bool) {
         self.pause_joiner(session, paused);
         let Some(client) = self.clients.get_mut(&session) else { return };
@@ -236,7 +238,7 @@ impl StoreModel {
         }
     }
 
-    /// The server looks for expired leases.
+    /// Revokes expired leases.
     pub(super) fn sweep(&mut self, at: Timestamp) {
         self.sweeps_at = None;
         if self.faults.is_down() {

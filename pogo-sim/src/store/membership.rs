@@ -1,7 +1,8 @@
-//! The seam over a [`StoreModel`], for supervisors and for the suite that every backend passes.
+//! Implements the `Membership` trait on a [`StoreModel`], for supervisors and the conformance
+//! suite.
 //!
-//! All time is the tokio clock of the thread that asks, so a paused clock pauses the store too. No
-//! task drives the model: whoever waits for something lets happen what has fallen due for all.
+//! The model uses the caller's tokio clock, so pausing that clock pauses the store. There is no
+//! background task: each waiting caller advances the model for all sessions.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -28,7 +29,7 @@ use tokio::{
 
 use super::{NAME, SessionId, StoreConfig, StoreModel, Told};
 
-/// The store model as a backend: supervisors that share one form a cluster for each name and scope.
+/// A backend built on the store model. It keeps one store per cluster name and scope.
 #[derive(Debug, Clone)]
 pub struct StoreMembership {
     places: Arc<Mutex<Places>>,
@@ -37,7 +38,7 @@ pub struct StoreMembership {
 
 type Places = BTreeMap<(ClusterName, Scope), Arc<Place>>;
 
-/// One store, and who waits for it.
+/// One simulated store and the notifier for tasks that wait on it.
 #[derive(Debug)]
 struct Place {
     shared: Mutex<Shared>,
@@ -53,7 +54,7 @@ struct Shared {
     requests: u64,
 }
 
-/// What a session was told and has not read.
+/// A session's unread responses and events.
 #[derive(Debug, Default)]
 struct Inbox {
     joined: Option<Result<MemberId, MembershipError>>,
@@ -62,13 +63,13 @@ struct Inbox {
 }
 
 impl StoreMembership {
-    /// A store of its own, shared by its clones only.
+    /// Creates an empty backend that only its clones share.
     pub fn new(config: StoreConfig) -> Self {
         Self { places: Arc::default(), config }
     }
 
-    /// Does something to the store of a cluster and scope, such as to switch a fault on; with the
-    /// time in the store.
+    /// Calls `act` with the store of a cluster and scope and its current time, for example to
+    /// inject a fault.
     pub fn act<T>(
         &self,
         cluster: &ClusterName,
@@ -95,7 +96,7 @@ impl StoreMembership {
 }
 
 impl Shared {
-    /// Lets happen what has fallen due; answers whether anything has.
+    /// Runs all steps that are due and returns whether anything happened.
     fn advance(&mut self, now: Timestamp) -> bool {
         let mut happened = false;
         while self.model.next_step_at().is_some_and(|at| at <= now) {
@@ -121,7 +122,7 @@ impl Place {
         Timestamp::from_start(self.start.elapsed())
     }
 
-    /// Does something to the store and wakes whoever may see a change.
+    /// Calls `act` on the up-to-date store, then wakes all waiting tasks.
     fn with<T>(&self, act: impl FnOnce(&mut Shared, Timestamp) -> T) -> T {
         let now = self.now();
         let done = {
@@ -135,10 +136,10 @@ impl Place {
         done
     }
 
-    /// Waits until there is what `look` looks for.
+    /// Advances the model until `look` returns a value.
     async fn wait<T>(&self, mut look: impl FnMut(&mut Shared) -> Option<T>) -> T {
         loop {
-            // Registered before the look, so that no change in between is missed.
+            // Register before checking, so that no notification is missed.
             let mut changed = std::pin::pin!(self.changed.notified());
             changed.as_mut().enable();
             let (found, happened, wait) = {
@@ -201,7 +202,7 @@ impl Membership for StoreMembership {
     }
 }
 
-/// A session, or the attempt to begin one; its end without a leave is a crash.
+/// A guard for a session or join attempt. Dropping it without leaving simulates a crash.
 #[derive(Debug)]
 struct Alive {
     place: Arc<Place>,
@@ -232,7 +233,7 @@ impl Drop for Alive {
     }
 }
 
-/// The parts of a session that answer requests.
+/// Implements a session's request traits.
 #[derive(Debug)]
 struct Parts {
     alive: Arc<Alive>,
@@ -279,7 +280,7 @@ impl Presence for Parts {
     fn lease_deadline(&self) -> Option<Timestamp> {
         let Alive { place, session } = &*self.alive;
         let own = self.clock.now().mono;
-        // The store counts from its own start, the supervisor from its.
+        // The store's clock and the supervisor's clock have different origins.
         place.with(|shared, now| {
             let age = now.since(shared.model.renewed(now, *session)?);
             Some(own.earlier_by(age) + self.ttl)
@@ -291,7 +292,7 @@ impl Presence for Parts {
     }
 }
 
-/// What a panic left behind is still whole: the model changes by steps that do not panic.
+/// Locks the mutex. Poisoning is ignored because the model's steps do not panic.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

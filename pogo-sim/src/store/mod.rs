@@ -1,29 +1,28 @@
-//! A store such as etcd or Redis, and each member's adapter to it, as the seam shows them: a pure
-//! state machine in virtual time.
+//! A model of a store such as etcd or Redis and its clients, as a pure state machine in virtual
+//! time.
 //!
-//! [`StoreModel`] is one server and the sessions of its clients. The server has one linearizable
-//! key space with a dense revision, leases in its own time, a log that watchers read, and an epoch
-//! that counts its losses of data (R18). A client joins by the rules of names (R13), reads a
-//! snapshot and then the log, renews its lease every quarter of its time (R16), and tells what did
-//! not run (`Unavailable`) from what may have run (`Ambiguous`).
+//! [`StoreModel`] contains one server and its client sessions. The server has a linearizable key
+//! space with consecutive revisions, leases on its own clock, a log for watchers, and an epoch that
+//! increases after data loss (R18). A client resolves name conflicts when joining (R13), reads a
+//! snapshot and then the log, and renews its lease every quarter TTL (R16). It distinguishes
+//! requests that did not run (`Unavailable`) from those that may have run (`Ambiguous`).
 //!
-//! What an adapter must do to be such a client, beside what PROTOCOL says:
-//! * one request overtakes no other, and none of a broken connection runs later: a late write of an
-//!   earlier try would undo a later one;
-//! * `Synced` waits until the feed has told every write of one's own that was acknowledged;
-//! * whatever may have lost writes (another cluster id, a lower revision, one's own last write or the
-//!   last shared one that was seen is not there) ends the session: claims may be among them, and the
-//!   records that it owned in the store may be old ones. The first to rejoin raises the epoch and takes
-//!   away what sessions of the store's former life left there;
-//! * a renewal counts once a read after its acknowledgement has shown the lease: a server that was
-//!   replaced as the leader acknowledges, too, and such a read hangs there. Where it is late another
-//!   server is asked beside it;
-//! * a new connection renews the lease before it writes anything: a full store takes no writes, and
-//!   the session goes on;
-//! * the epoch names the store's id under which it was written. Under another one data was lost, and
-//!   who joins for the first time is granted no claim before somebody who knows has rejoined.
+//! To match this model, a real backend must follow the backend contract and these rules:
+//! * Requests run in order, and no request from a broken connection runs later. Otherwise a delayed
+//!   write could undo a newer one.
+//! * `Synced` waits until the watch has delivered all of the client's acknowledged writes.
+//! * Any sign of data loss ends the session, because locks may be lost and owned records may be
+//!   stale. The signs are a different cluster ID, a lower revision, or the absence of the client's
+//!   last write or of the last shared write it saw. The first member to rejoin raises the epoch and
+//!   deletes the sessions of the previous store generation.
+//! * A renewal counts only after a subsequent read shows the lease. A deposed leader also
+//!   acknowledges renewals, but the read hangs there. A late renewal is also sent to another
+//!   server.
+//! * A new connection renews the lease before any write, so that the session survives a full store.
+//! * The epoch records the cluster ID under which it was written. A different ID means data loss:
+//!   new members get no locks until a member that knows the old epoch has rejoined.
 //!
-//! Nothing is polled: an idle cluster costs one step for each member and renewal.
+//! The model does not poll. An idle cluster costs one step per lease renewal.
 
 mod calls;
 mod client;
@@ -67,38 +66,38 @@ use self::{
 };
 use crate::{draw::Draws, queue::Queue};
 
-/// The backend's name for people.
+/// The backend name used in messages.
 const NAME: &str = "store";
-/// How long a client waits for an answer at most.
+/// The maximum time that a client waits for a response.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What a store promises.
+/// The consistency guarantee of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Strength {
-    /// As etcd: what was acknowledged is never lost, unless the data itself is.
+    /// Like etcd: acknowledged writes survive unless the store is wiped or restored.
     Linearizable,
-    /// As Redis: a failover may lose the last writes.
+    /// Like Redis: a failover may lose the latest writes.
     BestEffort,
 }
 
 /// Settings of a [`StoreModel`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoreConfig {
-    /// What it promises.
+    /// The store's consistency guarantee.
     pub strength: Strength,
     /// How long a lease lasts from its last renewal.
     pub lease_ttl: Duration,
-    /// How long an addition to the view settles at most (R6).
+    /// The maximum wait for members' views to agree after a member is added (R6).
     pub view_settle: Duration,
     /// Mean time from a request to its answer; half of it passes before it is applied.
     pub latency: Duration,
     /// Mean time from a commit to its event at a watcher.
     pub delay: Duration,
-    /// Requests in 1,000 whose reply is lost.
+    /// The number of replies lost per 1,000 requests.
     pub lost_replies: u32,
     /// The largest value of a record, in bytes.
     pub max_value_bytes: usize,
-    /// Where the times are drawn from.
+    /// The seed for random delays.
     pub seed: u64,
 }
 
@@ -118,7 +117,7 @@ impl Default for StoreConfig {
 }
 
 impl StoreConfig {
-    /// What it promises, as the seam says it.
+    /// Returns the backend capabilities that these settings provide.
     pub fn capabilities(&self) -> Capabilities {
         let detection = self.lease_ttl + Duration::from_secs(1);
         let mut it = Capabilities::least(detection, self.view_settle);
@@ -133,53 +132,53 @@ impl StoreConfig {
     }
 }
 
-/// Names a stay in a store; given by the caller, and never used again.
+/// Identifies a store session. The caller assigns it and must not reuse it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
-/// What a client has for its member.
+/// An output of a store client for its member.
 #[derive(Debug, Clone)]
 pub enum Told {
     /// The session began.
     Joined(MemberId),
-    /// The session did not come to be.
+    /// The join failed.
     Refused(MembershipError),
-    /// The answer to a request; each gets one while its session is there.
+    /// The response to a request. Every request of an open session gets one.
     Answer(RequestId, Answer),
-    /// The session's feed.
+    /// An event from the session's watch.
     Event(Event),
 }
 
-/// Something that will happen.
+/// A scheduled event in the store model.
 #[derive(Debug, Clone)]
 enum Step {
     /// A join reaches the server.
     Join(SessionId),
-    /// A joiner looks whether the old lease of its name was renewed.
+    /// A joining process checks whether the current holder of its name has renewed its lease.
     LookAgain(SessionId),
     /// The server's answer to a join reaches the client.
     Joined(Box<Client>, Snapshot),
-    /// A join has had no answer for too long.
+    /// A join fails or times out.
     JoinLost(SessionId, MembershipError),
     /// A request reaches the server.
     Arrive(Box<Call>),
-    /// Its answer reaches the client; with the server's revision then.
+    /// A response reaches the client, with the server's revision when it was sent.
     Reply(SessionId, RequestId, Answer, u64),
-    /// A request has had no answer for too long.
+    /// A request times out.
     NoReply(SessionId, RequestId),
-    /// A renewal, sent then, reaches the server.
+    /// A lease renewal reaches the server. Carries its loop ID and send time.
     Renew(SessionId, u64, Timestamp),
-    /// The same, to another server than the client's.
+    /// A fallback lease renewal reaches a second server.
     StandIn(SessionId, Timestamp),
-    /// The answer of a server that does not know the lease reaches the client.
+    /// The client learns that its lease no longer exists.
     LeaseGone(SessionId),
-    /// A renewal of this chain has had no answer for too long.
+    /// A lease renewal of the given loop times out.
     Notice(SessionId, u64),
-    /// A client connects anew.
+    /// A client reconnects.
     Reconnect(SessionId, u64),
-    /// The next commit is due at a watcher.
+    /// The next commit is delivered to a watcher.
     Deliver(SessionId),
-    /// The read of a snapshot reaches the server.
+    /// A snapshot request reaches the server.
     Read(SessionId, u64),
     /// A snapshot reaches the client.
     Snapshot(SessionId, u64, Snapshot),
@@ -198,29 +197,30 @@ pub struct StoreModel {
     faults: Faults,
     joiners: BTreeMap<SessionId, Joiner>,
     clients: BTreeMap<SessionId, Client>,
-    /// The last renewals of sessions that were ended: their strict runs are held to these.
+    /// The last renewal time of each ended session, which still sets its strict children's
+    /// deadline.
     ended: BTreeMap<SessionId, Timestamp>,
     /// What processes remember between their sessions.
     memories: BTreeMap<BootId, Memory>,
     steps: Queue<Step>,
     told: VecDeque<(SessionId, Told)>,
     sweeps_at: Option<Timestamp>,
-    /// The highest epoch that there ever was: an operator looks it up where no member can.
+    /// The highest epoch ever written. The simulated operator uses it if no member knows it.
     last_epoch: u64,
     reached: Reached,
 }
 
-/// What came about that plans are to reach.
+/// Rare store states that a run has reached, for coverage reporting.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Reached {
-    /// A renewal was acknowledged by a server whose word does not count.
+    /// A deposed leader acknowledged a lease renewal.
     pub(crate) unconfirmed: bool,
-    /// A session went on over a new connection while nothing could be written.
+    /// A session survived a reconnect while the store was full.
     pub(crate) kept_in_full: bool,
 }
 
 impl StoreModel {
-    /// An empty store, to which its operator says that it is new (R18).
+    /// Creates an empty store that counts as newly initialized, not as wiped (R18).
     pub fn new(config: StoreConfig) -> Self {
         let pace = Pace {
             draws: Draws::new(config.seed),
@@ -245,17 +245,17 @@ impl StoreModel {
         }
     }
 
-    /// What it promises.
+    /// Returns the backend capabilities of this store.
     pub fn capabilities(&self) -> Capabilities {
         self.config.capabilities()
     }
 
-    /// When the next thing happens in it that nobody asks for.
+    /// Returns the time of the next scheduled event.
     pub fn next_step_at(&self) -> Option<Timestamp> {
         self.steps.next_at()
     }
 
-    /// Lets the next thing happen, at its time.
+    /// Runs the next scheduled event.
     pub fn step(&mut self) {
         let Some((at, step)) = self.steps.take_next() else { return };
         match step {
@@ -283,7 +283,7 @@ impl StoreModel {
         }
     }
 
-    /// What clients have for their members, in order.
+    /// Returns the next client output and its session, in order.
     pub fn poll_told(&mut self) -> Option<(SessionId, Told)> {
         self.told.pop_front()
     }
@@ -292,46 +292,46 @@ impl StoreModel {
         self.reached
     }
 
-    /// Whether a lease was renewed in the last tenth of its time.
+    /// Returns whether any lease was renewed in the last tenth of its TTL.
     pub(crate) const fn has_renewed_late(&self) -> bool {
         self.server.renewed_late
     }
 
-    /// Whether the session may have more for its member.
+    /// Returns whether the session is joining or active, and so may produce more outputs.
     pub fn is_open(&self, session: SessionId) -> bool {
         self.joiners.contains_key(&session) || self.clients.contains_key(&session)
     }
 
-    /// When the last renewal was sent that was confirmed by now; the lease lasts for its time
-    /// from then (R16).
+    /// Returns the send time of the session's latest confirmed renewal. The lease is valid for one
+    /// TTL from that time (R16).
     pub fn renewed(&self, now: Timestamp, session: SessionId) -> Option<Timestamp> {
         let client = self.clients.get(&session);
         client.map(|client| client.renewed(now)).or_else(|| self.ended.get(&session).copied())
     }
 
-    /// The first member of those that count which has not found out how its session stands, has not read
-    /// what it missed, or has a lease that was not renewed for long.
+    /// Returns the first member selected by `counts` that is out of sync with the store: it is
+    /// disconnected, unaware that its session ended, behind the log, or late in renewing its lease.
     pub fn unsettled(
         &self,
         now: Timestamp,
         counts: impl Fn(&MemberName) -> bool,
     ) -> Option<MemberName> {
         let mut clients = self.clients.values().filter(|client| counts(&client.id.name));
-        // Renewals that are late stop strict children, however well all goes by now.
+        // A late renewal can still stop strict children after all faults have ended.
         let is_renewed = |client: &Client| now < client.renewed(now) + self.config.lease_ttl / 2;
         let first = clients.find(|client| !client.is_settled(&self.server) || !is_renewed(client));
         first.map(|client| client.id.name.clone())
     }
 
-    /// The shared record that the server has.
+    /// Returns the shared record stored under `key`.
     pub fn record(&self, key: &Key) -> Option<&Record> {
         self.server.record(key)
     }
 
-    /// Owned records of a live member, read from the server.
+    /// Reads a live member's owned records from the server.
     ///
     /// # Errors
-    /// `Unavailable` where the server cannot be asked, `SessionEnded` where the session has.
+    /// `Unavailable` if the server is unreachable, or `SessionEnded` if the session has ended.
     pub fn owned(
         &self,
         session: SessionId,
@@ -345,12 +345,12 @@ impl StoreModel {
         Ok(keys.iter().map(|key| self.server.owned(member, key)).collect())
     }
 
-    /// The members that the server has.
+    /// Returns the members registered on the server.
     pub fn members(&self) -> BTreeSet<MemberName> {
         self.server.members()
     }
 
-    /// The claims that the server has, and who holds them.
+    /// Returns the server's locks and their holders.
     pub fn claims(&self) -> BTreeMap<Key, MemberId> {
         self.server.claims()
     }
@@ -367,23 +367,23 @@ impl StoreModel {
         self.tell(session, Told::Event(event));
     }
 
-    /// How long a client waits for an answer before it holds the connection to be broken.
+    /// Returns how long a client waits for a response before it suspects the connection.
     fn patience(&self) -> Duration {
         PATIENCE.min(self.config.lease_ttl / 2)
     }
 }
 
-/// The request did not run.
+/// Builds the error for a request that certainly did not run.
 fn unavailable(reason: &str) -> MembershipError {
     MembershipError::Unavailable { backend: NAME, reason: reason.to_owned() }
 }
 
-/// The request may have run.
+/// Builds the error for a request that may have run.
 fn ambiguous(reason: &str) -> MembershipError {
     MembershipError::Ambiguous { backend: NAME, reason: reason.to_owned() }
 }
 
-/// The member has no access.
+/// Builds the error for rejected credentials.
 fn denied() -> MembershipError {
     MembershipError::Denied { backend: NAME, reason: "the credentials are refused".to_owned() }
 }

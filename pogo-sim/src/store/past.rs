@@ -1,39 +1,39 @@
-//! What shows a process that the store has lost data.
+//! Client-side detection of store data loss.
 //!
-//! Mostly the store has another id then, or a lower revision. One that was restored under its old id,
-//! with its revision raised above all that it ever had (`--bump-revision` of etcd), looks as before: it
-//! is found out by those who miss a change that they made or saw themselves.
+//! Data loss usually shows as a new cluster ID or a lower revision. A restore under the old ID with
+//! etcd's `--bump-revision` shows neither. Only clients that miss a change they wrote or saw can
+//! detect it.
 
 use pogo_core::{mutant::planted, time::Timestamp};
 
 use super::server::{Backup, Server};
 
-/// By how much a revision is raised.
+/// The amount that a restore with a revision bump adds to the revision.
 const BUMP: u64 = 1_000_000_000;
 
-/// A change: the life of the server in which it was made, and its revision there.
+/// Identifies a commit by its store generation and revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Mark {
     pub(super) life: u64,
     pub(super) revision: u64,
 }
 
-/// The last changes that a process knows the store to have had.
+/// The latest commits that a process has observed in the store.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Known {
-    /// Its own last write.
+    /// The process's own latest write.
     pub(super) wrote: Option<Mark>,
-    /// The last change of a shared record that it saw.
+    /// The latest change to a shared record that the process saw.
     pub(super) saw: Option<Mark>,
 }
 
 impl Known {
-    /// Whether the store has lost any of them.
+    /// Returns whether either commit is missing from the store.
     pub(super) fn is_lost(&self, server: &Server) -> bool {
         [self.wrote, self.saw].into_iter().flatten().any(|mark| !server.has(mark))
     }
 
-    /// Learns of later changes.
+    /// Merges in any newer commits from `other`.
     pub(super) fn learn(&mut self, other: Self) {
         self.wrote = self.wrote.max(other.wrote);
         self.saw = self.saw.max(other.saw);
@@ -50,13 +50,12 @@ impl Server {
         mark.life == self.life || self.past.iter().any(is_kept)
     }
 
-    /// Whether the store had the same id in that life.
+    /// Returns whether the given generation had the same cluster ID as the current one.
     pub(super) fn is_same(&self, life: u64) -> bool {
         life == self.life || self.past.iter().any(|end| end.life == life)
     }
 
-    /// Puts a backup in the place of all data, under the id that the store had when it was made, and
-    /// with a revision above all that there ever were.
+    /// Restores a backup under its original cluster ID, with a revision above all earlier ones.
     pub(super) fn restore_above(&mut self, at: Timestamp, backup: &Backup) {
         let (revision, fence) = (self.revision.max(backup.at.revision) + BUMP, self.fence);
         self.restore(at, backup);

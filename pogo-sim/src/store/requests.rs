@@ -1,4 +1,4 @@
-//! What sessions ask of the server; each request is one transaction.
+//! Server-side request handling. Each request is one transaction.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ use super::{
 };
 
 impl Server {
-    /// Does what a session asks, whole and at once.
+    /// Applies a session's request atomically.
     pub(super) fn apply(
         &mut self,
         at: Timestamp,
@@ -154,7 +154,7 @@ impl Server {
     }
 }
 
-/// What becomes of a write where `current` stands.
+/// Evaluates a conditional write against the stored record `current`.
 fn judge(put: &Put, current: Option<&Record>) -> PutOutcome {
     put.judge(current).unwrap_or(PutOutcome::Applied)
 }

@@ -1,4 +1,4 @@
-//! The server: one linearizable key space with a dense revision, leases, and a log of changes.
+//! The simulated server: a linearizable key space with consecutive revisions, leases and a log.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -19,9 +19,9 @@ use super::{
     past::Mark,
 };
 
-/// Commits that the log keeps at most.
+/// The maximum number of commits retained in the log.
 const LOG: usize = 4_096;
-/// How often expired leases are looked for.
+/// The interval between checks for expired leases.
 const SWEEP: Duration = Duration::from_millis(500);
 /// The server's wall clock at the start of a run.
 const EPOCH_MILLIS: u64 = 1_700_000_000_000;
@@ -30,53 +30,53 @@ const EPOCH_MILLIS: u64 = 1_700_000_000_000;
 #[derive(Debug, Clone)]
 pub(super) struct Lease {
     pub(super) until: Timestamp,
-    /// How often it was renewed.
+    /// The number of times that the lease was renewed.
     pub(super) renewals: u64,
-    /// The server's life in which it was granted.
+    /// The store generation in which the lease was granted.
     life: u64,
     paths: BTreeSet<Path>,
 }
 
-/// The server.
+/// The state of the simulated store server.
 #[derive(Debug, Clone)]
 pub(super) struct Server {
     pub(super) strength: Strength,
     ttl: Duration,
-    /// Another number after each loss of data, as a cluster id or a replication id is.
+    /// The store generation. Like a cluster ID or replication ID, it changes after each data loss.
     pub(super) life: u64,
-    /// Up to where it has the data of former lives under the same id.
+    /// The last retained commit of each earlier generation with the same cluster ID.
     pub(super) past: Vec<Mark>,
     pub(super) revision: u64,
     /// The last change of a shared record.
     pub(super) shared: Option<Mark>,
-    /// The last fence of a best-effort store.
+    /// The latest fencing counter issued by a best-effort store.
     pub(super) fence: u64,
     keys: BTreeMap<Path, Entry>,
     leases: BTreeMap<SessionId, Lease>,
-    /// Whether a lease was renewed in the last tenth of its time.
+    /// Whether any lease was renewed in the last tenth of its TTL.
     pub(super) renewed_late: bool,
-    /// The last commits; the last one has the present revision.
+    /// The most recent commits, ending at the current revision.
     log: VecDeque<Commit>,
 }
 
-/// All that a server kept at one moment.
+/// A point-in-time copy of the server's data.
 #[derive(Debug, Clone)]
 pub(super) struct Backup {
-    /// The last change that it has.
+    /// The latest commit included in the backup.
     pub(super) at: Mark,
     pub(super) past: Vec<Mark>,
     pub(super) shared: Option<Mark>,
     keys: BTreeMap<Path, Entry>,
 }
 
-/// What a watcher finds at a revision.
+/// The result of reading the log at a revision.
 #[derive(Debug)]
 pub(super) enum Watch<'a> {
-    /// Nothing yet.
+    /// The revision has not been committed yet.
     Nothing,
-    /// A commit.
+    /// The commit at the requested revision.
     Commit(&'a Commit),
-    /// It is no longer in the log, or the log never came so far.
+    /// The revision was compacted, or is beyond the end of a rolled-back log.
     Compacted,
 }
 
@@ -112,7 +112,7 @@ impl Server {
         }
     }
 
-    /// The member of this name, and its lease.
+    /// Returns the member registered under `name`, and its lease.
     pub(super) fn member(&self, name: &MemberName) -> Option<(&MemberInfo, Option<SessionId>)> {
         let entry = self.keys.get(&Path::Member(name.clone()))?;
         match &entry.value {
@@ -137,8 +137,8 @@ impl Server {
         }
     }
 
-    /// Whether the epoch began after the last loss of data. Tokens of one that did not could be
-    /// lower than tokens that were granted and lost (R18).
+    /// Returns whether the epoch began after the last data loss. Otherwise new fencing tokens could
+    /// be lower than ones that were issued and then lost (R18).
     pub(super) fn is_epoch_sure(&self) -> bool {
         let entry = self.keys.get(&Path::Epoch).map(|entry| &entry.value);
         matches!(entry, Some(Value::Epoch(_, life)) if self.is_same(*life))
@@ -160,7 +160,7 @@ impl Server {
         self.keys.iter().filter_map(claim).collect()
     }
 
-    /// Writes all of `writes` at once; a path without a value is deleted.
+    /// Applies `writes` atomically. A key without a value is deleted.
     pub(super) fn commit(
         &mut self,
         at: Timestamp,
@@ -187,12 +187,12 @@ impl Server {
         }
     }
 
-    /// The last change.
+    /// Returns the position of the latest commit.
     pub(super) const fn last(&self) -> Mark {
         Mark { life: self.life, revision: self.revision }
     }
 
-    /// What stands at the path from now on; what stood there is returned.
+    /// Sets or deletes a key and returns its previous entry.
     fn set(&mut self, path: &Path, after: Option<Entry>) -> Option<Entry> {
         let lease = after.as_ref().and_then(|entry| entry.lease);
         let before = match after {
@@ -211,10 +211,10 @@ impl Server {
         before
     }
 
-    /// What a watcher that wants this revision next is told.
+    /// Reads the log at revision `next`.
     pub(super) fn watch(&self, next: u64) -> Watch<'_> {
         if next > self.revision {
-            // One ahead is the next to come; more than that never comes (a restored store).
+            // A watcher more than one revision ahead means that the store was rolled back.
             return if next == self.revision + 1 { Watch::Nothing } else { Watch::Compacted };
         }
         let back = usize::try_from(self.revision - next).unwrap_or(usize::MAX);
@@ -222,7 +222,7 @@ impl Server {
         index.and_then(|index| self.log.get(index)).map_or(Watch::Compacted, Watch::Commit)
     }
 
-    /// Forgets the log.
+    /// Discards the whole log.
     pub(super) fn compact(&mut self) {
         self.log.clear();
     }
@@ -236,7 +236,7 @@ impl Server {
         self.leases.insert(session, Lease { until, renewals: 0, life, paths: BTreeSet::new() });
     }
 
-    /// Whether the session is there; its lease then has its full time again.
+    /// Resets the session's lease to its full TTL. Returns `false` if the session has ended.
     pub(super) fn renew(&mut self, at: Timestamp, id: &MemberId, session: SessionId) -> bool {
         if !self.is_open(id, session) {
             return false;
@@ -248,12 +248,12 @@ impl Server {
         true
     }
 
-    /// Whether this stay of the member is the present one.
+    /// Returns whether `session` is the member's current session.
     pub(super) fn is_open(&self, id: &MemberId, session: SessionId) -> bool {
         self.member(&id.name).is_some_and(|(info, lease)| info.id == *id && lease == Some(session))
     }
 
-    /// Ends a lease, and with it all that stands under it.
+    /// Revokes a lease and deletes all keys attached to it.
     pub(super) fn revoke(&mut self, at: Timestamp, session: SessionId, why: DownReason) {
         let Some(lease) = self.leases.get(&session) else { return };
         let writes = lease.paths.iter().map(|path| (path.clone(), None)).collect();
@@ -261,7 +261,7 @@ impl Server {
         self.leases.remove(&session);
     }
 
-    /// Ends the leases of former lives, whose sessions all end with the loss of data.
+    /// Revokes all leases from earlier store generations, because data loss ends their sessions.
     pub(super) fn revoke_former(&mut self, at: Timestamp) {
         let former = self.leases.iter().filter(|(_, lease)| lease.life != self.life);
         for session in former.map(|(session, _)| *session).collect::<Vec<_>>() {
@@ -269,7 +269,7 @@ impl Server {
         }
     }
 
-    /// Takes a member's presence away and leaves it its lease, under which its claims stay.
+    /// Deletes a member's registration and owned records, but keeps its lease and locks.
     pub(super) fn evict(&mut self, at: Timestamp, name: &MemberName) {
         let Some((_, Some(session))) = self.member(name) else { return };
         let Some(lease) = self.leases.get(&session) else { return };
@@ -279,14 +279,14 @@ impl Server {
         self.commit(at, None, DownReason::Failed, writes);
     }
 
-    /// When the next lease will be found to have expired.
+    /// Returns the time of the first check that could find an expired lease.
     pub(super) fn next_sweep(&self) -> Option<Timestamp> {
         let first = self.leases.values().map(|lease| lease.until).min()?;
         let sweep = u64::try_from(SWEEP.as_nanos()).unwrap_or(u64::MAX);
         Some(Timestamp::from_nanos(first.as_nanos().div_ceil(sweep).saturating_mul(sweep)))
     }
 
-    /// Ends the leases that have expired; `why` says it by the name of their members.
+    /// Revokes expired leases. `why` supplies the reason to report for each member.
     pub(super) fn sweep(&mut self, at: Timestamp, why: impl Fn(&MemberName) -> DownReason) {
         let expired = self.leases.iter().filter(|(_, lease)| lease.until <= at);
         for session in expired.map(|(session, _)| *session).collect::<Vec<_>>() {
@@ -300,13 +300,13 @@ impl Server {
         }
     }
 
-    /// Gives every lease its full time again, as the server could hear nobody.
+    /// Resets every lease to its full TTL, because clients could not renew during the outage.
     pub(super) fn rearm(&mut self, at: Timestamp) {
         let until = at + self.ttl;
         self.leases.values_mut().for_each(|lease| lease.until = until);
     }
 
-    /// The token of a claim that is granted with the next commit (R18).
+    /// Returns the fencing token for a lock granted by the next commit (R18).
     pub(super) fn next_token(&mut self, at: Timestamp) -> FencingToken {
         let fence = match self.strength {
             Strength::Linearizable => self.revision + 1,
@@ -319,7 +319,7 @@ impl Server {
         FencingToken::of(self.epoch().unwrap_or(0), fence)
     }
 
-    /// All data is lost.
+    /// Deletes all data.
     pub(super) fn wipe(&mut self, at: Timestamp) {
         let at_first = Mark { life: self.life, revision: 0 };
         let nothing =
@@ -332,7 +332,7 @@ impl Server {
         Backup { at: self.last(), past, shared: self.shared, keys }
     }
 
-    /// Puts a backup in the place of all data. What it has of leases gets its full time again.
+    /// Replaces all data with a backup. Restored leases get their full TTL.
     pub(super) fn restore(&mut self, at: Timestamp, backup: &Backup) {
         self.revision = backup.at.revision;
         self.shared = backup.shared;
@@ -341,7 +341,7 @@ impl Server {
         self.begin_life(at);
     }
 
-    /// Loses the last commits, as a replica that takes over does which never had them.
+    /// Rolls back the latest commits, as happens when a lagging replica is promoted.
     pub(super) fn lose(&mut self, at: Timestamp, commits: u64) {
         for _ in 0..commits {
             let Some(commit) = self.log.pop_back() else { break };
@@ -353,13 +353,13 @@ impl Server {
         self.begin_life(at);
     }
 
-    /// The leases of a new life are those under which something stands.
+    /// Starts a new store generation and recreates the leases that still have keys.
     fn begin_life(&mut self, at: Timestamp) {
         self.fence = 0;
         let former = self.life;
         self.life += 1;
         self.past.clear();
-        // Under another id all that there is counts as new.
+        // Under a new cluster ID, existing records count as commits of the new generation.
         self.shared = self.shared.map(|_| self.last());
         let until = at + self.ttl;
         self.leases.clear();

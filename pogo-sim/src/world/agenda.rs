@@ -1,4 +1,4 @@
-//! What will happen in a world.
+//! The events that the simulation can schedule.
 
 use std::time::Duration;
 
@@ -13,58 +13,58 @@ use super::{
 };
 use crate::plan::Op;
 
-/// One process start of a host; what was decided for a former one is dropped when it comes due.
+/// Identifies one process on a host. Events scheduled for an earlier process are dropped.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Process {
     pub(super) host: MemberName,
     pub(super) start: u64,
 }
 
-/// Something that will happen.
+/// A scheduled simulation event.
 #[derive(Debug, Clone)]
 pub(super) enum Happening {
     /// The plan's next operation.
     Op(Op),
     /// A process tries to join, for the first time or again.
     Join(Process),
-    /// A second process under a name tries to join.
+    /// A process with a duplicate member name tries to join.
     TwinJoins(Process),
-    /// A node's deadline.
+    /// A node's timer fires.
     Wake(Process),
-    /// The hub has events for a member.
+    /// The in-memory backend delivers events to a member.
     Deliver(Process),
-    /// The hub's own deadline.
+    /// The in-memory backend's timer fires.
     HubTimeout,
     /// A membership request reaches the backend.
     Apply(Process, Session, RequestId, MembershipRequest),
     /// The backend's answer reaches the member.
     Answer(Process, RequestId, Answer),
-    /// A run goes on.
+    /// A child instance takes its next step.
     Child(Process, ChildId, RunId, ChildStep),
-    /// A write arrives, with its token.
+    /// A child's write reaches the external resource with its fencing token.
     Write(ChildId, FencingToken),
     /// A process tries to call a child, and waits this long before its next attempt.
     Call(Process, ChildId, Duration),
-    /// A client asks, or asks again.
+    /// A client sends or retries a request.
     Ask(MemberName, Ask),
     /// A client's request reaches a member.
     Request(Process, RequestId, Request),
     /// A member is told to drain within this time, or to stop.
     Leave(Process, Option<Duration>),
-    /// The backend has something for a member.
+    /// A backend output reaches a member.
     News(Process, Tidings),
-    /// A process that stood still goes on.
+    /// A paused process resumes.
     Resume(Process),
-    /// The strict runs of a process may have to go (R16).
+    /// A process checks whether its strict instances have reached their lease deadline (R16).
     Fence(Process),
-    /// Members must have noticed that their streams carry nothing.
+    /// The deadline passes by which members must have replaced half-open streams.
     Noticed,
-    /// What a slow process has got round to.
+    /// A slow process handles an event that it had delayed.
     Late(Process, Box<Self>),
 }
 
 impl Happening {
-    /// The process that has to do something for it to happen.
+    /// Returns the process that must be running to handle this event, if any.
     pub(super) const fn process(&self) -> Option<&Process> {
         match self {
             Self::Join(process)
@@ -90,27 +90,27 @@ impl Happening {
     }
 }
 
-/// What a run does next.
+/// The next action of a simulated child instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ChildStep {
-    /// It becomes ready.
+    /// The instance becomes ready.
     Ready,
-    /// It ends normally by itself.
+    /// The instance ends normally by itself.
     Ends,
-    /// It fails.
+    /// The instance fails.
     Fails,
-    /// It panics.
+    /// The instance panics.
     Panics,
-    /// It takes its process down.
+    /// The instance crashes its process.
     Kills,
-    /// It ends as it was told to.
+    /// The instance exits in response to a stop request.
     Obeys,
-    /// It is aborted.
+    /// The instance is aborted.
     Aborted,
-    /// It writes to what it guards.
+    /// The instance writes to the external resource that checks fencing tokens.
     Writes,
     /// The instance calls `keep`.
     Checkpoints,
-    /// It was aborted and has not ended.
+    /// The instance was aborted and has not ended.
     Stuck,
 }

@@ -1,4 +1,4 @@
-//! The model of a child: its course of life is drawn from its plan, keyed by its run.
+//! Simulated children. Each instance follows the behaviour in its plan, with random timing.
 
 use std::time::Duration;
 
@@ -19,9 +19,9 @@ use crate::{
     plan::{ChildPlan, Start, Stop, Then},
 };
 
-/// How long an aborted run may take before the driver says that it is stuck.
+/// How long an aborted instance may keep running before it is reported as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(1);
-/// A state of so many bytes cannot be handed over (R26).
+/// A state size, in bytes, that exceeds the handover limit (R26).
 const HUGE: usize = limits::STATE_BYTES + 1;
 
 impl World {
@@ -36,7 +36,8 @@ impl World {
         let plan = ChildPlan::of_spec(&start.spec);
         let exclusivity = start.spec.exclusivity.unwrap_or(self.options.mode);
         let kind = start.spec.kind.clone();
-        // What real children are asked for and hand over is their own.
+        // The specs and state of real children are user-defined, so the simulator cannot check
+        // them.
         let is_real = up.real.is_some();
         let exact = is_real || *start.spec == plan.spec(start.child.clone(), kind);
         let inherited = start.inherited.as_ref().filter(|_| !is_real).map(read_state);
@@ -130,7 +131,7 @@ impl World {
         }
     }
 
-    /// What blocks a thread does so no longer.
+    /// Schedules the exit of every instance that is blocking its thread indefinitely.
     pub(super) fn unblock_all(&mut self) {
         self.is_healing = true;
         let mut blocked = Vec::new();
@@ -151,7 +152,7 @@ impl World {
         }
     }
 
-    /// Every instance of the child fails.
+    /// Makes every instance of the child fail.
     pub(super) fn fail_child(&mut self, child: &ChildId) {
         let instances: Vec<_> =
             self.picture.of(child).iter().map(|one| (one.host.clone(), one.run)).collect();
@@ -178,7 +179,7 @@ impl World {
                 self.crash(&process.host, false);
                 self.note_kill(child);
             }
-            // It is not polled any more; only its thread can end it.
+            // An instance that blocks its thread is not polled, so it takes no further steps.
             ChildStep::Ready
             | ChildStep::Ends
             | ChildStep::Fails
@@ -272,16 +273,16 @@ impl World {
     }
 }
 
-/// A state: its number, and much else where it is too large to be handed over.
+/// Encodes a state ID as handover state, padded beyond the size limit if the plan requires it.
 fn state_of(plan: ChildPlan, number: u64) -> Bytes {
     let number = number.to_le_bytes();
-    // Zeros that nobody touches cost nothing.
+    // A large zeroed allocation is cheap as long as its pages are not touched.
     let mut state = vec![0; if plan.huge { HUGE } else { number.len() }];
     state.splice(..number.len(), number);
     state.into()
 }
 
-/// The number of a state; 0, which none has, where it was garbled.
+/// Decodes the ID from handover state. Returns the invalid ID 0 if the state is too short.
 pub(super) fn read_state(state: &Bytes) -> u64 {
     state.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
 }

@@ -1,4 +1,4 @@
-//! Clients: they ask members, keep asking until they have a clear answer, and tell the oracle.
+//! Simulated clients. They send requests, retry until the outcome is known, and inform the oracle.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,12 +16,12 @@ use crate::{
     plan::{ChildPlan, KIND},
 };
 
-/// How often a client asks before it gives up.
+/// The maximum number of attempts per client request.
 const TRIES: u32 = 40;
-/// How long it waits between two tries.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What a client wants, with the number of the try.
+/// A client request and its attempt count.
 #[derive(Debug, Clone)]
 pub(super) struct Ask {
     pub(super) want: Want,
@@ -30,7 +30,7 @@ pub(super) struct Ask {
 
 #[derive(Debug, Clone)]
 pub(crate) enum Want {
-    /// A child of a user, as it is.
+    /// Starts a user-supplied spec unchanged.
     Spec(Box<ChildSpec>, StartMode),
     Start {
         children: Vec<ChildId>,
@@ -41,11 +41,11 @@ pub(crate) enum Want {
     Restart(ChildId),
     Cordon(MemberName),
     Uncordon(MemberName),
-    /// Asked of the member itself; never of another one.
+    /// Drains the member that receives the request. Never retried on another member.
     Drain(Duration),
 }
 
-/// An open request.
+/// A client request that is waiting for its reply.
 #[derive(Debug)]
 struct Call {
     ask: Ask,
@@ -53,7 +53,7 @@ struct Call {
     changes: Vec<(ChildId, ChangeIndex)>,
 }
 
-/// The open requests.
+/// The pending requests of all simulated clients.
 #[derive(Debug, Default)]
 pub(super) struct Clients {
     calls: BTreeMap<RequestId, Call>,
@@ -69,12 +69,12 @@ impl Clients {
         self.refusal.take()
     }
 
-    /// Whether a request is open.
+    /// Returns whether any request is waiting for its reply.
     pub(super) fn is_open(&self) -> bool {
         !self.calls.is_empty()
     }
 
-    /// Whether some client will ask again.
+    /// Returns whether any request is scheduled for a retry.
     pub(super) const fn is_retrying(&self) -> bool {
         self.waiting > 0
     }
@@ -108,7 +108,7 @@ impl Want {
         }
     }
 
-    /// The member whose cordon it changes.
+    /// Returns the member that this request cordons or uncordons, if any.
     const fn cordons(&self) -> Option<&MemberName> {
         match self {
             Self::Cordon(member) | Self::Uncordon(member) => Some(member),
@@ -125,7 +125,7 @@ impl Want {
 }
 
 impl World {
-    /// Asks `via`, or the next live member; later again where there is none.
+    /// Sends a request to `via` or the next available member. Retries later if there is none.
     pub(super) fn ask(&mut self, via: MemberName, ask: Ask) {
         let Some(host) = self.live_from(&via) else {
             self.ask_later(via, ask);
@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    /// Notes that a member is asked, and of what.
+    /// Records a request in the trace and the oracle, and returns it ready to send.
     pub(super) fn open_call(
         &mut self,
         host: &MemberName,
@@ -153,7 +153,7 @@ impl World {
         self.clients.asked += 1;
         let id = RequestId::new(self.clients.asked);
         let (children, wanted) = match &ask.want {
-            // A restart is a new write of the spec that is there.
+            // A restart rewrites the current spec with a new version.
             Want::Restart(child) => match self.oracle.restarted(child) {
                 Some(plan) => (std::slice::from_ref(child), Some(plan)),
                 None => (&[][..], None),
@@ -195,7 +195,7 @@ impl World {
         self.ask(via, ask);
     }
 
-    /// The requests that `host` will never answer: what became of them is unknown.
+    /// Retries the requests that `host` will never answer. Their outcome stays unknown.
     pub(super) fn lose_calls(&mut self, host: &MemberName) {
         let lost: Vec<RequestId> = self
             .clients
@@ -212,7 +212,8 @@ impl World {
         }
     }
 
-    /// What a reply says of each change: less, where a store has lost data, of what was not written.
+    /// Classifies the outcome of each change in a reply. After data loss, a reply that wrote
+    /// nothing may be based on stale data and so guarantees less.
     fn verdicts(
         &self,
         host: &MemberName,
@@ -232,7 +233,7 @@ impl World {
                 verdicts.fill(Verdict::Refused);
             }
         }
-        // 'Already present' writes nothing: it tells what the store has.
+        // `AlreadyPresent` writes nothing and only reflects the store's current contents.
         if let Reply::Started(results) = reply {
             let told = results.iter().zip(changes).zip(&mut verdicts);
             for ((result, (child, _)), verdict) in told {
@@ -300,16 +301,16 @@ impl World {
     }
 }
 
-/// What a reply says of one change.
+/// The outcome of one change, according to its reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
     Accepted,
     Refused,
     /// The change was not applied and never will be, but a retry may succeed.
     NotApplied,
-    /// It may or may not have been done, and nobody asks again.
+    /// The change may have been applied, and the client does not retry.
     Unknown,
-    /// It may or may not have been done, or may be done if asked again.
+    /// The change may have been applied, and the client retries.
     Open,
 }
 

@@ -1,5 +1,5 @@
-//! The driver's part: inputs to nodes, their outputs carried out in order, and the way to the
-//! backend and back.
+//! The simulated driver: passes inputs to nodes, executes their outputs in order, and relays
+//! backend requests.
 
 use std::time::Duration;
 
@@ -24,10 +24,10 @@ use crate::{coverage::Watch, fact::Fact, invariant::Observer, plan::BackendKind}
 pub(super) const JOIN_PAUSE: Duration = Duration::from_millis(250);
 /// Mean time of a request from a supervisor to the engine or adapter in its own process.
 const HOP: Duration = Duration::from_micros(20);
-/// So often at most may a node ask for its contacts in answer to having been told them.
+/// The maximum number of nested `ReadContact` outputs before the node counts as livelocked.
 const LOOKS: u32 = 16;
-/// One in so many inputs is followed by the node's check of itself; in one as many as there are
-/// children, where they are more, for it looks at each of them.
+/// The number of inputs between a node's consistency checks. The check visits every child, so the
+/// interval grows to the number of children if that is larger.
 const CHECK_EVERY: u64 = 128;
 
 impl World {
@@ -89,7 +89,7 @@ impl World {
         self.take_news();
     }
 
-    /// Passes on what the backend has for processes that still run.
+    /// Delivers pending backend outputs to the processes that are still running.
     pub(super) fn take_news(&mut self) {
         while let Some(News { process, what }) = self.backend.poll_news() {
             if !self.tell_twin(&process, &what) {
@@ -106,12 +106,12 @@ impl World {
                     up.session = Some(session);
                     up.delivers_at = None;
                 }
-                // Its last dials may have been lost in a division.
+                // A recent partition may have dropped the member's latest connection attempts.
                 let dialled = self.now.earlier_by(self.options.detection);
                 self.see_islands(host, self.oracle.has_healed_since(dialled));
                 self.see(Fact::Joined { host: host.clone() });
                 self.handle(host, "joined", Input::Joined { me, capabilities });
-                // A slow process hears of its session long after the hub had its snapshot.
+                // For a slow process, the in-memory backend's snapshot may already be waiting.
                 self.watch_feeds_of(host..=host);
             }
             Tidings::Refused(error) => self.refused(process, &error),
@@ -125,7 +125,7 @@ impl World {
         }
     }
 
-    /// A join came to nothing; the process tries again.
+    /// Records a failed join and schedules a retry.
     fn refused(&mut self, process: &Process, error: &MembershipError) {
         let (host, why) = (process.host.clone(), error.to_string());
         self.see(Fact::Refused { host, why });
@@ -135,7 +135,7 @@ impl World {
         self.agenda.add(self.now + JOIN_PAUSE, Happening::Join(process.clone()));
     }
 
-    /// Gives a node an event of its feed.
+    /// Records a backend event and passes it to the node.
     pub(super) fn take_event(&mut self, host: &MemberName, event: Event) {
         self.see_event(host, &event);
         self.handle(host, event_name(&event), Input::Membership(event));
@@ -167,7 +167,7 @@ impl World {
         }
     }
 
-    /// Gives a node an input and carries out what it asks for.
+    /// Passes an input to a node and executes the resulting outputs.
     pub(super) fn handle(&mut self, name: &MemberName, label: &'static str, input: Input) {
         if self.violation.is_some() {
             return;
@@ -203,7 +203,7 @@ impl World {
             }
         }
         self.outputs = outputs;
-        // Last, since what follows from it comes after all this.
+        // Do this last, because it produces new outputs that must follow the ones above.
         if reads {
             self.tell_contact(name);
         }
@@ -264,7 +264,7 @@ impl World {
         }
     }
 
-    /// Reads a member's lease and contacts, in its own clock.
+    /// Passes a node its lease deadline and peer probe results, on its own clock.
     fn tell_contact(&mut self, name: &MemberName) {
         let now = self.now;
         let Some((_, up)) = self.process(name) else { return };
@@ -272,14 +272,14 @@ impl World {
         let contact = self.backend.contact(now, session, clock);
         self.looks += 1;
         if self.looks > LOOKS {
-            let what = format!("{name} reads its contacts again and again");
+            let what = format!("{name} rereads its lease and probe results in an endless loop");
             self.break_law("S17 time advances", what);
         }
         self.handle(name, "contact", Input::Contact(contact));
         self.looks -= 1;
     }
 
-    /// A node tells its observers of something.
+    /// Handles an event that a node emits to its subscribers.
     fn told(&mut self, name: &MemberName, event: node::Event) {
         let host = name.clone();
         match &event {
@@ -311,7 +311,7 @@ impl World {
         self.agenda.add(self.now + way, Happening::Apply(process, session, id, request));
     }
 
-    /// A request reaches the backend, whether or not its sender still runs.
+    /// Handles a request's arrival at the backend, even if its sender has since exited.
     pub(super) fn apply(
         &mut self,
         process: Process,
@@ -343,15 +343,15 @@ impl World {
         let counter = process.start << 32 | id.get();
         let mean = match self.options.backend {
             BackendKind::Hub => self.options.latency / 2,
-            // From one thread to another.
+            // These backends model the network themselves. Only the hop between threads remains.
             BackendKind::Gossip | BackendKind::Store => HOP,
         };
         self.draws.exponential(purpose, process.host.as_str(), counter, mean)
     }
 }
 
-/// A view follows from what the feed tells of members. What their own records tell of cordons is looked
-/// at with the next such event, and before the cluster rests.
+/// Returns whether this kind of input can change a node's view. Cordons in members' owned records
+/// are picked up at the next such input and before the steady-state checks.
 fn may_change_view(input: &str) -> bool {
     matches!(input, "synced" | "member up" | "member down" | "shared")
 }

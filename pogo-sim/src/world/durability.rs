@@ -1,7 +1,7 @@
-//! What becomes of accepted changes where nobody but the members keeps them (R3).
+//! Checks the durability of acknowledged changes that only the members store (R3).
 //!
-//! A change is accepted once somebody else has it, unless there is nobody else. It lives as long as
-//! one of those who have it: where the last one ends, nobody can be held to the change any more.
+//! A change is acknowledged once a second member has it, unless the member is alone. If the last
+//! member with a copy exits, the change may legitimately be lost.
 
 use std::time::Duration;
 
@@ -20,13 +20,13 @@ use crate::{
     plan::BackendKind,
 };
 
-/// Whoever acknowledged a change may have ended this long before its author says so, and as much earlier
-/// as its word is on the way.
+/// How long before a client's acknowledgement the peer with the copy may have exited, excluding
+/// network delay.
 const JUST_ENDED: Duration = Duration::from_secs(2);
 
 impl World {
-    /// Holds a member to what it says: a change of its own that it calls accepted is in other
-    /// hands.
+    /// Checks that a change that a gossip member acknowledged has been replicated to another
+    /// member.
     pub(super) fn judge_acceptance(&mut self, host: &MemberName, child: &ChildId, stamp: Stamp) {
         if self.options.backend != BackendKind::Gossip || self.is_held_elsewhere(host, child, stamp)
         {
@@ -34,16 +34,16 @@ impl World {
         }
         let Some(seen) = self.picture.hosts.get(host) else { return };
         let is_own = stamp.version.is_by(seen.boot);
-        // A process that is joining may be refused and take what it has with it, so it is no company.
+        // A joining process does not count as a replica, because its join may still be rejected.
         let is_alone = !seen.sees.keys().any(|boot| *boot != seen.boot && seen.sees_member(*boot));
-        // One that has not read a snapshot, or reads no more, may have it without showing that.
-        // So may one that is late with everything.
+        // A member that is unsynced, leaving, paused or slow may have the change without showing
+        // it.
         let all_show = self.picture.hosts.values().all(|other| {
             other.synced && !other.leaving && other.paused.is_none() && other.slow.is_zero()
         });
-        // What a slow process has not got round to does not show either.
+        // The change may also be in a slow process's backlog.
         let all_show = all_show && !self.is_anybody_late();
-        // Its word may have waited for the end of a pause, or of a division.
+        // A pause or partition may have delayed the exited peer's acknowledgement.
         let heard = if self.last_end == Timestamp::ZERO {
             self.last_end
         } else {
@@ -51,22 +51,22 @@ impl World {
         };
         let nobody_ended = self.now > heard + JUST_ENDED + self.picture.delay + self.longest_clog;
         if is_own && !is_alone && all_show && nobody_ended {
-            let what = format!("accepts a change of {child} that no other member has");
+            let what = format!("acknowledges a change to {child} that no other member has");
             self.see(Fact::BackendBroke { host: host.clone(), what });
         }
     }
 
-    /// Whether a member may truly say that there is no such child though there is one: over gossip,
-    /// one that started while cut off from all others has heard of none.
+    /// Returns whether a member may legitimately miss an existing child. With gossip, a member that
+    /// started while isolated knows no children.
     pub(super) fn may_not_know(&self) -> bool {
         self.options.backend == BackendKind::Gossip && self.picture.divided
     }
 
-    /// What a member can know of a child over gossip. Islands outlast what made them: after a
-    /// division, or once a process goes on, members meet only with the next dial (R12), and of two
-    /// under one name each has a cluster of its own until then (R13). Who is in the member's view and
-    /// answers is asked (R3), so what these have is known: a change that does not get round among
-    /// them is lost.
+    /// Returns the newest change to a child that a gossip member can be expected to know.
+    ///
+    /// Separate clusters persist after a partition, pause or name conflict until the next
+    /// connection attempt (R12, R13). A member queries the responsive peers in its view (R3), so it
+    /// must know every change that those peers have.
     pub(super) fn heard_by(&self, host: &MemberName, child: &ChildId) -> Heard {
         if self.options.backend != BackendKind::Gossip {
             return Heard::All;
@@ -76,8 +76,8 @@ impl World {
         let known = near.into_iter().chain([host]).filter_map(|it| self.record_at(it, child));
         let newest = known.max();
         let version = newest.map(|(stamp, _)| stamp.version);
-        // Who has not joined keeps records, too, and is not asked for them.
-        // What waits for one that stands still is not seen.
+        // Processes that have not joined also store records, but are not queried. A paused process
+        // may have more changes in its backlog, where they are not visible.
         let is_paused = |other| self.picture.hosts.get(other).is_some_and(|it| it.paused.is_some());
         let is_unheard = |change: &Change| change.outcome == Outcome::Unknown;
         let may_wait = self.oracle.changes(child).iter().any(is_unheard);
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// Whether a member has had another in its view for long enough to have heard what that one has.
+    /// Returns whether two members have been connected long enough to have synchronized.
     fn is_in_reach(&self, host: &MemberName, other: &MemberName) -> bool {
         let lag = self.options.lag();
         let hosts = &self.picture.hosts;
@@ -100,8 +100,8 @@ impl World {
             one.sees.contains_key(&other.boot)
                 && one.view.get(&other.boot).is_none_or(|since| *since + lag <= self.now)
         };
-        // It may have met the other only just before a division, or stood still since the last one,
-        // and not know yet that the other holds it to be dead.
+        // Check both directions: after a partition or pause, a member may not know yet that its
+        // peer has declared it failed.
         !self.picture.divided
             && has_met(here, there)
             && has_met(there, here)
@@ -109,15 +109,15 @@ impl World {
             && !is_stalled(other)
     }
 
-    /// Whether a member may truly have read that there is no such child though there is one: the
-    /// store has lost data, and another member puts it back, or just has (R15).
+    /// Returns whether a "not found" reply may be stale, because the store lost the child and
+    /// another member is restoring it (R15).
     pub(super) fn is_to_be_restored(&self, child: &ChildId) -> bool {
         let has_it = |host| self.record_at(host, child).is_some_and(|(_, live)| live);
         self.has_lost_data && self.hosts.keys().any(has_it)
     }
 
-    /// Whether a member has ended the child itself, though it says that there is none: a store may
-    /// lose the tombstone before it was acknowledged, and who has seen it puts it back (R15).
+    /// Returns whether a member wrote a tombstone for the child despite replying "not found". The
+    /// store can lose an unacknowledged tombstone that another member then restores (R15).
     pub(super) fn has_terminated(&self, host: &MemberName, child: &ChildId) -> bool {
         let boot = self.picture.hosts.get(host).map(|seen| seen.boot);
         let is_own = |stamp: Stamp| boot.is_some_and(|boot| stamp.version.is_by(boot));
@@ -125,20 +125,20 @@ impl World {
             && self.record_at(host, child).is_some_and(|(stamp, live)| !live && is_own(stamp))
     }
 
-    /// Whether what a member has read may be older than what another one is about to put back: a
-    /// store that has lost data shows what was put back first (R15).
+    /// Returns whether another member may restore a newer spec than the one `host` read. After data
+    /// loss, the store shows whichever version was restored first (R15).
     pub(super) fn is_to_be_replaced(&self, host: &MemberName, child: &ChildId) -> bool {
         let here = self.record_at(host, child).map(|(stamp, _)| stamp);
         let is_newer = |there| self.record_at(there, child).map(|(stamp, _)| stamp) > here;
         self.has_lost_data && self.hosts.keys().any(is_newer)
     }
 
-    /// A process has ended, or the backend has lost data: what they alone had may be lost.
+    /// Marks acknowledged changes as possibly lost if a process exit or data loss left no copy.
     pub(super) fn lose_changes(&mut self) {
         if self.options.backend == BackendKind::Hub {
             return;
         }
-        // States that were handed over are gone with them; one that stands still may not have them.
+        // Handover state is lost with the last running member. A paused member may not have it.
         let nobody_is_left =
             !self.picture.hosts.values().any(|host| host.joined && host.paused.is_none());
         if self.options.backend == BackendKind::Gossip && nobody_is_left {

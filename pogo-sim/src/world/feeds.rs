@@ -1,4 +1,4 @@
-//! The feeds of a hub: when each is read, and when the hub's own deadline comes.
+//! Schedules event delivery and timers for the in-memory backend.
 
 use std::ops::RangeBounds;
 
@@ -11,8 +11,7 @@ use super::{
 };
 
 impl World {
-    /// Gives a node its events that are due. Whatever else has fallen due in the backend happens
-    /// with that.
+    /// Advances the backend and delivers all due events to a node.
     pub(super) fn deliver(&mut self, process: &Process) {
         let now = self.now;
         if let Some(up) = self.current(process) {
@@ -27,10 +26,9 @@ impl World {
         self.watch_feeds_of(&process.host..=&process.host);
     }
 
-    /// Schedules the delivery of what the backend has for each member, and its own deadline, where
-    /// something has happened to it.
+    /// Schedules event deliveries and the backend's timer if the backend has changed.
     ///
-    /// Nobody in the cluster means nobody to tell: the deadline waits until somebody joins.
+    /// The timer is not scheduled while no member has a session.
     pub(super) fn watch_feeds(&mut self) {
         if !self.hub().is_some_and(HubBackend::take_changed) {
             return;
@@ -42,7 +40,7 @@ impl World {
         }
     }
 
-    /// Schedules the delivery of what the backend has for these members; answers whether one reads.
+    /// Schedules event deliveries for these members. Returns whether any of them has a session.
     pub(super) fn watch_feeds_of(&mut self, names: impl RangeBounds<MemberName>) -> bool {
         let Backend::Hub(hub) = &self.backend else { return false };
         let mut has_reader = false;
@@ -60,7 +58,7 @@ impl World {
         has_reader
     }
 
-    /// The hub does what has fallen due, whether or not anybody reads.
+    /// Fires the in-memory backend's timer.
     pub(super) fn hub_timeout(&mut self) {
         let now = self.now;
         if let Some(hub) = self.hub() {

@@ -1,8 +1,7 @@
-//! The end of all faults, for everybody or for a core of the members.
+//! Ends all faults after a plan, for every member or only for a core subset.
 //!
-//! A plan may name a core. The others are left as they are or worse: dead, cut off, or standing
-//! still for ever. From then on nobody expects anything of them, so nothing that they do is seen,
-//! and the laws of a cluster at rest hold for the core.
+//! If the plan names a core, the other members stay crashed, isolated or paused. Their events are
+//! ignored from then on, and the steady-state invariants apply only to the core.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -14,7 +13,7 @@ use crate::{
     plan::{Op, Plan},
 };
 
-/// Longer than any run.
+/// A pause duration longer than any simulation.
 const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 impl World {
@@ -32,7 +31,7 @@ impl World {
         self.boot_enough(true);
     }
 
-    /// Whoever's wall clock is far off is refused until somebody sets it right.
+    /// Undoes wall clock steps, because peers reject a member whose clock is far off.
     fn set_clocks_right(&mut self) {
         for name in self.expected_hosts().cloned().collect::<Vec<_>>() {
             let now = self.hosts.get(&name).map_or(0, |host| host.clock.skew_millis);
@@ -43,7 +42,7 @@ impl World {
         }
     }
 
-    /// Leaves everybody behind who is not in the core, if there is one.
+    /// Permanently crashes, pauses or isolates every member outside the core, if the plan has one.
     fn abandon_others(&mut self) {
         let core = self.options.core.clone();
         let others = self.hosts.keys().filter(|name| !core.is_empty() && !core.contains(*name));
@@ -75,14 +74,15 @@ impl World {
         if !others.is_empty() {
             self.backend.cut_off(self.true_clock(), &cut);
             self.lose_changes();
-            // The core is at rest only once it has noticed.
+            // The core cannot converge until it has detected these failures.
             let noticed = self.now + self.options.detection + self.options.lease_ttl;
             self.rests_from = self.rests_from.max(noticed);
         }
     }
 
-    /// Boots members until as many run as their settings and children ask for. A child that took
-    /// the last one down would do so for ever, as nobody is left to see it (R11).
+    /// Boots members until every quorum and minimum size is met. If none is running, does so only
+    /// if `even_alone` is set: a child could crash a lone member forever, with no peer to count it
+    /// (R11).
     pub(super) fn boot_enough(&mut self, even_alone: bool) {
         let names: Vec<MemberName> = self.expected_hosts().cloned().collect();
         let down = names.iter().filter(|name| self.process(name).is_none());
@@ -96,13 +96,13 @@ impl World {
         }
     }
 
-    /// The members of which something is expected.
+    /// Returns the members that have not been abandoned.
     pub(super) fn expected_hosts(&self) -> impl Iterator<Item = &MemberName> {
         self.hosts.iter().filter(|(_, host)| !host.is_abandoned).map(|(name, _)| name)
     }
 }
 
-/// How many members have to run for every child to be allowed to (R12, R17).
+/// Returns the number of members needed to meet the minimum size and every quorum (R12, R17).
 pub(super) fn needed(plan: &Plan) -> usize {
     let plans = plan.ops.iter().filter_map(|(_, op)| match op {
         Op::Start { plan, .. } | Op::Replace { plan, .. } | Op::Update { plan, .. } => {

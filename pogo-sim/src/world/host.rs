@@ -1,4 +1,4 @@
-//! A member's place in the simulated world: its clock, and the process that runs there, if any.
+//! A simulated host: its clocks and its running process, if any.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -21,22 +21,22 @@ const EPOCH_MILLIS: i64 = 1_700_000_000_000;
 
 const MILLION: u128 = 1_000_000;
 
-/// A place where a member's process runs or may run.
+/// A simulated machine that can run one member process at a time.
 #[derive(Debug)]
 pub(super) struct Host {
-    /// The name that its processes ask for: its own, or that of the member whose place they take.
+    /// The member name that the host's processes request. It may duplicate another host's name.
     pub(super) name: MemberName,
-    /// How its clocks deviate; the same for each of its processes.
+    /// The clock skew and drift shared by all of the host's processes.
     pub(super) clock: HostClock,
-    /// How often its process was started.
+    /// The number of processes started on this host.
     pub(super) starts: u64,
-    /// Whether it is not healed, and nothing more is seen of it.
+    /// Whether the host is left faulty and its events are ignored.
     pub(super) is_abandoned: bool,
-    /// The process that runs.
+    /// The running process, if any.
     pub(super) up: Option<Up>,
 }
 
-/// A process.
+/// The state of a running member process.
 #[derive(Debug)]
 pub(super) struct Up {
     pub(super) node: Node,
@@ -48,11 +48,11 @@ pub(super) struct Up {
     pub(super) delivers_at: Option<Timestamp>,
     pub(super) view: Option<u64>,
     pub(super) runs: BTreeMap<(ChildId, RunId), Run>,
-    /// What keeps it from handling things at once.
+    /// The process's pause and slowdown state.
     pub(super) stall: Stall,
-    /// Whether its strict runs are watched (R16).
+    /// Whether a lease deadline check is scheduled for the process's strict instances (R16).
     pub(super) is_fenced: bool,
-    /// Who runs its children, where they are real.
+    /// The executor of real children, if the test kit is in use.
     pub(super) real: Option<Box<dyn Executor>>,
     pub(super) observer: Observer,
 }
@@ -63,13 +63,12 @@ pub(super) struct Run {
     pub(super) plan: ChildPlan,
     pub(super) strict: bool,
     pub(super) token: Option<FencingToken>,
-    /// What it has written so far.
+    /// The number of writes scheduled to the external resource so far.
     pub(super) writes: u64,
     pub(super) stopping: bool,
 }
 
-/// Both clocks of a process: the one place where the simulation's time becomes a member's own, and
-/// back.
+/// A process's wall and monotonic clocks. Converts between simulation time and local time.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct HostClock {
     /// How far the wall clock is ahead of the true time.
@@ -78,33 +77,33 @@ pub(super) struct HostClock {
     pub(super) drift: i32,
     /// How far the monotonic clock has jumped forward.
     pub(super) jumped: Duration,
-    /// The last of these jumps, and how far it had jumped before.
+    /// The time of the latest jump, and the total of the jumps before it.
     pub(super) jump: (Timestamp, Duration),
     /// When the process was started.
     pub(super) started: Timestamp,
 }
 
 impl HostClock {
-    /// What both clocks show.
+    /// Reads both clocks at simulation time `now`.
     pub(super) fn read(self, now: Timestamp) -> Now {
         let elapsed = i64::try_from(now.as_nanos() / 1_000_000).unwrap_or(i64::MAX);
         let wall = EPOCH_MILLIS.saturating_add(elapsed).saturating_add(self.skew_millis);
         Now { mono: self.local_time(now), wall: WallTime::from_millis(wall.unsigned_abs()) }
     }
 
-    /// The clock of a process that starts now.
+    /// Returns the clock for a process that starts at `now`.
     pub(super) fn starting(self, now: Timestamp) -> Self {
         let (skew_millis, drift) = (self.skew_millis, self.drift);
         Self { skew_millis, drift, started: now, ..Self::default() }
     }
 
-    /// A clock that jumps forward now.
+    /// Returns this clock after a forward jump at `now`.
     pub(super) fn jumping(self, now: Timestamp, by: Duration) -> Self {
         Self { jumped: self.jumped + by, jump: (now, self.jumped), ..self }
     }
 
-    /// What the monotonic clock shows at a moment of the simulation's time, or showed then: of
-    /// jumps it remembers the last.
+    /// Converts simulation time to local monotonic time. For past times, only the latest jump is
+    /// undone.
     pub(super) fn local_time(self, at: Timestamp) -> Timestamp {
         let (jumped_at, before) = self.jump;
         let jumped = if at < jumped_at { before } else { self.jumped };
@@ -115,8 +114,8 @@ impl HostClock {
         Timestamp::ZERO + Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX)) + jumped
     }
 
-    /// The first moment of the simulation's time at which the monotonic clock shows that, or has
-    /// shown it; no earlier than now.
+    /// Returns the earliest simulation time, not before `now`, at which the clock has reached
+    /// `local`.
     pub(super) fn world_time(self, local: Timestamp, now: Timestamp) -> Timestamp {
         let since = local.since(Timestamp::ZERO + self.jumped);
         if self.drift == 0 {
@@ -137,21 +136,21 @@ impl Host {
         Self { name: name.clone(), clock, starts: 0, is_abandoned: false, up: None }
     }
 
-    /// The name of its current process start.
+    /// Returns the ID of the host's current process.
     pub(super) fn process(&self, name: &MemberName) -> Process {
         Process { host: name.clone(), start: self.starts }
     }
 }
 
 impl Up {
-    /// When the node's deadline comes in the simulation's time.
+    /// Returns the node's next timer deadline, in simulation time.
     pub(super) fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         let local = self.node.poll_timeout()?;
         (local != Timestamp::MAX).then(|| self.clock.world_time(local, now))
     }
 }
 
-/// What every simulated member brings.
+/// Returns the metadata that every simulated member advertises.
 pub(super) fn metadata() -> MemberMetadata {
     let kinds = Kind::new(KIND).into_iter().collect();
     MemberMetadata { weight: 1, labels: Labels::new(), kinds, version: String::new() }

@@ -1,8 +1,8 @@
-//! The simulated world: real nodes over the in-process backend, in virtual time, on one thread.
+//! The simulation engine: runs real nodes over a simulated backend, in virtual time on one thread.
 //!
-//! The world plays the driver's part for every node: it carries out outputs in their order, models
-//! the way to the backend and back, and runs the children. What it does is decided by the plan and
-//! by keyed draws alone (S19). Everything that it sees becomes a [`Fact`], which the laws judge.
+//! It acts as every node's driver: it executes outputs in order, models backend latency and runs
+//! the children. Its behaviour depends only on the plan and keyed randomness (S19). Each observed
+//! event becomes a [`Fact`], which the invariants check.
 
 mod agenda;
 mod backend;
@@ -60,63 +60,63 @@ use crate::{
     store::Strength,
 };
 
-/// More than this at one moment, over all members, and time does not advance (S17).
+/// The maximum number of events at one instant before the run counts as livelocked (S17).
 const AT_ONCE: u32 = 100_000;
 
-/// After so many facts, and at least four for each child, the laws look at everything again, whatever
-/// they remember (S1..).
+/// The number of events between full, non-incremental invariant checks. The interval grows to four
+/// events per child if that is larger.
 const FULL_EVERY: u64 = 512;
 
-/// What a run was like, in numbers.
+/// The statistics of one run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// How long it took in virtual time.
+    /// The duration of the run in virtual time.
     pub virtual_time: Duration,
-    /// Inputs that nodes took.
+    /// The number of inputs that nodes processed.
     pub inputs: u64,
-    /// Instances that began.
+    /// The number of child instances started.
     pub starts: u64,
-    /// Instances that began on another live member than the last one of their child.
+    /// The number of starts on a new member while the previous member was still running.
     pub moves: u64,
 }
 
-/// What came out of a run.
+/// The result of running a plan.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// Covers every fact of the run; equal for runs of the same plan (S19).
+    /// A hash of all events. It is the same for every run of a plan (S19).
     pub trace_hash: u64,
-    /// The run in numbers.
+    /// The run's statistics.
     pub stats: Stats,
-    /// The law that was broken and when, if one was.
+    /// The first invariant violation and its time, if any.
     pub violation: Option<(Timestamp, Violation)>,
-    /// What was seen, without the inputs of nodes.
+    /// The recorded events, except for [`Fact::Handled`].
     pub trace: Vec<(Timestamp, Fact)>,
-    /// Where each child ran when the cluster had come to rest.
+    /// The member that ran each child after the cluster converged.
     pub running: BTreeMap<ChildId, MemberName>,
-    /// What clients were promised.
+    /// The expected state, derived from client requests and replies.
     pub oracle: Oracle,
-    /// The states that it reached.
+    /// The coverage states that the run reached.
     pub coverage: Coverage,
 }
 
-/// Runs a plan to its end, or to the first broken law.
+/// Runs a plan to completion or to its first invariant violation.
 pub fn run_plan(plan: &Plan) -> Outcome {
     let mut world = World::new(plan);
     world.run(plan);
     world.into_outcome()
 }
 
-/// The simulated world.
+/// The complete state of one simulation.
 #[derive(Debug)]
 pub(crate) struct World {
     draws: Draws,
     options: Options,
     delay: Duration,
     now: Timestamp,
-    /// What has happened at this moment.
+    /// The number of events processed at the current instant.
     happened: u32,
     agenda: Queue<Happening>,
-    /// Room for what a node asks for; empty between inputs.
+    /// A reusable buffer for node outputs. It is empty between inputs.
     outputs: Vec<node::Output>,
     backend: Backend,
     sessions: u64,
@@ -133,33 +133,33 @@ pub(crate) struct World {
     stats: Stats,
     violation: Option<(Timestamp, Violation)>,
     running: BTreeMap<ChildId, MemberName>,
-    /// States that children handed over so far; each has its number.
+    /// The number of states handed over so far, which is also the latest state's ID.
     exported: u64,
-    /// Facts seen so far.
+    /// The number of events recorded so far.
     facts: u64,
     /// When a process last ended.
     last_end: Timestamp,
     /// When a child last killed its member while no other had joined.
     killed_unseen: Option<Timestamp>,
-    /// How often each child has killed its member since the faults ended, unseen and seen.
+    /// The member crashes caused since healing, by child and by whether a peer could observe them.
     kills: BTreeMap<(ChildId, bool), usize>,
-    /// When one last did that had not had its strikes (R11).
+    /// When a child last crashed its member without yet exceeding the quarantine limit (R11).
     last_strike: Timestamp,
     /// Whether the store has lost data.
     has_lost_data: bool,
-    /// How many members have to run for every child to be allowed to.
+    /// The number of members needed for every child to be allowed to run.
     needed: usize,
-    /// Reads of contacts that one has led to another.
+    /// The current nesting depth of `ReadContact` handling, used to detect livelock.
     looks: u32,
-    /// Until when what looks like rest is none.
+    /// The earliest time at which the cluster may count as converged.
     rests_from: Timestamp,
-    /// The most that any way was clogged by.
+    /// The largest extra latency injected on any link.
     longest_clog: Duration,
-    /// What was missing when it was last looked.
+    /// The child that the previous convergence check found missing, if any.
     missing: Option<Missing>,
     /// Whether the harness has begun to heal.
     is_healing: bool,
-    /// Where real children are made, if they are not modelled.
+    /// The factory for executors of real children, if the test kit is in use.
     workshop: Option<Workshop>,
 }
 
@@ -229,9 +229,9 @@ impl World {
         }
     }
 
-    /// Lets happen what is due by `until`, then goes there.
+    /// Runs all events due by `until`, then advances the clock to that time.
     pub(crate) fn run_until(&mut self, until: Timestamp) {
-        // What was done to the cluster since it last ran may have left events for its members.
+        // Operations applied since the previous call may have produced backend events.
         self.watch_feeds();
         while self.violation.is_none() {
             let steps_at = self.backend.next_step_at();
@@ -240,7 +240,10 @@ impl World {
             self.happened = if at == self.now { self.happened + 1 } else { 0 };
             self.now = at;
             if self.happened > AT_ONCE {
-                self.break_law("S17 time advances", format!("no end of what happens at {at:?}"));
+                self.break_law(
+                    "S17 time advances",
+                    format!("livelock: more than {AT_ONCE} events at {at:?}"),
+                );
             }
             if steps_at == Some(at) {
                 self.backend.step(at);
@@ -286,7 +289,7 @@ impl World {
         }
     }
 
-    /// Takes note of a fact: the laws judge it, then it is part of the picture and the trace.
+    /// Checks an event against the invariants, then adds it to the cluster state and the trace.
     fn see(&mut self, fact: Fact) {
         let is_abandoned =
             |host: &MemberName| self.hosts.get(host).is_some_and(|it| it.is_abandoned);
@@ -333,7 +336,7 @@ impl World {
         self.violation.get_or_insert((self.now, violation));
     }
 
-    /// The first member at or after `via` that takes part, by name and round again.
+    /// Returns the first available member at or after `via` in name order, wrapping around.
     fn live_from(&self, via: &MemberName) -> Option<MemberName> {
         let takes_part = |name: &&MemberName| {
             let host = self.picture.hosts.get(*name);
@@ -365,13 +368,13 @@ impl World {
         })
     }
 
-    /// What every member brings.
+    /// Returns the metadata that every member advertises.
     fn metadata(&self) -> MemberMetadata {
         let real = self.workshop.as_ref().map(|it| it.metadata.clone());
         real.unwrap_or_else(host::metadata)
     }
 
-    /// The true time, as the backend has it.
+    /// Returns the simulation time without skew or drift, as the backend sees it.
     fn true_clock(&self) -> Now {
         Now { mono: self.now, ..Now::default() }
     }
@@ -381,7 +384,7 @@ impl World {
         up.node.inspect().record(child)
     }
 
-    /// The child as a member knows it.
+    /// Returns the child's behaviour according to the spec that this member has.
     fn plan_at(&self, host: &MemberName, child: &ChildId) -> Option<ChildPlan> {
         let (_, up) = self.process(host)?;
         up.node.inspect().spec(child).map(ChildPlan::of_spec)

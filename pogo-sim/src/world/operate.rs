@@ -1,4 +1,4 @@
-//! Operations of the plan, carried out.
+//! Executes the operations of a plan.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -18,17 +18,17 @@ use crate::{
     plan::{Op, Plan},
 };
 
-/// How long members take beside their time of detection to make a new stream and be in step again.
+/// The time, beyond failure detection, that members need to reconnect and resynchronize.
 const MOMENT: Duration = Duration::from_secs(2);
 
-/// How often seeds that never answered are dialled (R12).
+/// The interval between connection attempts to unresponsive seed nodes (R12).
 const SEEDS_DIALLED: Duration = Duration::from_secs(10);
 
-/// Over slower ways than this a member that stops may end before its leave has arrived.
+/// The message delay above which a member may exit before its leave message arrives.
 const SLOW_LEAVE: Duration = Duration::from_millis(500);
 
 impl World {
-    /// Makes the hosts that a plan boots and puts its operations on the agenda.
+    /// Creates the plan's hosts and schedules its operations.
     pub(super) fn take_plan(&mut self, plan: &Plan) {
         for (at, op) in &plan.ops {
             if let Op::Boot(name) = op {
@@ -112,8 +112,8 @@ impl World {
         self.lose_calls(name);
     }
 
-    /// A member that dies strikes every child that it has announced as starting, also one that still waits for its
-    /// claim, and of which no run is seen. Where the claim was denied, the others may not have heard that yet.
+    /// Counts a member's crash against every child that peers list as starting there. This includes
+    /// children that are still waiting for their lock, or whose lock was just denied.
     fn strike_announced(&mut self, name: &MemberName) {
         let Some(boot) = self.picture.hosts.get(name).map(|host| host.boot) else { return };
         let ups = self.hosts.values().filter_map(|host| host.up.as_ref());
@@ -126,7 +126,7 @@ impl World {
         }
     }
 
-    /// A process has ended by itself; what is left of its session goes with it.
+    /// Handles a process's normal exit and drops any remaining session.
     pub(super) fn stopped(&mut self, name: &MemberName) {
         let clock = self.true_clock();
         let Some((process, up)) = self.end_process(name) else { return };
@@ -155,7 +155,7 @@ impl World {
         let Some(host) = self.picture.hosts.get(name) else { return false };
         let begins = host.joined && !host.leaving;
         if begins {
-            // Where its leave does not come through, the others see a death.
+            // If the leave message does not arrive, peers see a crash.
             if self.picture.divided || self.picture.delay > SLOW_LEAVE {
                 self.strike_announced(name);
             }
@@ -195,7 +195,8 @@ impl World {
         self.note_division();
     }
 
-    /// Until they must have noticed, nobody can rely on what these members tell each other.
+    /// Makes the streams between these members drop data. They count as partitioned until they must
+    /// have detected that.
     fn forget(&mut self, from: BTreeSet<MemberName>, to: BTreeSet<MemberName>) {
         if !self.backend.has_links() {
             return;
@@ -204,7 +205,8 @@ impl World {
         self.see_apart(from, to, self.options.detection);
     }
 
-    /// A newcomer whose seeds know nothing of some members meets those when they dial theirs next (R12).
+    /// Treats `host` as partitioned from undiscovered members until they next contact their seeds
+    /// (R12).
     pub(super) fn see_islands(&mut self, host: &MemberName, were_apart: bool) {
         let others = self.backend.unknown_to(host, were_apart);
         if !others.is_empty() {
@@ -212,7 +214,8 @@ impl World {
         }
     }
 
-    /// So do those that formed clusters of their own in a division that has just ended.
+    /// Allows time for the clusters that formed separately during a partition to discover each
+    /// other.
     fn see_islands_of_a_division(&mut self) {
         let joined = self.picture.hosts.iter().filter(|(_, host)| host.joined);
         for host in joined.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -246,7 +249,7 @@ impl World {
         self.note_division();
     }
 
-    /// What has set out on a clogged way is still on it when the clog ends, and a stream waits behind that.
+    /// Extends a congestion fault until the messages already in flight on those links have arrived.
     fn see_clogs_linger(&mut self) {
         if !self.picture.clogged.is_empty() {
             let (from, to) = self.picture.clogged.iter().cloned().unzip();
@@ -275,9 +278,9 @@ impl World {
         self.backend.heal(self.true_clock());
         self.oracle.healed(self.now);
         let is_divided = self.backend.store().is_some_and(|store| store.is_divided());
-        // Where something else still keeps a member from the store, only the groups are no more.
+        // If another fault still isolates a member from the store, only the groups are removed.
         self.see(if is_divided { Fact::Cut(Vec::new()) } else { Fact::Healed });
-        // Streams that carry nothing do so on.
+        // Healing does not repair half-open streams.
         if self.backend.has_links() {
             self.see_islands_of_a_division();
             self.note_division();

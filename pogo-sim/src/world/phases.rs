@@ -1,7 +1,7 @@
-//! The phases of a run: the plan, then healing, coming to rest, staying at rest, and serving.
+//! The phases of a run: execute the plan, heal, converge, stay idle, and serve new requests.
 //!
-//! All but the first belong to the harness: whatever a plan did, once its faults are off the
-//! cluster must come to rest as clients were promised, and still do what it is asked to.
+//! The harness adds all phases after the first. Once the faults end, the cluster must reach the
+//! state acknowledged to clients and must still handle requests.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use crate::{
     plan::{ChildPlan, Plan},
 };
 
-/// How often a cluster is looked at while it comes to rest.
+/// The interval between convergence checks.
 const LOOK: Duration = Duration::from_millis(250);
-/// Members that children kill are back, and killed again, within this.
+/// The maximum time for a member to restart and be crashed again by the same child.
 const KILLED_AGAIN: Duration = Duration::from_secs(60);
-/// So often a child may kill its member before it is quarantined (R11).
+/// The number of member crashes after which a child is quarantined (R11).
 const STRIKES: usize = 3;
 
 impl World {
@@ -44,10 +44,11 @@ impl World {
         }
     }
 
-    /// Runs until the cluster is at rest, or breaks the law that it cannot come to keep. It never is where
-    /// children go on to kill one member after the other, each before the next has joined: nobody sees
-    /// that, so nothing is quarantined (R11). Each death that a quarantine takes is a fault, after which the cluster
-    /// has its whole time again.
+    /// Runs until the cluster converges and returns whether it did. Missing the deadline is a
+    /// violation, but each crash that counts towards a quarantine restarts the deadline.
+    ///
+    /// Convergence is not required if a child keeps crashing each member before the next one joins.
+    /// No peer observes those crashes, so the child is never quarantined (R11).
     fn settle(&mut self) -> bool {
         self.see(Fact::Phase("settle"));
         let began = self.now;
@@ -70,7 +71,7 @@ impl World {
         false
     }
 
-    /// A child has killed its member.
+    /// Records that a child crashed its member.
     pub(super) fn note_kill(&mut self, child: &ChildId) {
         let is_seen = self.picture.hosts.values().any(|host| host.joined);
         if !is_seen {
@@ -89,12 +90,12 @@ impl World {
         self.killed_unseen.is_some_and(|at| self.now <= at + KILLED_AGAIN)
     }
 
-    /// A cluster at rest stays as it is.
+    /// Runs the converged cluster without input, to check that nothing changes.
     fn stay_quiet(&mut self) {
         if self.violation.is_some() {
             return;
         }
-        // A cordon changes views with a record of its member, at which nobody looks for such a change.
+        // A cordon changes views through an owned record, which does not trigger a view check.
         let names: Vec<MemberName> = self.hosts.keys().cloned().collect();
         for name in &names {
             self.see_view(name);
@@ -111,7 +112,7 @@ impl World {
         }
     }
 
-    /// A cluster that has come through all this still starts and stops children (L7).
+    /// Checks that the recovered cluster can still start and stop children (L7).
     fn serve(&mut self) {
         if self.violation.is_some() {
             return;

@@ -1,4 +1,4 @@
-//! Real children in a world, in the place of modelled ones.
+//! Runs real child tasks in place of simulated ones, for the test kit.
 
 use std::{
     fmt::{self, Debug},
@@ -23,11 +23,11 @@ pub(crate) trait Executor: Debug {
     fn start(&mut self, member: &MemberName, start: StartChild);
     fn stop(&mut self, now: Timestamp, run: RunId, reason: StopReason, shutdown: Shutdown);
     fn absorb(&mut self, run: RunId, state: Bytes);
-    /// Tells a run what became of state that it left with the cluster.
+    /// Reports the result of a checkpoint to the instance that requested it.
     fn kept(&mut self, run: RunId, number: u64, refusal: Option<String>);
-    /// The lease of a session, by its number, ends then.
+    /// Sets the lease deadline of the numbered session.
     fn renew(&mut self, session: u64, until: Timestamp);
-    /// The process stands still, or goes on.
+    /// Pauses or resumes all children of the process.
     fn set_paused(&mut self, is_paused: bool);
     /// Passes an event of the node to the call router.
     fn observe(&self, event: &Event);
@@ -38,10 +38,10 @@ pub(crate) trait Executor: Debug {
     fn take_inputs(&mut self, now: Timestamp) -> Vec<Input>;
 }
 
-/// Makes the executor of a process of this member.
+/// Creates the executor for a new process of the given member.
 type Make = Box<dyn FnMut(&MemberName) -> Box<dyn Executor>>;
 
-/// Where executors come from, and what members that have them bring.
+/// A factory for child executors, with the metadata that their members advertise.
 pub(crate) struct Workshop {
     pub(crate) metadata: MemberMetadata,
     pub(crate) make: Make,
@@ -60,7 +60,7 @@ impl World {
     }
 
     pub(super) fn start_real(&mut self, host: &MemberName, start: &StartChild) -> bool {
-        // It may hold its claim by a lease that has just begun.
+        // The child's lock may depend on a lease that the executor has not seen yet.
         self.renew_real(host);
         let Some(real) = self.real(host) else { return false };
         real.start(host, start.clone());
@@ -92,7 +92,7 @@ impl World {
         self.up(host)?.real.as_mut()
     }
 
-    /// Ready once a run has something to tell.
+    /// Returns `Ready` once any real child has an update for its node.
     pub(crate) fn poll_real(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let ups = self.hosts.values_mut().filter_map(|host| host.up.as_mut());
         let ups = ups.filter(|up| !up.stall.is_paused()).filter_map(|up| up.real.as_mut());
@@ -100,7 +100,7 @@ impl World {
         if told > 0 { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Takes what runs have told, and tells them of their leases.
+    /// Refreshes the real children's lease deadlines and passes their updates to the nodes.
     pub(crate) fn take_real(&mut self) {
         let now = self.now;
         let names: Vec<MemberName> = self.hosts.keys().cloned().collect();
@@ -158,7 +158,7 @@ impl World {
         self.handle(host, label, input);
     }
 
-    /// Puts the plan on the agenda.
+    /// Schedules the plan's operations and begins the run.
     pub(crate) fn begin(&mut self, plan: &Plan) {
         self.take_plan(plan);
         self.see(Fact::Phase("run"));
@@ -168,17 +168,17 @@ impl World {
         self.now
     }
 
-    /// How long it may take to come to rest.
+    /// Returns the time that the cluster is allowed for converging.
     pub(crate) const fn settles_within(&self) -> Duration {
         self.options.settle
     }
 
-    /// How long it takes until a death is noticed.
+    /// Returns the failure detection time.
     pub(crate) const fn detection(&self) -> Duration {
         self.options.detection
     }
 
-    /// Members whose process runs.
+    /// Returns the running members.
     pub(crate) fn live(&self) -> impl Iterator<Item = &MemberName> {
         self.hosts.iter().filter(|(_, host)| host.up.is_some()).map(|(name, _)| name)
     }
@@ -209,7 +209,7 @@ impl World {
         self.hosts.get(member)?.up.as_ref()?.node.inspect().child(child)
     }
 
-    /// When something happens next that no child brings about.
+    /// Returns the time of the next simulation event or executor timer.
     pub(crate) fn next_at(&self) -> Option<Timestamp> {
         let steps = self.backend.next_step_at();
         let ups = self.hosts.values().filter_map(|host| host.up.as_ref());

@@ -1,4 +1,4 @@
-//! Whether the cluster is at rest: what its nodes know and list, judged by the laws (L1..).
+//! Checks convergence by applying the liveness invariants to each node's state.
 
 use pogo_core::{
     id::{ChildId, MemberName},
@@ -13,8 +13,8 @@ use crate::{
     rest::{Known, Listed, NodeView, Rest},
 };
 
-/// A child that a look at the whole cluster found nobody to run. While everything that this rests on
-/// stays as it is, another look would find the same.
+/// A cached result that a desired child is not running. The full check is skipped while the inputs
+/// to that result are unchanged.
 #[derive(Debug)]
 pub(super) struct Missing {
     child: ChildId,
@@ -22,10 +22,10 @@ pub(super) struct Missing {
     grounds: Grounds,
 }
 
-/// What all that is said of a child without an instance follows from.
+/// The inputs that determine the convergence check's result for a child with no instance.
 #[derive(Debug, PartialEq, Eq)]
 struct Grounds {
-    /// The digest of the nodes' views, which are equal.
+    /// The hash of the view on which all nodes agree.
     view: u64,
     said: Vec<Said>,
     changes: usize,
@@ -33,7 +33,7 @@ struct Grounds {
     strikes: usize,
 }
 
-/// What one node says of the child.
+/// One node's listing, record and owner for the child.
 #[derive(Debug, PartialEq, Eq)]
 struct Said {
     host: MemberName,
@@ -58,7 +58,7 @@ impl Missing {
 }
 
 impl Grounds {
-    /// `None` where the child has an instance, of which much more can be said.
+    /// Collects the inputs, or returns `None` if the child has an instance and needs a full check.
     fn of(child: &ChildId, world: &World) -> Option<Self> {
         let picture = &world.picture;
         if !picture.of(child).is_empty() {
@@ -90,7 +90,7 @@ impl Grounds {
 impl World {
     pub(crate) fn judge_rest(&mut self) -> Result<(), Violation> {
         if self.clients.is_retrying() {
-            let what = "a client still asks".to_owned();
+            let what = "a client is still retrying its request".to_owned();
             return Err(Violation { law: "L6 answers", child: None, what });
         }
         self.laws.may_rest(self.now, &self.picture, &self.oracle)?;
@@ -111,7 +111,7 @@ impl World {
         judged
     }
 
-    /// Nodes whose digests differ need not be asked for all that they know (L3).
+    /// Compares the nodes' view and spec hashes, as a cheap test before the full comparison (L3).
     fn judge_digests(&self) -> Result<(), Violation> {
         let ups = self.expected_hosts().filter_map(|name| Some((name, self.process(name)?.1)));
         let mut ups = ups.map(|(name, up)| (name, up.node.inspect()));

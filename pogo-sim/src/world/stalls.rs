@@ -1,7 +1,7 @@
-//! Processes that stand still, are slow, or have strict runs whose lease ends meanwhile.
+//! Process pauses, slowdowns and clock faults, and self-fencing of strict instances.
 //!
-//! Whatever a process has to do comes through [`World::give`], so there is one place at which it is
-//! done later. A backend's part of a process that stands still is told of it, too.
+//! Every event for a process goes through [`World::give`], so delays are applied in one place.
+//! Pausing a process also pauses its part of the backend.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -17,21 +17,21 @@ use super::{
 };
 use crate::{fact::Fact, plan::Stop};
 
-/// A lease's margin is at least this, or a tenth of the lease (R16).
+/// The minimum safety margin before lease expiry. A tenth of the TTL applies if larger (R16).
 const LEAST_MARGIN: Duration = Duration::from_millis(250);
 
-/// What keeps a process from handling things at once.
+/// The pause and slowdown state that delays a process's events.
 #[derive(Debug, Default)]
 pub(super) struct Stall {
-    /// Until when it stands still.
+    /// When the current pause ends.
     until: Option<Timestamp>,
-    /// What it will find then.
+    /// The events buffered during the pause.
     held: VecDeque<Happening>,
-    /// How much later it handles everything.
+    /// The delay with which the process handles each event.
     by: Duration,
-    /// When it will have handled what has come so far.
+    /// When the process will have handled its current backlog.
     busy_until: Timestamp,
-    /// Whether its deadline is among that.
+    /// Whether a timer event is already in the backlog.
     is_waking: bool,
 }
 
@@ -46,15 +46,15 @@ impl Stall {
 }
 
 impl World {
-    /// Lets something happen, or notes that the process which it concerns does it later.
+    /// Runs an event now, or defers it if its process is paused or slow.
     pub(super) fn give(&mut self, happening: Happening) {
         let now = self.now;
         let Some(process) = happening.process() else { return self.happen(happening) };
         let Some(up) = self.current(process) else { return };
         let stall = &mut up.stall;
-        // What comes while a process catches up waits for its turn, too.
+        // While a resumed process catches up, new events queue behind its backlog.
         if stall.is_paused() || !stall.held.is_empty() {
-            // The deadline is looked up again.
+            // Timers are not buffered, because they are rescheduled on resume.
             if matches!(happening, Happening::Wake(_)) {
                 up.wakes_at = None;
             } else {
@@ -68,7 +68,7 @@ impl World {
         self.pass_on(&process.clone(), happening);
     }
 
-    /// Lets a process that does not stand still do something, at once or, if it is slow, later.
+    /// Runs an event on an unpaused process, after its processing delay if it is slow.
     fn pass_on(&mut self, process: &Process, happening: Happening) {
         let now = self.now;
         let Some(up) = self.current(process) else { return };
@@ -114,7 +114,7 @@ impl World {
         self.agenda.add(until, Happening::Resume(process));
     }
 
-    /// A process may go on; strict runs that are past their time go before anything else.
+    /// Resumes a process if its pause is over. Expired strict instances are aborted first.
     pub(super) fn resume(&mut self, process: &Process) {
         let now = self.now;
         let Some(up) = self.current(process) else { return };
@@ -133,7 +133,7 @@ impl World {
         self.see(Fact::Resumed { host: process.host.clone() });
         self.fence(process);
         self.backend.resume(clock, process);
-        // What came first is found first: the backend may have more for it at once.
+        // Handle the backlog before any new events that resuming the backend has produced.
         while let Some(happening) = self.take_held(process) {
             self.pass_on(process, happening);
         }
@@ -144,7 +144,7 @@ impl World {
         self.current(process)?.stall.held.pop_front()
     }
 
-    /// Looks up a node's deadline again.
+    /// Reschedules a node's timer.
     fn rewake(&mut self, name: &MemberName) {
         let now = self.now;
         let Some((process, up)) = self.process_mut(name) else { return };
@@ -165,26 +165,26 @@ impl World {
         self.see(Fact::Slowed { host: name.clone(), by });
     }
 
-    /// Whether some process has yet to handle what has come to it.
+    /// Returns whether any process is paused or has a backlog.
     pub(super) fn is_anybody_late(&self) -> bool {
         let is_late = |stall: &Stall| stall.is_paused() || stall.busy_until > self.now;
         self.hosts.values().filter_map(|host| host.up.as_ref()).any(|up| is_late(&up.stall))
     }
 
-    /// Ends every pause and slowness.
+    /// Ends all pauses and slowdowns.
     pub(super) fn unstall_all(&mut self) {
         let names: Vec<MemberName> = self.expected_hosts().cloned().collect();
         for name in names {
             self.slow(&name, Duration::ZERO);
             if let Some((process, up)) = self.process(&name) {
-                // What it has put off may be an operation of the plan.
+                // The backlog may contain a plan operation, so convergence must wait for it.
                 self.rests_from = self.rests_from.max(up.stall.busy_until);
                 self.end_pause(&process);
             }
         }
     }
 
-    /// The monotonic clock of a host jumps forward.
+    /// Moves a host's monotonic clock forward.
     pub(super) fn jump(&mut self, name: &MemberName, by: Duration) {
         let now = self.now;
         self.set_clock(name, |clock| *clock = clock.jumping(now, by));
@@ -195,7 +195,7 @@ impl World {
         self.rewake(name);
     }
 
-    /// The wall clocks of hosts are set.
+    /// Steps the wall clocks of these hosts by `millis`.
     pub(super) fn step(&mut self, hosts: BTreeSet<MemberName>, millis: i64) {
         for name in &hosts {
             self.set_clock(name, |clock| {
@@ -216,7 +216,7 @@ impl World {
         }
     }
 
-    /// A member is told to leave.
+    /// Tells a member to drain within the given time, or to shut down if there is none.
     pub(super) fn leave(&mut self, process: &Process, drain: Option<Duration>) {
         let name = &process.host;
         if !self.begin_leaving(name, drain) {
@@ -232,18 +232,18 @@ impl World {
         }
     }
 
-    /// Drops the strict runs of a process whose lease is about to end, as every poll of one would
-    /// (R16), and says when to look again.
+    /// Aborts a process's strict instances if its lease is about to expire, as the real runtime
+    /// does on each poll (R16). Otherwise schedules the next check.
     pub(super) fn fence(&mut self, process: &Process) {
         let now = self.now;
         let Some(up) = self.current(process) else { return };
         up.is_fenced = false;
         if up.real.is_some() {
-            // Their polls look at the lease themselves.
+            // Real children check the lease on every poll.
             return;
         }
         let (clock, session) = (up.clock, up.session);
-        // A blocked thread drops nothing.
+        // An instance that blocks its thread cannot be aborted.
         let strict: Vec<_> = up
             .runs
             .iter()

@@ -1,4 +1,4 @@
-//! Operations on the store that the members share, and what they mean for the laws.
+//! Executes a plan's store operations and reports their effects to the invariants.
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName},
@@ -36,7 +36,7 @@ impl World {
         self.see_division();
     }
 
-    /// A request that has set out to a slow store arrives late, whatever the store is like by then.
+    /// Postpones convergence until requests sent to a slow store have arrived, even if it recovers.
     fn wait_for_slow_requests(&mut self) {
         let slow = self.backend.store().map(|store| store.slow()).filter(|slow| *slow > 1);
         let arrived = slow.map(|slow| self.now + self.options.longest_way() * slow);
@@ -50,7 +50,7 @@ impl World {
         self.lose_changes();
     }
 
-    /// The records of children that members know which are up.
+    /// Returns the spec versions that each running member has.
     fn held_by_all(&self) -> Vec<(ChildId, BootId, Stamp)> {
         let ups = self.hosts.iter().filter_map(|(name, host)| Some((name, host.up.as_ref()?)));
         ups.flat_map(|(name, up)| {
@@ -62,7 +62,7 @@ impl World {
         .collect()
     }
 
-    /// Ends what is wrong with the store and the ways to it.
+    /// Ends all faults of the store and of the connections to it.
     pub(super) fn heal_store(&mut self) {
         let now = self.now;
         self.wait_for_slow_requests();
@@ -77,7 +77,7 @@ impl World {
         self.see_division();
     }
 
-    /// Tells how long events take at most from now on, where that is another time.
+    /// Records the maximum event delivery delay if it has changed.
     pub(super) fn see_feed_delay(&mut self) {
         let usual = self.options.feed_delay(self.delay);
         let delay = match self.backend.store() {
@@ -89,8 +89,8 @@ impl World {
         }
     }
 
-    /// Members that do not reach the store are on a side of their own, on which nothing is accepted:
-    /// what clients were promised stands in one order.
+    /// Records a partition or heal when members lose or regain access to the store. Isolated
+    /// members acknowledge nothing, so acknowledged changes stay totally ordered.
     pub(super) fn see_division(&mut self) {
         let Some(is_divided) = self.backend.store().map(|store| store.is_divided()) else { return };
         match (self.picture.divided, is_divided) {
@@ -100,26 +100,26 @@ impl World {
         }
     }
 
-    /// A member that does not know yet that its session has ended is not at rest.
+    /// Checks that every member is in sync with the store, including whether its session has ended.
     pub(super) fn judge_sessions(&mut self) -> Result<(), Violation> {
-        // Who is not in the core may stay cut off for ever.
+        // Members outside the core may stay isolated permanently.
         let core = &self.options.core;
         let counts = |name: &MemberName| core.is_empty() || core.contains(name);
         let now = self.true_clock().mono;
         let Some(name) = self.backend.store().and_then(|store| store.unsettled(now, counts)) else {
             return Ok(());
         };
-        let what = format!("{name} is not in step with the store");
+        let what = format!("{name} is not in sync with the store");
         Err(Violation { law: "L3 agreement", child: None, what })
     }
 
-    /// Whether sides of a division accept changes in no order.
+    /// Returns whether both sides of a partition can acknowledge changes independently.
     pub(super) fn has_islands(&self) -> bool {
         self.options.backend != BackendKind::Store
     }
 }
 
-/// Does it to the store; says whether data may be lost with that.
+/// Applies an operation to the store and returns whether it may have lost data.
 fn operate(store: &mut StoreModel, now: Timestamp, op: &StoreOp) -> bool {
     match op {
         StoreOp::Outage(outage) => store.set_outage(now, *outage),

@@ -1,8 +1,8 @@
-//! Second processes under a name that may live: an operator's error.
+//! Simulates an operator starting a second process with a member name that is already in use.
 //!
-//! Such a process asks for the name again and again. As long as the name lives it is refused; once
-//! it gets the name, its operator sees the mistake and ends it, so it never runs a node. Or nobody
-//! sees it: then it stays, and is a member like any other.
+//! The process retries its join and is rejected while the name is taken. Normally the operator
+//! kills it as soon as it joins, so it never runs a node. With `stays`, it becomes a regular
+//! member.
 
 use pogo_core::{
     id::{BootId, MemberName},
@@ -19,10 +19,10 @@ use super::{
 };
 use crate::fact::Fact;
 
-/// It gives up after so many refusals.
+/// The maximum number of join attempts of a duplicate process.
 const TRIES: u32 = 40;
 
-/// A second process.
+/// A process that tries to join under another member's name.
 #[derive(Debug)]
 pub(super) struct Twin {
     name: MemberName,
@@ -48,7 +48,7 @@ impl World {
         self.twin_joins(&process);
     }
 
-    /// A process that will keep the name starts on a machine of its own.
+    /// Starts a regular member on a new machine under an existing member's name.
     pub(super) fn take_over(&mut self, machine: &MemberName, name: MemberName) {
         if self.hosts.contains_key(machine) || self.twins.contains_key(machine) {
             return;
@@ -80,7 +80,7 @@ impl World {
         self.backend.join(clock, joiner, metadata);
     }
 
-    /// Takes what the backend has for a second process; false where it is none.
+    /// Handles a backend output for a duplicate process. Returns `false` for any other process.
     pub(super) fn tell_twin(&mut self, process: &Process, what: &Tidings) -> bool {
         if self.twins.get(&process.host).is_none_or(|twin| twin.process != *process) {
             return false;
@@ -97,7 +97,7 @@ impl World {
         true
     }
 
-    /// Ends every second process.
+    /// Kills all processes with duplicate names.
     pub(super) fn end_twins(&mut self) {
         for host in self.twins.keys().cloned().collect::<Vec<_>>() {
             self.end_twin(&host);
@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    /// Ends the second process on a machine, if there is one.
+    /// Kills the duplicate process on a machine, if there is one.
     pub(super) fn end_twin(&mut self, host: &MemberName) {
         if let Some(twin) = self.twins.remove(host) {
             self.backend.crash(self.true_clock(), &twin.process, false);

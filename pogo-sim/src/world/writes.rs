@@ -1,7 +1,7 @@
-//! What strict instances write to: a resource that checks fencing tokens (S2).
+//! Simulates writes by strict instances to an external resource that checks fencing tokens (S2).
 //!
-//! Writes take their time on the way, so those of an instance may arrive after its end, after a pause
-//! of its process, or after the first ones of its successor.
+//! Writes are delayed, so they can arrive after their instance exits or is paused, or after its
+//! successor's first writes.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use crate::fact::Fact;
 
 /// Mean time between two writes of an instance.
 const EVERY: Duration = Duration::from_secs(3);
-/// Mean time that a write is on its way.
+/// The mean network delay of a write.
 const WAY: Duration = Duration::from_millis(300);
 
 impl World {
-    /// An instance that holds a token writes at random times.
+    /// Schedules an instance's next write at a random time, if it has a fencing token.
     pub(super) fn write_later(&mut self, process: Process, child: &ChildId, run: RunId) {
         let Some(up) = self.current(&process) else { return };
         let Some(found) = up.runs.get_mut(&(child.clone(), run)) else { return };

@@ -1,4 +1,4 @@
-//! The store model passes the suite that every backend passes, in virtual time.
+//! Runs the backend conformance suite against the store model, in virtual time.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -14,7 +14,7 @@ use pogo_sim::store::{StoreConfig, StoreMembership, StoreModel, Strength};
 #[derive(Debug)]
 struct Stores(StoreConfig);
 
-/// One store, and what is done to one of its scopes.
+/// A handle for injecting faults into the store of one cluster and scope.
 struct Store {
     backend: StoreMembership,
     cluster: ClusterName,
@@ -81,7 +81,7 @@ impl Cluster for Store {
         Ok(())
     }
 
-    /// Another server with the same data, and nothing lost on the way.
+    /// Fails over to another server without losing data.
     async fn restart(&self) -> Result<(), HarnessError> {
         self.act(|store, now| store.fail_over(now, 0));
         Ok(())
@@ -113,7 +113,7 @@ impl Cluster for Store {
     }
 }
 
-/// As etcd, at once.
+/// An etcd-like store with no latency.
 mod linearizable {
     use super::*;
 
@@ -123,7 +123,7 @@ mod linearizable {
     }
 }
 
-/// As Redis, over a network.
+/// A Redis-like store with network latency.
 mod best_effort_and_slow {
     use super::*;
 

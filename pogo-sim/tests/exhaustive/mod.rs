@@ -1,9 +1,8 @@
-//! Every order in which a handover can happen: two members, one child, and at most one crash or one
-//! termination, at any step.
+//! Model checking of a handover with two members, one child, and at most one crash or termination.
 //!
-//! A search over real nodes and the real hub. What is on its way between them (requests, answers,
-//! events, what a run does next) arrives in every order that keeps each way's own; time passes only
-//! where nothing else can happen. A state that was seen before is not looked at again.
+//! The search uses real nodes and the in-memory backend. It explores the interleavings of requests,
+//! responses, events and child steps that keep each channel in order. Time advances only if nothing
+//! else can happen. Visited states are skipped.
 
 mod model;
 
@@ -14,7 +13,7 @@ use pogo_test_support::by_tier;
 
 use self::model::{Fault, Model, Step};
 
-/// More states than any of these searches has.
+/// The state limit at which a search is considered not to terminate.
 const MOST: usize = 2_000_000;
 
 /// Injects each fault in every state, and returns the number of states visited.
@@ -48,7 +47,7 @@ fn search(exclusivity: Exclusivity, faults: &[Fault], branches: usize) -> usize 
             }
         }
     }
-    assert!(rests > 0, "no search came to rest");
+    assert!(rests > 0, "no path reached a steady state");
     seen.len()
 }
 

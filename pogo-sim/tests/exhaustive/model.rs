@@ -1,4 +1,4 @@
-//! Two members, the hub between them, and what is on its way.
+//! The model-checked system: two members, the in-memory backend and the messages in flight.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,30 +19,30 @@ use pogo_core::{
 };
 use xxhash_rust::xxh3::xxh3_128;
 
-/// A cluster that has not come to rest by then never does.
+/// The time allowed for the cluster to converge.
 const REST_WITHIN: Duration = Duration::from_secs(60);
 
-/// What may go wrong, or be asked for, once.
+/// A crash or request that the search injects at most once per path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// This member's process ends.
+    /// The member with this index crashes.
     Crash(usize),
     /// A user of this member terminates the child.
     Terminate(usize),
 }
 
-/// One thing that may happen next.
+/// A possible state transition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The hub takes a member's oldest request.
+    /// The backend applies a member's oldest request.
     Request(usize),
-    /// A member hears the oldest answer.
+    /// A member receives its oldest response.
     Answer(usize),
-    /// A member hears the oldest event.
+    /// A member receives its oldest event.
     Event(usize),
-    /// A member's run becomes ready, or ends as it was told to.
+    /// A member's instance becomes ready or completes a requested stop.
     Run(usize),
-    /// It happens now.
+    /// The fault is injected.
     Fault(Fault),
 }
 
@@ -64,7 +64,7 @@ struct Run {
     stops: bool,
 }
 
-/// The whole state.
+/// The complete state of the model-checked system.
 #[derive(Debug, Clone)]
 pub(super) struct Model {
     now: Timestamp,
@@ -80,7 +80,7 @@ pub(super) struct Model {
 type Checked = Result<(), String>;
 
 impl Model {
-    /// Member 0 runs the child, and member 1, to which it belongs, begins to join.
+    /// Creates the initial state: member 0 runs the child, and its new owner, member 1, is joining.
     pub(super) fn handing_over(exclusivity: Exclusivity, faults: &[Fault]) -> Self {
         let config = HubConfig { delay: Duration::ZERO..=Duration::ZERO, ..HubConfig::default() };
         let mut model = Self {
@@ -106,15 +106,15 @@ impl Model {
         model
     }
 
-    /// One that equals another's only where both go on alike.
+    /// Returns a hash of the complete state, used to detect visited states.
     pub(super) fn fingerprint(&self) -> u128 {
         xxh3_128(format!("{self:?}").as_bytes())
     }
 
-    /// All that may happen next.
+    /// Returns all enabled transitions.
     pub(super) fn steps(&self) -> Vec<Step> {
         let mut steps = self.deliveries();
-        // What nobody is there for any more cannot go wrong either.
+        // Inject faults only while the handover is in progress, and only on running members.
         if !steps.is_empty() {
             let possible = self.faults.iter().filter(|fault| match fault {
                 Fault::Crash(at) | Fault::Terminate(at) => {
@@ -141,7 +141,7 @@ impl Model {
         steps
     }
 
-    /// Lets it happen.
+    /// Applies a transition and checks the invariants.
     pub(super) fn take(&mut self, step: Step) -> Checked {
         match step {
             Step::Request(at) => {
@@ -177,7 +177,7 @@ impl Model {
         }
     }
 
-    /// Lets time pass until the child is where it belongs, and says why where it never is.
+    /// Advances time until the cluster converges, or returns the reason why it does not.
     pub(super) fn rest(&mut self) -> Checked {
         let until = self.now + REST_WITHIN;
         loop {
@@ -222,7 +222,7 @@ impl Model {
         Ok(())
     }
 
-    /// At every step: at most one instance, whatever it does, and tokens that grow.
+    /// Checks that both nodes are consistent and that at most one instance exists.
     fn check(&self) -> Checked {
         let runs = self.members.iter().flatten().filter(|it| it.run.is_some()).count();
         for member in self.members.iter().flatten() {
@@ -231,7 +231,7 @@ impl Model {
         if runs > 1 { Err(format!("{runs} instances")) } else { Ok(()) }
     }
 
-    /// Lets all that is on its way arrive, in one order.
+    /// Delivers all pending messages in a fixed order.
     fn run_out(&mut self) -> Checked {
         while let Some(step) = self.deliveries().first().copied() {
             self.take(step)?;
@@ -272,7 +272,7 @@ impl Model {
     fn crash(&mut self, at: usize) -> Checked {
         let now = self.clock();
         let Some(member) = self.members.get_mut(at).and_then(Option::take) else { return Ok(()) };
-        // What it has sent is on its way.
+        // Requests sent before the crash still arrive.
         for (_, request) in &member.requests {
             self.hub.request(now, member.session, request);
         }
@@ -333,7 +333,7 @@ impl Model {
         self.check()
     }
 
-    /// What the hub has for members is on its way to them.
+    /// Moves the backend's pending events into the members' queues.
     fn read_feeds(&mut self) {
         for member in self.members.iter_mut().flatten() {
             while let Some(event) = self.hub.poll_event(self.now, member.session) {
@@ -352,7 +352,7 @@ fn name_of(at: usize) -> MemberName {
     MemberName::new(format!("m{at}")).unwrap()
 }
 
-/// A child that placement gives to the second of both.
+/// Returns a child ID that placement assigns to member 1.
 fn child_of_the_second() -> ChildId {
     let names: BTreeMap<usize, MemberName> = (0..2).map(|at| (at, name_of(at))).collect();
     let candidates: Vec<_> = names.values().map(|name| Candidate::new(name, 1)).collect();

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// One member, its child, and what is then asked of it; how the runs of the child ended.
+/// Starts a child on one member, runs the operations in `then`, and returns the child's exits.
 fn ends(child: &str, then: &str) -> Vec<(Timestamp, String)> {
     let plan = members(&["m0"], "hub", "");
     let outcome = run(&format!("{plan}1000 start m0 c0 {child}\n{then}"));

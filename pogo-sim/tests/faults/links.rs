@@ -1,11 +1,11 @@
-//! Ways between members that are cut, clogged, or slow at times.
+//! Tests of blocked, congested and occasionally slow links between members.
 
 use super::*;
 
 #[test]
 fn ways_are_cut_in_one_direction_and_healed_one_by_one() {
     let plan = three("gossip", "");
-    // One that hears nothing holds the others to be dead, or is held to be so.
+    // A member that receives nothing declares its peers failed, or is declared failed by them.
     let outcome =
         run(&format!("{plan}2000 cut-link m0,m1>m2\n20000 heal-link m0,m1>m2\n30000 heal\n"));
     let gone = losses(&outcome, "m2").into_iter().chain(losses(&outcome, "m0"));

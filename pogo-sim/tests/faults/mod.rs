@@ -1,4 +1,4 @@
-//! What each operation of a plan does, on plans written by hand; every law holds in all of them.
+//! Tests the effect of each plan operation with fixed plans, all of which satisfy the invariants.
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test looks for the facts that it names")]
 
@@ -17,7 +17,7 @@ use pogo_sim::{
     world::{Outcome, run_plan},
 };
 
-/// Runs a plan, which keeps every law.
+/// Runs a plan and asserts that it violates no invariant.
 fn run(text: &str) -> Outcome {
     let plan: Plan = text.parse().unwrap();
     let outcome = run_plan(&plan);
@@ -33,18 +33,18 @@ fn at(millis: u64) -> Timestamp {
     Timestamp::ZERO + Duration::from_millis(millis)
 }
 
-/// When facts of a kind were seen.
+/// Returns the times of the events that match a predicate.
 fn times(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -> Vec<Timestamp> {
     outcome.trace.iter().filter(|(_, fact)| is_it(fact)).map(|(at, _)| *at).collect()
 }
 
-/// When `reader` was told that some member is gone.
+/// Returns the times at which `reader` learned that a member was gone.
 fn losses(outcome: &Outcome, reader: &str) -> Vec<Timestamp> {
     let reader = name(reader);
     times(outcome, |fact| matches!(fact, Fact::Sees { host, status: None, .. } if *host == reader))
 }
 
-/// Where and when children were started.
+/// Returns the time and member of every child start.
 fn starts(outcome: &Outcome) -> Vec<(Timestamp, String)> {
     let started = outcome.trace.iter().filter_map(|(at, fact)| match fact {
         Fact::Started(started) => Some((*at, started.host.to_string())),
@@ -53,7 +53,7 @@ fn starts(outcome: &Outcome) -> Vec<(Timestamp, String)> {
     started.collect()
 }
 
-/// The start of a plan: members, and some time for them to meet.
+/// Returns a plan prefix that applies the settings and boots the members.
 fn members(names: &[&str], backend: &str, settings: &str) -> String {
     let boots = names.join("\n0 boot ");
     let fixed = "set detection=1000ms\nset clock-skew=0ms\n";

@@ -1,13 +1,13 @@
-//! What goes wrong between ordinary hosts over gossip, and how little may come of it.
+//! Tests that gossip tolerates firewall faults, clock steps and reused member names.
 
 use pogo_sim::picture::{Instance, Picture};
 
 use super::*;
 
-/// Children that run from the second second on.
+/// A plan line that starts eight children after two seconds.
 const CHILDREN: &str = "2000 start m0 c0,c1,c2,c3,c4,c5,c6,c7\n";
 
-/// Where each child ran at a moment.
+/// Returns the members that ran each child at time `millis`.
 fn running_at(outcome: &Outcome, millis: u64) -> Vec<(String, Vec<String>)> {
     let mut picture = Picture::default();
     for (it, fact) in outcome.trace.iter().take_while(|(it, _)| *it <= at(millis)) {
@@ -17,7 +17,7 @@ fn running_at(outcome: &Outcome, millis: u64) -> Vec<(String, Vec<String>)> {
     picture.instances.iter().map(|(child, all)| (child.to_string(), hosts(all))).collect()
 }
 
-/// Whether a child runs once, at a moment.
+/// Returns whether the child had exactly one instance at time `millis`.
 fn runs_once(outcome: &Outcome, child: &str, millis: u64) -> bool {
     running_at(outcome, millis).iter().any(|(it, hosts)| it == child && hosts.len() == 1)
 }

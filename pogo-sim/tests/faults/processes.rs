@@ -1,4 +1,4 @@
-//! Processes that stand still, are slow, or have a double; clocks that jump.
+//! Tests of paused and slow processes, duplicate member names and clock jumps.
 
 use pogo_sim::fact::Fact;
 
@@ -74,7 +74,7 @@ fn slow_member_does_the_same_later() {
         };
         let late = Duration::from_millis(200);
         assert!(took(0) < late / 4, "{backend}");
-        // It handles the request and then the answer of its backend.
+        // The delay applies twice: to the request and to the backend's response.
         assert!(took(200) >= late * 2, "{backend}: {:?}", took(200));
     }
 }
@@ -109,7 +109,7 @@ fn second_process_of_a_living_name_is_refused_until_the_name_is_free() {
 
 #[test]
 fn jump_and_drift_move_deadlines_of_one_member() {
-    // A child that never gets ready is given up after the time to start in, by that member's clock.
+    // The start timeout of a child that never becomes ready runs on the member's own clock.
     let given_up = |jump: &str, settings: &str| {
         let settings = format!("set start-timeout=10000ms\n{settings}");
         let plan = members(&["m0"], "hub", &settings);
@@ -140,7 +140,7 @@ fn step_of_a_wall_clock_moves_no_deadline() {
 
 #[test]
 fn strict_run_is_dropped_when_its_lease_ends_before_its_process_looks() {
-    // The node itself would stop it in time, were it not slow.
+    // Without the pause, the node itself would stop the child in time.
     let settings = "set lease-ttl=4000ms\nset detection=5000ms\nset mode=strict\n";
     let plan = three("hub", settings);
     let outcome = run(&format!(

@@ -1,4 +1,5 @@
-//! Stores that are worse than down: they say yes without power, come back above, or run full.
+//! Tests of partial store failures: a deposed leader, a restore with a bumped revision, a full
+//! store.
 
 use pogo_core::id::ChildId;
 use pogo_sim::fact::Fact;

@@ -1,4 +1,4 @@
-//! Calls in simulated clusters that crash, drain and divide: the laws that they keep.
+//! Tests at-most-once delivery of calls during crashes, drains and partitions.
 
 use std::{
     collections::BTreeMap,
@@ -13,10 +13,10 @@ use pogo_core::{
 };
 use pogo_sim::kit::SimCluster;
 
-/// Which run of its member and which member read which request.
+/// The instances that received each request, by request number.
 type Read = Arc<Mutex<BTreeMap<u64, Vec<String>>>>;
 
-/// Says how many requests it and those before it have read.
+/// A child that replies with the number of requests that it and its predecessors have received.
 struct Desk(Read);
 
 impl Child for Desk {
@@ -47,7 +47,7 @@ impl Callable for Desk {
     type Reply = u64;
 }
 
-/// 40 calls from each member while the cluster is disturbed; returns how many had a reply.
+/// Makes 40 calls from each member while `disturb` runs, checks them, and counts the replies.
 fn judged(seed: u64, disturb: impl FnOnce(&mut SimCluster)) -> usize {
     let read = Read::default();
     let kinds = {
@@ -79,7 +79,7 @@ fn judged(seed: u64, disturb: impl FnOnce(&mut SimCluster)) -> usize {
     let mut replies = 0;
     let read = read.lock().unwrap().clone();
     for call in calls {
-        // A member that has ended asks no more, and its calls end with it.
+        // The calls of a member that has exited never finish.
         let Some(heard) = cluster.finished(call) else { continue };
         for (number, outcome) in heard {
             let readers = read.get(&number).map_or(0, Vec::len);

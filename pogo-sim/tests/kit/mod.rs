@@ -1,4 +1,4 @@
-//! Users' own children in a simulated cluster.
+//! Tests of the test kit, which runs user-defined children in a simulated cluster.
 
 mod calls;
 mod moves;
@@ -22,7 +22,7 @@ use pogo_sim::{
 };
 use pogo_test_support::by_tier;
 
-/// Counts the ticks of its own clock, through every move.
+/// A child that counts timer ticks and hands the count over on each move.
 struct Counter {
     lowest: Arc<AtomicU64>,
 }
@@ -94,10 +94,10 @@ fn state_is_handed_over_when_a_member_drains() {
     assert!((600..=700).contains(&count), "it counts on where it moves: {count}");
 }
 
-/// Counts, and says which number the cluster was the last to keep.
+/// A child that checkpoints a counter and publishes the last acknowledged value.
 struct Ledger {
     kept: Arc<AtomicU64>,
-    /// Starts that were given less than that.
+    /// The number of starts that inherited less than the last acknowledged checkpoint.
     forgetful: Arc<AtomicU64>,
 }
 
@@ -135,7 +135,7 @@ fn what_the_cluster_kept_outlives_every_member_that_dies() {
             cluster.start_child(ChildSpec::new::<Ledger>(1, &()).unwrap()).unwrap();
             cluster.settle().unwrap();
             for _ in 0..4 {
-                // A member that dies sooner is held against the child (R11).
+                // An earlier crash would count towards quarantining the child (R11).
                 cluster.run_for(Duration::from_millis(1_500)).unwrap();
                 let holder = cluster.holders("ledger/1").unwrap().pop().unwrap();
                 cluster.crash(holder.as_str()).unwrap();

@@ -1,4 +1,4 @@
-//! Members that stand still, and strict children on them.
+//! Tests of strict children on paused members.
 
 use std::sync::Mutex;
 
@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 
-/// When a child acted where, and how long it was still allowed to.
+/// A log of a child's actions: the time, the member and the remaining lease validity.
 type Acts = Arc<Mutex<Vec<(Instant, MemberName, Duration)>>>;
 
-/// Acts all the time.
+/// A child that logs an action every 10 ms.
 struct Actor(Acts);
 
 impl Child for Actor {
@@ -51,12 +51,12 @@ fn strict_child_of_a_member_that_stands_still_does_not_act_beside_its_successor(
             let during = acts.iter().filter(is_his).filter(|(at, ..)| {
                 *at > paused && *at < paused + lasts - Duration::from_millis(100)
             });
-            assert_eq!(during.count(), 0, "{backend} {seed}: it acts while it stands still");
+            assert_eq!(during.count(), 0, "{backend} {seed}: the child ran while paused");
             assert!(acts.iter().any(|(_, member, _)| *member != holder), "{backend} {seed}");
             let places: Vec<_> = acts.iter().map(|(_, member, _)| member).collect();
             let mut order = places.clone();
             order.dedup();
-            assert!(order.len() <= 3, "{backend} {seed}: it goes to and fro: {order:?}");
+            assert!(order.len() <= 3, "{backend} {seed}: the instances interleave: {order:?}");
             assert!(acts.iter().all(|(_, _, left)| !left.is_zero()), "{backend} {seed}");
         }
     }

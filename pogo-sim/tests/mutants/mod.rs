@@ -1,8 +1,8 @@
-//! Faults planted one at a time: each must break a law within its number of seeds.
+//! Mutation testing: each injected bug must violate an invariant within its seed budget.
 //!
-//! A mutant that no law finds shows a weak law. Run with
+//! A surviving mutant reveals a weak invariant. Run with
 //! `RUSTFLAGS="--cfg pogo_mutants" cargo test -p pogo-sim --target-dir target/mutants --test main
-//! mutants -- --nocapture`; what is printed is kept in `MUTANTS.md`.
+//! mutants -- --nocapture`; the resulting table is in `MUTANTS.md`.
 
 mod plans;
 mod table;
@@ -30,7 +30,7 @@ use pogo_sim::{
 
 use self::table::{MUTANTS, Mutant, Over};
 
-/// What a mutant broke, and how many seeds it took.
+/// The invariant that detected a mutant, and the number of seeds needed.
 #[derive(Debug)]
 struct Found {
     law: &'static str,
@@ -48,7 +48,7 @@ fn run(over: Over, seed: u64) -> Outcome {
     }
 }
 
-/// The law that a run breaks; a node that finds itself in an impossible state panics here.
+/// Returns the invariant that a run violates. A panic counts as a failed consistency check.
 fn broken_law(over: Over, seed: u64) -> Option<&'static str> {
     match panic::catch_unwind(|| run(over, seed)) {
         Ok(outcome) => outcome.violation.map(|(_, violation)| violation.law),
@@ -56,7 +56,7 @@ fn broken_law(over: Over, seed: u64) -> Option<&'static str> {
     }
 }
 
-/// Runs seeds until one breaks a law that it keeps without the mutant.
+/// Searches for a seed that fails with the mutant and passes without it.
 fn find(mutant: &Mutant) -> Option<Found> {
     (0..mutant.within).find_map(|seed| {
         plant(Some(mutant.name));
@@ -75,7 +75,7 @@ fn each_mutant_breaks_a_law_within_its_seeds() {
         .iter()
         .filter(|it| only.as_deref().is_none_or(|only| it.name.contains(only)))
         .collect();
-    // What a mutant panics with is not what went wrong with the test.
+    // Mutants are expected to panic, so hide their panic messages.
     panic::set_hook(Box::new(|_| {}));
     let jobs = thread::available_parallelism().map_or(1, NonZeroUsize::get);
     let next = AtomicUsize::new(0);
@@ -93,7 +93,7 @@ fn each_mutant_breaks_a_law_within_its_seeds() {
     });
     drop(panic::take_hook());
     let found = found.into_inner().unwrap();
-    println!("| mutant | what it breaks | runs over | law that found it | seeds | at most |");
+    println!("| mutant | what it breaks | runs over | detected by | seeds | at most |");
     println!("|---|---|---|---|---|---|");
     let mut missed = Vec::new();
     for mutant in chosen {
@@ -109,7 +109,7 @@ fn each_mutant_breaks_a_law_within_its_seeds() {
             }
         }
     }
-    assert!(missed.is_empty(), "no law finds {missed:?}");
+    assert!(missed.is_empty(), "no invariant detects {missed:?}");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn each_planted_fault_has_its_row_and_each_row_its_fault() {
     for dir in ["pogo-core/src/node", "pogo-gossip/src", "pogo-sim/src/store"] {
         collect(&root.join(dir), &mut planted);
     }
-    // Those are for tests to find, not for laws.
+    // The mutants on that page are detected by ordinary tests, not by the simulator.
     let others = fs::read_to_string(root.join("docs/planted-faults.md")).unwrap();
     planted.retain(|name| !others.contains(&format!("\n| {name} |")));
     let rows: BTreeSet<String> = MUTANTS.iter().map(|mutant| mutant.name.to_owned()).collect();
@@ -130,7 +130,7 @@ fn each_planted_fault_has_its_row_and_each_row_its_fault() {
     }
 }
 
-/// The names of the faults that are planted in the files of a folder.
+/// Collects the names of the mutants in all files under `dir`.
 fn collect(dir: &Path, planted: &mut BTreeSet<String>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();

@@ -1,6 +1,7 @@
-//! Plans of single mutants, without their seeds.
+//! Plans that expose individual mutants. The test adds the seed.
 
-/// A child is terminated while a member is away for longer than tombstones are looked through.
+/// A child is terminated while a member is isolated for longer than tombstone garbage collection
+/// takes.
 pub(super) const LONG_AWAY: &str = "\
 set backend=gossip
 0 boot m0
@@ -51,8 +52,8 @@ pub(super) const QUARANTINED_MOVE: &str = "\
 60000 heal
 ";
 
-/// A newcomer stands still just when children are released to it; another one comes, takes them up after a
-/// while, and goes when the first may own nothing any more.
+/// A new member is paused just as children are released to it. A third member takes them over, then
+/// crashes after the new member has been cordoned.
 pub(super) const RELEASE_NOT_TAKEN: &str = "\
 set handover-timeout=1000ms
 0 boot m0
@@ -65,7 +66,7 @@ set handover-timeout=1000ms
 30000 heal
 ";
 
-/// Everybody's stay ends at once, and they are back one after the other.
+/// All members are evicted at once and rejoin one by one.
 pub(super) const ALL_EVICTED: &str = "\
 set latency=300ms
 0 boot m0
@@ -82,7 +83,7 @@ set latency=300ms
 50000 heal
 ";
 
-/// Claims are deleted, and nobody hears of it.
+/// Locks are deleted while every member misses watch events.
 pub(super) const CLAIM_GONE_IN_A_GAP: &str = "\
 set backend=store
 set mode=strict
@@ -98,7 +99,7 @@ set mode=strict
 20000 heal
 ";
 
-/// A member is back under its name before another one has heard that it was gone.
+/// A member restarts under its old name before a peer has learned of its crash.
 pub(super) const NAMESAKE_IN_A_GAP: &str = "\
 set backend=store
 set lease-ttl=2000ms
@@ -114,7 +115,7 @@ set detection=3000ms
 20000 heal
 ";
 
-/// A member drains whose children go on until their successors run.
+/// A member drains children that use start-first handover.
 pub(super) const START_FIRST_DRAIN: &str = "\
 0 boot m0
 0 boot m1

@@ -1,4 +1,4 @@
-//! The mutants: what each breaks, and over which plans it must be found.
+//! The list of mutants and the plans that must detect each one.
 
 use std::fmt;
 
@@ -7,25 +7,25 @@ use pogo_sim::{plan::BackendKind, scenario::cluster::Shape};
 
 use super::plans;
 
-/// A planted fault.
+/// A deliberately injected bug.
 #[derive(Debug)]
 pub(super) struct Mutant {
-    /// As it is planted.
+    /// The name that enables the mutant in the source code.
     pub(super) name: &'static str,
-    /// What is wrong with it.
+    /// A description of the bug.
     pub(super) breaks: &'static str,
-    /// The plans.
+    /// The plans that must detect the mutant.
     pub(super) over: Over,
-    /// It must be found in so many seeds.
+    /// The maximum number of seeds to try.
     pub(super) within: u64,
 }
 
-/// Where plans come from.
+/// The source of the plans for a mutant.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Over {
     Scenario(&'static str, BackendKind),
     Cluster(Shape),
-    /// Its text, without the seed.
+    /// The text of a fixed plan, without a seed.
     Plan(&'static str),
 }
 
@@ -66,7 +66,7 @@ const GOSSIP_QUORUM: Over = cluster(
     BackendKind::Gossip,
 );
 
-/// A mutant.
+/// Builds one entry of the mutant table.
 const fn of(name: &'static str, breaks: &'static str, over: Over, within: u64) -> Mutant {
     Mutant { name, breaks, over, within }
 }

@@ -1,4 +1,5 @@
-//! The named scenarios, each under many seeds; every law holds in each, and what the scenario says.
+//! Runs each named scenario with many seeds, checking the invariants and the scenario's own
+//! assertions.
 
 use std::{num::NonZeroUsize, ops::Range, thread};
 

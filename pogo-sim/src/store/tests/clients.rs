@@ -1,4 +1,4 @@
-//! What a session's client does: leases, feeds, requests.
+//! Tests of the store client's leases, watches and requests.
 
 use pogo_core::membership::{DownReason, Health, MemberStatus};
 
@@ -28,7 +28,7 @@ fn idle_cluster_costs_a_step_for_each_renewal_and_no_more() {
         bed.store.step();
         steps += 1;
     }
-    // Four renewals of each for a lease, and a look for expired leases while the oldest lasts.
+    // Each member renews four times per TTL. The remaining steps are lease expiry checks.
     assert!(steps <= 800 + 140, "{steps} steps");
 }
 
@@ -260,8 +260,7 @@ fn feed_that_was_held_back_comes_at_once_when_that_ends() {
     assert_eq!(bed.events(b).len(), 2);
 }
 
-/// One event was still on its way for long after the store had its speed again (random clusters, seed
-/// 2964).
+/// Regression: a watch event stayed in flight long after the store's slowdown had ended.
 #[test]
 fn event_that_a_slow_store_sent_comes_at_the_pace_that_the_store_has_now() {
     let config = StoreConfig { delay: Duration::from_millis(1), ..StoreConfig::default() };
@@ -278,7 +277,7 @@ fn event_that_a_slow_store_sent_comes_at_the_pace_that_the_store_has_now() {
     assert_eq!(bed.events(b).len(), 1);
 }
 
-/// A quorum ended although the store was well again (random clusters, seed 676).
+/// Regression: a delayed renewal caused quorum loss after the store had recovered.
 #[test]
 fn renewal_that_a_slow_store_holds_up_is_followed_by_one_at_the_pace_that_it_has_now() {
     let mut bed = Bed::new();

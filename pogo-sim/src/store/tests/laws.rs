@@ -1,4 +1,4 @@
-//! Random operations against the laws that the model must keep whatever happens.
+//! Property tests that run random operations and faults against the store model.
 
 use pogo_core::membership::DownReason;
 
@@ -7,20 +7,20 @@ use super::*;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 const CLAIMS: [&str; 2] = ["x", "y"];
 
-/// One random history.
+/// The state of one randomized test run.
 struct History {
     bed: Bed,
     draws: Draws,
     drawn: u64,
-    /// The session of each process, by its place.
+    /// The current session of each process, indexed like `NAMES`.
     sessions: [Option<SessionId>; 4],
-    /// The highest token granted for each claim, and every session's token while its lease lasts.
+    /// The highest fencing token granted for each lock.
     highest: BTreeMap<&'static str, u64>,
     /// Records that were acknowledged since data was last lost.
     acknowledged: BTreeMap<String, u64>,
     open: BTreeMap<RequestId, (SessionId, Asked)>,
     hlc: u64,
-    /// How often something was acknowledged or granted.
+    /// The number of acknowledged writes and granted locks that were checked.
     judged: u64,
 }
 
@@ -100,7 +100,7 @@ impl History {
         self.judge();
     }
 
-    /// Something goes wrong with the store, or with a member's way to it.
+    /// Injects or ends the store fault selected by `what`.
     fn disturb(&mut self, what: u64, member: &MemberName) {
         let now = self.bed.now;
         match what {
@@ -175,7 +175,7 @@ impl History {
             let there = there.map(|record| record.stamp.version.hlc);
             assert!(there >= Some(*hlc), "{key} is at {there:?}, acknowledged was {hlc}");
         }
-        // Whoever holds a claim by its own clock holds it at the server, unless that lost it.
+        // A client's lease deadline must not be later than the server's, unless data was lost.
         for place in 0..4 {
             let Some(session) = self.sessions[place] else { continue };
             let renewed = self.bed.store.renewed(self.bed.now, session);
@@ -201,7 +201,7 @@ impl History {
                 match (asked, answer) {
                     (Asked::Put(key, hlc), Answer::Put(outcomes)) => {
                         let applied = outcomes == [PutOutcome::Applied];
-                        // One that was applied before a loss may be acknowledged just after it.
+                        // A write applied before data loss may be acknowledged just after it.
                         let there = self.bed.store.record(&Key::new(key.as_str()));
                         if applied && there.is_some_and(|it| it.stamp.version.hlc >= hlc) {
                             self.acknowledged.insert(key, hlc);
@@ -213,7 +213,7 @@ impl History {
                             let highest = self.highest.entry(claim).or_default();
                             let held = self.bed.store.claims();
                             let still = held.contains_key(&Key::new(claim));
-                            // A late answer may tell of a grant that has passed on since.
+                            // A delayed response may describe a lock that has since been released.
                             assert!(token.get() >= *highest || !still, "{token} after {highest}");
                             *highest = token.get().max(*highest);
                             self.judged += 1;
@@ -235,7 +235,7 @@ fn whatever_happens_nothing_acknowledged_is_lost_and_tokens_grow() {
         for _ in 0..150 {
             history.step();
         }
-        // Once all is well again everybody who still has a session reads, and is answered.
+        // After healing, every pending request must get a response.
         let now = history.bed.now;
         history.bed.store.heal(now);
         for place in 0..4 {
@@ -276,7 +276,7 @@ fn every_reader_ends_with_the_members_and_records_that_the_server_has() {
     }
 }
 
-/// The cluster as one feed tells it.
+/// The cluster state reconstructed from one session's events.
 #[derive(Default)]
 struct Folded {
     members: BTreeSet<MemberId>,
@@ -319,7 +319,7 @@ impl History {
         self.judge();
     }
 
-    /// As `step`, and nothing is taken from the watcher.
+    /// Runs a random step like `step`, without consuming the watcher's events.
     fn step_quietly(&mut self) {
         let place = self.place();
         let now = self.bed.now;

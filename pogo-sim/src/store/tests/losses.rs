@@ -1,10 +1,10 @@
-//! Losses of data: wipes, old backups, failovers; and tokens, which grow across all of them (R18).
+//! Tests of wipes, restores and failovers. Fencing tokens must keep increasing across them (R18).
 
 use pogo_core::membership::Health;
 
 use super::*;
 
-/// After a loss, every member finds out and joins again.
+/// Asserts that data loss evicts the member, then joins it again.
 fn rejoin(bed: &mut Bed, session: SessionId, member: &str, boot: u128) -> SessionId {
     bed.run(1_000);
     let events = bed.events(session);

@@ -1,4 +1,4 @@
-//! The seam over the model.
+//! Tests of the store model's `Membership` implementation.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A cluster of clients in virtual time, driven by hand.
+//! A fixture that drives the store model and its clients in virtual time.
 
 mod clients;
 mod laws;
@@ -24,7 +24,7 @@ use super::*;
 
 const TTL: Duration = Duration::from_secs(4);
 
-/// The store, what it told each session, and the time.
+/// A store model with a virtual clock and the collected outputs of each session.
 struct Bed {
     store: StoreModel,
     now: Timestamp,
@@ -48,7 +48,7 @@ impl Bed {
         Self { store, now: Timestamp::ZERO, sessions: 0, asked: 0, told: BTreeMap::new() }
     }
 
-    /// Lets time pass.
+    /// Advances virtual time by `millis`.
     fn run(&mut self, millis: u64) {
         let until = self.now + Duration::from_millis(millis);
         while let Some(at) = self.store.next_step_at().filter(|at| *at <= until) {
@@ -97,7 +97,7 @@ impl Bed {
         })
     }
 
-    /// The session's events since this was asked last.
+    /// Returns the session's events since the previous call.
     fn events(&mut self, session: SessionId) -> Vec<Event> {
         let told = self.told.remove(&session).unwrap_or_default();
         told.into_iter()

@@ -1,4 +1,4 @@
-//! Names and incarnations (R13).
+//! Tests of member name conflicts and incarnation numbers (R13).
 
 use pogo_core::membership::DownReason;
 

@@ -1,4 +1,5 @@
-//! What servers of etcd have done: acknowledged without power, come back above, run full.
+//! Tests of etcd failure modes: a deposed leader, a restore with a bumped revision, and a full
+//! store.
 
 use pogo_core::membership::DownReason;
 

@@ -1,4 +1,4 @@
-//! The hub of `memory://` as a world's backend.
+//! Connects the in-memory backend (`memory://`) to the simulation.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -19,10 +19,10 @@ use crate::{plan::Plan, world::agenda::Process};
 pub(in crate::world) struct HubBackend {
     hub: Hub,
     sessions: BTreeMap<Session, memory::SessionId>,
-    /// The session that each process was given last, whether or not it knows by now.
+    /// The latest session of each process, even if the join response is still in flight.
     last: BTreeMap<Process, Session>,
     news: VecDeque<News>,
-    /// When the agenda wakes it next.
+    /// The time of the backend's next scheduled timer event.
     due: Option<Timestamp>,
     changed: bool,
 }
@@ -76,7 +76,7 @@ impl HubBackend {
         }
     }
 
-    /// A process has ended, and its session with it.
+    /// Ends the session of a process that has exited.
     pub(super) fn crash(&mut self, now: Now, process: &Process, silent: bool) {
         let session = self.last.remove(process);
         let Some(session) = session.and_then(|session| self.sessions.get(&session)) else { return };
@@ -90,7 +90,7 @@ impl HubBackend {
         self.hub.evict(now, member);
     }
 
-    /// Nothing goes between a member and the hub for now, or it does again.
+    /// Blocks or unblocks all traffic between a member and the backend.
     pub(super) fn hold(&mut self, now: Now, member: &MemberName, held: bool) {
         self.changed = true;
         self.hub.set_member_outage(now, member, held);
@@ -106,7 +106,7 @@ impl HubBackend {
         self.hub.set_delay(&(Duration::ZERO..=delay * 2));
     }
 
-    /// Until when a session's lease holds at least.
+    /// Returns the earliest time at which the session's lease can expire.
     pub(super) fn lease(&self, now: Timestamp, session: Session) -> Option<Timestamp> {
         self.hub.lease_deadline(now, *self.sessions.get(&session)?)
     }
@@ -115,7 +115,7 @@ impl HubBackend {
         self.news.pop_front()
     }
 
-    /// The next event of a session that is due. Whatever else has fallen due happens with that.
+    /// Advances the backend to `now` and returns the session's next due event.
     pub(in crate::world) fn poll_event(
         &mut self,
         now: Timestamp,
@@ -132,12 +132,12 @@ impl HubBackend {
         self.hub.next_event_at(*self.sessions.get(&session)?)
     }
 
-    /// Whether something has happened to it since it was asked last.
+    /// Returns whether the backend has changed since the previous call.
     pub(in crate::world) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
     }
 
-    /// Its own deadline, where that is earlier than any that the agenda was given.
+    /// Returns the backend's timer deadline if it is earlier than the one already scheduled.
     pub(in crate::world) fn new_deadline(&mut self, now: Timestamp) -> Option<Timestamp> {
         let due = self.hub.next_deadline()?.max(now);
         let is_new = self.due.is_none_or(|at| due < at);
@@ -147,7 +147,7 @@ impl HubBackend {
         is_new.then_some(due)
     }
 
-    /// Its deadline has come: feeds are looked at anew.
+    /// Fires the backend's timer and marks its event streams for rechecking.
     pub(in crate::world) fn wake(&mut self, now: Timestamp) {
         self.hub.advance(now);
         self.due = None;

@@ -1,7 +1,7 @@
-//! What a world asks of the backend that its members share, whichever of the three it is.
+//! A common interface to the three simulated backends.
 //!
-//! A backend is told what members ask and what goes wrong. What it has for them comes back as
-//! [`News`], and in the hub's case in feeds that members read when they are due.
+//! The simulation passes requests and faults to the backend and receives [`News`] values from it.
+//! The in-memory backend also has event streams, which members read when an event is due.
 
 mod hub;
 mod store;
@@ -25,44 +25,44 @@ use crate::{
     store::StoreModel,
 };
 
-/// One session of a process; never used again.
+/// A unique ID for one backend session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Session(pub(super) u64);
 
-/// What a backend has for a process.
+/// A backend output addressed to a process.
 #[derive(Debug)]
 pub(super) struct News {
     pub(super) process: Process,
     pub(super) what: Tidings,
 }
 
-/// What a piece of news is.
+/// A join result, response or event produced by a backend.
 #[derive(Debug, Clone)]
 pub(super) enum Tidings {
     /// A session began.
     Joined(Session, MemberId, Capabilities),
-    /// A session did not come to be.
+    /// A join failed.
     Refused(MembershipError),
     /// The answer to a request.
     Answer(RequestId, Answer),
-    /// Something for a session.
+    /// A membership event for a session.
     Event(Session, Event),
-    /// What the backend did is against its own contract.
+    /// The backend violated its contract.
     Bug(String),
 }
 
-/// The backend of a world.
+/// The backend that connects the simulated members.
 #[derive(Debug)]
 pub(super) enum Backend {
-    /// The model of a store, in one piece.
+    /// The in-memory backend.
     Hub(Box<HubBackend>),
     /// Real engines of the gossip backend and the network between them.
     Gossip(Box<Net<Engine>>),
-    /// A server and the adapter of each session.
+    /// The model of a store server and its clients.
     Store(Box<StoreBackend>),
 }
 
-/// A process that joins.
+/// The parameters of a join attempt.
 #[derive(Debug, Clone)]
 pub(super) struct Joiner {
     pub(super) process: Process,
@@ -71,7 +71,7 @@ pub(super) struct Joiner {
     pub(super) boot: BootId,
 }
 
-/// From whom and to whom.
+/// A set of directed links, as (senders, receivers).
 pub(super) type Links<'a> = (&'a BTreeSet<MemberName>, &'a BTreeSet<MemberName>);
 
 impl Backend {
@@ -83,14 +83,14 @@ impl Backend {
         }
     }
 
-    /// A process starts; it has not joined yet.
+    /// Registers a process that has started but not yet joined.
     pub(super) fn boot(&mut self, now: Timestamp, process: &Process, clock: HostClock) {
         if let Self::Gossip(net) = self {
             net.boot(now, process, clock);
         }
     }
 
-    /// A process wants a session; the answer comes as news.
+    /// Starts a join. The result arrives through `poll_news`.
     pub(super) fn join(&mut self, now: Now, joiner: Joiner, metadata: MemberMetadata) {
         match self {
             Self::Hub(hub) => hub.join(now, joiner, metadata),
@@ -99,7 +99,7 @@ impl Backend {
         }
     }
 
-    /// A session's request; without an answer now, it comes as news.
+    /// Submits a request. If this returns `None`, the response arrives through `poll_news`.
     pub(super) fn request(
         &mut self,
         now: Now,
@@ -120,7 +120,7 @@ impl Backend {
         }
     }
 
-    /// The lease and the contacts of a session, by the clock of its own process.
+    /// Returns a session's lease deadline and peer probe results, on its process's clock.
     pub(super) fn contact(&self, now: Timestamp, session: Session, clock: HostClock) -> Contact {
         match self {
             Self::Hub(hub) => {
@@ -134,7 +134,7 @@ impl Backend {
         }
     }
 
-    /// The members that this one does not know of, and need not.
+    /// Returns the members that `host` has legitimately not discovered yet.
     pub(super) fn unknown_to(&self, host: &MemberName, were_apart: bool) -> BTreeSet<MemberName> {
         match self {
             Self::Gossip(net) => net.unknown_to(host, were_apart),
@@ -142,7 +142,7 @@ impl Backend {
         }
     }
 
-    /// A session needs round trips to all others, or does not any more.
+    /// Turns probing of all peers on or off for a session.
     pub(super) fn probe_all(
         &mut self,
         now: Timestamp,
@@ -155,7 +155,8 @@ impl Backend {
         }
     }
 
-    /// A process ends without a word; in silence, its machine goes with it.
+    /// Crashes a process. If `silent` is set, its machine also goes down, so peers are not
+    /// notified.
     pub(super) fn crash(&mut self, now: Now, process: &Process, silent: bool) {
         match self {
             Self::Hub(hub) => {
@@ -163,12 +164,12 @@ impl Backend {
                 hub.crash(now, process, silent);
             }
             Self::Gossip(net) => net.crash(now.mono, process, silent),
-            // A store hears of neither.
+            // A store detects both kinds of crash only by lease expiry.
             Self::Store(store) => store.crash(process),
         }
     }
 
-    /// A process ends by itself; what is left of its session goes with it.
+    /// Handles a process's normal exit and drops any remaining session.
     pub(super) fn stop(&mut self, now: Now, process: &Process, session: Option<Session>) {
         match self {
             Self::Hub(hub) => hub.crash(now, process, false),
@@ -177,7 +178,7 @@ impl Backend {
         }
     }
 
-    /// Ends a member's session against its will, where anybody can do that.
+    /// Forcibly ends a member's session. Has no effect with gossip.
     pub(super) fn evict(&mut self, now: Now, member: &MemberName) {
         match self {
             Self::Hub(hub) => hub.evict(now, member),
@@ -186,7 +187,7 @@ impl Backend {
         }
     }
 
-    /// Divides the members into those named together, and the rest.
+    /// Partitions the members into `groups`. Unlisted members form one more group.
     pub(super) fn cut(&mut self, now: Now, groups: &[BTreeSet<MemberName>]) {
         match self {
             Self::Hub(hub) => hub.cut(now, groups),
@@ -195,14 +196,14 @@ impl Backend {
         }
     }
 
-    /// The weather on the network becomes fair.
+    /// Turns off tail latency and queue overflow in the gossip network.
     pub(super) const fn calm(&mut self) {
         if let Self::Gossip(net) = self {
             net.calm();
         }
     }
 
-    /// Cuts members off for good: from the store, or from everybody else where there is none.
+    /// Isolates members permanently, from the store or from their gossip peers.
     pub(super) fn cut_off(&mut self, now: Now, members: &BTreeSet<MemberName>) {
         match self {
             Self::Hub(hub) => members.iter().for_each(|member| hub.hold(now, member, true)),
@@ -215,7 +216,7 @@ impl Backend {
         }
     }
 
-    /// Ends every division, and whatever is wrong with the way from one member to another.
+    /// Heals all partitions and link faults.
     pub(super) fn heal(&mut self, now: Now) {
         self.cut(now, &[]);
         if let Self::Gossip(net) = self {
@@ -223,40 +224,40 @@ impl Backend {
         }
     }
 
-    /// Whether members talk to each other, so that there is something between them.
+    /// Returns whether members communicate directly, so that link faults apply.
     pub(super) const fn has_links(&self) -> bool {
         matches!(self, Self::Gossip(_))
     }
 
-    /// Nothing goes from some members to others, or it does again.
+    /// Blocks or unblocks the given links.
     pub(super) fn set_cut(&mut self, now: Timestamp, (from, to): Links<'_>, cut: bool) {
         if let Self::Gossip(net) = self {
             net.set_cut(now, from, to, cut);
         }
     }
 
-    /// A firewall refuses what goes from some members to others, or their streams only.
+    /// Makes a firewall reject all traffic, or only streams, on the given links.
     pub(super) fn refuse(&mut self, now: Timestamp, (from, to): Links<'_>, streams: bool) {
         if let Self::Gossip(net) = self {
             net.refuse(now, from, to, streams);
         }
     }
 
-    /// A firewall forgets the streams between some members and others.
+    /// Makes a firewall silently drop the existing streams on the given links.
     pub(super) fn forget(&mut self, (from, to): Links<'_>) {
         if let Self::Gossip(net) = self {
             net.forget(from, to);
         }
     }
 
-    /// Everything takes so much longer from some members to others.
+    /// Sets the extra latency on the given links.
     pub(super) fn clog(&mut self, (from, to): Links<'_>, by: Duration) {
         if let Self::Gossip(net) = self {
             net.clog(from, to, by);
         }
     }
 
-    /// A process stands still, and its part of the backend with it.
+    /// Pauses the backend client or gossip engine of a process.
     pub(super) fn pause(&mut self, now: Now, process: &Process) {
         match self {
             Self::Hub(hub) => hub.hold(now, &process.host, true),
@@ -265,7 +266,7 @@ impl Backend {
         }
     }
 
-    /// A process goes on.
+    /// Resumes the backend client or gossip engine of a process.
     pub(super) fn resume(&mut self, now: Now, process: &Process) {
         match self {
             Self::Hub(hub) => hub.hold(now, &process.host, false),
@@ -274,21 +275,21 @@ impl Backend {
         }
     }
 
-    /// A process handles everything so much later.
+    /// Sets the delay with which a process's gossip engine handles each input.
     pub(super) fn slow(&mut self, process: &Process, by: Duration) {
         if let Self::Gossip(net) = self {
             net.slow(process, by);
         }
     }
 
-    /// The clocks of a process have changed.
+    /// Updates the clock of a process's gossip engine.
     pub(super) fn set_clock(&mut self, now: Timestamp, process: &Process, clock: HostClock) {
         if let Self::Gossip(net) = self {
             net.set_clock(now, process, clock);
         }
     }
 
-    /// What members tell each other takes up to twice as long from now on.
+    /// Sets the mean message delay. Individual messages take up to twice as long.
     pub(super) fn delay(&mut self, now: Timestamp, delay: Duration) {
         match self {
             Self::Hub(hub) => hub.delay(delay),
@@ -297,17 +298,17 @@ impl Backend {
         }
     }
 
-    /// When something happens in it that no member asks for.
+    /// Returns the time of the backend's next internal event.
     pub(super) fn next_step_at(&self) -> Option<Timestamp> {
         match self {
-            // A hub does what is due when one of its feeds is read; the agenda holds when that is.
+            // The in-memory backend advances when it is read, which the main event queue schedules.
             Self::Hub(_) => None,
             Self::Gossip(net) => net.next_step_at(),
             Self::Store(store) => store.model.next_step_at(),
         }
     }
 
-    /// Lets the first of what is due by now happen.
+    /// Runs the backend's next internal event.
     pub(super) fn step(&mut self, now: Timestamp) {
         match self {
             Self::Hub(_) => {}
@@ -316,7 +317,7 @@ impl Backend {
         }
     }
 
-    /// The store, where the members share one.
+    /// Returns the store model, if this backend is one.
     pub(super) fn store(&mut self) -> Option<&mut StoreModel> {
         match self {
             Self::Store(store) => Some(&mut store.model),
@@ -324,7 +325,7 @@ impl Backend {
         }
     }
 
-    /// Whether the backend itself keeps this change of a child, or a later one.
+    /// Returns whether central storage has this version of a child's spec, or a newer one.
     pub(super) fn keeps(&self, child: &ChildId, stamp: Stamp) -> bool {
         match self {
             Self::Hub(_) => true,
@@ -333,13 +334,14 @@ impl Backend {
         }
     }
 
-    /// Whether a member's own process keeps this change of a child, or a later one, of which its node
-    /// need not know yet: a change of its own that is not acknowledged stands there.
+    /// Returns whether a member's gossip engine has this version of a child's spec, or a newer one.
+    /// The engine can hold an unacknowledged local write that the node does not know yet.
     pub(super) fn keeps_at(&self, host: &MemberName, child: &ChildId, stamp: Stamp) -> bool {
         self.version_at(host, child).is_some_and(|it| it >= stamp.version)
     }
 
-    /// The change of a child that a member's own process keeps, also one that has not joined.
+    /// Returns the version of a child's spec in a member's gossip engine, even before it has
+    /// joined.
     pub(super) fn version_at(&self, host: &MemberName, child: &ChildId) -> Option<Version> {
         match self {
             Self::Gossip(net) => net.version(host, &store::spec_key(child)),
@@ -347,7 +349,7 @@ impl Backend {
         }
     }
 
-    /// The states of the coverage list that this backend alone can tell of, and that were reached.
+    /// Returns the backend-specific coverage states that the run reached.
     pub(super) fn reached(&self) -> Vec<&'static str> {
         let states = match self {
             Self::Gossip(net) => vec![(coverage::REFUTED, net.has_refuted())],

@@ -1,4 +1,4 @@
-//! The store model as a world's backend.
+//! Connects the store model to the simulation.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,12 +20,12 @@ use crate::{
 #[derive(Debug)]
 pub(in crate::world) struct StoreBackend {
     pub(in crate::world) model: StoreModel,
-    /// Whose sessions they are.
+    /// The process that owns each session.
     processes: BTreeMap<SessionId, Process>,
     lease_ttl: Duration,
 }
 
-/// Where the spec record of a child stands.
+/// Returns the store key of a child's spec.
 pub(super) fn spec_key(child: &ChildId) -> Key {
     Key::new(format!("spec/{child}"))
 }
@@ -66,8 +66,8 @@ impl StoreBackend {
         self.model.request(now, SessionId(session.0), id, request.clone());
     }
 
-    /// Until when others must hold the member to be alive. It counts the time of its lease by its
-    /// own clock, from when it sent the renewal.
+    /// Returns the lease deadline on the member's own clock: one TTL after it sent its last
+    /// confirmed renewal.
     pub(super) fn lease(
         &self,
         now: Timestamp,
@@ -78,9 +78,9 @@ impl StoreBackend {
         Some(clock.local_time(sent) + self.lease_ttl)
     }
 
-    /// A process stands still, or goes on.
+    /// Pauses or resumes all sessions of a process.
     pub(super) fn pause(&mut self, now: Timestamp, process: &Process, paused: bool) {
-        // Those that it is not told of yet, too.
+        // Include sessions whose join response is still in flight.
         let mine = self.processes.iter().filter(|(_, owner)| *owner == process);
         for session in mine.map(|(session, _)| *session) {
             self.model.set_paused(now, session, paused);

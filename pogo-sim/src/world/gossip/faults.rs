@@ -1,4 +1,4 @@
-//! What goes wrong with processes and with the ways between them.
+//! Process and link fault injection for the gossip network.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -61,13 +61,13 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// From now on no message takes unusually long, and none is lost for lack of room.
+    /// Turns off tail latency and the limit on datagrams in flight.
     pub(in crate::world) const fn calm(&mut self) {
         self.ways.tail = 0;
         self.lines.most = 0;
     }
 
-    /// Ends whatever is wrong between two machines.
+    /// Ends all link faults.
     pub(in crate::world) fn heal_links(&mut self, now: Timestamp) {
         self.now = now;
         if self.lines.heal() {
@@ -94,8 +94,8 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// A process goes on: its system has kept what came meanwhile, and its deadline has passed. It
-    /// sees to either first.
+    /// Resumes a process. It handles its expired timer either before or after its buffered input,
+    /// chosen at random.
     pub(in crate::world) fn resume(&mut self, now: Timestamp, process: &Process) {
         self.now = now;
         let Some(place) = self.running_at(process) else { return };

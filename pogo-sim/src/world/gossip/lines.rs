@@ -1,4 +1,4 @@
-//! What is wrong with the way from one machine to another: cut, refused, clogged, or full.
+//! The fault state of each directed link: blocked, rejected, delayed or full.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,16 +8,16 @@ use std::{
 use super::Place;
 use crate::plan::Options;
 
-/// The directed ways between machines, as far as something is wrong with them.
+/// The active faults on the directed links between machines.
 #[derive(Debug)]
 pub(super) struct Lines {
     cut: BTreeSet<(Place, Place)>,
-    /// Where a firewall refuses what it sees, and whether that is streams only.
+    /// The links on which a firewall rejects traffic. `true` means streams only.
     refused: BTreeMap<(Place, Place), bool>,
     clogs: BTreeMap<(Place, Place), Duration>,
-    /// Datagrams under way.
+    /// The number of datagrams in flight on each link.
     in_flight: BTreeMap<(Place, Place), u32>,
-    /// More of them than this are lost; 0 is any number.
+    /// The maximum number of datagrams in flight per link, or 0 for no limit.
     pub(super) most: u32,
 }
 
@@ -36,17 +36,17 @@ impl Lines {
         self.cut.contains(&(from, to))
     }
 
-    /// Whether streams are refused on this way.
+    /// Returns whether the link rejects streams.
     pub(super) fn refuses(&self, from: Place, to: Place) -> bool {
         self.refused.contains_key(&(from, to))
     }
 
-    /// Whether datagrams are refused there, too.
+    /// Returns whether the link rejects datagrams as well as streams.
     pub(super) fn refuses_all(&self, from: Place, to: Place) -> bool {
         self.refused.get(&(from, to)).is_some_and(|streams| !streams)
     }
 
-    /// How much longer everything takes on this way.
+    /// Returns the link's extra latency.
     pub(super) fn delay(&self, from: Place, to: Place) -> Duration {
         self.clogs.get(&(from, to)).copied().unwrap_or_default()
     }
@@ -59,7 +59,7 @@ impl Lines {
         self.refused.insert((from, to), streams);
     }
 
-    /// Ends cuts and refusals on this way.
+    /// Stops blocking or rejecting traffic on the link.
     pub(super) fn open(&mut self, from: Place, to: Place) {
         self.cut.remove(&(from, to));
         self.refused.remove(&(from, to));
@@ -73,7 +73,7 @@ impl Lines {
         }
     }
 
-    /// Ends whatever is wrong; whether anything was.
+    /// Ends all link faults and returns whether there were any.
     pub(super) fn heal(&mut self) -> bool {
         let was_bad = !self.cut.is_empty() || !self.refused.is_empty() || !self.clogs.is_empty();
         self.cut.clear();
@@ -82,7 +82,7 @@ impl Lines {
         was_bad
     }
 
-    /// A datagram sets out; false where there is no room for it.
+    /// Reserves link capacity for a datagram. Returns `false` if the link is full.
     pub(super) fn depart(&mut self, from: Place, to: Place) -> bool {
         if self.most == 0 {
             return true;
@@ -93,7 +93,7 @@ impl Lines {
         fits
     }
 
-    /// A datagram has come through, or would have.
+    /// Releases the link capacity of a datagram that was delivered or dropped.
     pub(super) fn arrive(&mut self, from: Place, to: Place) {
         if let Some(in_flight) = self.in_flight.get_mut(&(from, to)) {
             *in_flight = in_flight.saturating_sub(1);

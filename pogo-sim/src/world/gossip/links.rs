@@ -1,11 +1,11 @@
-//! Streams between machines, as TCP has them: ordered and without loss while they stand.
+//! A model of TCP streams, which are ordered and lossless while established.
 //!
-//! A cut is silence. What was sent into it waits; either it arrives after the division, or whoever
-//! sent it gives up first, and the other end learns that only when it sends something itself. A
-//! killed process closes its streams at once, a machine that goes off closes nothing.
+//! Data sent into a partition waits. It arrives after healing, unless the sender times out first.
+//! In that case, the receiver finds out only when it next sends. A killed process closes its
+//! streams at once, but a powered-off machine does not.
 //!
-//! A firewall that refuses resets streams and answers dials in the name of the machine behind it.
-//! One that has forgotten a stream drops what belongs to it, for ever.
+//! A rejecting firewall resets streams and refuses connections on behalf of the target. A firewall
+//! that has lost a stream's state drops that stream's data permanently.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -18,31 +18,31 @@ use pogo_gossip::{
 
 use super::{Endpoint, Net, Place, Step};
 
-/// A dial that nobody answered is repeated after this, and then after twice the time before.
+/// The initial delay before retransmitting an unanswered connection request. It doubles each time.
 const KNOCK_AGAIN: Duration = Duration::from_secs(1);
-/// How long a system sends again what a firewall drops, where nobody asks it to give up sooner.
+/// The default TCP retransmission timeout of a stream whose data a firewall drops.
 const HALF_OPEN: Duration = Duration::from_secs(15 * 60);
 
 /// One end of a stream.
 #[derive(Debug)]
 pub(super) struct End {
     place: Place,
-    /// How often its machine had been off when it was made.
+    /// The machine's reboot count when the stream was created.
     kernel: u64,
-    /// Whether somebody reads and writes here.
+    /// Whether the process still has this end open.
     is_open: bool,
-    /// What is on its way here, in order.
+    /// The data in flight to this end, in order.
     inbox: VecDeque<(Timestamp, Item)>,
     last: Timestamp,
-    /// Whether that waits, as it did not arrive when it was sent first.
+    /// Whether the data in `inbox` is waiting for retransmission.
     waits: bool,
-    /// How often it had to wait.
+    /// The number of stalls so far, used to ignore outdated timeouts.
     wait: u64,
     /// Whether a firewall drops what is sent here.
     is_forgotten: bool,
 }
 
-/// A dial without a result yet.
+/// A connection attempt in progress.
 #[derive(Debug)]
 pub(super) struct Dial {
     from: Place,
@@ -51,28 +51,28 @@ pub(super) struct Dial {
     target: Target,
 }
 
-/// What travels over a stream.
+/// An item in flight on a stream.
 #[derive(Debug)]
 enum Item {
-    /// The dial was answered.
+    /// The peer accepted the connection.
     Answer,
     Message(Message),
-    /// There is no more.
+    /// The peer closed the stream.
     End,
 }
 
 /// How the streams of a process end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// After all that was sent.
+    /// The streams close after delivering all sent data.
     Orderly,
-    /// By the system, orderly or not.
+    /// The operating system closes or resets each stream, chosen at random.
     Killed,
-    /// Nobody is told.
+    /// The peers are not notified.
     Silent,
 }
 
-/// After which time a transport gives a dial up that nobody answers.
+/// Returns the connect timeout for a timing preset.
 fn dial_patience(timing: &Timing) -> Duration {
     if timing.detection <= Timing::LOCAL.detection {
         Duration::from_millis(250)
@@ -83,7 +83,7 @@ fn dial_patience(timing: &Timing) -> Duration {
     }
 }
 
-/// The two ends of a stream have neighbouring numbers; the dialling one is even.
+/// Returns the opposite end of a stream. The connecting end has an even ID and its peer the next.
 const fn other(link: LinkId) -> LinkId {
     LinkId(link.0 ^ 1)
 }
@@ -113,7 +113,7 @@ impl<E: Endpoint> Net<E> {
         let way = self.ways.one_way(to) + self.lines.delay(to, from);
         let is_down = self.machines.get(to).is_none_or(|machine| machine.running.is_none());
         if is_refused || is_down {
-            // The transport asks by datagram whether somebody is there.
+            // The real transport confirms a refusal with a UDP probe before it reports `Refused`.
             let error = if is_down || self.lines.refuses_all(from, to) {
                 DialError::Refused
             } else {
@@ -130,7 +130,7 @@ impl<E: Endpoint> Net<E> {
         self.handle(to, Input::LinkUp { link: other(link), dialled: None });
     }
 
-    /// A dial has come to nothing.
+    /// Fails a connection attempt and notifies the engine that made it.
     pub(super) fn end_dial(&mut self, link: LinkId, error: DialError) {
         let Some(dial) = self.dials.remove(&link) else { return };
         if let Some(end) = self.ends.get_mut(&link) {
@@ -151,7 +151,7 @@ impl<E: Endpoint> Net<E> {
         self.push(other(link), way, Item::Message(message));
     }
 
-    /// An engine closes its end.
+    /// Closes one end of a stream gracefully.
     pub(super) fn close(&mut self, link: LinkId) {
         let Some(end) = self.ends.get_mut(&link).filter(|end| end.is_open) else { return };
         end.is_open = false;
@@ -160,7 +160,7 @@ impl<E: Endpoint> Net<E> {
         self.push(other(link), way, Item::End);
     }
 
-    /// How much longer everything takes from this end to the other.
+    /// Returns the extra latency from this end of the stream to the other.
     fn extra(&self, link: LinkId) -> Duration {
         match (self.ends.get(&link), self.ends.get(&other(link))) {
             (Some(from), Some(to)) => self.lines.delay(from.place, to.place),
@@ -168,7 +168,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// A process ends, and its streams with it.
+    /// Closes all streams of an exiting process.
     pub(super) fn close_all(&mut self, place: Place, ending: Ending) {
         self.dials.retain(|_, dial| dial.from != place);
         for (link, _) in self.ends_where(|_, end| end.place == place && end.is_open) {
@@ -191,7 +191,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// What has come to this end is read, in order.
+    /// Delivers the items that are due at this end, in order.
     pub(super) fn arrive(&mut self, link: LinkId) {
         while let Some(end) = self.ends.get(&link) {
             let is_due = end.inbox.front().is_some_and(|(at, _)| *at <= self.now);
@@ -225,7 +225,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// What was sent from `from` does not arrive at this end for now.
+    /// Stalls delivery to this end and starts the sender's retransmission timeout.
     fn wait(&mut self, link: LinkId, from: Place) {
         let patience = self.ways.patience(from);
         let Some(end) = self.ends.get_mut(&link) else { return };
@@ -236,7 +236,7 @@ impl<E: Endpoint> Net<E> {
         self.add(patience, Step::Break(link, wait));
     }
 
-    /// What waits is sent again wherever it can arrive now.
+    /// Schedules retransmission on every stalled stream whose receiver is reachable again.
     pub(super) fn resend_all(&mut self) {
         for (link, to) in self.ends_where(|_, end| end.waits && !end.is_forgotten) {
             let sender = self.ends.get(&other(link)).map(|end| end.place);
@@ -258,7 +258,7 @@ impl<E: Endpoint> Net<E> {
         self.arrive(link);
     }
 
-    /// Whoever sent what waits for this end has lost patience.
+    /// Handles a retransmission timeout: closes the sender's end if the stream is still stalled.
     pub(super) fn break_off(&mut self, link: LinkId, wait: u64) {
         let Some(end) = self.ends.get_mut(&link) else { return };
         if end.waits && end.wait == wait {
@@ -268,7 +268,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// This end is told that the other one does not exist any more, unless that is lost.
+    /// Delivers a TCP reset to this end, unless the network drops it.
     pub(super) fn reset(&mut self, link: LinkId) {
         let (Some(end), Some(sender)) = (self.ends.get(&link), self.ends.get(&other(link))) else {
             return;
@@ -281,7 +281,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// The streams between two machines are reset, at both ends.
+    /// Resets both ends of all streams between two machines.
     pub(super) fn reset_between(&mut self, one: Place, another: Place) {
         for (link, place) in self.ends_between(one, another) {
             let way = self.ways.one_way(place);
@@ -289,7 +289,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// The streams that stand between two machines carry nothing any more.
+    /// Makes the established streams between two machines drop all data silently.
     pub(super) fn forget_between(&mut self, one: Place, another: Place) {
         for (link, _) in self.ends_between(one, another) {
             if let Some(end) = self.ends.get_mut(&link) {
@@ -298,7 +298,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// Both ends of each stream between two machines, and where they are.
+    /// Returns both ends of each stream between two machines, each with its machine.
     fn ends_between(&self, one: Place, another: Place) -> Vec<(LinkId, Place)> {
         self.ends_where(|link, end| {
             let there = self.ends.get(&other(link)).map(|end| end.place);
@@ -306,7 +306,7 @@ impl<E: Endpoint> Net<E> {
         })
     }
 
-    /// The ends of which something holds, in order, and where they are.
+    /// Returns the stream ends that match a predicate, with their machines, in deterministic order.
     fn ends_where(&self, holds: impl Fn(LinkId, &End) -> bool) -> Vec<(LinkId, Place)> {
         let ends = self.ends.iter().filter(|(link, end)| holds(**link, end));
         let mut ends: Vec<_> = ends.map(|(link, end)| (*link, end.place)).collect();
@@ -314,7 +314,7 @@ impl<E: Endpoint> Net<E> {
         ends
     }
 
-    /// Nothing comes to this end or goes from it any more.
+    /// Closes this end immediately and notifies its engine.
     fn shut(&mut self, link: LinkId) {
         let Some(end) = self.ends.get_mut(&link) else { return };
         let (place, was_open) = (end.place, end.is_open);

@@ -15,10 +15,10 @@ use pogo_gossip::engine::{Config, Engine, Input, Output};
 use super::Place;
 use crate::world::host::HostClock;
 
-/// Datagrams that a system keeps for a process that does not read.
+/// The capacity of a socket's receive buffer, in datagrams.
 const SOCKET: usize = 256;
 
-/// An engine, as far as the network knows it.
+/// The interface that the network needs from a gossip engine. Tests substitute a recorder.
 pub(in crate::world) trait Endpoint: Debug {
     fn new(config: Config, seed: u64, now: Now) -> Self;
     fn handle(&mut self, now: Now, input: Input);
@@ -41,23 +41,23 @@ impl Endpoint for Engine {
     }
 }
 
-/// Where a member's processes run.
+/// A simulated machine that hosts one member's processes.
 #[derive(Debug)]
 pub(super) struct Machine<E> {
     pub(super) name: MemberName,
     pub(super) addr: SocketAddr,
-    /// Whether others are told of it.
+    /// Whether other members may use this machine as a seed node.
     pub(super) is_seed: bool,
-    /// Which side of a division it is on.
+    /// The machine's side of the current partition.
     pub(super) island: Option<usize>,
-    /// It is off, so nothing there answers.
+    /// Whether the machine is powered off.
     pub(super) is_gone: bool,
-    /// How often it was off: what it still had to send is lost with that.
+    /// The number of power losses. Each one discards the machine's unsent data.
     pub(super) kernel: u64,
     pub(super) running: Option<Running<E>>,
 }
 
-/// A process.
+/// A running process and its gossip engine.
 #[derive(Debug)]
 pub(super) struct Running<E> {
     pub(super) start: u64,
@@ -68,22 +68,23 @@ pub(super) struct Running<E> {
     pub(super) lag: Lag,
 }
 
-/// What keeps an engine from being given things at once.
+/// The pause and slowdown state that delays an engine's inputs.
 #[derive(Debug, Default)]
 pub(super) struct Lag {
     is_paused: bool,
-    /// What has come meanwhile.
+    /// The inputs buffered during a pause.
     held: Vec<Input>,
     datagrams: usize,
-    /// How much later its process handles everything.
+    /// The delay with which the process handles each input.
     by: Duration,
     busy_until: Timestamp,
-    /// Whether its deadline is among what it has yet to handle.
+    /// Whether a timer input is already queued.
     is_waking: bool,
 }
 
 impl Lag {
-    /// What is to be handled and when; nothing where that is held back or known already.
+    /// Returns the input and when to handle it, or `None` if it was buffered or is a duplicate
+    /// timer.
     pub(super) fn admit(&mut self, now: Timestamp, input: Input) -> Option<(Timestamp, Input)> {
         if self.is_paused {
             self.hold(input);
@@ -99,7 +100,7 @@ impl Lag {
         Some((self.busy_until, input))
     }
 
-    /// What was late is handled now, unless the process stands still.
+    /// Releases a delayed input, or buffers it if the process has since been paused.
     pub(super) fn get_round_to(&mut self, input: Input) -> Option<Input> {
         if matches!(input, Input::Timeout) {
             self.is_waking = false;
@@ -125,8 +126,8 @@ impl Lag {
         self.by = by;
     }
 
-    /// The system keeps what comes for a process that stands still: all of its streams, and as many
-    /// datagrams as there is room for. A deadline is looked up again.
+    /// Buffers input for a paused process as an operating system would: all stream data, and
+    /// datagrams until the socket buffer is full. Timers are dropped and rechecked on resume.
     fn hold(&mut self, input: Input) {
         match &input {
             Input::Timeout => return,
@@ -155,7 +156,7 @@ impl<E> Machine<E> {
 }
 
 impl<E: Endpoint> Running<E> {
-    /// When the engine's deadline comes in the simulation's time.
+    /// Returns the engine's next timer deadline, in simulation time.
     pub(super) fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         let local = self.engine.poll_timeout()?;
         (local != Timestamp::MAX).then(|| self.clock.world_time(local, now))

@@ -1,8 +1,7 @@
-//! The gossip backend of a world: one real engine in each process, and a network between them.
+//! The simulated gossip backend: one real engine per process, connected by a simulated network.
 //!
-//! Engines decide everything; here messages take their time, get lost, come twice, wait behind a
-//! cut, or find nobody (S19: all of it by keyed draws). Each member has a machine of its own, whose
-//! address outlives its processes.
+//! The network delays, drops, duplicates and blocks messages, using keyed randomness so that runs
+//! are reproducible (S19). Each member has its own machine, whose address survives restarts.
 
 mod faults;
 mod lines;
@@ -58,35 +57,35 @@ use crate::{
 /// The scope of every session.
 const SCOPE: &str = "sim";
 
-/// A machine by its place in the order of names.
+/// A machine's index in the list sorted by name.
 type Place = usize;
 
-/// Something that will happen in the network.
+/// A scheduled network event.
 #[derive(Debug)]
 enum Step {
-    /// An engine's deadline.
+    /// An engine's timer fires.
     Timeout(Place, u64),
-    /// What a slow process has got round to.
+    /// A slow process handles an input that it had delayed.
     Late(Place, u64, Box<Input>),
     /// A datagram arrives.
     Datagram { from: Place, to: Place, packet: Packet },
-    /// A dial reaches the machine that it is for, or is sent again.
+    /// A connection request reaches its target or is retransmitted.
     Knock { link: LinkId, tries: u32 },
-    /// Nobody listened, or a firewall said so.
+    /// The target or a firewall refuses a connection.
     Refused(LinkId, DialError),
-    /// A dial has taken too long.
+    /// A connection attempt times out.
     GiveUp(LinkId),
-    /// Something of a stream arrives at this end.
+    /// Data arrives at a stream end.
     Arrive(LinkId),
-    /// What waits for this end is sent again.
+    /// Stalled data is retransmitted to a stream end.
     Resend(LinkId),
-    /// Whoever sent what waits for this end, since the wait of this number, gives the stream up.
+    /// The sender's retransmission timeout expires for the stall with this number.
     Break(LinkId, u64),
-    /// This end is told that there is no stream any more.
+    /// A TCP reset arrives at a stream end.
     Reset(LinkId),
 }
 
-/// The engines of a world and the network between them.
+/// All gossip engines and the network between them.
 #[derive(Debug)]
 pub(super) struct Net<E> {
     ways: Ways,
@@ -98,25 +97,25 @@ pub(super) struct Net<E> {
     now: Timestamp,
     steps: Queue<Step>,
     machines: Vec<Machine<E>>,
-    /// Both ends of each stream; the other end of one is found by its number.
+    /// Both ends of every stream. The IDs of a pair differ only in their lowest bit.
     ends: FxHashMap<LinkId, End>,
     dials: BTreeMap<LinkId, Dial>,
     dialled: u64,
     news: VecDeque<News>,
-    /// When each member was last asked that answered, by the session that asked and its own clock.
+    /// For each session and peer, the send time of the last answered probe, on the sender's clock.
     contacts: BTreeMap<Session, BTreeMap<BootId, Timestamp>>,
 }
 
 impl Net<Engine> {
-    /// Whether a living member was suspected and has said that it lives.
+    /// Returns whether any live member has refuted a suspicion.
     pub(super) fn has_refuted(&self) -> bool {
         let mut running = self.machines.iter().filter_map(|machine| machine.running.as_ref());
         let is_refuted = |peer: &Update| peer.life == Life::Alive && peer.refutation > 0;
         running.any(|running| running.engine.peers().any(is_refuted))
     }
 
-    /// The members that this one does not know of. Two that are at each other's seeds count only where they
-    /// `were_apart`.
+    /// Returns the running members that `host` has not discovered. Members that are each other's
+    /// seeds are included only if `were_apart` is set.
     pub(super) fn unknown_to(&self, host: &MemberName, were_apart: bool) -> BTreeSet<MemberName> {
         let running =
             self.place(host).and_then(|me| Some((me, self.machines.get(me)?.running.as_ref()?)));
@@ -143,7 +142,7 @@ impl Net<Engine> {
 impl<E: Endpoint> Net<E> {
     pub(super) fn new(plan: &Plan) -> Self {
         let options = &plan.options;
-        // Nobody knows of machines on which somebody else's name is used by mistake.
+        // Machines that only run a process with a duplicate name are never seed nodes.
         let booted = plan.ops.iter().filter_map(|(_, op)| match op {
             Op::Boot(name) => Some((name, true)),
             Op::Twin { host, .. } => Some((host, false)),
@@ -204,7 +203,7 @@ impl<E: Endpoint> Net<E> {
         self.handle(place, Input::Timeout);
     }
 
-    /// The first so many machines, itself perhaps among them; or all others.
+    /// Returns a machine's seed nodes: the first `self.seeds` machines, or all others if that is 0.
     fn seeds_of(&self, place: Place) -> Vec<Place> {
         let all = self.machines.iter().enumerate().filter(|(_, it)| it.is_seed).map(|(at, _)| at);
         if self.seeds == 0 {
@@ -237,7 +236,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// The last round trips of a session, by its own clock.
+    /// Returns when the session sent its last answered probe to each peer, on its own clock.
     pub(super) fn contacts(&self, session: Session) -> Vec<(BootId, Timestamp)> {
         let all = self.contacts.get(&session).into_iter().flatten();
         all.map(|(member, asked)| (*member, *asked)).collect()
@@ -256,7 +255,8 @@ impl<E: Endpoint> Net<E> {
         self.handle(place, Input::Request { session, call, request: request.clone() });
     }
 
-    /// A process ends without a word; in silence, its machine goes with it.
+    /// Crashes a process. If `silent` is set, its machine also goes down, so peers are not
+    /// notified.
     pub(super) fn crash(&mut self, now: Timestamp, process: &Process, silent: bool) {
         self.now = now;
         let Some(place) = self.running_at(process) else { return };
@@ -269,7 +269,7 @@ impl<E: Endpoint> Net<E> {
         self.close_all(place, if silent { links::Ending::Silent } else { links::Ending::Killed });
     }
 
-    /// A process ends by itself; what is left of its session goes with it.
+    /// Handles a process's normal exit and drops any remaining session.
     pub(super) fn stop(&mut self, now: Timestamp, process: &Process, session: Option<Session>) {
         self.now = now;
         let Some(place) = self.running_at(process) else { return };
@@ -302,7 +302,7 @@ impl<E: Endpoint> Net<E> {
         self.news.pop_front()
     }
 
-    /// Lets the next thing happen, at its time.
+    /// Runs the next scheduled network event.
     pub(super) fn step(&mut self, now: Timestamp) {
         self.now = now;
         let Some((_, step)) = self.steps.take_next() else { return };
@@ -340,7 +340,7 @@ impl<E: Endpoint> Net<E> {
         (running.start == process.start).then_some(place)
     }
 
-    /// Whether what is sent from one machine now arrives at the other.
+    /// Returns whether traffic from one machine currently reaches the other.
     fn reaches(&self, from: Place, to: Place) -> bool {
         match (self.machines.get(from), self.machines.get(to)) {
             (Some(sender), Some(reader)) => {
@@ -368,7 +368,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// Gives an engine an input, at once or as soon as its process gets round to it.
+    /// Passes an input to an engine, after any delay due to a pause or slowdown.
     fn handle(&mut self, place: Place, input: Input) {
         let now = self.now;
         let Some(running) = self.machines.get_mut(place).and_then(|it| it.running.as_mut()) else {
@@ -396,7 +396,7 @@ impl<E: Endpoint> Net<E> {
         self.machines.get_mut(place)?.running.as_mut()
     }
 
-    /// Gives an engine an input and carries out what it asks for.
+    /// Passes an input to an engine and executes the resulting outputs.
     fn step_engine(&mut self, place: Place, input: Input) {
         let now = self.now;
         let Some(machine) = self.machines.get_mut(place) else { return };
@@ -411,7 +411,7 @@ impl<E: Endpoint> Net<E> {
                 self.add_at(at, Step::Timeout(place, start));
             }
         }
-        // None of them reaches an engine before a later step.
+        // Outputs only schedule later events, so this loop never re-enters an engine.
         while let Some(output) = self.poll_output(place) {
             self.carry_out(place, start, output);
         }
@@ -459,7 +459,7 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    /// What comes out at the other end of the binary form.
+    /// Encodes and decodes a message, and reports a bug if that changes it.
     fn through_codec<T>(&mut self, from: Place, sent: T) -> T
     where
         T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + Debug,
@@ -470,7 +470,8 @@ impl<E: Endpoint> Net<E> {
             && let Some(running) = &machine.running
         {
             let process = Process { host: machine.name.clone(), start: running.start };
-            let what = Tidings::Bug(format!("{sent:?} comes out of its binary form as {read:?}"));
+            let what =
+                Tidings::Bug(format!("{sent:?} changed in a serialization round trip to {read:?}"));
             self.news.push_back(News { process, what });
         }
         read.unwrap_or(sent)

@@ -1,4 +1,4 @@
-//! The network, with endpoints that only note what reaches them.
+//! Tests of the simulated network, using endpoints that only record their inputs.
 
 use std::{collections::VecDeque, net::SocketAddr};
 
@@ -8,7 +8,7 @@ use pogo_gossip::swim::Body;
 use super::*;
 use crate::plan::Options;
 
-/// Notes its inputs; a test puts outputs into it.
+/// A fake engine that records its inputs and emits the outputs that a test supplies.
 #[derive(Debug)]
 struct Notes {
     inputs: Vec<Input>,
@@ -88,7 +88,7 @@ impl World {
         self.0.handle(place, Input::Timeout);
     }
 
-    /// What has reached an endpoint since it was asked last.
+    /// Returns the inputs that an endpoint received since the previous call.
     fn seen(&mut self, place: Place) -> Vec<Input> {
         let running = self.0.machines[place].running.as_mut();
         running.map(|it| std::mem::take(&mut it.engine.inputs)).unwrap_or_default()
@@ -103,7 +103,7 @@ impl World {
         self.asks(A, Output::Dial(target));
     }
 
-    /// A link from A to B, by the names of both.
+    /// Connects A to B and returns the stream's ID at each end.
     fn linked(&mut self) -> (LinkId, LinkId) {
         self.dials();
         self.run_until(self.0.now + Duration::from_secs(1));
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// A datagram from A to B.
+    /// Sends a datagram from A to B.
     fn probes(&mut self, probe: u64) {
         let to = self.addr(B);
         let packet = Packet {

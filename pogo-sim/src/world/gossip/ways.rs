@@ -1,4 +1,4 @@
-//! How long things take on the network and what becomes of them on the way, by keyed draws.
+//! Samples network latency, packet loss and duplication.
 
 use std::time::Duration;
 
@@ -8,13 +8,13 @@ use crate::{
     plan::{Options, RESEND, TAIL},
 };
 
-/// Nothing is faster.
+/// The minimum one-way latency.
 const SHORTEST: Duration = Duration::from_micros(50);
-/// What takes unusually long takes at least so much longer.
+/// The minimum extra delay of a message that suffers tail latency.
 const SHORTEST_TAIL: Duration = Duration::from_millis(200);
 
-/// Draws for the network. Each machine's draws are counted, so that they do not depend on what
-/// other machines do meanwhile.
+/// The network's random source. Each machine has its own counter, so that its values do not depend
+/// on other machines' activity.
 #[derive(Debug)]
 pub(super) struct Ways {
     draws: Draws,
@@ -39,21 +39,21 @@ impl Ways {
         }
     }
 
-    /// A process' peer id and the seed of its engine.
+    /// Returns a process's peer ID and the random seed of its engine.
     pub(super) fn identity(&self, process: &Process) -> (u128, u64) {
         let bits = |what| self.draws.bits(what, process.host.as_str(), process.start);
         let id = u128::from(bits("peer")) << 64 | u128::from(bits("peer, low half"));
         (id, bits("engine"))
     }
 
-    /// How long something takes from this machine to another.
+    /// Samples the one-way latency of a message from this machine.
     pub(super) fn one_way(&mut self, from: Place) -> Duration {
         let counter = self.count(from);
         let way = self.draws.exponential("way", "", counter, self.latency);
         SHORTEST + way + self.below("delay", counter, self.delay * 2) + self.tail(from)
     }
 
-    /// What few things take beyond that.
+    /// Samples the extra tail latency, which is zero for most messages.
     fn tail(&mut self, from: Place) -> Duration {
         if self.tail == 0 {
             return Duration::ZERO;
@@ -65,19 +65,19 @@ impl Ways {
         SHORTEST_TAIL + self.below("how late", counter, TAIL.saturating_sub(SHORTEST_TAIL))
     }
 
-    /// Whether a process that goes on sees to its deadline before what has come meanwhile.
+    /// Decides whether a resuming process handles its timer before its buffered input.
     pub(super) fn is_timeout_first(&mut self, place: Place) -> bool {
         let counter = self.count(place);
         self.draws.chance("timeout first", "", counter, 500)
     }
 
-    /// The same for a part of a stream, which comes whatever happens on the way.
+    /// Samples the latency of stream data, for which packet loss adds a retransmission delay.
     pub(super) fn one_way_for_certain(&mut self, from: Place) -> Duration {
         let way = self.one_way(from);
         if self.loses(from) { way + RESEND } else { way }
     }
 
-    /// How often a datagram from this machine arrives.
+    /// Samples how many copies of a datagram arrive: 0, 1 or 2.
     pub(super) fn arrivals(&mut self, from: Place) -> u32 {
         if self.loses(from) {
             return 0;
@@ -86,8 +86,8 @@ impl Ways {
         if self.draws.chance("copy", "", counter, self.copies) { 2 } else { 1 }
     }
 
-    /// How long a system sends again what nobody acknowledges before it gives the stream up. Some
-    /// hold out longer than any division.
+    /// Samples how long a machine retransmits before it abandons a stream. About half of the values
+    /// outlast any partition.
     pub(super) fn patience(&mut self, from: Place) -> Duration {
         let counter = self.count(from);
         let (least, most) = if self.draws.chance("patience", "", counter, 500) {
@@ -98,13 +98,13 @@ impl Ways {
         least + self.below("how patient", counter, most)
     }
 
-    /// After which time what waited is sent again, once it can arrive.
+    /// Samples the delay before stalled data is retransmitted over a restored link.
     pub(super) fn pause(&mut self, from: Place) -> Duration {
         let counter = self.count(from);
         self.below("pause", counter, Duration::from_secs(1))
     }
 
-    /// Whether the streams of a killed process end with all that was sent, or at once.
+    /// Decides whether a killed process's stream closes gracefully or is reset.
     pub(super) fn ends_orderly(&mut self, from: Place) -> bool {
         let counter = self.count(from);
         self.draws.chance("ends orderly", "", counter, 500)
