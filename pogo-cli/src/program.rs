@@ -55,7 +55,7 @@ const LEFT_BEHIND: u8 = 3;
 
 /// Runs the command given on the command line and returns its exit code.
 pub fn main(build: Build) -> ExitCode {
-    if let Some(code) = command::play_part().or_else(agent::stand_in) {
+    if let Some(code) = command::run_helper().or_else(agent::stand_in) {
         return code;
     }
     let command = match parse() {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use hyper::StatusCode;
-use pogo_cli::kinds::service_monitor::{Probe, Service, Tally, Target, Trouble, probe};
+use pogo_cli::kinds::service_monitor::{Probe, ProbeError, Service, Tally, Target, probe};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpSocket},
@@ -55,7 +55,7 @@ fn http(address: SocketAddr, path: &str, expect_status: Option<u16>) -> Service 
     service(Target::http(&format!("http://{address}{path}"), status).unwrap())
 }
 
-async fn outcome(service: &Service) -> Result<(), Trouble> {
+async fn outcome(service: &Service) -> Result<(), ProbeError> {
     probe(service).await.outcome
 }
 
@@ -68,8 +68,8 @@ async fn listening_port_is_healthy() {
 #[tokio::test]
 async fn closed_port_refuses() {
     let (_socket, address) = closed();
-    assert_eq!(outcome(&tcp(address)).await, Err(Trouble::Refused));
-    assert_eq!(outcome(&http(address, "/", None)).await, Err(Trouble::Refused));
+    assert_eq!(outcome(&tcp(address)).await, Err(ProbeError::Refused));
+    assert_eq!(outcome(&http(address, "/", None)).await, Err(ProbeError::Refused));
 }
 
 #[tokio::test]
@@ -97,9 +97,9 @@ async fn answer_counts_whether_or_not_the_server_keeps_the_connection() {
 #[tokio::test]
 async fn unexpected_status_fails_the_probe() {
     let (_server, address) = answering("HTTP/1.1 503 Service Unavailable\r\n\r\n").await;
-    assert_eq!(outcome(&http(address, "/", None)).await, Err(Trouble::Status(503)));
+    assert_eq!(outcome(&http(address, "/", None)).await, Err(ProbeError::Status(503)));
     let (_server, address) = answering("HTTP/1.1 200 OK\r\n\r\n").await;
-    assert_eq!(outcome(&http(address, "/", Some(418))).await, Err(Trouble::Status(200)));
+    assert_eq!(outcome(&http(address, "/", Some(418))).await, Err(ProbeError::Status(200)));
     let (_server, address) = answering("HTTP/1.1 418 I'm a teapot\r\n\r\n").await;
     assert_eq!(outcome(&http(address, "/", Some(418))).await, Ok(()));
 }
@@ -109,7 +109,7 @@ async fn non_http_response_fails_the_probe() {
     for answer in ["", "220 mail.example ESMTP\r\n"] {
         let (_server, address) = answering(answer).await;
         let found = outcome(&http(address, "/", None)).await;
-        assert!(matches!(found, Err(Trouble::Broken(_))), "{answer:?}: {found:?}");
+        assert!(matches!(found, Err(ProbeError::Broken(_))), "{answer:?}: {found:?}");
     }
 }
 
@@ -119,7 +119,7 @@ async fn server_that_never_answers_times_out_in_time() {
     let (_listener, address) = listen().await;
     let service = http(address, "/", None).timeout(Duration::from_millis(50));
     let Probe { latency, outcome } = probe(&service).await;
-    assert_eq!(outcome, Err(Trouble::TimedOut));
+    assert_eq!(outcome, Err(ProbeError::TimedOut));
     assert!((50..5_000).contains(&latency.as_millis()), "{latency:?}");
 }
 

@@ -8,7 +8,7 @@ use std::{
 use pogo::{Listing, Supervisor, http::Figures};
 
 use crate::kinds::{
-    command::{Command, Punctuality, Tally},
+    command::{Command, ScheduleMetrics, Tally},
     service_monitor::{Board, write_metrics},
 };
 
@@ -16,7 +16,7 @@ use crate::kinds::{
 #[derive(Debug, Clone, Default)]
 pub(super) struct AgentMetrics {
     pub(super) board: Board,
-    punctuality: Option<Punctuality>,
+    punctuality: Option<ScheduleMetrics>,
     supervisor: Arc<OnceLock<Supervisor>>,
 }
 

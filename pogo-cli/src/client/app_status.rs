@@ -6,7 +6,7 @@ use pogo::Finding;
 use pogo_http::display::distance;
 use serde::Deserialize;
 
-use crate::{kinds::service_monitor::Sight, text::printable};
+use crate::{kinds::service_monitor::ServiceStatus, text::printable};
 
 /// The status that a scheduled command publishes.
 #[derive(Debug, Deserialize)]
@@ -70,12 +70,12 @@ pub(super) fn summary(finding: &Finding) -> String {
 
 /// Returns a detailed description to print below the table.
 pub(super) fn details(finding: &Finding) -> String {
-    let text = match finding.decode::<Sight>() {
+    let text = match finding.decode::<ServiceStatus>() {
         Ok(sight) => {
             let state = if sight.up { "up" } else { "down" };
             let error = sight.last_error.map(|error| format!(", last error: {error}"));
             let error = error.unwrap_or_default();
-            let Sight { since, latency_ms, .. } = sight;
+            let ServiceStatus { since, latency_ms, .. } = sight;
             printable(&format!("the service is {state} since {since}, {latency_ms} ms{error}"))
         }
         Err(_) => ScheduleStatus::of(finding).map_or_else(

@@ -91,7 +91,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::kinds::service_monitor::{Tally, Target, Trouble};
+    use crate::kinds::service_monitor::{ProbeError, Tally, Target};
 
     #[test]
     fn service_is_summed_up_over_its_monitors() {
@@ -106,7 +106,7 @@ mod tests {
             outcome,
             tally: Tally { probes: 10, failures: 4, consecutive_failures },
         };
-        board.post("web/2", reading(7, Err(Trouble::Refused), 3));
+        board.post("web/2", reading(7, Err(ProbeError::Refused), 3));
         board.post("web/1", reading(5, Ok(()), 0));
         let [web, idle] = <[_; 2]>::try_from(ServiceReport::all(&services, &board)).unwrap();
         assert_eq!((web.monitors, web.ok, web.consecutive_failures), (2, 1, 3));

@@ -59,10 +59,19 @@ use self::{
     schedule::{ScheduleOptions, Scheduler},
 };
 pub use self::{
-    reexec::play_part,
-    schedule::{Missed, Overlap, Punctuality, Tally},
-    schedule_state::Memory,
+    reexec::run_helper,
+    schedule::{Missed, Overlap, ScheduleMetrics, Tally},
+    schedule_state::ScheduleState,
 };
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ScheduleState`")]
+pub type Memory = ScheduleState;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ScheduleMetrics`")]
+pub type Punctuality = ScheduleMetrics;
+#[doc(hidden)]
+pub use self::reexec::run_helper as play_part;
 
 /// How long descendants may take to exit after the program itself has exited.
 const DESCENDANTS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -83,7 +92,7 @@ pub struct Command {
     allowed: AllowedPrograms,
     /// The buffer that captures program output.
     output: Output,
-    punctuality: Punctuality,
+    punctuality: ScheduleMetrics,
 }
 
 /// Programs that a member may run, by absolute path.
@@ -191,12 +200,12 @@ pub enum CommandError {
 impl Command {
     /// Creates the kind. Returns `None` if no programs are allowed.
     pub fn new(allowed: AllowedPrograms, output: Output) -> Option<Self> {
-        let punctuality = Punctuality::default();
+        let punctuality = ScheduleMetrics::default();
         (!allowed.0.is_empty()).then_some(Self { allowed, output, punctuality })
     }
 
     /// Returns a handle to the metrics of scheduled runs.
-    pub fn punctuality(&self) -> Punctuality {
+    pub fn punctuality(&self) -> ScheduleMetrics {
         self.punctuality.clone()
     }
 }
@@ -204,7 +213,7 @@ impl Command {
 impl Child for Command {
     const KIND: &'static str = "command";
     type Args = Program;
-    type State = Memory;
+    type State = ScheduleState;
 
     fn only(&self) -> Option<Only> {
         Some(Only::new("program", self.allowed.0.iter().cloned()))
@@ -227,7 +236,7 @@ impl Child for Command {
     }
 
     #[expect(clippy::renamed_function_params, reason = "the name is more specific")]
-    async fn run(&self, program: Program, cx: ChildContext<Memory>) -> Exit {
+    async fn run(&self, program: Program, cx: ChildContext<ScheduleState>) -> Exit {
         self.accepts(&program)?;
         let Program(settings) = program;
         if let Some(plan) = &settings.plan() {
@@ -274,7 +283,7 @@ fn has_expired(exit: &Exit) -> bool {
 async fn finish_expired(
     mut process: Process,
     capture: &OutputCapture,
-    cx: &ChildContext<Memory>,
+    cx: &ChildContext<ScheduleState>,
 ) -> Exit {
     capture.write(Pen::Pogo, DeadlineExpired.to_string());
     let grace =

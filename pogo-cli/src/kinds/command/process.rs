@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    DeadlineExpired, Memory, Settings,
+    DeadlineExpired, ScheduleState, Settings,
     orphans::{self, Shim},
     output_capture::OutputCapture,
     reexec::SHIM_ARG,
@@ -51,7 +51,7 @@ impl Process {
     pub(super) async fn start(
         capture: &OutputCapture,
         settings: &Settings,
-        cx: &ChildContext<Memory>,
+        cx: &ChildContext<ScheduleState>,
     ) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
@@ -170,7 +170,7 @@ impl Drop for Process {
 
 fn command(
     settings: &Settings,
-    cx: &ChildContext<Memory>,
+    cx: &ChildContext<ScheduleState>,
     socket: std::os::fd::OwnedFd,
 ) -> Command {
     // This path names the running binary even if an upgrade has replaced the file.

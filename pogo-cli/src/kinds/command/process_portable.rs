@@ -6,7 +6,7 @@ use std::{io, process::Stdio};
 use pogo::{ChildContext, Exit, http::Pen};
 use tokio::process::{Child, Command};
 
-use super::{Memory, Settings, output_capture::OutputCapture, set_environment};
+use super::{ScheduleState, Settings, output_capture::OutputCapture, set_environment};
 
 /// A running program. Dropping it kills the rest of its process group.
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl Process {
     pub(super) async fn start(
         capture: &OutputCapture,
         settings: &Settings,
-        cx: &ChildContext<Memory>,
+        cx: &ChildContext<ScheduleState>,
     ) -> io::Result<Self> {
         let mut command = command(settings)?;
         set_environment(&mut command, settings, cx.token());

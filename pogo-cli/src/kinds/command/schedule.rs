@@ -17,7 +17,7 @@ use super::{
     cron::CronSchedule,
     finish_expired, has_expired,
     output_capture::OutputCapture,
-    schedule_state::{Memory, Next, RunResult},
+    schedule_state::{Next, RunResult, ScheduleState},
 };
 use crate::text;
 
@@ -84,7 +84,7 @@ impl ScheduleOptions {
 
 /// A shared handle to the metrics of this member's scheduled runs. Cloning it is cheap.
 #[derive(Debug, Clone, Default)]
-pub struct Punctuality(Arc<Mutex<Tally>>);
+pub struct ScheduleMetrics(Arc<Mutex<Tally>>);
 
 /// Statistics of scheduled runs since the member started.
 #[derive(Debug, Clone, Default)]
@@ -99,7 +99,7 @@ pub struct Tally {
     pub skipped: u64,
 }
 
-impl Punctuality {
+impl ScheduleMetrics {
     /// Returns a snapshot of the statistics.
     pub fn read(&self) -> Tally {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -136,8 +136,8 @@ pub(super) struct Scheduler<'a> {
     pub(super) settings: &'a Settings,
     pub(super) plan: &'a ScheduleOptions,
     pub(super) output: &'a Output,
-    pub(super) punctuality: &'a Punctuality,
-    pub(super) cx: ChildContext<Memory>,
+    pub(super) punctuality: &'a ScheduleMetrics,
+    pub(super) cx: ChildContext<ScheduleState>,
 }
 
 impl Scheduler<'_> {
@@ -203,7 +203,7 @@ impl Scheduler<'_> {
     /// Executes one scheduled run. Returns true if the child must stop.
     async fn round(
         &self,
-        state: &mut Memory,
+        state: &mut ScheduleState,
         table: &CronSchedule,
         due: SystemTime,
         limit: Option<Duration>,
@@ -244,7 +244,11 @@ impl Scheduler<'_> {
 
     /// Checkpoints `state`. If the child is asked to stop first, hands over `remaining` instead and
     /// returns true.
-    async fn keep(&self, state: &Memory, remaining: &Memory) -> Result<bool, pogo::ChildError> {
+    async fn keep(
+        &self,
+        state: &ScheduleState,
+        remaining: &ScheduleState,
+    ) -> Result<bool, pogo::ChildError> {
         tokio::select! {
             biased;
             _ = self.cx.stopping() => {
@@ -262,7 +266,7 @@ impl Scheduler<'_> {
     async fn watch(
         &self,
         mut process: Process,
-        state: &mut Memory,
+        state: &mut ScheduleState,
         table: &CronSchedule,
         (began, limit): (SystemTime, Option<Duration>),
     ) -> End {
@@ -313,7 +317,7 @@ impl Scheduler<'_> {
 
     fn tell(
         &self,
-        state: &Memory,
+        state: &ScheduleState,
         next: Option<String>,
         running_since: Option<SystemTime>,
     ) -> Result<(), pogo::FindingError> {

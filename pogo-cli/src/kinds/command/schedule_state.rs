@@ -12,7 +12,7 @@ const LATE: Duration = Duration::from_secs(10);
 
 /// The checkpoint of a scheduled child. It prevents a due time from running twice after a failover.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Memory {
+pub struct ScheduleState {
     /// The cron expression and time zone that this state belongs to.
     #[serde(default)]
     schedule: String,
@@ -48,7 +48,7 @@ pub(super) enum Next {
     Never,
 }
 
-impl Memory {
+impl ScheduleState {
     /// Resumes a schedule at `now` and returns the due time of an interrupted run, if any.
     ///
     /// The run stays marked as interrupted until it is restarted or [ended](Self::end), in case
@@ -118,8 +118,8 @@ mod tests {
         humantime::parse_rfc3339(text).unwrap()
     }
 
-    fn begun(schedule: &str, now: &str) -> (Memory, CronSchedule) {
-        let mut state = Memory::default();
+    fn begun(schedule: &str, now: &str) -> (ScheduleState, CronSchedule) {
+        let mut state = ScheduleState::default();
         assert_eq!(state.resume(schedule, at(now)), None);
         (state, CronSchedule::new(schedule, None).unwrap())
     }
@@ -163,7 +163,7 @@ mod tests {
         let due = at("2026-06-02T03:00:00Z");
         state.begin(due);
         let kept = serde_json::to_string(&state).unwrap();
-        let mut next: Memory = serde_json::from_str(&kept).unwrap();
+        let mut next: ScheduleState = serde_json::from_str(&kept).unwrap();
         assert_eq!(next.resume("0 3 * * *", at("2026-06-02T03:05:00Z")), Some(due));
         let text = String::new;
         next.end(RunResult { due: text(), began: text(), took_ms: 0, outcome: text() });

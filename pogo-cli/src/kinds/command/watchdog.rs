@@ -14,7 +14,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{Memory, shim_protocol::Control};
+use super::{ScheduleState, shim_protocol::Control};
 
 /// Minimum time between two renewals.
 const MIN_INTERVAL: Duration = Duration::from_millis(20);
@@ -34,7 +34,7 @@ pub(super) struct Deadline {
 
 impl Deadline {
     /// Returns the run's current deadline, or `None` if it has none.
-    pub(super) async fn of(cx: &ChildContext<Memory>) -> Result<Option<Self>, Stopped> {
+    pub(super) async fn of(cx: &ChildContext<ScheduleState>) -> Result<Option<Self>, Stopped> {
         let now = uptime();
         Ok(cx.stop_deadline().await?.map(|left| Self {
             terminate_at: now.saturating_add(left.stop_in),
@@ -60,7 +60,7 @@ pub(super) struct Renewal(AbortHandle);
 
 impl Renewal {
     /// Starts sending deadlines to `socket`, which must be non-blocking.
-    pub(super) fn start(cx: ChildContext<Memory>, socket: OwnedFd) -> io::Result<Self> {
+    pub(super) fn start(cx: ChildContext<ScheduleState>, socket: OwnedFd) -> io::Result<Self> {
         let runtime = RUNTIME.as_ref().map_err(|error| {
             io::Error::other(format!("cannot start the watchdog thread: {error}"))
         })?;

@@ -21,12 +21,27 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 pub(crate) use self::{metrics::write_metrics, service::Settings};
 pub use self::{
-    probe::{Probe, Trouble, probe},
+    probe::{Probe, ProbeError, probe},
     readings::{Board, Reading, Tally, Totals},
     service::{Service, ServiceError, Target},
-    status::{News, Sight, Told},
+    status::{PublishedStatus, ServiceStatus, StatusUpdate},
 };
 use crate::ledger::Ledger;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MonitorState`")]
+pub type Memory = MonitorState;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ServiceStatus`")]
+pub type Sight = ServiceStatus;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `PublishedStatus`")]
+pub type Told = PublishedStatus;
+#[doc(hidden)]
+#[deprecated(note = "renamed to `StatusUpdate`")]
+pub type News = StatusUpdate;
+#[doc(hidden)]
+pub use self::probe::ProbeError as Trouble;
 
 /// The `service_monitor` kind, with the state that all monitors of a member share.
 #[derive(Debug, Clone, Default)]
@@ -39,22 +54,22 @@ pub struct ServiceMonitor {
 
 /// The state that a monitor hands over to its successor.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Memory {
+pub struct MonitorState {
     /// The probe counters.
     #[serde(flatten)]
     pub tally: Tally,
     /// The status last published to the cluster.
     #[serde(default)]
-    pub told: Told,
+    pub told: PublishedStatus,
 }
 
 impl Child for ServiceMonitor {
     const KIND: &'static str = "service_monitor";
     type Args = Service;
-    type State = Memory;
+    type State = MonitorState;
 
     #[expect(clippy::renamed_function_params, reason = "the name is more specific")]
-    async fn run(&self, service: Service, cx: ChildContext<Memory>) -> Exit {
+    async fn run(&self, service: Service, cx: ChildContext<MonitorState>) -> Exit {
         let _span = self.ledger.begin(cx.id().as_str(), cx.member().as_str());
         let mut state = cx.inherited()?.unwrap_or_default();
         cx.ready();
@@ -106,7 +121,7 @@ pub struct Answer {
     pub service: String,
     /// The service's status, or `None` before the first probe.
     #[serde(flatten)]
-    pub sight: Option<Sight>,
+    pub sight: Option<ServiceStatus>,
     /// The probe counters.
     #[serde(flatten)]
     pub tally: Tally,
@@ -119,9 +134,9 @@ impl Callable for ServiceMonitor {
 
 /// Publishes a status to the cluster, and logs it if the service went down or recovered.
 fn tell(
-    News { sight, turned }: &News,
+    StatusUpdate { sight, turned }: &StatusUpdate,
     service: &Service,
-    cx: &ChildContext<Memory>,
+    cx: &ChildContext<MonitorState>,
 ) -> Result<(), FindingError> {
     let (child, service) = (cx.id(), service.name());
     let error = sight.last_error.as_deref().unwrap_or_default();

@@ -27,14 +27,14 @@ pub struct Probe {
     /// Duration of the probe.
     pub latency: Duration,
     /// Success, or the reason why the probe failed.
-    pub outcome: Result<(), Trouble>,
+    pub outcome: Result<(), ProbeError>,
 }
 
 /// The reason why a probe failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
-pub enum Trouble {
+pub enum ProbeError {
     /// The connection was refused.
     #[error("refused")]
     Refused,
@@ -57,23 +57,23 @@ pub async fn probe(service: &Service) -> Probe {
     let begun = Instant::now();
     let outcome = match timeout(service.probe_timeout(), check(service.target())).await {
         Ok(outcome) => outcome,
-        Err(_) => Err(Trouble::TimedOut),
+        Err(_) => Err(ProbeError::TimedOut),
     };
     Probe { latency: begun.elapsed(), outcome }
 }
 
-async fn check(target: &Target) -> Result<(), Trouble> {
+async fn check(target: &Target) -> Result<(), ProbeError> {
     match target {
         Target::Tcp(address) => TcpStream::connect(address).await.map(drop).map_err(trouble),
         Target::Http { url, expect_status } => {
             let status = get(url).await?;
             let is_good = expect_status.map_or(status.is_success(), |expected| status == expected);
-            if is_good { Ok(()) } else { Err(Trouble::Status(status.as_u16())) }
+            if is_good { Ok(()) } else { Err(ProbeError::Status(status.as_u16())) }
         }
     }
 }
 
-async fn get(url: &Uri) -> Result<StatusCode, Trouble> {
+async fn get(url: &Uri) -> Result<StatusCode, ProbeError> {
     let host = url.host().unwrap_or_default();
     let authority = url.authority().map_or(host, |authority| authority.as_str());
     let address = if url.port().is_some() { authority.to_owned() } else { format!("{host}:80") };
@@ -94,16 +94,20 @@ async fn get(url: &Uri) -> Result<StatusCode, Trouble> {
     answer.map(|answer| answer.status()).map_err(broken)
 }
 
-fn trouble(error: io::Error) -> Trouble {
-    if error.kind() == io::ErrorKind::ConnectionRefused { Trouble::Refused } else { broken(error) }
+fn trouble(error: io::Error) -> ProbeError {
+    if error.kind() == io::ErrorKind::ConnectionRefused {
+        ProbeError::Refused
+    } else {
+        broken(error)
+    }
 }
 
 /// Converts an error to a probe failure using its root cause. The outer errors only name the step
 /// that failed.
-fn broken(error: impl std::error::Error + 'static) -> Trouble {
+fn broken(error: impl std::error::Error + 'static) -> ProbeError {
     let mut cause: &dyn std::error::Error = &error;
     while let Some(source) = cause.source() {
         cause = source;
     }
-    Trouble::Broken(cause.to_string())
+    ProbeError::Broken(cause.to_string())
 }

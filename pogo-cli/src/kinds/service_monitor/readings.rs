@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::{
-    probe::{Probe, Trouble},
+    probe::{Probe, ProbeError},
     service::Service,
 };
 
@@ -48,7 +48,7 @@ pub struct Reading {
     /// Duration of the probe.
     pub latency: Duration,
     /// Success, or the reason why the probe failed.
-    pub outcome: Result<(), Trouble>,
+    pub outcome: Result<(), ProbeError>,
     /// The monitor's counters, including this probe.
     pub tally: Tally,
 }

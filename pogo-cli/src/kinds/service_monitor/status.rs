@@ -17,7 +17,7 @@ const QUICK_MS: f64 = 5.0;
 
 /// The status of a monitored service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Sight {
+pub struct ServiceStatus {
     /// True if the last probe succeeded.
     pub up: bool,
     /// The time at which `up` last changed, by the clock of the member that observed it.
@@ -32,29 +32,29 @@ pub struct Sight {
 /// The last published status and its time. The status is handed over in a planned move.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Told {
-    sight: Option<Sight>,
+pub struct PublishedStatus {
+    sight: Option<ServiceStatus>,
     #[serde(skip)]
     at: Option<Instant>,
 }
 
 /// A status change that must be published.
 #[derive(Debug, Clone, PartialEq)]
-pub struct News {
+pub struct StatusUpdate {
     /// The new status.
-    pub sight: Sight,
+    pub sight: ServiceStatus,
     /// True if the service went up or down, or this was its first probe.
     pub turned: bool,
 }
 
-impl Told {
+impl PublishedStatus {
     /// Returns the last published status.
-    pub const fn sight(&self) -> Option<&Sight> {
+    pub const fn sight(&self) -> Option<&ServiceStatus> {
         self.sight.as_ref()
     }
 
     /// Records a probe. Returns the update to publish if the status has changed enough.
-    pub fn take(&mut self, probe: &Probe, wall: SystemTime, now: Instant) -> Option<News> {
+    pub fn take(&mut self, probe: &Probe, wall: SystemTime, now: Instant) -> Option<StatusUpdate> {
         let up = probe.outcome.is_ok();
         let trouble = probe.outcome.as_ref().err().map(ToString::to_string);
         let latency_ms = (probe.latency.as_secs_f64() * 10_000.0).round() / 10.0;
@@ -69,10 +69,10 @@ impl Told {
         let since = former.filter(|_| !turned).map(|it| it.since.clone());
         let since = since.unwrap_or_else(|| humantime::format_rfc3339_seconds(wall).to_string());
         let last_error = trouble.or_else(|| former.and_then(|it| it.last_error.clone()));
-        let sight = Sight { up, since, latency_ms, last_error };
+        let sight = ServiceStatus { up, since, latency_ms, last_error };
         self.sight = Some(sight.clone());
         self.at = Some(now);
-        Some(News { sight, turned })
+        Some(StatusUpdate { sight, turned })
     }
 
     /// Returns true if the latency has at least doubled or halved, and the last update is old
@@ -87,9 +87,9 @@ impl Told {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::probe::Trouble, *};
+    use super::{super::probe::ProbeError, *};
 
-    fn probe(ms: u64, outcome: Result<(), Trouble>) -> Probe {
+    fn probe(ms: u64, outcome: Result<(), ProbeError>) -> Probe {
         Probe { latency: Duration::from_millis(ms), outcome }
     }
 
@@ -98,16 +98,16 @@ mod tests {
         let start = Instant::now();
         let wall = |s| SystemTime::UNIX_EPOCH + Duration::from_secs(s);
         let at = |s| start + Duration::from_secs(s);
-        let mut told = Told::default();
+        let mut told = PublishedStatus::default();
         let first = told.take(&probe(10, Ok(())), wall(1), at(1)).unwrap();
         assert!(first.turned && first.sight.up);
         assert_eq!(first.sight.since, "1970-01-01T00:00:01Z");
         assert_eq!(told.take(&probe(12, Ok(())), wall(6), at(6)), None);
         assert_eq!(told.take(&probe(90, Ok(())), wall(11), at(11)), None, "too soon to publish");
-        let down = told.take(&probe(1, Err(Trouble::Refused)), wall(16), at(16)).unwrap();
+        let down = told.take(&probe(1, Err(ProbeError::Refused)), wall(16), at(16)).unwrap();
         assert!(down.turned && !down.sight.up);
-        assert_eq!(told.take(&probe(1, Err(Trouble::Refused)), wall(21), at(21)), None);
-        let other = told.take(&probe(1, Err(Trouble::TimedOut)), wall(26), at(26)).unwrap();
+        assert_eq!(told.take(&probe(1, Err(ProbeError::Refused)), wall(21), at(21)), None);
+        let other = told.take(&probe(1, Err(ProbeError::TimedOut)), wall(26), at(26)).unwrap();
         assert!(!other.turned);
         assert_eq!(other.sight.since, down.sight.since);
         let up = told.take(&probe(10, Ok(())), wall(31), at(31)).unwrap();
