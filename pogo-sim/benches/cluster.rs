@@ -100,11 +100,11 @@ fn speed(backend: BackendKind) -> Tally {
 
 /// Returns the node inputs and nanoseconds that one spec change costs each member.
 fn change(backend: BackendKind, members: u64, children: u64) -> Result<(f64, f64), PlanError> {
-    let (busy, busy_time) = middle(&plan(backend, members, children, CHANGES)?);
-    let (calm, calm_time) = middle(&plan(backend, members, children, 0)?);
+    let (busy, busy_time) = median(&plan(backend, members, children, CHANGES)?);
+    let (idle, idle_time) = median(&plan(backend, members, children, 0)?);
     let each = |count: u64| float(count) / float(CHANGES * members);
-    let nanos = busy_time.saturating_sub(calm_time).as_nanos();
-    let inputs = busy.inputs.saturating_sub(calm.inputs);
+    let nanos = busy_time.saturating_sub(idle_time).as_nanos();
+    let inputs = busy.inputs.saturating_sub(idle.inputs);
     Ok((each(inputs), each(u64::try_from(nanos).unwrap_or(u64::MAX))))
 }
 
@@ -130,7 +130,7 @@ fn plan(
     lines.join("\n").parse()
 }
 
-fn middle(plan: &Plan) -> (Stats, Duration) {
+fn median(plan: &Plan) -> (Stats, Duration) {
     let mut runs: Vec<(Duration, Stats)> = (0..SAMPLES)
         .map(|_| {
             let began = cpu();

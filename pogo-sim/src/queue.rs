@@ -11,19 +11,19 @@ pub(crate) struct Queue<T> {
     /// A heap of (time, sequence number, slab key). Events are large, so they stay in the slab.
     order: BinaryHeap<Reverse<(Timestamp, u64, usize)>>,
     waiting: Slab<T>,
-    decided: u64,
+    sequence: u64,
 }
 
 impl<T> Default for Queue<T> {
     fn default() -> Self {
-        Self { order: BinaryHeap::new(), waiting: Slab::new(), decided: 0 }
+        Self { order: BinaryHeap::new(), waiting: Slab::new(), sequence: 0 }
     }
 }
 
 impl<T> Queue<T> {
     pub(crate) fn add(&mut self, at: Timestamp, what: T) {
-        self.order.push(Reverse((at, self.decided, self.waiting.insert(what))));
-        self.decided += 1;
+        self.order.push(Reverse((at, self.sequence, self.waiting.insert(what))));
+        self.sequence += 1;
     }
 
     /// Returns the time of the earliest event.
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_comes_due_at_one_moment_happens_as_it_was_decided() {
+    fn simultaneous_events_keep_insertion_order() {
         let at = Timestamp::from_nanos;
         let mut queue = Queue::default();
         for (time, what) in [(7, "c"), (5, "a"), (7, "d"), (5, "b")] {

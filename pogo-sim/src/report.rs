@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn report_has_the_law_the_childs_last_facts_the_plan_and_one_command() {
+    fn report_has_the_invariant_recent_events_plan_and_replay_command() {
         let text = failure().to_string();
         assert!(text.starts_with("S5 no resurrection: it runs"), "{text}");
         assert_eq!(text.matches("\"mine\"").count(), HISTORY, "{text}");
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn file_begins_with_what_it_shows_and_reads_as_the_plan() {
+    fn saved_plan_describes_the_violation_and_parses() {
         let failure = failure();
         assert_eq!(failure.file_name(), "s5-hub-7.plan");
         let text = failure.file_text();

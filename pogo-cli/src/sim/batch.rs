@@ -13,7 +13,7 @@ use std::{
 
 use pogo_sim::runner::{self, Cases, Failure, Run, Settings, Source, run_cases};
 
-use super::{Failing, SimError, Teller, failing::make_small};
+use super::{FailureHandler, Printer, SimError, failures::shrink_failure};
 use crate::{clock::thread_cpu, verdict::Verdict};
 
 /// The seeds to simulate and the settings for reporting their results.
@@ -25,10 +25,10 @@ pub(super) struct Batch {
     pub(super) repeat_every: NonZeroU64,
     pub(super) until: Option<Instant>,
     /// Set on Ctrl-C to stop the batch early.
-    pub(super) ends: Arc<AtomicBool>,
+    pub(super) interrupted: Arc<AtomicBool>,
     pub(super) coverage: bool,
-    pub(super) failing: Failing,
-    pub(super) teller: Teller,
+    pub(super) failures: FailureHandler,
+    pub(super) printer: Printer,
 }
 
 /// The results accumulated so far.
@@ -36,7 +36,7 @@ pub(super) struct Batch {
 struct Outcome {
     sum: runner::Batch,
     /// The invariants for which one violation has already been printed in full.
-    told: BTreeSet<String>,
+    reported: BTreeSet<String>,
 }
 
 impl Batch {
@@ -49,62 +49,68 @@ impl Batch {
         };
         let cases = self.cases.clone();
         let mut outcome = Outcome::default();
-        let mut trouble = None;
+        let mut first_error = None;
         run_cases(&settings, &|seed| cases.case(seed), &mut |run| {
             let taken = match run {
                 Some(run) => self.take(&mut outcome, run),
                 None => Ok(()),
             };
-            let shown = taken.and_then(|()| Ok(self.teller.progress(&outcome.sum, &self.seeds)?));
+            let shown =
+                taken.and_then(|()| Ok(self.printer.progress(&outcome.sum, &self.seeds)?));
             // Output failed, for example on a closed pipe, so skip the remaining seeds.
             if let Err(error) = shown {
-                trouble.get_or_insert(error);
+                first_error.get_or_insert(error);
             }
-            trouble.is_none() && !self.is_over()
+            first_error.is_none() && !self.is_over()
         });
-        match trouble {
+        match first_error {
             Some(error) => Err(error),
             None => self.conclude(&outcome.sum),
         }
     }
 
     fn is_over(&self) -> bool {
-        self.ends.load(Ordering::Relaxed) || self.until.is_some_and(|until| until <= Instant::now())
+        self.interrupted.load(Ordering::Relaxed)
+            || self.until.is_some_and(|until| until <= Instant::now())
     }
 
     fn take(&mut self, outcome: &mut Outcome, mut run: Run) -> Result<(), SimError> {
         outcome.sum.add(&run);
         let Some(failure) = run.failure.take() else { return Ok(()) };
-        self.teller.clear()?;
-        let is_new = outcome.told.insert(failure.violation.law.to_owned());
-        let small = self.make_small(&failure, is_new)?;
-        let report = self.failing.keep(&failure, small, is_new);
-        Ok(self.teller.violation(&report)?)
+        self.printer.clear()?;
+        let is_new = outcome.reported.insert(failure.violation.law.to_owned());
+        let small = self.shrink_failure(&failure, is_new)?;
+        let report = self.failures.save_and_report(&failure, small, is_new);
+        Ok(self.printer.violation(&report)?)
     }
 
     /// Shrinks the plan if shrinking is enabled and it is the first to violate its invariant.
-    fn make_small(&mut self, failure: &Failure, is_new: bool) -> Result<Option<Failure>, SimError> {
-        if !is_new || !self.failing.shrinks {
+    fn shrink_failure(
+        &mut self,
+        failure: &Failure,
+        is_new: bool,
+    ) -> Result<Option<Failure>, SimError> {
+        if !is_new || !self.failures.shrinks {
             return Ok(None);
         }
-        self.teller.shrinking(failure)?;
-        let ends = &self.ends;
-        let small = make_small(failure, &mut || ends.load(Ordering::Relaxed));
-        self.teller.clear()?;
+        self.printer.shrinking(failure)?;
+        let interrupted = &self.interrupted;
+        let small = shrink_failure(failure, &mut || interrupted.load(Ordering::Relaxed));
+        self.printer.clear()?;
         Ok(small)
     }
 
     fn conclude(&mut self, sum: &runner::Batch) -> Result<Verdict, SimError> {
-        self.teller.clear()?;
+        self.printer.clear()?;
         let is_random = matches!(self.cases.source, Source::Cluster);
         let missing = if self.coverage && is_random { sum.coverage.missing() } else { Vec::new() };
         if self.coverage {
-            self.teller.coverage(&sum.coverage, &missing)?;
+            self.printer.coverage(&sum.coverage, &missing)?;
         }
-        let is_whole = sum.seeds == self.seeds.end - self.seeds.start;
-        self.teller.summary(sum, is_whole, self.failing.build)?;
-        let is_kept = sum.violations == 0 && missing.is_empty();
-        Ok(if is_kept { Verdict::Kept } else { Verdict::Broken })
+        let is_complete = sum.seeds == self.seeds.end - self.seeds.start;
+        self.printer.summary(sum, is_complete, self.failures.build)?;
+        let passed = sum.violations == 0 && missing.is_empty();
+        Ok(if passed { Verdict::Kept } else { Verdict::Broken })
     }
 }
 
@@ -123,21 +129,22 @@ mod tests {
     };
 
     /// A scenario that always fails because its settle timeout is too short.
-    static RESTLESS: Scenario = Scenario { name: "restless", plan: restless, check: None };
+    static NEVER_CONVERGES: Scenario =
+        Scenario { name: "restless", plan: never_converges, check: None };
 
-    fn restless(seed: u64) -> Plan {
+    fn never_converges(seed: u64) -> Plan {
         let boots = "set settle=1ms\n0 boot m0\n1000 boot m1\n";
         let start = "3000 start m1 c0,c1,c2 start=4000ms stop=5ms\n";
         format!("seed {seed}\n{boots}{start}").parse().unwrap()
     }
 
     #[test]
-    fn first_failing_plan_of_a_law_is_made_smaller_and_each_is_saved() {
-        let folder = tempfile::tempdir().unwrap();
+    fn all_failing_plans_are_saved_and_the_first_per_invariant_is_shrunk() {
+        let dir = tempfile::tempdir().unwrap();
         let nodes = Span { first: 2, last: 3 };
         let batch = Batch {
             cases: Cases {
-                source: Source::Scenario(&RESTLESS),
+                source: Source::Scenario(&NEVER_CONVERGES),
                 kinds: Cases::kinds(Some(Mode::Available), Some(BackendKind::Hub)),
                 nodes: nodes.range(),
                 children: nodes.range(),
@@ -147,18 +154,18 @@ mod tests {
             jobs: NonZeroUsize::MIN,
             repeat_every: NonZeroU64::MAX,
             until: None,
-            ends: Arc::default(),
+            interrupted: Arc::default(),
             coverage: false,
-            failing: Failing {
-                folder: folder.path().to_owned(),
+            failures: FailureHandler {
+                dir: dir.path().to_owned(),
                 shrinks: true,
                 sizes: String::new(),
                 build: Build { version: "0", commit: None },
             },
-            teller: Teller::new(true),
+            printer: Printer::new(true),
         };
         assert_eq!(batch.run().unwrap(), Verdict::Broken);
-        let mut sizes: Vec<(String, usize)> = fs::read_dir(folder.path())
+        let mut sizes: Vec<(String, usize)> = fs::read_dir(dir.path())
             .unwrap()
             .map(|entry| {
                 let entry = entry.unwrap();

@@ -1,10 +1,10 @@
 //! `pogo sim`: simulates clusters in virtual time and checks invariants.
 
 mod batch;
-mod failing;
+mod failures;
 mod options;
-mod single;
-mod tell;
+mod output;
+mod single_plan;
 
 use std::{
     io,
@@ -25,7 +25,7 @@ use pogo_sim::{
 };
 
 pub use self::options::{Mode, SimArgs, Span, SpanError};
-use self::{batch::Batch, failing::Failing, tell::Teller};
+use self::{batch::Batch, failures::FailureHandler, output::Printer};
 use crate::{interrupts::Interrupts, verdict::Verdict};
 
 /// The default cluster size.
@@ -35,8 +35,8 @@ const SECONDS: u64 = 60;
 /// The default range of seeds.
 const SEEDS: Span = Span { first: 0, last: 999 };
 /// The maximum cluster size.
-const MOST_NODES: u64 = 200;
-const MOST_CHILDREN: u64 = 100_000;
+const MAX_NODES: u64 = 200;
+const MAX_CHILDREN: u64 = 100_000;
 
 /// An error that prevented the simulation from starting or finishing.
 #[derive(Debug, thiserror::Error)]
@@ -110,10 +110,14 @@ pub struct Build {
 /// # Errors
 /// Returns [`SimError`] if the arguments or the plan file are invalid, or if output fails.
 pub async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError> {
-    let failing =
-        Failing { folder: args.save.clone(), shrinks: !args.no_shrink, sizes: sizes(&args), build };
+    let failures = FailureHandler {
+        dir: args.save.clone(),
+        shrinks: !args.no_shrink,
+        sizes: sizes(&args),
+        build,
+    };
     if let Some(path) = &args.plan {
-        return single::run(path, &args, &failing);
+        return single_plan::run(path, &args, &failures);
     }
     let cases = cases(&args)?;
     let seeds = args.seeds.unwrap_or(match args.minutes {
@@ -121,28 +125,28 @@ pub async fn run(args: SimArgs, build: Build) -> Result<Verdict, SimError> {
         None => SEEDS,
     });
     if args.print {
-        single::print(&cases.case(seeds.first).plan)?;
+        single_plan::print(&cases.case(seeds.first).plan)?;
         return Ok(Verdict::Kept);
     }
     let mut interrupts = Interrupts::listen()?;
-    let ends = Arc::new(AtomicBool::new(false));
+    let interrupted = Arc::new(AtomicBool::new(false));
     let batch = Batch {
         cases,
         seeds: seeds.first..seeds.last.saturating_add(1),
         jobs: args.jobs.unwrap_or_else(|| available_parallelism().unwrap_or(NonZeroUsize::MIN)),
         repeat_every: if args.check_determinism { NonZeroU64::MIN } else { runner::REPEAT_EVERY },
         until: args.minutes.map(|minutes| Instant::now() + minutes),
-        ends: Arc::clone(&ends),
+        interrupted: Arc::clone(&interrupted),
         coverage: args.coverage,
-        failing,
-        teller: Teller::new(args.json),
+        failures,
+        printer: Printer::new(args.json),
     };
     // Simulation is CPU-bound, so keep it off the async runtime.
     let mut batch = tokio::task::spawn_blocking(|| batch.run());
     let done = loop {
         tokio::select! {
             done = &mut batch => break done,
-            () = interrupts.next() => ends.store(true, Ordering::Relaxed),
+            () = interrupts.next() => interrupted.store(true, Ordering::Relaxed),
         }
     };
     done.map_err(|error| SimError::System(io::Error::other(error)))?
@@ -182,8 +186,8 @@ fn cases(args: &SimArgs) -> Result<Cases, SimError> {
     Ok(Cases {
         source,
         kinds,
-        nodes: size("nodes", args.nodes, NODES, 2, MOST_NODES)?,
-        children: size("children", args.children, CHILDREN, 1, MOST_CHILDREN)?,
+        nodes: size("nodes", args.nodes, NODES, 2, MAX_NODES)?,
+        children: size("children", args.children, CHILDREN, 1, MAX_CHILDREN)?,
         seconds: args.seconds,
     })
 }

@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_read_as_rust_writes_them() {
+    fn spans_use_rust_range_syntax() {
         let span = |text: &str| text.parse::<Span>().map(Span::range);
         assert_eq!(span("3"), Ok(3..=3));
         assert_eq!(span("0..10"), Ok(0..=9));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn minutes_may_be_broken() {
+    fn minutes_may_be_fractional() {
         assert_eq!(minutes("0.5"), Ok(Duration::from_secs(30)));
         for text in ["0", "-1", "inf", "NaN", "soon"] {
             assert!(minutes(text).is_err(), "{text}");

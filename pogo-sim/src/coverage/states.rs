@@ -14,7 +14,7 @@ use crate::{
     observation::{Observation, Route},
     picture::{Instance, Picture},
     plan::Mode,
-    scenario::cluster::ordinary::ORDINARY_FAULTS,
+    scenario::cluster::infrastructure_faults::INFRASTRUCTURE_FAULTS,
 };
 
 /// A live member was suspected of having failed and refuted the suspicion.
@@ -82,7 +82,7 @@ const fn waits(name: &'static str, what: &'static str) -> State {
 
 /// Declares a gossip state that needs firewall, clock or host-replacement faults.
 const fn ordinary(name: &'static str, by: ByFact) -> State {
-    if ORDINARY_FAULTS {
+    if INFRASTRUCTURE_FAULTS {
         State { backend: Some("gossip"), ..state(name, By::Fact(by)) }
     } else {
         waits(name, "backend support for this fault")

@@ -23,9 +23,9 @@ use tokio::{
 };
 
 /// The maximum number of connections waiting to be accepted.
-const WAITING: usize = 64;
+const ACCEPT_BACKLOG: usize = 64;
 /// The buffer size in each direction, in bytes.
-const UNDER_WAY: usize = 64 * 1024;
+const BUFFER_BYTES: usize = 64 * 1024;
 
 /// A cheaply cloned handle to the simulated network.
 #[derive(Debug, Clone)]
@@ -33,7 +33,7 @@ pub(super) struct Net(Arc<Mutex<Shared>>, Handle, Duration);
 
 #[derive(Debug, Default)]
 struct Shared {
-    seats: BTreeMap<MemberName, Seat>,
+    members: BTreeMap<MemberName, ProcessState>,
     /// The sides of the current partition. Unlisted members form one more side.
     groups: Vec<BTreeSet<MemberName>>,
     processes: u64,
@@ -46,13 +46,13 @@ type Process = (MemberName, u64);
 
 /// The network state of one member's process.
 #[derive(Debug)]
-struct Seat {
+struct ProcessState {
     asker: Asker,
     streams: mpsc::Sender<Incoming>,
     /// The process's sequence number, unique across all members.
     number: u64,
     /// A status channel for each child that this process watches.
-    sights: BTreeMap<ChildId, watch::Sender<Option<ChildInfo>>>,
+    watches: BTreeMap<ChildId, watch::Sender<Option<ChildInfo>>>,
 }
 
 /// One process's attachment to the simulated network.
@@ -79,28 +79,30 @@ impl Net {
 
     /// Attaches a new process to the network.
     pub(super) fn join(&self, member: &MemberName, runner: &mut ChildRunner) -> Endpoint {
-        let (streams, incoming) = mpsc::channel(WAITING);
+        let (streams, incoming) = mpsc::channel(ACCEPT_BACKLOG);
         runner.listen(incoming);
         let mut shared = self.lock();
         shared.processes += 1;
         let number = shared.processes;
-        let asker = runner.asker(Eyes { net: self.clone(), process: (member.clone(), number) });
-        let seat = Seat { asker: asker.clone(), streams, number, sights: BTreeMap::new() };
-        shared.seats.insert(member.clone(), seat);
+        let asker =
+            runner.asker(SimLookout { net: self.clone(), process: (member.clone(), number) });
+        let state =
+            ProcessState { asker: asker.clone(), streams, number, watches: BTreeMap::new() };
+        shared.members.insert(member.clone(), state);
         Endpoint { asker, net: self.clone(), number }
     }
 
     /// Returns the member's client for calling children, or `None` if the member is down.
     pub(super) fn asker(&self, member: &MemberName) -> Option<Asker> {
         let shared = self.lock();
-        let seat = shared.seats.get(member).filter(|seat| !seat.streams.is_closed());
-        seat.map(|seat| seat.asker.clone())
+        let state = shared.members.get(member).filter(|state| !state.streams.is_closed());
+        state.map(|state| state.asker.clone())
     }
 
     /// Drops all processes, which breaks their reference cycles with the network.
     pub(super) fn end(&self) {
-        let seats = std::mem::take(&mut self.lock().seats);
-        drop(seats);
+        let members = std::mem::take(&mut self.lock().members);
+        drop(members);
     }
 
     pub(super) fn cut(&self, groups: Vec<BTreeSet<MemberName>>) {
@@ -108,11 +110,11 @@ impl Net {
     }
 
     /// Updates each member's watch channels with the child status that `see` returns.
-    pub(super) fn look(&self, see: impl Fn(&MemberName, &ChildId) -> Option<ChildInfo>) {
-        for (member, seat) in &self.lock().seats {
-            for (child, sight) in &seat.sights {
+    pub(super) fn update_watches(&self, see: impl Fn(&MemberName, &ChildId) -> Option<ChildInfo>) {
+        for (member, state) in &self.lock().members {
+            for (child, sender) in &state.watches {
                 let now = see(member, child);
-                sight.send_if_modified(|known| {
+                sender.send_if_modified(|known| {
                     let is_new = *known != now;
                     *known = now;
                     is_new
@@ -123,15 +125,15 @@ impl Net {
 
     /// Returns whether any member is watching a child.
     pub(super) fn is_used(&self) -> bool {
-        self.lock().seats.values().any(|seat| !seat.sights.is_empty())
+        self.lock().members.values().any(|state| !state.watches.is_empty())
     }
 
     /// Returns whether both processes are running and can reach each other.
     fn connects(&self, pair: &[Process; 2]) -> bool {
         let shared = self.lock();
         let lives = |(name, number): &Process| {
-            let seat = shared.seats.get(name).filter(|seat| seat.number == *number);
-            seat.is_some_and(|seat| !seat.streams.is_closed()) || shared.left.contains(number)
+            let state = shared.members.get(name).filter(|state| state.number == *number);
+            state.is_some_and(|state| !state.streams.is_closed()) || shared.left.contains(number)
         };
         let group = |name| shared.groups.iter().position(|group| group.contains(name));
         let [one, other] = pair;
@@ -139,19 +141,19 @@ impl Net {
     }
 
     /// Forwards bytes in one direction until the stream closes or connectivity is lost.
-    async fn carry(
+    async fn forward(
         self,
         mut from: ReadHalf<DuplexStream>,
         mut to: WriteHalf<DuplexStream>,
         pair: [Process; 2],
     ) {
-        let mut bytes = vec![0; UNDER_WAY];
+        let mut bytes = vec![0; BUFFER_BYTES];
         while let Ok(length) = from.read(&mut bytes).await
             && length > 0
         {
             sleep(self.2).await;
-            let said = bytes.get(..length).unwrap_or_default();
-            if !self.connects(&pair) || to.write_all(said).await.is_err() {
+            let data = bytes.get(..length).unwrap_or_default();
+            if !self.connects(&pair) || to.write_all(data).await.is_err() {
                 return;
             }
         }
@@ -164,19 +166,23 @@ impl Net {
 }
 
 /// Lets one process locate children and connect to their members.
-struct Eyes {
+struct SimLookout {
     net: Net,
     process: Process,
 }
 
-impl ClusterView for Eyes {
+impl ClusterView for SimLookout {
     fn watch(&self, child: &ChildId) -> watch::Receiver<Option<ChildInfo>> {
         let mut shared = self.net.lock();
-        let sight = shared.seats.get_mut(&self.process.0).map(|seat| {
+        let sender = shared.members.get_mut(&self.process.0).map(|state| {
             // The simulation fills in the real status before time advances.
-            seat.sights.entry(child.clone()).or_insert_with(|| watch::Sender::new(None)).subscribe()
+            state
+                .watches
+                .entry(child.clone())
+                .or_insert_with(|| watch::Sender::new(None))
+                .subscribe()
         });
-        sight.unwrap_or_else(|| watch::Sender::new(None).subscribe())
+        sender.unwrap_or_else(|| watch::Sender::new(None).subscribe())
     }
 
     fn open(&self, to: &MemberName) -> PendingStream {
@@ -187,21 +193,22 @@ impl ClusterView for Eyes {
                 reason: "the member is down or unreachable".to_owned(),
             };
             sleep(net.2).await;
-            let there = net.lock().seats.get(&to).map(|seat| (seat.streams.clone(), seat.number));
+            let there =
+                net.lock().members.get(&to).map(|state| (state.streams.clone(), state.number));
             let (there, number) = there.ok_or_else(unavailable)?;
             let pair = [from, (to, number)];
             if !net.connects(&pair) {
                 return Err(unavailable());
             }
-            let (ours, near) = duplex(UNDER_WAY);
-            let (far, theirs) = duplex(UNDER_WAY);
+            let (ours, near) = duplex(BUFFER_BYTES);
+            let (far, theirs) = duplex(BUFFER_BYTES);
             let take_up = Box::new(move || Ok(Box::new(theirs) as Stream));
             there.try_send(take_up).map_err(|_gone| unavailable())?;
             let ((near_in, near_out), (far_in, far_out)) = (split(near), split(far));
             // A failure in either direction closes the whole connection.
             let (forth, back) = (
-                net.clone().carry(near_in, far_out, pair.clone()),
-                net.clone().carry(far_in, near_out, pair.clone()),
+                net.clone().forward(near_in, far_out, pair.clone()),
+                net.clone().forward(far_in, near_out, pair.clone()),
             );
             net.1.spawn(async move {
                 tokio::select! {
@@ -214,7 +221,7 @@ impl ClusterView for Eyes {
     }
 }
 
-impl fmt::Debug for Eyes {
+impl fmt::Debug for SimLookout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Eyes").field("process", &self.process).finish_non_exhaustive()
     }

@@ -40,7 +40,7 @@
 
 mod calls;
 mod error;
-mod story;
+mod failure_report;
 
 use std::{
     collections::BTreeSet,
@@ -69,19 +69,19 @@ use tokio::{
 pub use self::error::KitError;
 use self::{
     calls::{Endpoint, Net},
-    story::{last_error, story},
+    failure_report::{last_error, report},
 };
 use crate::{
     fact::Fact,
     picture::Instance,
     plan::{BackendKind, Op, Options, Plan},
-    world::{Executor, Want, Workshop, World},
+    world::{ClientRequest, Executor, ExecutorFactory, World},
 };
 
 /// The interval between convergence checks.
-const LOOK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The request timeout, in virtual time.
-const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A simulated cluster whose members `m0`, `m1`, ... run your own children.
 ///
@@ -101,9 +101,9 @@ pub struct SimCluster {
 
 /// A clock that reads tokio's virtual time.
 #[derive(Debug)]
-struct Virtual(Instant);
+struct VirtualClock(Instant);
 
-impl Clock for Virtual {
+impl Clock for VirtualClock {
     fn now(&self) -> Now {
         let elapsed = self.0.elapsed();
         let millis = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
@@ -150,16 +150,16 @@ impl SimCluster {
         let net = Net::new(handle.clone(), plan.options.delay);
         let joins = net.clone();
         let began = runtime.block_on(async { Instant::now() });
-        let (clock, ttl) = (Arc::new(Virtual(began)), plan.options.lease_ttl);
+        let (clock, ttl) = (Arc::new(VirtualClock(began)), plan.options.lease_ttl);
         let make = Box::new(move |member: &MemberName| {
             // `kinds` already succeeded once above, so it is not expected to fail here.
             let runner = ChildRunner::new(kinds().unwrap_or_default(), handle.clone());
-            let mut runner = runner.with_leases(Arc::<Virtual>::clone(&clock), ttl);
+            let mut runner = runner.with_leases(Arc::<VirtualClock>::clone(&clock), ttl);
             let endpoint = joins.join(member, &mut runner);
-            Box::new(Real(runner, endpoint)) as Box<dyn Executor>
+            Box::new(TaskExecutor(runner, endpoint)) as Box<dyn Executor>
         });
         let mut world = World::new(&plan);
-        world.employ(Workshop { metadata, make });
+        world.set_executor_factory(ExecutorFactory { metadata, make });
         world.begin(&plan);
         let mut cluster = Self { world, runtime, net, began, wanted: BTreeSet::new(), seed };
         cluster.settle()?;
@@ -179,7 +179,7 @@ impl SimCluster {
         let until = self.world.time() + time;
         let (world, began) = (&mut self.world, self.began);
         self.runtime.block_on(run(world, &self.net, began, until));
-        self.judge()
+        self.check_invariants()
     }
 
     /// Advances time until the cluster converges: each desired child has exactly one ready
@@ -189,14 +189,15 @@ impl SimCluster {
     /// [`KitError::Broken`] if an invariant is violated or the cluster does not converge.
     /// [`KitError::NotRunning`] if a permanent child does not run, for example because it fails.
     pub fn settle(&mut self) -> Result<(), KitError> {
-        let deadline = self.world.time() + self.world.settles_within();
+        let deadline = self.world.time() + self.world.settle_timeout();
         loop {
-            self.run_for(LOOK)?;
+            self.run_for(CHECK_INTERVAL)?;
             let at = self.world.time();
-            let judged = self.world.judge_rest().map_err(|broken| KitError::broken(at, broken));
-            match judged.and_then(|()| self.all_run()) {
+            let checked =
+                self.world.check_converged().map_err(|broken| KitError::broken(at, broken));
+            match checked.and_then(|()| self.all_run()) {
                 Err(_) if at < deadline => {}
-                Err(error) => return Err(self.tell(error)),
+                Err(error) => return Err(self.print_failure(error)),
                 Ok(()) => return Ok(()),
             }
         }
@@ -218,7 +219,7 @@ impl SimCluster {
     pub fn start_child(&mut self, spec: ChildSpec) -> Result<(), KitError> {
         spec.validate()?;
         let (id, restart) = (spec.id.clone(), spec.restart);
-        self.ask(Want::Spec(Box::new(spec), StartMode::StartOrReplace))?;
+        self.ask(ClientRequest::Spec(Box::new(spec), StartMode::StartOrReplace))?;
         self.wanted.remove(&id);
         if restart == Restart::Permanent {
             self.wanted.insert(id);
@@ -232,7 +233,7 @@ impl SimCluster {
     /// As [`run_for`](Self::run_for).
     pub fn terminate_child(&mut self, id: &str) -> Result<(), KitError> {
         let id = ChildId::new(id)?;
-        self.ask(Want::Terminate(id.clone()))?;
+        self.ask(ClientRequest::Terminate(id.clone()))?;
         self.wanted.remove(&id);
         Ok(())
     }
@@ -314,7 +315,7 @@ impl SimCluster {
     /// [`KitError::Broken`] if an invariant is violated.
     pub fn happen(&mut self, op: Op) -> Result<(), KitError> {
         self.world.operate(op);
-        self.judge()
+        self.check_invariants()
     }
 
     /// Calls a child through the member `via` and advances time until it replies.
@@ -328,12 +329,12 @@ impl SimCluster {
         request: &C::Request,
     ) -> Result<C::Reply, KitError> {
         let (asker, id, request) = (self.asker(via)?, ChildId::new(id)?, request.clone());
-        let call = async move { asker.call::<C>(&id, &request, ANSWER_WITHIN).await };
+        let call = async move { asker.call::<C>(&id, &request, REQUEST_TIMEOUT).await };
         let call = self.spawn(call);
         while !call.0.is_finished() {
             self.run_for(Duration::from_millis(1))?;
         }
-        let replied = self.finished(call).ok_or(KitError::NoAnswer(ANSWER_WITHIN))?;
+        let replied = self.finished(call).ok_or(KitError::NoAnswer(REQUEST_TIMEOUT))?;
         Ok(replied?)
     }
 
@@ -379,14 +380,14 @@ impl SimCluster {
         self.world.trace()
     }
 
-    fn ask(&mut self, want: Want) -> Result<(), KitError> {
+    fn ask(&mut self, client_request: ClientRequest) -> Result<(), KitError> {
         let via = MemberName::new("m0")?;
-        self.world.want(via, want);
-        let deadline = self.world.time() + ANSWER_WITHIN;
+        self.world.client_request(via, client_request);
+        let deadline = self.world.time() + REQUEST_TIMEOUT;
         while self.world.has_open_requests() {
             self.run_for(Duration::from_millis(1))?;
             if self.world.time() >= deadline {
-                return Err(KitError::NoAnswer(ANSWER_WITHIN));
+                return Err(KitError::NoAnswer(REQUEST_TIMEOUT));
             }
         }
         match self.world.take_refusal() {
@@ -395,17 +396,19 @@ impl SimCluster {
         }
     }
 
-    fn judge(&self) -> Result<(), KitError> {
+    fn check_invariants(&self) -> Result<(), KitError> {
         match self.world.broken() {
-            Some((at, violation)) => Err(self.tell(KitError::broken(at, violation.clone()))),
+            Some((at, violation)) => {
+                Err(self.print_failure(KitError::broken(at, violation.clone())))
+            }
             None => Ok(()),
         }
     }
 
     /// Prints the events that led to `error` to stderr, then returns the error.
     #[expect(clippy::print_stderr, reason = "the test harness shows stderr on failure")]
-    fn tell(&self, error: KitError) -> KitError {
-        eprintln!("{}", story(self.seed, &error, self.trace()));
+    fn print_failure(&self, error: KitError) -> KitError {
+        eprintln!("{}", report(self.seed, &error, self.trace()));
         error
     }
 }
@@ -421,7 +424,7 @@ impl Drop for SimCluster {
 pub struct Beside<T>(JoinHandle<T>);
 
 /// The interval at which callers receive updated child locations.
-const GLANCE: Duration = Duration::from_millis(1);
+const WATCH_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Runs the simulation and the real child tasks in lockstep until `until`.
 async fn run(world: &mut World, calls: &Net, began: Instant, until: Timestamp) {
@@ -431,13 +434,13 @@ async fn run(world: &mut World, calls: &Net, began: Instant, until: Timestamp) {
         world.take_real();
         let is_asked = calls.is_used();
         if is_asked {
-            calls.look(|member, child| world.seen_by(member, child));
+            calls.update_watches(|member, child| world.seen_by(member, child));
         }
         if now >= until || world.broken().is_some() {
             return;
         }
         let next = world.next_at().map_or(until, |at| at.min(until));
-        let next = if is_asked { next.min(now + GLANCE) } else { next };
+        let next = if is_asked { next.min(now + WATCH_INTERVAL) } else { next };
         let mut wait = pin!(tokio::time::sleep_until(began + next.since(Timestamp::ZERO)));
         poll_fn(|context| match world.poll_real(context) {
             Poll::Ready(()) => Poll::Ready(()),
@@ -449,9 +452,9 @@ async fn run(world: &mut World, calls: &Net, began: Instant, until: Timestamp) {
 
 /// Runs the real child tasks of one simulated process.
 #[derive(Debug)]
-struct Real(ChildRunner, Endpoint);
+struct TaskExecutor(ChildRunner, Endpoint);
 
-impl Executor for Real {
+impl Executor for TaskExecutor {
     fn start(&mut self, member: &MemberName, start: StartChild) {
         self.0.start(member.clone(), start);
     }

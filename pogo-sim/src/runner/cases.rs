@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_drawn_from_what_is_asked_for_and_stay_with_the_seed() {
+    fn sizes_are_in_range_and_deterministic() {
         let all = cases(Source::Cluster, Some(Mode::Quorum), None);
         let mut nodes: Vec<usize> = (0..200)
             .map(|seed| {

@@ -51,7 +51,7 @@ fn check_that_fails_is_a_violation_with_its_plan() {
 }
 
 #[test]
-fn answer_no_ends_a_batch_that_has_no_end() {
+fn callback_can_stop_an_unbounded_batch() {
     let mut runs = 0;
     run_cases(&settings(0..u64::MAX, 2), &calm, &mut |run| {
         runs += usize::from(run.is_some());
@@ -62,7 +62,7 @@ fn answer_no_ends_a_batch_that_has_no_end() {
 
 /// Imitates nondeterminism by changing the seed between the two runs.
 #[test]
-fn run_that_differs_from_its_repetition_breaks_s19() {
+fn nondeterminism_is_detected() {
     static SECOND: AtomicBool = AtomicBool::new(false);
     let outcome = run_plan(&calm(1).plan);
     let other = run_plan(&calm(2).plan);

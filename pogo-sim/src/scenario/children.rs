@@ -9,7 +9,7 @@ use pogo_core::{
 
 use super::{
     Scenario,
-    script::{Script, children, members, runs_exactly},
+    plan_builder::{PlanBuilder, children, members, runs_exactly},
 };
 use crate::{
     fact::Fact,
@@ -30,15 +30,15 @@ pub(super) const COMPLETED_STAYS_DONE: Scenario =
     Scenario { name: "completed", plan: completed, check: Some(none_runs_again) };
 
 fn poison(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
+    let mut builder = PlanBuilder::new(seed);
     let hosts = members(0, 5);
-    script.boot(&hosts, 500);
-    script.start(&hosts, &children(0, 20), ChildPlan::default());
-    script.wait(3_000, 5_000);
+    builder.boot(&hosts, 500);
+    builder.start(&hosts, &children(0, 20), ChildPlan::default());
+    builder.wait(3_000, 5_000);
     let start = Start::Kills(Duration::from_millis(50));
-    script.start(&hosts, &children(20, 1), ChildPlan { start, ..ChildPlan::default() });
-    script.wait(5_000, 10_000);
-    script.end()
+    builder.start(&hosts, &children(20, 1), ChildPlan { start, ..ChildPlan::default() });
+    builder.wait(5_000, 10_000);
+    builder.end()
 }
 
 /// Checks that exactly three members crashed, or up to four with packet loss. Gossip acknowledges a
@@ -55,31 +55,31 @@ fn three_crashes(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
 }
 
 fn terminated(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
+    let mut builder = PlanBuilder::new(seed);
     let hosts = members(0, 4);
-    script.boot(&hosts, 500);
+    builder.boot(&hosts, 500);
     let all = children(0, 12);
-    script.start(&hosts, &all, ChildPlan::default());
-    script.wait(3_000, 4_000);
+    builder.start(&hosts, &all, ChildPlan::default());
+    builder.wait(3_000, 4_000);
     let mut others = hosts.clone();
-    let away: BTreeSet<MemberName> = script.take(&mut others, 1).into_iter().collect();
-    let crashes = script.chance(500);
+    let away: BTreeSet<MemberName> = builder.take(&mut others, 1).into_iter().collect();
+    let crashes = builder.chance(500);
     if crashes {
         for member in away.iter().cloned() {
-            script.op(Op::Crash { member, silent: true });
+            builder.op(Op::Crash { member, silent: true });
         }
     } else {
-        script.op(Op::Cut(vec![away.clone(), others.iter().cloned().collect()]));
+        builder.op(Op::Cut(vec![away.clone(), others.iter().cloned().collect()]));
     }
-    script.wait(0, 8_000);
+    builder.wait(0, 8_000);
     let mut ended = all.clone();
     ended.truncate(6);
-    script.terminate(&others, &ended);
-    script.wait(0, 8_000);
+    builder.terminate(&others, &ended);
+    builder.wait(0, 8_000);
     for member in away.into_iter().filter(|_| crashes) {
-        script.op(Op::Boot(member));
+        builder.op(Op::Boot(member));
     }
-    script.end()
+    builder.end()
 }
 
 fn six_are_gone(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
@@ -87,28 +87,28 @@ fn six_are_gone(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
 }
 
 fn completed(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
+    let mut builder = PlanBuilder::new(seed);
     let mut hosts = members(0, 3);
-    script.boot(&hosts, 500);
-    script.start(&hosts, &children(0, 6), ChildPlan::default());
+    builder.boot(&hosts, 500);
+    builder.start(&hosts, &children(0, 6), ChildPlan::default());
     let then = Then::Ends(Duration::from_secs(1));
     for (first, restart) in [(6, Restart::Transient), (9, Restart::Temporary)] {
         let plan = ChildPlan { then, restart, ..ChildPlan::default() };
-        script.start(&hosts, &children(first, 3), plan);
+        builder.start(&hosts, &children(first, 3), plan);
     }
-    script.wait(11_000, 15_000);
+    builder.wait(11_000, 15_000);
     for newcomer in members(3, 3) {
-        script.op(Op::Boot(newcomer.clone()));
-        script.wait(1_000, 2_000);
-        for old in script.take(&mut hosts, 1) {
-            script.lose(old);
+        builder.op(Op::Boot(newcomer.clone()));
+        builder.wait(1_000, 2_000);
+        for old in builder.take(&mut hosts, 1) {
+            builder.lose(old);
         }
-        let failover = script.failover();
-        script.wait(failover, failover + 2_000);
+        let failover = builder.failover();
+        builder.wait(failover, failover + 2_000);
         hosts.push(newcomer);
         hosts.rotate_right(1);
     }
-    script.end()
+    builder.end()
 }
 
 fn none_runs_again(_plan: &Plan, outcome: &Outcome) -> Result<(), String> {

@@ -12,7 +12,7 @@ const EARLY: Duration = Duration::from_secs(2);
 
 /// The number of detection windows that an isolated member needs to declare its peers failed. It
 /// first assumes that it is slow itself (Lifeguard).
-const LONELY: u32 = 2;
+const ISOLATED_WINDOWS: u32 = 2;
 
 /// Converts a plan to use gossip.
 ///
@@ -38,12 +38,12 @@ pub(super) fn over_gossip(mut plan: Plan) -> Plan {
     options.copies = pick("copies", [0, 0, 10, 50]);
     options.encoded = draws.chance("gossip option", "encoded", 0, 10);
     options.seeds = if few_seeds { 3 } else { 0 };
-    let lonely = options.detection * LONELY;
+    let isolated_detection = options.detection * ISOLATED_WINDOWS;
     let mut later = Duration::ZERO;
     for (at, op) in &mut plan.ops {
         *at += later;
         if matches!(op, Op::Cut(_)) {
-            later += lonely;
+            later += isolated_detection;
         }
         if let Op::Start { plan, .. } | Op::Replace { plan, .. } = op {
             plan.exclusivity = None;

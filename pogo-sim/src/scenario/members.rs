@@ -6,7 +6,7 @@ use pogo_core::id::{ChildId, MemberName};
 
 use super::{
     Scenario,
-    script::{Script, children, members, picture_at, picture_before, runs_exactly},
+    plan_builder::{PlanBuilder, children, members, picture_at, picture_before, runs_exactly},
 };
 use crate::{
     fact::{Fact, Started},
@@ -29,23 +29,23 @@ pub(super) const CRASH_EACH: Scenario =
 
 const CHILDREN: usize = 40;
 
-fn begin(script: &mut Script, count: usize) -> Vec<MemberName> {
+fn begin(builder: &mut PlanBuilder, count: usize) -> Vec<MemberName> {
     let hosts = members(0, count);
-    script.boot(&hosts, 500);
-    script.start(&hosts, &children(0, CHILDREN), ChildPlan::default());
-    script.wait(3_000, 5_000);
+    builder.boot(&hosts, 500);
+    builder.start(&hosts, &children(0, CHILDREN), ChildPlan::default());
+    builder.wait(3_000, 5_000);
     hosts
 }
 
 fn join(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
-    let count = 1 + usize::try_from(script.below(6)).unwrap_or(0);
-    begin(&mut script, count);
+    let mut builder = PlanBuilder::new(seed);
+    let count = 1 + usize::try_from(builder.below(6)).unwrap_or(0);
+    begin(&mut builder, count);
     for joiner in members(count, 1) {
-        script.op(Op::Boot(joiner));
+        builder.op(Op::Boot(joiner));
     }
-    script.wait(5_000, 6_000);
-    script.end()
+    builder.wait(5_000, 6_000);
+    builder.end()
 }
 
 fn only_to_joiner(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
@@ -66,15 +66,15 @@ fn only_to_joiner(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
 }
 
 fn leave(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
-    let count = 2 + usize::try_from(script.below(6)).unwrap_or(0);
-    let mut hosts = begin(&mut script, count);
-    for leaver in script.take(&mut hosts, 1) {
-        script.lose(leaver);
+    let mut builder = PlanBuilder::new(seed);
+    let count = 2 + usize::try_from(builder.below(6)).unwrap_or(0);
+    let mut hosts = begin(&mut builder, count);
+    for leaver in builder.take(&mut hosts, 1) {
+        builder.lose(leaver);
     }
-    let failover = script.failover();
-    script.wait(failover, failover + 1_000);
-    script.end()
+    let failover = builder.failover();
+    builder.wait(failover, failover + 1_000);
+    builder.end()
 }
 
 fn only_from_leaver(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
@@ -95,9 +95,9 @@ fn only_from_leaver(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
 }
 
 /// Returns the starts of the plan's children after the first event that matches the predicate.
-fn starts_after(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -> Vec<Started> {
+fn starts_after(outcome: &Outcome, predicate: impl Fn(&Fact) -> bool) -> Vec<Started> {
     let known: BTreeSet<ChildId> = children(0, CHILDREN).into_iter().collect();
-    let after = outcome.trace.iter().skip_while(|(_, fact)| !is_it(fact));
+    let after = outcome.trace.iter().skip_while(|(_, fact)| !predicate(fact));
     after
         .filter_map(|(_, fact)| match fact {
             Fact::Started(start) if known.contains(&start.child) => Some(start.clone()),
@@ -107,17 +107,17 @@ fn starts_after(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -> Vec<Started
 }
 
 fn crash_each(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
-    let hosts = begin(&mut script, 4);
+    let mut builder = PlanBuilder::new(seed);
+    let hosts = begin(&mut builder, 4);
     for member in hosts {
-        let silent = script.chance(500);
-        script.op(Op::Crash { member: member.clone(), silent });
-        let failover = script.failover();
-        script.wait(failover + 500, failover + 2_000);
-        script.op(Op::Boot(member));
-        script.wait(3_000, 4_000);
+        let silent = builder.chance(500);
+        builder.op(Op::Crash { member: member.clone(), silent });
+        let failover = builder.failover();
+        builder.wait(failover + 500, failover + 2_000);
+        builder.op(Op::Boot(member));
+        builder.wait(3_000, 4_000);
     }
-    script.end()
+    builder.end()
 }
 
 fn all_run_in_time(plan: &Plan, outcome: &Outcome) -> Result<(), String> {

@@ -1,18 +1,18 @@
 //! Named scenarios. Each generates a plan from a seed and may add its own check of the outcome.
 
-mod at_once;
-mod calm;
 mod chaos;
 mod children;
 pub mod cluster;
-mod forming;
+mod formation;
 mod gossip;
+mod idle;
 mod members;
 mod netsplit;
+mod plan_builder;
+mod races;
 mod rolling;
-mod script;
 mod store;
-mod stores;
+mod store_faults;
 mod strict;
 mod swarm;
 
@@ -57,8 +57,8 @@ pub const ALL: &[Scenario] = &[
     children::POISON,
     children::TERMINATED_STAYS_GONE,
     children::COMPLETED_STAYS_DONE,
-    forming::FORMING,
-    calm::CALM,
+    formation::FORMING,
+    idle::CALM,
     rolling::ROLLING,
     rolling::DRAIN_TWO,
     rolling::CRASH_MANY,
@@ -66,8 +66,8 @@ pub const ALL: &[Scenario] = &[
     strict::LONG_PAUSE,
     strict::CUT_OFF,
     swarm::SWARM,
-    at_once::AT_ONCE,
-    stores::STORE_FAULTS,
+    races::AT_ONCE,
+    store_faults::STORE_FAULTS,
 ];
 
 /// Looks up a scenario by name.

@@ -7,7 +7,7 @@ use pogo_core::id::MemberName;
 
 use super::{
     Scenario,
-    script::{Script, children, members, picture_before, runs_exactly},
+    plan_builder::{PlanBuilder, children, members, picture_before, runs_exactly},
 };
 use crate::{
     fact::Fact,
@@ -19,16 +19,16 @@ use crate::{
 pub(super) const NETSPLIT: Scenario = Scenario { name: "netsplit", plan, check: Some(check) };
 
 fn plan(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
+    let mut builder = PlanBuilder::new(seed);
     let mut hosts = members(0, 3);
-    script.boot(&hosts, 1_000);
-    script.start(&hosts, &children(0, 10), ChildPlan::default());
-    script.wait(2_500, 4_000);
-    let alone: BTreeSet<MemberName> = script.take(&mut hosts, 1).into_iter().collect();
-    script.op(Op::Cut(vec![alone, hosts.into_iter().collect()]));
-    script.now += script.failover();
-    script.wait(500, 10_000);
-    script.end()
+    builder.boot(&hosts, 1_000);
+    builder.start(&hosts, &children(0, 10), ChildPlan::default());
+    builder.wait(2_500, 4_000);
+    let alone: BTreeSet<MemberName> = builder.take(&mut hosts, 1).into_iter().collect();
+    builder.op(Op::Cut(vec![alone, hosts.into_iter().collect()]));
+    builder.now += builder.failover();
+    builder.wait(500, 10_000);
+    builder.end()
 }
 
 fn check(plan: &Plan, outcome: &Outcome) -> Result<(), String> {

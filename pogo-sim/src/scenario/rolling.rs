@@ -6,7 +6,7 @@ use pogo_core::id::ChildId;
 
 use super::{
     Scenario,
-    script::{Script, children, members, runs_exactly},
+    plan_builder::{PlanBuilder, children, members, runs_exactly},
 };
 use crate::{
     fact::Fact,
@@ -32,24 +32,24 @@ const MEMBERS: usize = 5;
 /// The limit on average moves per child: one away from its member and one back.
 const MOVES_PER_CHILD: f64 = 2.05;
 
-fn begin(seed: u64) -> Script {
-    let mut script = Script::new(seed);
+fn begin(seed: u64) -> PlanBuilder {
+    let mut builder = PlanBuilder::new(seed);
     let hosts = members(0, MEMBERS);
-    script.boot(&hosts, 500);
-    script.start(&hosts, &children(0, CHILDREN), ChildPlan::default());
-    script.wait(3_000, 5_000);
-    script
+    builder.boot(&hosts, 500);
+    builder.start(&hosts, &children(0, CHILDREN), ChildPlan::default());
+    builder.wait(3_000, 5_000);
+    builder
 }
 
 fn rolling(seed: u64) -> Plan {
-    let mut script = begin(seed);
+    let mut builder = begin(seed);
     for member in members(0, MEMBERS) {
-        script.op(Op::Drain { member: member.clone(), deadline: Duration::from_secs(20) });
-        script.wait(6_000, 8_000);
-        script.op(Op::Boot(member));
-        script.wait(5_000, 7_000);
+        builder.op(Op::Drain { member: member.clone(), deadline: Duration::from_secs(20) });
+        builder.wait(6_000, 8_000);
+        builder.op(Op::Boot(member));
+        builder.wait(5_000, 7_000);
     }
-    script.end()
+    builder.end()
 }
 
 fn moves_little(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
@@ -69,20 +69,20 @@ fn moves_little(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
 }
 
 fn drain_two(seed: u64) -> Plan {
-    let mut script = begin(seed);
+    let mut builder = begin(seed);
     let hosts = members(0, MEMBERS);
-    let [first, second, third, ..] = hosts.as_slice() else { return script.end() };
+    let [first, second, third, ..] = hosts.as_slice() else { return builder.end() };
     let deadline = Duration::from_secs(30);
-    script.op(Op::Cordon { via: third.clone(), member: third.clone() });
-    script.wait(500, 1_000);
+    builder.op(Op::Cordon { via: third.clone(), member: third.clone() });
+    builder.wait(500, 1_000);
     for member in [first, second] {
-        script.op(Op::Drain { member: member.clone(), deadline });
-        script.wait(0, 300);
+        builder.op(Op::Drain { member: member.clone(), deadline });
+        builder.wait(0, 300);
     }
-    script.wait(10_000, 12_000);
-    script.op(Op::Uncordon { via: third.clone(), member: third.clone() });
-    script.wait(1_000, 2_000);
-    script.end()
+    builder.wait(10_000, 12_000);
+    builder.op(Op::Uncordon { via: third.clone(), member: third.clone() });
+    builder.wait(1_000, 2_000);
+    builder.end()
 }
 
 /// Checks that all children run on the remaining members. Invariants S13 and S14 check the drain
@@ -96,17 +96,17 @@ fn all_taken_up(plan: &Plan, outcome: &Outcome) -> Result<(), String> {
 }
 
 fn crash_many(seed: u64) -> Plan {
-    let mut script = begin(seed);
+    let mut builder = begin(seed);
     let hosts = members(0, MEMBERS);
     for (from, to) in [(0, 2), (2, 4)] {
         for member in hosts.iter().take(to).skip(from) {
-            let silent = script.chance(500);
-            script.op(Op::Crash { member: member.clone(), silent });
+            let silent = builder.chance(500);
+            builder.op(Op::Crash { member: member.clone(), silent });
         }
-        let failover = script.failover();
-        script.wait(failover + 500, failover + 2_000);
+        let failover = builder.failover();
+        builder.wait(failover + 500, failover + 2_000);
     }
-    script.end()
+    builder.end()
 }
 
 fn all_run(plan: &Plan, outcome: &Outcome) -> Result<(), String> {

@@ -6,7 +6,7 @@ use pogo_core::spec::Exclusivity;
 
 use super::{
     Scenario,
-    script::{Script, children, members, runs_exactly},
+    plan_builder::{PlanBuilder, children, members, runs_exactly},
 };
 use crate::{
     plan::{ChildPlan, Op, Plan, Stop},
@@ -29,47 +29,47 @@ pub(super) const CUT_OFF: Scenario =
 
 const CHILDREN: usize = 20;
 
-fn begin(seed: u64, stop: Stop, grace: Duration) -> Script {
-    let mut script = Script::new(seed);
+fn begin(seed: u64, stop: Stop, grace: Duration) -> PlanBuilder {
+    let mut builder = PlanBuilder::new(seed);
     let hosts = members(0, 3);
-    script.boot(&hosts, 500);
+    builder.boot(&hosts, 500);
     let exclusivity = Some(Exclusivity::Strict);
     let plan = ChildPlan { stop, grace, exclusivity, ..ChildPlan::default() };
-    script.start(&hosts, &children(0, CHILDREN), plan);
-    script.wait(3_000, 5_000);
-    script
+    builder.start(&hosts, &children(0, CHILDREN), plan);
+    builder.wait(3_000, 5_000);
+    builder
 }
 
 fn deaf_drain(seed: u64) -> Plan {
-    let mut script = begin(seed, Stop::Ignored, Duration::from_secs(60));
+    let mut builder = begin(seed, Stop::Ignored, Duration::from_secs(60));
     for member in members(0, 1) {
-        script.op(Op::Drain { member, deadline: Duration::from_secs(30) });
+        builder.op(Op::Drain { member, deadline: Duration::from_secs(30) });
     }
-    script.wait(100_000, 101_000);
-    script.end()
+    builder.wait(100_000, 101_000);
+    builder.end()
 }
 
 fn long_pause(seed: u64) -> Plan {
-    let mut script = begin(seed, Stop::After(Duration::from_millis(5)), Duration::from_secs(1));
+    let mut builder = begin(seed, Stop::After(Duration::from_millis(5)), Duration::from_secs(1));
     for member in members(0, 2) {
-        let ttl = script.plan.options.lease_ttl;
-        script.op(Op::Pause { member, lasts: ttl * 3 });
+        let ttl = builder.plan.options.lease_ttl;
+        builder.op(Op::Pause { member, lasts: ttl * 3 });
         let pause = u64::try_from(ttl.as_millis()).unwrap_or(0) * 3;
-        script.wait(pause + 5_000, pause + 8_000);
+        builder.wait(pause + 5_000, pause + 8_000);
     }
-    script.end()
+    builder.end()
 }
 
 fn cut_off(seed: u64) -> Plan {
-    let mut script = begin(seed, Stop::After(Duration::from_millis(5)), Duration::from_secs(1));
-    let ttl = u64::try_from(script.plan.options.lease_ttl.as_millis()).unwrap_or(0);
+    let mut builder = begin(seed, Stop::After(Duration::from_millis(5)), Duration::from_secs(1));
+    let ttl = u64::try_from(builder.plan.options.lease_ttl.as_millis()).unwrap_or(0);
     for member in members(0, 2) {
-        script.op(Op::Cut(vec![[member].into()]));
-        script.wait(ttl * 2, ttl * 3);
-        script.op(Op::Heal);
-        script.wait(5_000, 6_000);
+        builder.op(Op::Cut(vec![[member].into()]));
+        builder.wait(ttl * 2, ttl * 3);
+        builder.op(Op::Heal);
+        builder.wait(5_000, 6_000);
     }
-    script.end()
+    builder.end()
 }
 
 fn all_run(plan: &Plan, outcome: &Outcome) -> Result<(), String> {

@@ -10,7 +10,7 @@ use pogo_core::{
 
 use super::{
     Scenario,
-    script::{Script, children, members},
+    plan_builder::{PlanBuilder, children, members},
 };
 use crate::plan::{ChildPlan, Op, Plan, Start, Stop, Then};
 
@@ -49,77 +49,77 @@ const FAULTS: &[Family] = &[
 const WORK: &[Family] = &[Family::Start, Family::Replace, Family::Terminate, Family::Restart];
 
 fn plan(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
-    let hosts = members(0, 2 + usize::try_from(script.below(5)).unwrap_or(0));
-    let ids = children(0, 5 + usize::try_from(script.below(20)).unwrap_or(0));
-    script.boot(&hosts, 2_000);
-    script.start(&hosts, &ids, ChildPlan::default());
+    let mut builder = PlanBuilder::new(seed);
+    let hosts = members(0, 2 + usize::try_from(builder.below(5)).unwrap_or(0));
+    let ids = children(0, 5 + usize::try_from(builder.below(20)).unwrap_or(0));
+    builder.boot(&hosts, 2_000);
+    builder.start(&hosts, &ids, ChildPlan::default());
     let mut families = Vec::new();
     for family in FAULTS.iter().chain(WORK) {
-        if script.chance(500) {
-            let weight = usize::try_from(1 + script.below(4)).unwrap_or(1);
+        if builder.chance(500) {
+            let weight = usize::try_from(1 + builder.below(4)).unwrap_or(1);
             families.extend(std::iter::repeat_n(*family, weight));
         }
     }
-    let from = script.now;
-    let mut times: Vec<u64> = (0..OPS).map(|_| from + script.below(MILLIS)).collect();
+    let from = builder.now;
+    let mut times: Vec<u64> = (0..OPS).map(|_| from + builder.below(MILLIS)).collect();
     times.sort_unstable();
     for at in times {
-        script.now = at;
-        if let Some(family) = script.pick(&families) {
-            happen(&mut script, family, &hosts, &ids);
+        builder.now = at;
+        if let Some(family) = builder.pick(&families) {
+            schedule(&mut builder, family, &hosts, &ids);
         }
     }
-    script.end()
+    builder.end()
 }
 
-fn happen(script: &mut Script, family: Family, hosts: &[MemberName], ids: &[ChildId]) {
+fn schedule(builder: &mut PlanBuilder, family: Family, hosts: &[MemberName], ids: &[ChildId]) {
     let (Some(via), Some(member), Some(child)) =
-        (script.pick(hosts), script.pick(hosts), script.pick(ids))
+        (builder.pick(hosts), builder.pick(hosts), builder.pick(ids))
     else {
         return;
     };
     let op = match family {
-        Family::Crash | Family::Leave => return lose_for_a_while(script, family, member),
-        Family::Cut => return cut_for_a_while(script, hosts),
-        Family::Delay => Op::Delay(Duration::from_millis(script.below(300))),
+        Family::Crash | Family::Leave => return lose_for_a_while(builder, family, member),
+        Family::Cut => return cut_for_a_while(builder, hosts),
+        Family::Delay => Op::Delay(Duration::from_millis(builder.below(300))),
         Family::Evict => Op::Evict(member),
-        Family::Cordon if script.chance(500) => Op::Cordon { via, member },
+        Family::Cordon if builder.chance(500) => Op::Cordon { via, member },
         Family::Cordon => Op::Uncordon { via, member },
         Family::Fail => Op::Fail(child),
-        Family::Start => Op::Start { via, children: vec![child], plan: child_plan(script) },
-        Family::Replace => Op::Replace { via, child, plan: child_plan(script) },
+        Family::Start => Op::Start { via, children: vec![child], plan: child_plan(builder) },
+        Family::Replace => Op::Replace { via, child, plan: child_plan(builder) },
         Family::Terminate => Op::Terminate { via, child },
         Family::Restart => Op::Restart { via, child },
     };
-    script.op(op);
+    builder.op(op);
 }
 
 /// Stops a member and restarts it after a random delay.
-fn lose_for_a_while(script: &mut Script, family: Family, member: MemberName) {
-    let silent = script.chance(500);
-    script.op(match family {
+fn lose_for_a_while(builder: &mut PlanBuilder, family: Family, member: MemberName) {
+    let silent = builder.chance(500);
+    builder.op(match family {
         Family::Crash => Op::Crash { member: member.clone(), silent },
         _ if silent => Op::Shutdown(member.clone()),
         _ => Op::Drain { member: member.clone(), deadline: Duration::from_secs(5) },
     });
-    script.wait(0, 8_000);
-    script.op(Op::Boot(member));
+    builder.wait(0, 8_000);
+    builder.op(Op::Boot(member));
 }
 
-fn cut_for_a_while(script: &mut Script, hosts: &[MemberName]) {
+fn cut_for_a_while(builder: &mut PlanBuilder, hosts: &[MemberName]) {
     let mut near = hosts.to_vec();
-    let far = usize::try_from(1 + script.below(hosts.len() as u64)).unwrap_or(1);
-    let far: BTreeSet<MemberName> = script.take(&mut near, far).into_iter().collect();
-    script.op(Op::Cut(vec![far]));
-    script.wait(0, 12_000);
-    script.op(Op::Heal);
+    let far = usize::try_from(1 + builder.below(hosts.len() as u64)).unwrap_or(1);
+    let far: BTreeSet<MemberName> = builder.take(&mut near, far).into_iter().collect();
+    builder.op(Op::Cut(vec![far]));
+    builder.wait(0, 12_000);
+    builder.op(Op::Heal);
 }
 
-fn child_plan(script: &mut Script) -> ChildPlan {
+fn child_plan(builder: &mut PlanBuilder) -> ChildPlan {
     let mut plan = ChildPlan::default();
-    let some = Duration::from_millis(1 + script.below(500));
-    match script.below(12) {
+    let some = Duration::from_millis(1 + builder.below(500));
+    match builder.below(12) {
         0 => plan.start = Start::Fails(some),
         1 => plan.start = Start::Hangs,
         2 => plan.then = Then::Fails(some),
@@ -128,7 +128,7 @@ fn child_plan(script: &mut Script) -> ChildPlan {
         5 => plan.stop = Stop::Ignored,
         6 => plan.start = Start::Ready(some),
         7 => plan.stop = Stop::After(some),
-        _ => plan.value = u32::try_from(script.below(3)).unwrap_or(0),
+        _ => plan.value = u32::try_from(builder.below(3)).unwrap_or(0),
     }
     plan
 }

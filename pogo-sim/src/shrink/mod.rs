@@ -4,12 +4,12 @@
 //! times. It edits the plan's text, so new operations need no support here. A candidate must
 //! violate the same invariant for the same kind of child; otherwise it may show a different bug.
 
-mod draft;
-mod sameness;
+mod editable_plan;
+mod failure_signature;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use self::{draft::Draft, sameness::Sameness};
+use self::{editable_plan::Draft, failure_signature::FailureSignature};
 use crate::{invariant::Violation, plan::Plan};
 
 /// The default time limit for shrinking a plan.
@@ -25,16 +25,16 @@ pub fn shrink(
     run: &mut dyn FnMut(&Plan) -> Option<Violation>,
     is_over: &mut dyn FnMut() -> bool,
 ) -> Plan {
-    let sameness = Sameness::new(plan, violation);
+    let signature = FailureSignature::new(plan, violation);
     let draft = Draft::new(plan);
-    let mut shrinker = Shrinker { draft, sameness, run, is_over };
+    let mut shrinker = Shrinker { draft, signature, run, is_over };
     loop {
         let before = shrinker.draft.clone();
         shrinker.drop_lines();
         shrinker.drop_names();
         shrinker.merge_names();
-        shrinker.make_plain();
-        shrinker.make_short();
+        shrinker.drop_settings();
+        shrinker.halve_values();
         if shrinker.draft == before || (shrinker.is_over)() {
             break;
         }
@@ -45,7 +45,7 @@ pub fn shrink(
 
 struct Shrinker<'a> {
     draft: Draft,
-    sameness: Sameness,
+    signature: FailureSignature,
     run: &'a mut dyn FnMut(&Plan) -> Option<Violation>,
     is_over: &'a mut dyn FnMut() -> bool,
 }
@@ -57,7 +57,7 @@ impl Shrinker<'_> {
             return false;
         }
         let Some(plan) = draft.plan() else { return false };
-        if !self.sameness.holds(&plan, || (self.run)(&plan)) {
+        if !self.signature.holds(&plan, || (self.run)(&plan)) {
             return false;
         }
         self.draft = draft;
@@ -102,7 +102,8 @@ impl Shrinker<'_> {
     fn merge_names(&mut self) {
         for name in self.draft.names().into_iter().rev() {
             for other in self.draft.names() {
-                let alike = draft::stem(&other) == draft::stem(&name) && other < name;
+                let alike =
+                    editable_plan::stem(&other) == editable_plan::stem(&name) && other < name;
                 if alike && self.accept(self.draft.renamed(&name, &other)) {
                     break;
                 }
@@ -111,7 +112,7 @@ impl Shrinker<'_> {
     }
 
     /// Removes options and child behaviour settings that the failure does not need.
-    fn make_plain(&mut self) {
+    fn drop_settings(&mut self) {
         let mut at = 0;
         while at < self.draft.options.len() {
             let mut draft = self.draft.clone();
@@ -135,7 +136,7 @@ impl Shrinker<'_> {
     }
 
     /// Repeatedly halves the gaps between operations, durations and probabilities.
-    fn make_short(&mut self) {
+    fn halve_values(&mut self) {
         while self.accept(self.draft.halved()) {}
         for at in 0..self.draft.lines.len() {
             while self.accept(self.draft.sooner(at)) {}

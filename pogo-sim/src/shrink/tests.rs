@@ -63,7 +63,7 @@ fn only_what_a_failure_needs_is_left() {
 }
 
 #[test]
-fn plan_that_breaks_another_law_or_another_subject_is_not_the_same() {
+fn shrinking_rejects_a_different_invariant_or_child() {
     let start = "1 boot m0\n2 start m0 c1 start=20ms stop=5ms\n";
     let plan = plan(&format!("seed 1\n{start}3 terminate m0 c1\n"));
     let violation = breaks(Some("c1"), "it runs on m0");
@@ -84,7 +84,7 @@ fn plan_that_breaks_another_law_or_another_subject_is_not_the_same() {
 
 /// Shrinking must keep the affected child's start, or the plan would show a different bug.
 #[test]
-fn subject_that_was_asked_for_stays_asked_for() {
+fn shrinking_keeps_the_start_of_the_affected_child() {
     let plan = busy();
     let violation = breaks(Some("c2"), "it runs on m0");
     let mut run =
@@ -122,7 +122,7 @@ fn times_and_probabilities_are_halved_as_far_as_it_fails() {
 }
 
 #[test]
-fn work_ends_when_its_time_is_over() {
+fn shrinking_stops_at_its_deadline() {
     let plan = busy();
     let violation = breaks(None, "always");
     let runs = Cell::new(0);

@@ -14,15 +14,15 @@ use pogo_core::{
 
 use super::{
     SessionId,
+    data_loss::SeenCommits,
     keys::{Commit, Path, Value},
-    past::Known,
     server::Server,
 };
 use crate::draw::Draws;
 
 /// The latency parameters of the store.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Pace {
+pub(super) struct Latency {
     pub(super) draws: Draws,
     pub(super) latency: Duration,
     pub(super) delay: Duration,
@@ -32,13 +32,13 @@ pub(super) struct Pace {
 
 /// A per-connection random stream for sampling delays.
 #[derive(Debug, Clone)]
-pub(super) struct Line {
+pub(super) struct DelaySampler {
     pub(super) name: MemberName,
     pub(super) boot: BootId,
     drawn: u64,
 }
 
-impl Line {
+impl DelaySampler {
     /// Creates an independent random stream for a process's `join`-th join attempt.
     pub(super) const fn new(name: MemberName, boot: BootId, join: u64) -> Self {
         Self { name, boot, drawn: join << 32 }
@@ -50,46 +50,46 @@ impl Line {
     }
 
     /// Samples the one-way latency between client and server.
-    pub(super) fn way(&mut self, pace: &Pace) -> Duration {
+    pub(super) fn one_way(&mut self, timing: &Latency) -> Duration {
         let counter = self.next();
-        let mean = pace.latency / 2 * pace.slow;
-        pace.draws.exponential("store way", self.name.as_str(), counter, mean)
+        let mean = timing.latency / 2 * timing.slow;
+        timing.draws.exponential("store way", self.name.as_str(), counter, mean)
     }
 
     /// Samples the total latency of `count` consecutive one-way trips.
-    pub(super) fn ways(&mut self, pace: &Pace, count: usize) -> Duration {
-        (0..count).map(|_| self.way(pace)).sum()
+    pub(super) fn trips(&mut self, timing: &Latency, count: usize) -> Duration {
+        (0..count).map(|_| self.one_way(timing)).sum()
     }
 
     /// Samples the delay between a commit and its watch event.
-    pub(super) fn feed_delay(&mut self, pace: &Pace) -> Duration {
-        self.below("store feed", pace, pace.delay * 2 * pace.slow)
+    pub(super) fn feed_delay(&mut self, timing: &Latency) -> Duration {
+        self.below("store feed", timing, timing.delay * 2 * timing.slow)
     }
 
-    pub(super) fn below(&mut self, purpose: &str, pace: &Pace, bound: Duration) -> Duration {
+    pub(super) fn below(&mut self, purpose: &str, timing: &Latency, bound: Duration) -> Duration {
         if bound.is_zero() {
             return bound;
         }
         let counter = self.next();
         let bound = u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX);
-        Duration::from_nanos(pace.draws.below(purpose, self.name.as_str(), counter, bound))
+        Duration::from_nanos(timing.draws.below(purpose, self.name.as_str(), counter, bound))
     }
 
-    pub(super) fn chance(&mut self, purpose: &str, pace: &Pace, per_mille: u32) -> bool {
+    pub(super) fn chance(&mut self, purpose: &str, timing: &Latency, per_mille: u32) -> bool {
         let counter = self.next();
-        per_mille > 0 && pace.draws.chance(purpose, self.name.as_str(), counter, per_mille)
+        per_mille > 0 && timing.draws.chance(purpose, self.name.as_str(), counter, per_mille)
     }
 }
 
 /// What a process remembers between its sessions.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Memory {
+pub(super) struct ProcessState {
     /// The number of join attempts.
     pub(super) joins: u64,
     /// The highest store epoch that the process has seen.
     pub(super) epoch: Option<u64>,
     /// The latest changes that the process wrote or saw, used to detect data loss.
-    pub(super) known: Known,
+    pub(super) known: SeenCommits,
     pub(super) incarnation: Incarnation,
     /// The previous lease, which is revoked with its keys when the process rejoins.
     pub(super) lease: Option<SessionId>,
@@ -99,11 +99,11 @@ pub(super) struct Memory {
 
 /// A request that is waiting for its response.
 #[derive(Debug, Clone)]
-pub(super) struct Open {
+pub(super) struct PendingRequest {
     pub(super) sent: Timestamp,
     pub(super) is_leave: bool,
     /// The store changes that the response will confirm.
-    pub(super) shows: Known,
+    pub(super) shows: SeenCommits,
 }
 
 /// The store client of one session.
@@ -111,9 +111,9 @@ pub(super) struct Open {
 pub(super) struct Client {
     pub(super) session: SessionId,
     pub(super) id: MemberId,
-    pub(super) line: Line,
+    pub(super) sampler: DelaySampler,
     /// The store generation that the client is connected to.
-    pub(super) life: u64,
+    pub(super) generation: u64,
     /// Whether the client believes that its connection works.
     pub(super) is_up: bool,
     /// The current connection's number. Messages on earlier connections are dropped.
@@ -125,11 +125,11 @@ pub(super) struct Client {
     /// Whether the client's process is paused.
     pub(super) is_paused: bool,
     /// The ID of the current lease renewal loop. Incrementing it cancels the previous loop.
-    pub(super) chain: u64,
+    pub(super) renewal_loop: u64,
     confirmed: Timestamp,
     /// Lease renewals in flight, as (confirmation time, send time).
     acks: VecDeque<(Timestamp, Timestamp)>,
-    pub(super) open: BTreeMap<RequestId, Open>,
+    pub(super) open: BTreeMap<RequestId, PendingRequest>,
     /// The arrival time of the latest request, used to keep requests in order.
     pub(super) last_arrival: Timestamp,
     pub(super) last_reply: Timestamp,
@@ -153,7 +153,7 @@ pub(super) struct Client {
 
 /// The effect of a commit on one member.
 #[derive(Debug)]
-pub(super) enum Heard {
+pub(super) enum CommitEffect {
     /// The member receives these events.
     Events(Vec<Event>),
     /// The member's own membership record was deleted.
@@ -161,18 +161,23 @@ pub(super) enum Heard {
 }
 
 impl Client {
-    pub(super) fn new(session: SessionId, id: MemberId, line: Line, sent: Timestamp) -> Self {
+    pub(super) fn new(
+        session: SessionId,
+        id: MemberId,
+        sampler: DelaySampler,
+        sent: Timestamp,
+    ) -> Self {
         Self {
             session,
             id,
-            line,
-            life: 0,
+            sampler,
+            generation: 0,
             is_up: true,
             link: 0,
             taken: 0,
             has_left: false,
             is_paused: false,
-            chain: 0,
+            renewal_loop: 0,
             confirmed: sent,
             acks: VecDeque::new(),
             open: BTreeMap::new(),
@@ -192,7 +197,7 @@ impl Client {
     /// Returns whether the client can receive events: it is running and connected to the current
     /// store generation.
     pub(super) const fn can_read(&self, server: &Server) -> bool {
-        self.is_up && !self.has_left && !self.is_paused && self.life == server.life
+        self.is_up && !self.has_left && !self.is_paused && self.generation == server.generation
     }
 
     /// Returns whether the client is connected, has a valid session and has read the whole log.
@@ -225,7 +230,7 @@ impl Client {
     }
 
     /// Translates a commit into events for this member.
-    pub(super) fn hear(&mut self, commit: &Commit) -> Heard {
+    pub(super) fn receive(&mut self, commit: &Commit) -> CommitEffect {
         let mut events = Vec::new();
         let (mut shared, mut owned, mut freed) = (Vec::new(), Vec::new(), Vec::new());
         for change in &commit.changes {
@@ -236,7 +241,7 @@ impl Client {
                     events.push(Event::MemberUp(info.clone()));
                 }
                 (Path::Member(_), None, Some(Value::Member(info))) if info.id == self.id => {
-                    return Heard::Evicted;
+                    return CommitEffect::Evicted;
                 }
                 (Path::Member(_), None, Some(Value::Member(info))) => {
                     events.push(Event::MemberDown(info.id.clone(), commit.why));
@@ -269,6 +274,6 @@ impl Client {
         if !freed.is_empty() {
             events.push(Event::ClaimFree(freed));
         }
-        Heard::Events(events)
+        CommitEffect::Events(events)
     }
 }

@@ -49,7 +49,7 @@ impl Faults {
 
     /// Returns whether the store is up and this member can reach it.
     pub(super) fn is_reachable(&self, name: &MemberName) -> bool {
-        !self.is_down() && !self.cut_off.contains(name) && self.is_near(name)
+        !self.is_down() && !self.cut_off.contains(name) && self.is_on_store_side(name)
     }
 
     /// Returns whether a session's server is reachable and not hung.
@@ -71,7 +71,7 @@ impl Faults {
         self.is_full
     }
 
-    fn is_near(&self, name: &MemberName) -> bool {
+    fn is_on_store_side(&self, name: &MemberName) -> bool {
         self.groups.is_empty() || group_of(&self.groups, name) == self.authority
     }
 
@@ -111,7 +111,7 @@ impl StoreModel {
             self.server.lose(now, lost);
         }
         let nanos = u64::try_from(ELECTION.as_nanos()).unwrap_or(u64::MAX);
-        let more = self.pace.draws.below("store election", "", election, nanos);
+        let more = self.timing.draws.below("store election", "", election, nanos);
         self.add(now + ELECTION + Duration::from_nanos(more), Step::Elected(election));
         self.after_down(now, was_down);
     }
@@ -144,17 +144,17 @@ impl StoreModel {
     /// Multiplies all store delays by `factor`, including those of watch events in flight. If the
     /// store becomes faster, clients renew their leases at once.
     pub fn set_slow(&mut self, now: Timestamp, factor: u32) {
-        let former = std::mem::replace(&mut self.pace.slow, factor.max(1));
-        self.let_feeds_go(now, |_| true);
-        if self.pace.slow < former {
+        let former = std::mem::replace(&mut self.timing.slow, factor.max(1));
+        self.reschedule_watches(now, |_| true);
+        if self.timing.slow < former {
             self.renew_all(now);
         }
     }
 
     /// Sets the mean delay of watch events, including those in flight.
     pub fn set_delay(&mut self, now: Timestamp, delay: Duration) {
-        self.pace.delay = delay;
-        self.let_feeds_go(now, |_| true);
+        self.timing.delay = delay;
+        self.reschedule_watches(now, |_| true);
     }
 
     /// Sets whether a member is unable to reach the store.
@@ -181,12 +181,12 @@ impl StoreModel {
         if !by.is_zero() {
             self.faults.stale.insert(member.clone(), by);
         } else if self.faults.stale.remove(member).is_some() {
-            self.let_feeds_go(now, |name| name == member);
+            self.reschedule_watches(now, |name| name == member);
         }
     }
 
     /// Reschedules the next watch event of the selected members, using the current delays.
-    fn let_feeds_go(&mut self, now: Timestamp, whose: impl Fn(&MemberName) -> bool) {
+    fn reschedule_watches(&mut self, now: Timestamp, whose: impl Fn(&MemberName) -> bool) {
         let held = self.clients.iter_mut().filter(|(_, client)| whose(&client.id.name));
         let mut sessions = Vec::new();
         for (session, client) in held {
@@ -200,13 +200,13 @@ impl StoreModel {
 
     /// Returns the store's current slowdown factor.
     pub const fn slow(&self) -> u32 {
-        self.pace.slow
+        self.timing.slow
     }
 
     /// Returns whether any persistent fault is active.
     pub fn is_faulty(&self) -> bool {
         let faults = &self.faults;
-        self.pace.slow != 1 || !faults.stale.is_empty() || self.is_divided()
+        self.timing.slow != 1 || !faults.stale.is_empty() || self.is_divided()
     }
 
     /// Returns whether a fault prevents any member from communicating through the store.
@@ -223,8 +223,8 @@ impl StoreModel {
     /// (R16).
     fn is_too_slow(&self) -> bool {
         // A one-way trip takes at most five times `latency`, and a confirmed renewal needs four.
-        let longest = self.pace.latency * 20 * self.pace.slow;
-        self.pace.slow > 1 && longest > self.config.lease_ttl / 3
+        let longest = self.timing.latency * 20 * self.timing.slow;
+        self.timing.slow > 1 && longest > self.config.lease_ttl / 3
     }
 
     /// Returns the largest extra watch delay of any member.
@@ -236,12 +236,14 @@ impl StoreModel {
     /// breaks ties. Unlisted members form one more group. An empty list heals the partition.
     pub fn divide(&mut self, now: Timestamp, groups: &[BTreeSet<MemberName>]) {
         let was_near: BTreeSet<MemberName> =
-            self.names().filter(|n| self.faults.is_near(n)).collect();
+            self.names().filter(|n| self.faults.is_on_store_side(n)).collect();
         let live: BTreeSet<MemberName> = self.names().collect();
         self.faults.authority = largest(groups, &live);
         self.faults.groups = groups.to_vec();
-        let back: BTreeSet<MemberName> =
-            live.into_iter().filter(|n| self.faults.is_near(n) && !was_near.contains(n)).collect();
+        let back: BTreeSet<MemberName> = live
+            .into_iter()
+            .filter(|n| self.faults.is_on_store_side(n) && !was_near.contains(n))
+            .collect();
         self.reconnect_soon(now, |name| back.contains(name));
     }
 
@@ -371,7 +373,7 @@ impl StoreModel {
         let faults = &self.faults;
         let near = self.clients.iter().filter(|(_, client)| {
             let name = &client.id.name;
-            !faults.cut_off.contains(name) && faults.is_near(name)
+            !faults.cut_off.contains(name) && faults.is_on_store_side(name)
         });
         for session in near.map(|(session, _)| *session).collect::<Vec<_>>() {
             self.reset_link(now, session);

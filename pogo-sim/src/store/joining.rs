@@ -12,12 +12,12 @@ use pogo_core::{
 
 use super::{
     SessionId, Step, StoreModel, Told, ambiguous,
-    client::{Client, Line},
+    client::{Client, DelaySampler},
+    data_loss::{CommitId, SeenCommits},
     denied,
-    feed::Snapshot,
     keys::{Entry, Path, Value},
-    past::{Known, Mark},
     unavailable,
+    watch::Snapshot,
 };
 
 /// The base ID of leases that block locks after data loss. They count down to avoid session IDs.
@@ -26,7 +26,7 @@ const SETTLING: u64 = u64::MAX;
 /// A process whose join is in progress.
 #[derive(Debug, Clone)]
 pub(super) struct Joiner {
-    line: Line,
+    sampler: DelaySampler,
     choice: NameChoice,
     metadata: MemberMetadata,
     wall: WallTime,
@@ -34,7 +34,7 @@ pub(super) struct Joiner {
     /// The lease that holds the requested name, and its renewal count at the first check.
     watched: Option<(SessionId, u64)>,
     /// Whether the process is waiting for the watched lease to expire.
-    is_heir: bool,
+    awaits_name: bool,
     /// Whether the process is paused, in which case it does not renew its new lease.
     is_paused: bool,
 }
@@ -49,15 +49,16 @@ impl StoreModel {
         boot: BootId,
         metadata: MemberMetadata,
     ) {
-        let pace = self.pace;
+        let timing = self.timing;
         let name = choice.wished();
-        let memory = self.memories.entry(boot).or_default();
-        memory.joins += 1;
-        let mut line = Line::new(name.clone(), boot, memory.joins);
-        let there = line.way(&pace);
+        let process = self.processes.entry(boot).or_default();
+        process.joins += 1;
+        let mut sampler = DelaySampler::new(name.clone(), boot, process.joins);
+        let there = sampler.one_way(&timing);
         let (wall, sent) = (now.wall, now.mono);
-        let (watched, is_heir, is_paused) = (None, false, false);
-        let joiner = Joiner { line, choice, metadata, wall, sent, watched, is_heir, is_paused };
+        let (watched, awaits_name, is_paused) = (None, false, false);
+        let joiner =
+            Joiner { sampler, choice, metadata, wall, sent, watched, awaits_name, is_paused };
         self.joiners.insert(session, joiner);
         self.add(sent + there, Step::Join(session));
     }
@@ -71,7 +72,7 @@ impl StoreModel {
     /// Handles a join request at the server.
     pub(super) fn join_arrives(&mut self, at: Timestamp, session: SessionId) {
         let Some(joiner) = self.joiners.get(&session) else { return };
-        let boot = joiner.line.boot;
+        let boot = joiner.sampler.boot;
         let name = match self.choose_name(&joiner.choice, boot) {
             Ok(name) => name,
             Err(error) => return self.refuse_later(at, session, error),
@@ -86,17 +87,17 @@ impl StoreModel {
                     joiner.watched = Some((lease, renewals));
                 }
                 let interval = self.config.lease_ttl / 4;
-                self.add(at + interval * 3 / 2, Step::LookAgain(session));
+                self.add(at + interval * 3 / 2, Step::RecheckName(session));
             }
             _ => self.grant(at, session, name),
         }
     }
 
     /// Rechecks the lease on the requested name, after enough time for a live holder to renew it.
-    pub(super) fn look_again(&mut self, at: Timestamp, session: SessionId) {
+    pub(super) fn recheck_name(&mut self, at: Timestamp, session: SessionId) {
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
         let name = joiner.choice.wished();
-        let (name, boot) = (name.clone(), joiner.line.boot);
+        let (name, boot) = (name.clone(), joiner.sampler.boot);
         let Some((lease, renewals)) = joiner.watched else { return };
         let held = self.server.member(&name).filter(|(info, _)| info.id.boot != boot);
         let holder = held.and_then(|(_, lease)| lease);
@@ -110,36 +111,37 @@ impl StoreModel {
                 if holder != lease || now != renewals {
                     self.refuse_later(at, session, MembershipError::NameTaken { name });
                 } else if let Some(joiner) = self.joiners.get_mut(&session) {
-                    joiner.is_heir = true;
+                    joiner.awaits_name = true;
                 }
             }
         }
     }
 
     /// Returns the names for which a joining process awaits the old lease's expiry.
-    pub(super) fn heirs(&self) -> BTreeSet<MemberName> {
-        let heirs = self.joiners.values().filter(|joiner| joiner.is_heir);
-        heirs.map(|joiner| joiner.line.name.clone()).collect()
+    pub(super) fn name_waiters(&self) -> BTreeSet<MemberName> {
+        let name_waiters = self.joiners.values().filter(|joiner| joiner.awaits_name);
+        name_waiters.map(|joiner| joiner.sampler.name.clone()).collect()
     }
 
     /// Rejects the processes waiting for `holder`'s name, because it has renewed its lease.
-    pub(super) fn refuse_heirs(&mut self, holder: SessionId) {
+    pub(super) fn reject_name_waiters(&mut self, holder: SessionId) {
         let watches = |joiner: &Joiner| {
-            joiner.is_heir && joiner.watched.is_some_and(|(lease, _)| lease == holder)
+            joiner.awaits_name && joiner.watched.is_some_and(|(lease, _)| lease == holder)
         };
-        let heirs = self.joiners.iter().filter(|(_, joiner)| watches(joiner));
+        let name_waiters = self.joiners.iter().filter(|(_, joiner)| watches(joiner));
         for (session, name) in
-            heirs.map(|(id, joiner)| (*id, joiner.line.name.clone())).collect::<Vec<_>>()
+            name_waiters.map(|(id, joiner)| (*id, joiner.sampler.name.clone())).collect::<Vec<_>>()
         {
             self.refuse(session, MembershipError::NameTaken { name });
         }
     }
 
     /// Admits the waiting processes whose name has become free.
-    pub(super) fn let_heirs_in(&mut self, at: Timestamp) {
-        let is_free = |joiner: &Joiner| self.server.member(&joiner.line.name).is_none();
-        let heirs = self.joiners.iter().filter(|(_, joiner)| joiner.is_heir && is_free(joiner));
-        for session in heirs.map(|(session, _)| *session).collect::<Vec<_>>() {
+    pub(super) fn admit_name_waiters(&mut self, at: Timestamp) {
+        let is_free = |joiner: &Joiner| self.server.member(&joiner.sampler.name).is_none();
+        let name_waiters =
+            self.joiners.iter().filter(|(_, joiner)| joiner.awaits_name && is_free(joiner));
+        for session in name_waiters.map(|(session, _)| *session).collect::<Vec<_>>() {
             self.join_arrives(at, session);
         }
     }
@@ -159,18 +161,18 @@ impl StoreModel {
     }
 
     fn refuse_later(&mut self, at: Timestamp, session: SessionId, error: MembershipError) {
-        let (pace, patience) = (self.pace, self.patience());
+        let (timing, request_timeout) = (self.timing, self.request_timeout());
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
         let wait = match error {
-            MembershipError::Unavailable { .. } => patience,
-            _ => joiner.line.way(&pace),
+            MembershipError::Unavailable { .. } => request_timeout,
+            _ => joiner.sampler.one_way(&timing),
         };
         self.add(at + wait, Step::JoinLost(session, error));
     }
 
     pub(super) fn refuse(&mut self, session: SessionId, error: MembershipError) {
         if self.joiners.remove(&session).is_some() {
-            self.tell(session, Told::Refused(error));
+            self.emit(session, Told::Refused(error));
         }
     }
 
@@ -191,32 +193,33 @@ impl StoreModel {
 
     /// Grants a lease, registers the member and reads its first snapshot.
     fn grant(&mut self, at: Timestamp, session: SessionId, name: MemberName) {
-        let pace = self.pace;
+        let timing = self.timing;
         let Some(joiner) = self.joiners.get_mut(&session) else { return };
-        let (boot, sent) = (joiner.line.boot, joiner.sent);
-        joiner.is_heir = false;
-        let back = joiner.line.way(&pace);
-        let is_lost = joiner.line.chance("store reply", &pace, self.config.lost_replies);
+        let (boot, sent) = (joiner.sampler.boot, joiner.sent);
+        joiner.awaits_name = false;
+        let back = joiner.sampler.one_way(&timing);
+        let is_lost = joiner.sampler.chance("store reply", &timing, self.config.lost_replies);
         // After waiting for a name, the lease counts from the grant, not from the first request.
         let sent = if joiner.watched.is_some() { at } else { sent };
-        let (line, wall, metadata) = (joiner.line.clone(), joiner.wall, joiner.metadata.clone());
+        let (sampler, wall, metadata) =
+            (joiner.sampler.clone(), joiner.wall, joiner.metadata.clone());
 
         self.raise_epoch(at, boot);
         if let Some((_, Some(former))) = self.server.member(&name) {
             self.server.revoke(at, former, DownReason::Replaced);
         }
-        let memory = self.memories.entry(boot).or_default();
-        if let Some(former) = memory.lease.replace(session) {
+        let process = self.processes.entry(boot).or_default();
+        if let Some(former) = process.lease.replace(session) {
             self.server.revoke(at, former, DownReason::Replaced);
         }
         let seen = match self.server.get(&Path::Seen(name.clone())).map(|entry| &entry.value) {
             Some(Value::Seen(incarnation)) => *incarnation,
             _ => Incarnation::default(),
         };
-        let incarnation = seen.max(memory.incarnation).at_start(wall);
-        memory.incarnation = incarnation;
-        let rolled_back = memory.known.is_lost(&self.server);
-        memory.epoch = memory.epoch.max(self.server.epoch());
+        let incarnation = seen.max(process.incarnation).at_start(wall);
+        process.incarnation = incarnation;
+        let rolled_back = process.known.is_lost(&self.server);
+        process.epoch = process.epoch.max(self.server.epoch());
 
         let id = MemberId { name: name.clone(), incarnation, boot };
         let info = MemberInfo {
@@ -233,8 +236,8 @@ impl StoreModel {
         self.wake_feeds(at);
         self.arm_sweep();
 
-        let mut client = Client::new(session, id, line, sent);
-        client.life = self.server.life;
+        let mut client = Client::new(session, id, sampler, sent);
+        client.generation = self.server.generation;
         client.known = self.server.revision;
         client.next = self.server.revision + 1;
         client.syncs_at = Some(self.server.revision);
@@ -249,12 +252,12 @@ impl StoreModel {
     /// Begins a new epoch if the store is new or has lost data since this process last saw it. This
     /// keeps fencing tokens increasing and gives former lock holders time to notice (R18).
     fn raise_epoch(&mut self, at: Timestamp, boot: BootId) {
-        let memory = self.memories.get(&boot);
-        let known = memory.and_then(|memory| memory.epoch);
-        let has_lost = memory.is_some_and(|memory| memory.known.is_lost(&self.server));
-        let is_sure = self.server.is_epoch_sure();
+        let process = self.processes.get(&boot);
+        let known = process.and_then(|process| process.epoch);
+        let has_lost = process.is_some_and(|process| process.known.is_lost(&self.server));
+        let is_sure = self.server.is_epoch_current();
         let next = match (self.server.epoch(), known) {
-            (None, None) if self.server.life == 0 => 1,
+            (None, None) if self.server.generation == 0 => 1,
             (None, Some(known)) => known + 1,
             (Some(there), Some(known)) if known > there || (known == there && has_lost) => {
                 known + 1
@@ -278,7 +281,7 @@ impl StoreModel {
     /// holders can notice the data loss.
     pub(super) fn begin_epoch(&mut self, at: Timestamp, epoch: u64, settles: bool) {
         self.last_epoch = self.last_epoch.max(epoch);
-        let entry = Entry { value: Value::Epoch(epoch, self.server.life), lease: None };
+        let entry = Entry { value: Value::Epoch(epoch, self.server.generation), lease: None };
         let mut writes = vec![(Path::Epoch, Some(entry))];
         if settles {
             self.server.revoke_former(at);
@@ -294,7 +297,7 @@ impl StoreModel {
 
     /// Raises the epoch if it is unknown after data loss, as an operator would (R18).
     pub fn bump_epoch(&mut self, now: Timestamp) {
-        if !self.server.is_epoch_sure() && self.server.life > 0 {
+        if !self.server.is_epoch_current() && self.server.generation > 0 {
             self.begin_epoch(now, self.last_epoch + 1, true);
         }
     }
@@ -304,19 +307,20 @@ impl StoreModel {
         let session = client.session;
         let Some(joiner) = self.joiners.get(&session) else { return };
         client.is_paused = joiner.is_paused;
-        if !self.faults.is_reachable(&client.id.name) || client.life != self.server.life {
+        if !self.faults.is_reachable(&client.id.name) || client.generation != self.server.generation
+        {
             self.refuse_later(at, session, ambiguous("no answer came in time"));
             return;
         }
         self.joiners.remove(&session);
-        let wrote = Some(Mark { life: client.life, revision: client.known });
-        let memory = self.memories.entry(client.id.boot).or_default();
-        memory.known = Known { wrote, saw: snapshot.saw };
+        let wrote = Some(CommitId { generation: client.generation, revision: client.known });
+        let process = self.processes.entry(client.id.boot).or_default();
+        process.known = SeenCommits { wrote, saw: snapshot.saw };
         let sent = client.renewed(at) + self.config.lease_ttl / 4;
-        self.tell(session, Told::Joined(client.id.clone()));
+        self.emit(session, Told::Joined(client.id.clone()));
         self.clients.insert(session, client);
         for event in snapshot.events {
-            self.tell_event(session, event);
+            self.emit_event(session, event);
         }
         self.sync(session);
         self.begin_renewals(at, session, sent.max(at));

@@ -19,12 +19,12 @@ const CONFIRMED: usize = 2;
 impl StoreModel {
     /// Restarts a session's lease renewal loop, with the first renewal sent at `sent`.
     pub(super) fn begin_renewals(&mut self, now: Timestamp, session: SessionId, sent: Timestamp) {
-        let pace = self.pace;
+        let timing = self.timing;
         let Some(client) = self.clients.get_mut(&session) else { return };
-        client.chain += 1;
-        let arrival = (sent + client.line.way(&pace)).max(now);
-        let chain = client.chain;
-        self.add(arrival, Step::Renew(session, chain, sent));
+        client.renewal_loop += 1;
+        let arrival = (sent + client.sampler.one_way(&timing)).max(now);
+        let renewal_loop = client.renewal_loop;
+        self.add(arrival, Step::Renew(session, renewal_loop, sent));
     }
 
     /// Makes every connected client renew its lease now.
@@ -37,31 +37,38 @@ impl StoreModel {
     }
 
     /// Handles a lease renewal at the server, or schedules a timeout if it cannot arrive.
-    pub(super) fn renew(&mut self, at: Timestamp, session: SessionId, chain: u64, sent: Timestamp) {
-        let (pace, patience, every) = (self.pace, self.patience(), self.config.lease_ttl / 4);
+    pub(super) fn renew(
+        &mut self,
+        at: Timestamp,
+        session: SessionId,
+        renewal_loop: u64,
+        sent: Timestamp,
+    ) {
+        let (timing, request_timeout, every) =
+            (self.timing, self.request_timeout(), self.config.lease_ttl / 4);
         let Some(client) = self.clients.get_mut(&session) else { return };
         // A paused client sends nothing. Resuming restarts its renewal loop.
-        if client.chain != chain || client.has_left || client.is_paused {
+        if client.renewal_loop != renewal_loop || client.has_left || client.is_paused {
             return;
         }
         let name = &client.id.name;
         if !self.faults.is_reachable(name) || self.faults.is_denied(name) {
-            self.add((sent + patience).max(at), Step::Notice(session, chain));
+            self.add((sent + request_timeout).max(at), Step::RenewalTimeout(session, renewal_loop));
             return;
         }
-        let back = at + client.line.way(&pace);
+        let back = at + client.sampler.one_way(&timing);
         let is_hanging = self.faults.is_hanging(session);
         self.reached.unconfirmed |= is_hanging;
         if is_hanging && !planted("renewal counts without its confirmation") {
             // A hung server acknowledges without extending the lease, and the confirming read
             // hangs.
-            let there = client.line.way(&pace);
-            self.add((sent + patience).max(at), Step::Notice(session, chain));
+            let there = client.sampler.one_way(&timing);
+            self.add((sent + request_timeout).max(at), Step::RenewalTimeout(session, renewal_loop));
             let late = sent + self.config.lease_ttl / 8;
-            self.add(late.max(at) + there, Step::StandIn(session, late));
+            self.add(late.max(at) + there, Step::FallbackRenew(session, late));
             return;
         }
-        if client.life != self.server.life {
+        if client.generation != self.server.generation {
             let link = client.link;
             self.add(back, Step::Reconnect(session, link));
             return;
@@ -70,33 +77,39 @@ impl StoreModel {
             self.add(back, Step::LeaseGone(session));
             return;
         }
-        let read = client.line.ways(&pace, CONFIRMED);
+        let read = client.sampler.trips(&timing, CONFIRMED);
         client.await_ack(at, back + read, sent);
         let next = sent + every;
-        let arrival = (next + client.line.way(&pace)).max(at);
-        self.add(arrival, Step::Renew(session, chain, next));
-        self.refuse_heirs(session);
+        let arrival = (next + client.sampler.one_way(&timing)).max(at);
+        self.add(arrival, Step::Renew(session, renewal_loop, next));
+        self.reject_name_waiters(session);
     }
 
     /// Handles a fallback renewal, which a client sends to a second server if the first is late.
-    pub(super) fn stand_in(&mut self, at: Timestamp, session: SessionId, sent: Timestamp) {
-        let pace = self.pace;
+    pub(super) fn renew_on_fallback(&mut self, at: Timestamp, session: SessionId, sent: Timestamp) {
+        let timing = self.timing;
         let Some(client) = self.clients.get_mut(&session) else { return };
-        let is_asked = !client.has_left && !client.is_paused && client.life == self.server.life;
+        let is_asked =
+            !client.has_left && !client.is_paused && client.generation == self.server.generation;
         let name = &client.id.name;
         if !is_asked || !self.faults.is_reachable(name) || self.faults.is_denied(name) {
             return;
         }
         if self.server.renew(at, &client.id, session) {
-            let confirmed = at + client.line.ways(&pace, CONFIRMED + 1);
+            let confirmed = at + client.sampler.trips(&timing, CONFIRMED + 1);
             client.await_ack(at, confirmed, sent);
         }
     }
 
-    /// Handles a client timeout. `chain` identifies the renewal loop if a renewal timed out.
-    pub(super) fn notice(&mut self, at: Timestamp, session: SessionId, chain: Option<u64>) {
+    /// Handles a client timeout. `renewal_loop` identifies the renewal loop if a renewal timed out.
+    pub(super) fn handle_timeout(
+        &mut self,
+        at: Timestamp,
+        session: SessionId,
+        renewal_loop: Option<u64>,
+    ) {
         let Some(client) = self.clients.get(&session) else { return };
-        let is_last = chain == Some(client.chain);
+        let is_last = renewal_loop == Some(client.renewal_loop);
         let name = client.id.name.clone();
         if self.faults.is_denied(&name) {
             self.break_link(at, session, "access is denied");
@@ -122,7 +135,7 @@ impl StoreModel {
         client.lose_acks(at);
         client.is_up = false;
         client.link += 1;
-        client.chain += 1;
+        client.renewal_loop += 1;
         self.degrade(session, reason);
     }
 
@@ -138,29 +151,29 @@ impl StoreModel {
 
     fn degrade(&mut self, session: SessionId, reason: &str) {
         let Some(client) = self.clients.get(&session) else { return };
-        let memory = self.memories.entry(client.id.boot).or_default();
-        if !std::mem::replace(&mut memory.is_degraded, true) {
+        let process = self.processes.entry(client.id.boot).or_default();
+        if !std::mem::replace(&mut process.is_degraded, true) {
             let health = Health::Degraded { reason: reason.to_owned() };
-            self.tell_event(session, Event::Health(health));
+            self.emit_event(session, Event::Health(health));
         }
     }
 
     pub(super) fn recover(&mut self, session: SessionId) {
         let Some(client) = self.clients.get(&session) else { return };
-        let memory = self.memories.entry(client.id.boot).or_default();
-        if std::mem::take(&mut memory.is_degraded) {
-            self.tell_event(session, Event::Health(Health::Healthy));
+        let process = self.processes.entry(client.id.boot).or_default();
+        if std::mem::take(&mut process.is_degraded) {
+            self.emit_event(session, Event::Health(Health::Healthy));
         }
     }
 
     /// Schedules a reconnect for each selected client after a random delay.
     pub(super) fn reconnect_soon(&mut self, now: Timestamp, who: impl Fn(&MemberName) -> bool) {
-        let pace = self.pace;
+        let timing = self.timing;
         let mut steps = Vec::new();
         for (session, client) in &mut self.clients {
             if who(&client.id.name) && !client.has_left {
-                let wait = client.line.below("store reconnect", &pace, RECONNECT);
-                let after = wait + client.line.way(&pace);
+                let wait = client.sampler.below("store reconnect", &timing, RECONNECT);
+                let after = wait + client.sampler.one_way(&timing);
                 steps.push((now + after, Step::Reconnect(*session, client.link)));
             }
         }
@@ -172,16 +185,16 @@ impl StoreModel {
     /// Reconnects a client: renews its lease, then resumes its watch. If the store is full, fencing
     /// off the old connection is postponed, because that needs a write.
     pub(super) fn reconnect(&mut self, at: Timestamp, session: SessionId, link: u64) {
-        let pace = self.pace;
+        let timing = self.timing;
         let Some(client) = self.clients.get_mut(&session) else { return };
         let name = &client.id.name;
         let is_due = client.link == link && !client.has_left && !client.is_paused;
         if !is_due || !self.faults.is_reachable(name) || self.faults.is_denied(name) {
             return;
         }
-        if client.life != self.server.life {
-            let memory = self.memories.get(&client.id.boot);
-            if memory.is_none_or(|memory| memory.known.is_lost(&self.server)) {
+        if client.generation != self.server.generation {
+            let process = self.processes.get(&client.id.boot);
+            if process.is_none_or(|process| process.known.is_lost(&self.server)) {
                 // The same loss may end other sessions, so missing members may still be running
                 // (R22).
                 self.degrade(session, "the store has lost data");
@@ -189,10 +202,10 @@ impl StoreModel {
                 return;
             }
             // The store has every change that this client knows, so the restore goes unnoticed.
-            client.life = self.server.life;
+            client.generation = self.server.generation;
         }
         self.faults.leave_server(session);
-        let (there, back) = (client.line.way(&pace), client.line.way(&pace));
+        let (there, back) = (client.sampler.one_way(&timing), client.sampler.one_way(&timing));
         if !self.server.renew(at, &client.id, session) {
             self.add(at + back, Step::LeaseGone(session));
             return;
@@ -203,11 +216,11 @@ impl StoreModel {
         }
         self.reached.kept_in_full |= client.taken != client.link;
         let sent = at.earlier_by(there);
-        let read = client.line.ways(&pace, CONFIRMED);
+        let read = client.sampler.trips(&timing, CONFIRMED);
         client.await_ack(at, at + back + read, sent);
         self.begin_renewals(at, session, sent + self.config.lease_ttl / 4);
         self.recover(session);
-        self.refuse_heirs(session);
+        self.reject_name_waiters(session);
         self.resume_feed(at, session);
     }
 
@@ -219,7 +232,7 @@ impl StoreModel {
             self.answer(session, id, ambiguous("the session has ended"));
         }
         if !client.has_left {
-            self.tell_event(session, Event::Evicted);
+            self.emit_event(session, Event::Evicted);
         }
     }
 
@@ -231,7 +244,7 @@ impl StoreModel {
             return;
         }
         client.is_paused = paused;
-        client.chain += 1;
+        client.renewal_loop += 1;
         if !paused {
             let link = client.link;
             self.add(now, Step::Reconnect(session, link));
@@ -244,14 +257,14 @@ impl StoreModel {
         if self.faults.is_down() {
             return;
         }
-        let heirs = self.heirs();
+        let name_waiters = self.name_waiters();
         let why = |name: &MemberName| {
-            if heirs.contains(name) { DownReason::Replaced } else { DownReason::Failed }
+            if name_waiters.contains(name) { DownReason::Replaced } else { DownReason::Failed }
         };
         self.server.sweep(at, why);
         self.wake_feeds(at);
         self.arm_sweep();
-        self.let_heirs_in(at);
+        self.admit_name_waiters(at);
     }
 
     pub(super) fn arm_sweep(&mut self) {

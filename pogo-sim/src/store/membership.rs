@@ -32,15 +32,15 @@ use super::{NAME, SessionId, StoreConfig, StoreModel, Told};
 /// A backend built on the store model. It keeps one store per cluster name and scope.
 #[derive(Debug, Clone)]
 pub struct StoreMembership {
-    places: Arc<Mutex<Places>>,
+    stores: Arc<Mutex<Stores>>,
     config: StoreConfig,
 }
 
-type Places = BTreeMap<(ClusterName, Scope), Arc<Place>>;
+type Stores = BTreeMap<(ClusterName, Scope), Arc<ScopeStore>>;
 
 /// One simulated store and the notifier for tasks that wait on it.
 #[derive(Debug)]
-struct Place {
+struct ScopeStore {
     shared: Mutex<Shared>,
     changed: Notify,
     start: Instant,
@@ -65,7 +65,7 @@ struct Inbox {
 impl StoreMembership {
     /// Creates an empty backend that only its clones share.
     pub fn new(config: StoreConfig) -> Self {
-        Self { places: Arc::default(), config }
+        Self { stores: Arc::default(), config }
     }
 
     /// Calls `act` with the store of a cluster and scope and its current time, for example to
@@ -76,12 +76,12 @@ impl StoreMembership {
         scope: &Scope,
         act: impl FnOnce(&mut StoreModel, Timestamp) -> T,
     ) -> T {
-        self.place(cluster, scope).with(|shared, now| act(&mut shared.model, now))
+        self.store(cluster, scope).with(|shared, now| act(&mut shared.model, now))
     }
 
-    fn place(&self, cluster: &ClusterName, scope: &Scope) -> Arc<Place> {
-        let mut places = lock(&self.places);
-        let place = places.entry((cluster.clone(), scope.clone())).or_insert_with(|| {
+    fn store(&self, cluster: &ClusterName, scope: &Scope) -> Arc<ScopeStore> {
+        let mut stores = lock(&self.stores);
+        let store = stores.entry((cluster.clone(), scope.clone())).or_insert_with(|| {
             let shared = Shared {
                 model: StoreModel::new(self.config.clone()),
                 inboxes: BTreeMap::new(),
@@ -89,9 +89,9 @@ impl StoreMembership {
                 requests: 0,
             };
             let (shared, changed) = (Mutex::new(shared), Notify::new());
-            Arc::new(Place { shared, changed, start: Instant::now() })
+            Arc::new(ScopeStore { shared, changed, start: Instant::now() })
         });
-        Arc::clone(place)
+        Arc::clone(store)
     }
 }
 
@@ -117,7 +117,7 @@ impl Shared {
     }
 }
 
-impl Place {
+impl ScopeStore {
     fn now(&self) -> Timestamp {
         Timestamp::from_start(self.start.elapsed())
     }
@@ -136,8 +136,8 @@ impl Place {
         done
     }
 
-    /// Advances the model until `look` returns a value.
-    async fn wait<T>(&self, mut look: impl FnMut(&mut Shared) -> Option<T>) -> T {
+    /// Advances the model until `check` returns a value.
+    async fn wait<T>(&self, mut check: impl FnMut(&mut Shared) -> Option<T>) -> T {
         loop {
             // Register before checking, so that no notification is missed.
             let mut changed = std::pin::pin!(self.changed.notified());
@@ -147,7 +147,7 @@ impl Place {
                 let now = self.now();
                 let happened = shared.advance(now);
                 let due = shared.model.next_step_at();
-                (look(&mut shared), happened, due.map(|at| at.since(now)))
+                (check(&mut shared), happened, due.map(|at| at.since(now)))
             };
             if happened {
                 self.changed.notify_waiters();
@@ -177,24 +177,24 @@ impl Membership for StoreMembership {
     }
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
-        let place = self.place(&join.cluster, &join.scope);
+        let store = self.store(&join.cluster, &join.scope);
         let wall = join.clock.now().wall;
-        let session = place.with(|shared, mono| {
+        let session = store.with(|shared, mono| {
             shared.sessions += 1;
             let session = SessionId(shared.sessions);
             shared.inboxes.insert(session, Inbox::default());
             shared.model.join(Now { mono, wall }, session, join.name, join.boot, join.metadata);
             session
         });
-        let alive = Arc::new(Alive { place, session });
+        let guard = Arc::new(SessionGuard { store, session });
         let joined =
             |shared: &mut Shared| shared.inboxes.get_mut(&session).and_then(|it| it.joined.take());
-        let me = alive.place.wait(joined).await?;
+        let me = guard.store.wait(joined).await?;
         let ttl = self.config.lease_ttl;
-        let parts = Arc::new(Parts { alive: Arc::clone(&alive), clock: join.clock, ttl });
-        let events = stream::unfold(alive, |alive| async move {
-            let event = alive.next_event().await?;
-            Some((event, alive))
+        let parts = Arc::new(SessionHandle { guard: Arc::clone(&guard), clock: join.clock, ttl });
+        let events = stream::unfold(guard, |guard| async move {
+            let event = guard.next_event().await?;
+            Some((event, guard))
         });
         let presence: Arc<dyn Presence> = Arc::clone(&parts) as Arc<dyn Presence>;
         let claims: Arc<dyn Claims> = Arc::clone(&parts) as Arc<dyn Claims>;
@@ -204,29 +204,29 @@ impl Membership for StoreMembership {
 
 /// A guard for a session or join attempt. Dropping it without leaving simulates a crash.
 #[derive(Debug)]
-struct Alive {
-    place: Arc<Place>,
+struct SessionGuard {
+    store: Arc<ScopeStore>,
     session: SessionId,
 }
 
-impl Alive {
+impl SessionGuard {
     /// The next event; `None` when the session has ended.
     async fn next_event(&self) -> Option<Event> {
         let session = self.session;
-        let look = |shared: &mut Shared| {
+        let check = |shared: &mut Shared| {
             let event = shared.inboxes.get_mut(&session).and_then(|it| it.events.pop_front());
             match event {
                 Some(event) => Some(Some(event)),
                 None => (!shared.model.is_open(session)).then_some(None),
             }
         };
-        self.place.wait(look).await
+        self.store.wait(check).await
     }
 }
 
-impl Drop for Alive {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.place.with(|shared, _| {
+        self.store.with(|shared, _| {
             shared.inboxes.remove(&self.session);
             shared.model.crash(self.session);
         });
@@ -235,31 +235,31 @@ impl Drop for Alive {
 
 /// Implements a session's request traits.
 #[derive(Debug)]
-struct Parts {
-    alive: Arc<Alive>,
+struct SessionHandle {
+    guard: Arc<SessionGuard>,
     clock: Arc<dyn Clock>,
     ttl: Duration,
 }
 
 #[async_trait]
-impl Answers for Parts {
+impl Answers for SessionHandle {
     async fn answer(&self, request: MembershipRequest) -> Answer {
-        let Alive { place, session } = &*self.alive;
-        let id = place.with(|shared, now| {
+        let SessionGuard { store, session } = &*self.guard;
+        let id = store.with(|shared, now| {
             shared.requests += 1;
             let id = RequestId::new(shared.requests);
             shared.model.request(now, *session, id, request);
             id
         });
-        let look = |shared: &mut Shared| {
+        let check = |shared: &mut Shared| {
             shared.inboxes.get_mut(session).and_then(|inbox| inbox.answers.remove(&id))
         };
-        place.wait(look).await
+        store.wait(check).await
     }
 }
 
 #[async_trait]
-impl Presence for Parts {
+impl Presence for SessionHandle {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
         self.done(MembershipRequest::SetStatus(status)).await
     }
@@ -273,15 +273,15 @@ impl Presence for Parts {
         member: &MemberId,
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
-        let Alive { place, session } = &*self.alive;
-        place.with(|shared, _| shared.model.owned(*session, member, keys))
+        let SessionGuard { store, session } = &*self.guard;
+        store.with(|shared, _| shared.model.owned(*session, member, keys))
     }
 
     fn lease_deadline(&self) -> Option<Timestamp> {
-        let Alive { place, session } = &*self.alive;
+        let SessionGuard { store, session } = &*self.guard;
         let own = self.clock.now().mono;
         // The store's clock and the supervisor's clock have different origins.
-        place.with(|shared, now| {
+        store.with(|shared, now| {
             let age = now.since(shared.model.renewed(now, *session)?);
             Some(own.earlier_by(age) + self.ttl)
         })

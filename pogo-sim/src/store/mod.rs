@@ -24,20 +24,20 @@
 //!
 //! The model does not poll. An idle cluster costs one step per lease renewal.
 
-mod calls;
 mod client;
+mod data_loss;
 mod faults;
-mod feed;
 mod joining;
 mod keys;
 mod leases;
 #[cfg(feature = "kit")]
 mod membership;
-mod past;
 mod requests;
+mod round_trips;
 mod server;
 #[cfg(test)]
 mod tests;
+mod watch;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -57,19 +57,19 @@ pub(crate) use self::faults::ELECTION;
 #[cfg(feature = "kit")]
 pub use self::membership::StoreMembership;
 use self::{
-    calls::Call,
-    client::{Client, Memory, Pace},
+    client::{Client, Latency, ProcessState},
     faults::Faults,
-    feed::Snapshot,
     joining::Joiner,
+    round_trips::Call,
     server::Server,
+    watch::Snapshot,
 };
 use crate::{draw::Draws, queue::Queue};
 
 /// The backend name used in messages.
 const NAME: &str = "store";
 /// The maximum time that a client waits for a response.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The consistency guarantee of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,7 +155,7 @@ enum Step {
     /// A join reaches the server.
     Join(SessionId),
     /// A joining process checks whether the current holder of its name has renewed its lease.
-    LookAgain(SessionId),
+    RecheckName(SessionId),
     /// The server's answer to a join reaches the client.
     Joined(Box<Client>, Snapshot),
     /// A join fails or times out.
@@ -169,11 +169,11 @@ enum Step {
     /// A lease renewal reaches the server. Carries its loop ID and send time.
     Renew(SessionId, u64, Timestamp),
     /// A fallback lease renewal reaches a second server.
-    StandIn(SessionId, Timestamp),
+    FallbackRenew(SessionId, Timestamp),
     /// The client learns that its lease no longer exists.
     LeaseGone(SessionId),
     /// A lease renewal of the given loop times out.
-    Notice(SessionId, u64),
+    RenewalTimeout(SessionId, u64),
     /// A client reconnects.
     Reconnect(SessionId, u64),
     /// The next commit is delivered to a watcher.
@@ -192,7 +192,7 @@ enum Step {
 #[derive(Debug, Clone)]
 pub struct StoreModel {
     config: StoreConfig,
-    pace: Pace,
+    timing: Latency,
     server: Server,
     faults: Faults,
     joiners: BTreeMap<SessionId, Joiner>,
@@ -201,7 +201,7 @@ pub struct StoreModel {
     /// deadline.
     ended: BTreeMap<SessionId, Timestamp>,
     /// What processes remember between their sessions.
-    memories: BTreeMap<BootId, Memory>,
+    processes: BTreeMap<BootId, ProcessState>,
     steps: Queue<Step>,
     told: VecDeque<(SessionId, Told)>,
     sweeps_at: Option<Timestamp>,
@@ -222,7 +222,7 @@ pub(crate) struct Reached {
 impl StoreModel {
     /// Creates an empty store that counts as newly initialized, not as wiped (R18).
     pub fn new(config: StoreConfig) -> Self {
-        let pace = Pace {
+        let timing = Latency {
             draws: Draws::new(config.seed),
             latency: config.latency,
             delay: config.delay,
@@ -231,12 +231,12 @@ impl StoreModel {
         Self {
             server: Server::new(config.strength, config.lease_ttl),
             config,
-            pace,
+            timing,
             faults: Faults::default(),
             joiners: BTreeMap::new(),
             clients: BTreeMap::new(),
             ended: BTreeMap::new(),
-            memories: BTreeMap::new(),
+            processes: BTreeMap::new(),
             steps: Queue::default(),
             told: VecDeque::new(),
             sweeps_at: None,
@@ -260,7 +260,7 @@ impl StoreModel {
         let Some((at, step)) = self.steps.take_next() else { return };
         match step {
             Step::Join(session) => self.join_arrives(at, session),
-            Step::LookAgain(session) => self.look_again(at, session),
+            Step::RecheckName(session) => self.recheck_name(at, session),
             Step::Joined(client, snapshot) => self.joined(at, *client, snapshot),
             Step::JoinLost(session, error) => self.refuse(session, error),
             Step::Arrive(call) => self.arrive(at, &call),
@@ -268,10 +268,12 @@ impl StoreModel {
                 self.reply(at, session, id, answer, revision);
             }
             Step::NoReply(session, id) => self.no_reply(at, session, id),
-            Step::Renew(session, chain, sent) => self.renew(at, session, chain, sent),
-            Step::StandIn(session, sent) => self.stand_in(at, session, sent),
+            Step::Renew(session, renewal_loop, sent) => self.renew(at, session, renewal_loop, sent),
+            Step::FallbackRenew(session, sent) => self.renew_on_fallback(at, session, sent),
             Step::LeaseGone(session) => self.end(session),
-            Step::Notice(session, chain) => self.notice(at, session, Some(chain)),
+            Step::RenewalTimeout(session, renewal_loop) => {
+                self.handle_timeout(at, session, Some(renewal_loop))
+            }
             Step::Reconnect(session, link) => self.reconnect(at, session, link),
             Step::Deliver(session) => self.deliver(at, session),
             Step::Read(session, read) => self.read(at, session, read),
@@ -359,17 +361,17 @@ impl StoreModel {
         self.steps.add(at, step);
     }
 
-    fn tell(&mut self, session: SessionId, told: Told) {
+    fn emit(&mut self, session: SessionId, told: Told) {
         self.told.push_back((session, told));
     }
 
-    fn tell_event(&mut self, session: SessionId, event: Event) {
-        self.tell(session, Told::Event(event));
+    fn emit_event(&mut self, session: SessionId, event: Event) {
+        self.emit(session, Told::Event(event));
     }
 
     /// Returns how long a client waits for a response before it suspects the connection.
-    fn patience(&self) -> Duration {
-        PATIENCE.min(self.config.lease_ttl / 2)
+    fn request_timeout(&self) -> Duration {
+        REQUEST_TIMEOUT.min(self.config.lease_ttl / 2)
     }
 }
 

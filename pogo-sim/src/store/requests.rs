@@ -115,7 +115,7 @@ impl Server {
         id: &MemberId,
         keys: &[Key],
     ) -> Answer {
-        if !self.is_epoch_sure() {
+        if !self.is_epoch_current() {
             return Answer::Failed(unavailable("the store's epoch is unknown"));
         }
         if self.get(&Path::Settling).is_some() {

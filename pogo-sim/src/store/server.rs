@@ -15,8 +15,8 @@ use pogo_core::{
 
 use super::{
     SessionId, Strength,
+    data_loss::CommitId,
     keys::{Change, Commit, Entry, Path, Value},
-    past::Mark,
 };
 
 /// The maximum number of commits retained in the log.
@@ -33,7 +33,7 @@ pub(super) struct Lease {
     /// The number of times that the lease was renewed.
     pub(super) renewals: u64,
     /// The store generation in which the lease was granted.
-    life: u64,
+    generation: u64,
     paths: BTreeSet<Path>,
 }
 
@@ -43,12 +43,12 @@ pub(super) struct Server {
     pub(super) strength: Strength,
     ttl: Duration,
     /// The store generation. Like a cluster ID or replication ID, it changes after each data loss.
-    pub(super) life: u64,
+    pub(super) generation: u64,
     /// The last retained commit of each earlier generation with the same cluster ID.
-    pub(super) past: Vec<Mark>,
+    pub(super) past: Vec<CommitId>,
     pub(super) revision: u64,
     /// The last change of a shared record.
-    pub(super) shared: Option<Mark>,
+    pub(super) shared: Option<CommitId>,
     /// The latest fencing counter issued by a best-effort store.
     pub(super) fence: u64,
     keys: BTreeMap<Path, Entry>,
@@ -63,9 +63,9 @@ pub(super) struct Server {
 #[derive(Debug, Clone)]
 pub(super) struct Backup {
     /// The latest commit included in the backup.
-    pub(super) at: Mark,
-    pub(super) past: Vec<Mark>,
-    pub(super) shared: Option<Mark>,
+    pub(super) at: CommitId,
+    pub(super) past: Vec<CommitId>,
+    pub(super) shared: Option<CommitId>,
     keys: BTreeMap<Path, Entry>,
 }
 
@@ -85,7 +85,7 @@ impl Server {
         Self {
             strength,
             ttl,
-            life: 0,
+            generation: 0,
             past: Vec::new(),
             revision: 0,
             shared: None,
@@ -139,9 +139,9 @@ impl Server {
 
     /// Returns whether the epoch began after the last data loss. Otherwise new fencing tokens could
     /// be lower than ones that were issued and then lost (R18).
-    pub(super) fn is_epoch_sure(&self) -> bool {
+    pub(super) fn is_epoch_current(&self) -> bool {
         let entry = self.keys.get(&Path::Epoch).map(|entry| &entry.value);
-        matches!(entry, Some(Value::Epoch(_, life)) if self.is_same(*life))
+        matches!(entry, Some(Value::Epoch(_, generation)) if self.is_same(*generation))
     }
 
     pub(super) fn members(&self) -> BTreeSet<MemberName> {
@@ -188,8 +188,8 @@ impl Server {
     }
 
     /// Returns the position of the latest commit.
-    pub(super) const fn last(&self) -> Mark {
-        Mark { life: self.life, revision: self.revision }
+    pub(super) const fn last(&self) -> CommitId {
+        CommitId { generation: self.generation, revision: self.revision }
     }
 
     /// Sets or deletes a key and returns its previous entry.
@@ -232,8 +232,9 @@ impl Server {
     }
 
     pub(super) fn grant(&mut self, at: Timestamp, session: SessionId) {
-        let (until, life) = (at + self.ttl, self.life);
-        self.leases.insert(session, Lease { until, renewals: 0, life, paths: BTreeSet::new() });
+        let (until, generation) = (at + self.ttl, self.generation);
+        self.leases
+            .insert(session, Lease { until, renewals: 0, generation, paths: BTreeSet::new() });
     }
 
     /// Resets the session's lease to its full TTL. Returns `false` if the session has ended.
@@ -263,7 +264,7 @@ impl Server {
 
     /// Revokes all leases from earlier store generations, because data loss ends their sessions.
     pub(super) fn revoke_former(&mut self, at: Timestamp) {
-        let former = self.leases.iter().filter(|(_, lease)| lease.life != self.life);
+        let former = self.leases.iter().filter(|(_, lease)| lease.generation != self.generation);
         for session in former.map(|(session, _)| *session).collect::<Vec<_>>() {
             self.revoke(at, session, DownReason::Failed);
         }
@@ -321,7 +322,7 @@ impl Server {
 
     /// Deletes all data.
     pub(super) fn wipe(&mut self, at: Timestamp) {
-        let at_first = Mark { life: self.life, revision: 0 };
+        let at_first = CommitId { generation: self.generation, revision: 0 };
         let nothing =
             Backup { at: at_first, past: Vec::new(), shared: None, keys: BTreeMap::new() };
         self.restore(at, &nothing);
@@ -338,7 +339,7 @@ impl Server {
         self.shared = backup.shared;
         self.keys.clone_from(&backup.keys);
         self.log.clear();
-        self.begin_life(at);
+        self.begin_generation(at);
     }
 
     /// Rolls back the latest commits, as happens when a lagging replica is promoted.
@@ -350,14 +351,14 @@ impl Server {
                 self.set(&path, before);
             }
         }
-        self.begin_life(at);
+        self.begin_generation(at);
     }
 
     /// Starts a new store generation and recreates the leases that still have keys.
-    fn begin_life(&mut self, at: Timestamp) {
+    fn begin_generation(&mut self, at: Timestamp) {
         self.fence = 0;
-        let former = self.life;
-        self.life += 1;
+        let former = self.generation;
+        self.generation += 1;
         self.past.clear();
         // Under a new cluster ID, existing records count as commits of the new generation.
         self.shared = self.shared.map(|_| self.last());
@@ -368,7 +369,7 @@ impl Server {
             let lease = self.leases.entry(session).or_insert_with(|| Lease {
                 until,
                 renewals: 0,
-                life: former,
+                generation: former,
                 paths: BTreeSet::new(),
             });
             lease.paths.insert(path.clone());

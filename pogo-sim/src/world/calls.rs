@@ -9,7 +9,7 @@ use pogo_core::{id::ChildId, node::StopReason};
 
 use super::{
     World,
-    agenda::{Happening, Process},
+    events::{Process, SimEvent},
 };
 use crate::observation::{Observation, Route};
 
@@ -32,7 +32,7 @@ impl World {
         let index = self.draws.below("caller", child.as_str(), counter, self.hosts.len() as u64);
         let via = usize::try_from(index).ok().and_then(|index| self.hosts.keys().nth(index));
         if let Some((caller, _)) = via.and_then(|via| self.process(&self.live_from(via)?)) {
-            self.agenda.add(self.now, Happening::Call(caller, child.clone(), MIN_BACKOFF));
+            self.queue.add(self.now, SimEvent::Call(caller, child.clone(), MIN_BACKOFF));
         }
     }
 
@@ -55,7 +55,7 @@ impl World {
         });
         self.observe(&Observation::CallRouted { caller, child: child.clone(), route });
         if route == Route::Retry && backoff <= MAX_BACKOFF {
-            self.agenda.add(self.now + backoff, Happening::Call(process, child, backoff * 2));
+            self.queue.add(self.now + backoff, SimEvent::Call(process, child, backoff * 2));
         }
     }
 }

@@ -10,7 +10,7 @@ use pogo_core::{
 
 use super::{
     World,
-    agenda::{ChildStep, Happening, Process},
+    events::{ChildStep, Process, SimEvent},
 };
 use crate::{
     observation::{Checkpoint, Observation},
@@ -30,12 +30,12 @@ impl World {
         let runs: Vec<_> =
             ready.filter_map(|it| Some((self.process(&it.host)?.0, it.run))).collect();
         for (process, run) in runs {
-            self.give(Happening::Child(process, child.clone(), run, ChildStep::Checkpoints));
+            self.dispatch(SimEvent::Child(process, child.clone(), run, ChildStep::Checkpoints));
         }
         let after =
             self.draws.exponential("checkpoint", child.as_str(), self.now.as_nanos(), every);
-        let next = Happening::Op(Op::Checkpoint { child, every });
-        self.agenda.add(self.now + after.max(MIN_INTERVAL), next);
+        let next = SimEvent::Op(Op::Checkpoint { child, every });
+        self.queue.add(self.now + after.max(MIN_INTERVAL), next);
     }
 
     /// Calls `keep` for one instance. Real children write their own checkpoints.

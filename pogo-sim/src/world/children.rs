@@ -11,7 +11,7 @@ use pogo_core::{
 
 use super::{
     World,
-    agenda::{ChildStep, Happening, Process},
+    events::{ChildStep, Process, SimEvent},
     host::Run,
 };
 use crate::{
@@ -41,7 +41,7 @@ impl World {
         let is_real = up.real.is_some();
         let exact = is_real || *start.spec == plan.spec(start.child.clone(), kind);
         let inherited = start.inherited.as_ref().filter(|_| !is_real).map(read_state);
-        self.see(Fact::Started(Started {
+        self.record(Fact::Started(Started {
             host: host.clone(),
             boot,
             child: start.child.clone(),
@@ -61,7 +61,7 @@ impl World {
         if let Some(up) = self.up(host) {
             up.runs.insert((start.child.clone(), start.run), run);
             if strict && !std::mem::replace(&mut up.is_fenced, true) {
-                self.agenda.add(self.now, Happening::Fence(process.clone()));
+                self.queue.add(self.now, SimEvent::Fence(process.clone()));
             }
         }
         if self.start_real(host, start) {
@@ -89,7 +89,7 @@ impl World {
         shutdown: Shutdown,
     ) {
         let why = stop_reason(reason);
-        self.see(Fact::StopAsked { host: host.clone(), child: child.clone(), run, reason: why });
+        self.record(Fact::StopAsked { host: host.clone(), child: child.clone(), run, reason: why });
         if self.stop_real(host, run, reason, shutdown) {
             return;
         }
@@ -113,21 +113,21 @@ impl World {
             Stop::Ignored | Stop::Blocks(_) => (Duration::MAX, ChildStep::Obeys),
         };
         if obeys_in < grace {
-            self.agenda.add(self.now + obeys_in, Happening::Child(process, child, run, obeys));
+            self.queue.add(self.now + obeys_in, SimEvent::Child(process, child, run, obeys));
             return;
         }
         let aborted = self.now + grace;
         let Stop::Blocks(ends) = manner else {
-            self.agenda.add(aborted, Happening::Child(process, child, run, ChildStep::Aborted));
+            self.queue.add(aborted, SimEvent::Child(process, child, run, ChildStep::Aborted));
             return;
         };
-        let stuck = Happening::Child(process.clone(), child.clone(), run, ChildStep::Stuck);
-        self.agenda.add(aborted + STUCK_AFTER, stuck);
+        let stuck = SimEvent::Child(process.clone(), child.clone(), run, ChildStep::Stuck);
+        self.queue.add(aborted + STUCK_AFTER, stuck);
         let ends = ends.or_else(|| self.is_healing.then_some(STUCK_AFTER * 2));
         if let Some(mean) = ends {
             let after = self.run_draw("unblock", &process, &child, run, mean);
-            let ended = Happening::Child(process, child, run, ChildStep::Aborted);
-            self.agenda.add(aborted + after, ended);
+            let ended = SimEvent::Child(process, child, run, ChildStep::Aborted);
+            self.queue.add(aborted + after, ended);
         }
     }
 
@@ -143,12 +143,12 @@ impl World {
                 .filter(|(_, run)| run.stopping && run.plan.stop == Stop::Blocks(None));
             blocked.extend(stuck.map(|((child, run), found)| {
                 let ends =
-                    Happening::Child(host.process(name), child.clone(), *run, ChildStep::Aborted);
+                    SimEvent::Child(host.process(name), child.clone(), *run, ChildStep::Aborted);
                 (found.plan.grace, ends)
             }));
         }
         for (grace, ends) in blocked {
-            self.agenda.add(self.now + grace, ends);
+            self.queue.add(self.now + grace, ends);
         }
     }
 
@@ -158,7 +158,7 @@ impl World {
             self.picture.of(child).iter().map(|one| (one.host.clone(), one.run)).collect();
         for (host, run) in instances {
             if let Some((process, _)) = self.process(&host) {
-                self.give(Happening::Child(process, child.clone(), run, ChildStep::Fails));
+                self.dispatch(SimEvent::Child(process, child.clone(), run, ChildStep::Fails));
             }
         }
     }
@@ -193,7 +193,7 @@ impl World {
             ChildStep::Ends => self.child_ends(process, child, run, ExitReason::Normal, None),
             ChildStep::Aborted => self.child_ends(process, child, run, ExitReason::Aborted, None),
             ChildStep::Stuck => {
-                self.see(Fact::Stuck { host: process.host.clone(), child: child.clone(), run });
+                self.record(Fact::Stuck { host: process.host.clone(), child: child.clone(), run });
                 let input = Input::ChildStuck { child: child.clone(), run };
                 self.handle(&process.host, "stuck", input);
             }
@@ -214,7 +214,7 @@ impl World {
 
     fn child_ready(&mut self, process: &Process, child: &ChildId, run: RunId, plan: ChildPlan) {
         let host = &process.host;
-        self.see(Fact::Ready { host: host.clone(), child: child.clone(), run });
+        self.record(Fact::Ready { host: host.clone(), child: child.clone(), run });
         let endpoint = Some(format!("sim://{host}/{child}"));
         self.handle(host, "ready", Input::ChildReady { child: child.clone(), run, endpoint });
         match plan.then {
@@ -241,7 +241,7 @@ impl World {
         let Some(up) = self.up(host) else { return };
         let Some(ended) = up.runs.remove(&(child.clone(), run)) else { return };
         let how = reason.to_string();
-        self.see(Fact::Exited { host: host.clone(), child: child.clone(), run, how, exported });
+        self.record(Fact::Exited { host: host.clone(), child: child.clone(), run, how, exported });
         let state = exported.map(|number| state_of(ended.plan, number));
         let end = RunEnd { reason, finished: false, state };
         self.handle(host, "exited", Input::ChildExited { child: child.clone(), run, end });
@@ -257,7 +257,7 @@ impl World {
     ) {
         let purpose = if step == ChildStep::Ready { "ready" } else { "end" };
         let after = self.run_draw(purpose, &process, child, run, mean);
-        self.agenda.add(self.now + after, Happening::Child(process, child.clone(), run, step));
+        self.queue.add(self.now + after, SimEvent::Child(process, child.clone(), run, step));
     }
 
     pub(super) fn run_draw(

@@ -8,7 +8,7 @@ use pogo_core::{
     spec::ChildSpec,
 };
 
-use super::{World, agenda::Happening};
+use super::{World, events::SimEvent};
 use crate::{
     fact::Fact,
     observation::Observation,
@@ -17,19 +17,19 @@ use crate::{
 };
 
 /// The maximum number of attempts per client request.
-const TRIES: u32 = 40;
+const MAX_ATTEMPTS: u32 = 40;
 /// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// A client request and its attempt count.
 #[derive(Debug, Clone)]
-pub(super) struct Ask {
-    pub(super) want: Want,
+pub(super) struct Attempt {
+    pub(super) client_request: ClientRequest,
     pub(super) tries: u32,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum Want {
+pub(crate) enum ClientRequest {
     /// Starts a user-supplied spec unchanged.
     Spec(Box<ChildSpec>, StartMode),
     Start {
@@ -48,7 +48,7 @@ pub(crate) enum Want {
 /// A client request that is waiting for its reply.
 #[derive(Debug)]
 struct Call {
-    ask: Ask,
+    ask: Attempt,
     host: MemberName,
     changes: Vec<(ChildId, ChangeIndex)>,
 }
@@ -80,7 +80,7 @@ impl Clients {
     }
 }
 
-impl Want {
+impl ClientRequest {
     fn request(&self, host: &MemberName, kind: &Kind) -> Request {
         match self {
             Self::Spec(spec, mode) => {
@@ -126,7 +126,7 @@ impl Want {
 
 impl World {
     /// Sends a request to `via` or the next available member. Retries later if there is none.
-    pub(super) fn ask(&mut self, via: MemberName, ask: Ask) {
+    pub(super) fn ask(&mut self, via: MemberName, ask: Attempt) {
         let Some(host) = self.live_from(&via) else {
             self.ask_later(via, ask);
             return;
@@ -134,10 +134,10 @@ impl World {
         self.ask_of(&host, ask);
     }
 
-    fn ask_of(&mut self, host: &MemberName, ask: Ask) {
+    fn ask_of(&mut self, host: &MemberName, ask: Attempt) {
         let Some((process, _)) = self.process(host) else { return };
         if let Some((id, request)) = self.open_call(host, ask) {
-            self.give(Happening::Request(process, id, request));
+            self.dispatch(SimEvent::Request(process, id, request));
         }
     }
 
@@ -145,52 +145,55 @@ impl World {
     pub(super) fn open_call(
         &mut self,
         host: &MemberName,
-        ask: Ask,
+        ask: Attempt,
     ) -> Option<(RequestId, Request)> {
         let boot = self.process(host)?.1.boot;
         let kind = Kind::new(KIND).ok()?;
-        let request = ask.want.request(host, &kind);
+        let request = ask.client_request.request(host, &kind);
         self.clients.asked += 1;
         let id = RequestId::new(self.clients.asked);
-        let (children, wanted) = match &ask.want {
+        let (children, wanted) = match &ask.client_request {
             // A restart rewrites the current spec with a new version.
-            Want::Restart(child) => match self.oracle.restarted(child) {
+            ClientRequest::Restart(child) => match self.oracle.restarted(child) {
                 Some(plan) => (std::slice::from_ref(child), Some(plan)),
                 None => (&[][..], None),
             },
             other => other.changes(),
         };
         let now = self.now;
-        let what = format!("{:?}", ask.want);
-        let told = children.iter().map(|child| (child.clone(), wanted)).collect();
+        let what = format!("{:?}", ask.client_request);
+        let emitted = children.iter().map(|child| (child.clone(), wanted)).collect();
         let mut changes = Vec::new();
         for child in children {
             let heard = self.heard_by(host, child);
             let change = self.oracle.asked(now, child, boot, wanted);
             self.oracle.heard(child, change, heard);
-            if matches!(ask.want, Want::Restart(_) | Want::Start { mode: StartMode::Replace, .. }) {
+            if matches!(
+                ask.client_request,
+                ClientRequest::Restart(_) | ClientRequest::Start { mode: StartMode::Replace, .. }
+            ) {
                 self.oracle.mark_update(child, change);
                 self.observe(&Observation::UpdateRequested(child.clone()));
             }
             changes.push((child.clone(), change));
         }
-        self.see(Fact::Asked { host: host.clone(), request: id, what, changes: told });
-        if let Some(member) = ask.want.cordons() {
-            self.see(Fact::Cordon(member.clone()));
+        self.record(Fact::Asked { host: host.clone(), request: id, what, changes: emitted });
+        if let Some(member) = ask.client_request.cordons() {
+            self.record(Fact::Cordon(member.clone()));
         }
         self.clients.calls.insert(id, Call { ask, host: host.clone(), changes });
         Some((id, request))
     }
 
-    fn ask_later(&mut self, via: MemberName, mut ask: Ask) {
+    fn ask_later(&mut self, via: MemberName, mut ask: Attempt) {
         ask.tries += 1;
-        if ask.tries < TRIES {
+        if ask.tries < MAX_ATTEMPTS {
             self.clients.waiting += 1;
-            self.agenda.add(self.now + PAUSE, Happening::Ask(via, ask));
+            self.queue.add(self.now + PAUSE, SimEvent::Attempt(via, ask));
         }
     }
 
-    pub(super) fn ask_again(&mut self, via: MemberName, ask: Ask) {
+    pub(super) fn ask_again(&mut self, via: MemberName, ask: Attempt) {
         self.clients.waiting = self.clients.waiting.saturating_sub(1);
         self.ask(via, ask);
     }
@@ -206,7 +209,7 @@ impl World {
             .collect();
         for id in lost {
             let Some(call) = self.clients.calls.remove(&id) else { continue };
-            if !matches!(call.ask.want, Want::Drain(_)) {
+            if !matches!(call.ask.client_request, ClientRequest::Drain(_)) {
                 self.ask_later(call.host, call.ask);
             }
         }
@@ -235,8 +238,8 @@ impl World {
         }
         // `AlreadyPresent` writes nothing and only reflects the store's current contents.
         if let Reply::Started(results) = reply {
-            let told = results.iter().zip(changes).zip(&mut verdicts);
-            for ((result, (child, _)), verdict) in told {
+            let emitted = results.iter().zip(changes).zip(&mut verdicts);
+            for ((result, (child, _)), verdict) in emitted {
                 let is_told = matches!(result, Ok(Started::AlreadyPresent(_)));
                 if is_told && self.is_to_be_replaced(host, child) {
                     *verdict = Verdict::Unknown;
@@ -247,15 +250,15 @@ impl World {
     }
 
     pub(super) fn replied(&mut self, host: &MemberName, id: RequestId, reply: &Reply) {
-        self.see(Fact::Replied { host: host.clone(), request: id, what: brief(reply) });
+        self.record(Fact::Replied { host: host.clone(), request: id, what: brief(reply) });
         let Some(call) = self.clients.calls.remove(&id) else { return };
         if let Reply::Drained(drained) = reply {
             let (moved, stopped) = (drained.moved.clone(), drained.stopped.clone());
             let left_behind = drained.left_behind.clone();
-            self.see(Fact::Drained { host: host.clone(), moved, stopped, left_behind });
+            self.record(Fact::Drained { host: host.clone(), moved, stopped, left_behind });
         }
-        if let Some(member) = call.ask.want.cordons() {
-            self.see(Fact::Cordon(member.clone()));
+        if let Some(member) = call.ask.client_request.cordons() {
+            self.record(Fact::Cordon(member.clone()));
         }
         if let Reply::Started(results) = reply {
             let refused = results.iter().find_map(|result| result.as_ref().err());
@@ -266,7 +269,7 @@ impl World {
         let mut open = Vec::new();
         for ((child, change), verdict) in call.changes.into_iter().zip(&verdicts) {
             if !matches!(verdict, Verdict::Refused | Verdict::NotApplied)
-                && matches!(call.ask.want, Want::Restart(_))
+                && matches!(call.ask.client_request, ClientRequest::Restart(_))
                 && let Some(plan) = self.plan_at(host, &child)
             {
                 self.oracle.rewrote(&child, change, plan);
@@ -277,7 +280,7 @@ impl World {
                     let outcome = Outcome::Accepted { at: self.now, stamp };
                     self.oracle.answered(&child, change, outcome);
                     if let Some(stamp) = stamp {
-                        self.judge_acceptance(host, &child, stamp);
+                        self.check_replicated(host, &child, stamp);
                     }
                 }
                 Verdict::Refused => self.oracle.answered(&child, change, Outcome::Refused),
@@ -295,8 +298,8 @@ impl World {
         }
         if verdicts.contains(&Verdict::Open) || (retries && verdicts.contains(&Verdict::NotApplied))
         {
-            let want = call.ask.want.only(open);
-            self.ask_later(call.host, Ask { want, tries: call.ask.tries });
+            let client_request = call.ask.client_request.only(open);
+            self.ask_later(call.host, Attempt { client_request, tries: call.ask.tries });
         }
     }
 }

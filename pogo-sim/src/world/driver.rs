@@ -11,10 +11,10 @@ use pogo_core::{
 
 use super::{
     World,
-    agenda::{Happening, Process},
-    backend::{Joiner, News, Session, Tidings},
+    backend::{BackendOutput, Delivery, Joiner, Session},
     boot_id,
-    host::{Host, Up},
+    events::{Process, SimEvent},
+    host::{Host, RunningProcess},
     node_config,
     stalls::Stall,
 };
@@ -25,7 +25,7 @@ pub(super) const JOIN_PAUSE: Duration = Duration::from_millis(250);
 /// Mean time of a request from a supervisor to the engine or adapter in its own process.
 const HOP: Duration = Duration::from_micros(20);
 /// The maximum number of nested `ReadContact` outputs before the node counts as livelocked.
-const LOOKS: u32 = 16;
+const MAX_CONTACT_DEPTH: u32 = 16;
 /// The number of inputs between a node's consistency checks. The check visits every child, so the
 /// interval grows to the number of children if that is larger.
 const CHECK_EVERY: u64 = 128;
@@ -42,8 +42,9 @@ impl World {
         let seed = self.draws.bits("node", name.as_str(), start);
         let config = node_config(&self.options, metadata);
         let node = Node::new(config, boot, seed, clock.read(self.now));
-        let real = self.workshop.as_mut().map(|workshop| (workshop.make)(name));
-        host.up = Some(Up {
+        let real =
+            self.executor_factory.as_mut().map(|executor_factory| (executor_factory.make)(name));
+        host.up = Some(RunningProcess {
             node,
             boot,
             clock,
@@ -60,7 +61,7 @@ impl World {
         });
         let process = host.process(name);
         self.backend.boot(self.now, &process, clock);
-        self.see(Fact::Booted { host: name.clone(), boot });
+        self.record(Fact::Booted { host: name.clone(), boot });
         self.join_soon(name);
     }
 
@@ -69,7 +70,7 @@ impl World {
         let mean = self.options.latency;
         let counter = process.start << 32 | up.joins;
         let after = self.draws.exponential("join", name.as_str(), counter, mean);
-        self.agenda.add(self.now + after, Happening::Join(process));
+        self.queue.add(self.now + after, SimEvent::Join(process));
     }
 
     pub(super) fn join(&mut self, process: &Process) {
@@ -86,58 +87,60 @@ impl World {
         clock.mono = self.now;
         let metadata = self.metadata();
         self.backend.join(clock, joiner, metadata);
-        self.take_news();
+        self.deliver_backend_outputs();
     }
 
     /// Delivers pending backend outputs to the processes that are still running.
-    pub(super) fn take_news(&mut self) {
-        while let Some(News { process, what }) = self.backend.poll_news() {
-            if !self.tell_twin(&process, &what) {
-                self.give(Happening::News(process, what));
+    pub(super) fn deliver_backend_outputs(&mut self) {
+        while let Some(Delivery { process, what }) = self.backend.poll_delivery() {
+            if !self.handle_twin_output(&process, &what) {
+                self.dispatch(SimEvent::Delivery(process, what));
             }
         }
     }
 
-    pub(super) fn tell(&mut self, process: &Process, what: Tidings) {
+    pub(super) fn handle_backend_output(&mut self, process: &Process, what: BackendOutput) {
         let host = &process.host;
         match what {
-            Tidings::Joined(session, me, capabilities) => {
+            BackendOutput::Joined(session, me, capabilities) => {
                 if let Some(up) = self.current(process) {
                     up.session = Some(session);
                     up.delivers_at = None;
                 }
                 // A recent partition may have dropped the member's latest connection attempts.
                 let dialled = self.now.earlier_by(self.options.detection);
-                self.see_islands(host, self.oracle.has_healed_since(dialled));
-                self.see(Fact::Joined { host: host.clone() });
+                self.record_undiscovered_peers(host, self.oracle.has_healed_since(dialled));
+                self.record(Fact::Joined { host: host.clone() });
                 self.handle(host, "joined", Input::Joined { me, capabilities });
                 // For a slow process, the in-memory backend's snapshot may already be waiting.
                 self.watch_feeds_of(host..=host);
             }
-            Tidings::Refused(error) => self.refused(process, &error),
-            Tidings::Answer(id, answer) => self.answer(process, id, answer),
-            Tidings::Event(session, event) => {
+            BackendOutput::Refused(error) => self.refused(process, &error),
+            BackendOutput::Answer(id, answer) => self.answer(process, id, answer),
+            BackendOutput::Event(session, event) => {
                 if self.current(process).is_some_and(|up| up.session == Some(session)) {
                     self.take_event(host, event);
                 }
             }
-            Tidings::Bug(what) => self.see(Fact::BackendBroke { host: host.clone(), what }),
+            BackendOutput::Bug(what) => {
+                self.record(Fact::BackendBroke { host: host.clone(), what })
+            }
         }
     }
 
     /// Records a failed join and schedules a retry.
     fn refused(&mut self, process: &Process, error: &MembershipError) {
         let (host, why) = (process.host.clone(), error.to_string());
-        self.see(Fact::Refused { host, why });
+        self.record(Fact::Refused { host, why });
         if matches!(error, MembershipError::NameTaken { .. }) {
             self.handle(&process.host, "name taken", Input::NameTaken);
         }
-        self.agenda.add(self.now + JOIN_PAUSE, Happening::Join(process.clone()));
+        self.queue.add(self.now + JOIN_PAUSE, SimEvent::Join(process.clone()));
     }
 
     /// Records a backend event and passes it to the node.
     pub(super) fn take_event(&mut self, host: &MemberName, event: Event) {
-        self.see_event(host, &event);
+        self.record_event(host, &event);
         self.handle(host, event_name(&event), Input::Membership(event));
     }
 
@@ -148,21 +151,21 @@ impl World {
         self.handle(&process.host, "timeout", Input::Timeout);
     }
 
-    fn see_event(&mut self, host: &MemberName, event: &Event) {
+    fn record_event(&mut self, host: &MemberName, event: &Event) {
         let host = host.clone();
         match event {
-            Event::Reset { .. } => self.see(Fact::SnapshotBegan { host }),
-            Event::Synced => self.see(Fact::Synced { host }),
+            Event::Reset { .. } => self.record(Fact::SnapshotBegan { host }),
+            Event::Synced => self.record(Fact::Synced { host }),
             Event::MemberUp(member) => {
                 let (boot, incarnation) = (member.id.boot, member.id.incarnation);
                 let status = Some(member.status);
-                self.see(Fact::Sees { host, boot, incarnation, status });
+                self.record(Fact::Sees { host, boot, incarnation, status });
             }
             Event::MemberDown(member, _) => {
                 let (boot, incarnation) = (member.boot, member.incarnation);
-                self.see(Fact::Sees { host, boot, incarnation, status: None });
+                self.record(Fact::Sees { host, boot, incarnation, status: None });
             }
-            Event::Evicted => self.see(Fact::Evicted { host }),
+            Event::Evicted => self.record(Fact::Evicted { host }),
             _ => {}
         }
     }
@@ -187,13 +190,13 @@ impl World {
         let wakes = next.filter(|_| next != up.wakes_at);
         up.wakes_at = next;
         if let Some(at) = wakes {
-            self.agenda.add(at, Happening::Wake(Process { host: name.clone(), start: *starts }));
+            self.queue.add(at, SimEvent::Wake(Process { host: name.clone(), start: *starts }));
         }
         self.stats.inputs += 1;
         let (host, count) = (name.clone(), outputs.len());
-        self.see(Fact::Handled { host, input: label, outputs: count, next });
+        self.record(Fact::Handled { host, input: label, outputs: count, next });
         if may_change_view(label) {
-            self.see_view(name);
+            self.record_view(name);
         }
         let mut reads = false;
         for output in outputs.drain(..) {
@@ -205,32 +208,35 @@ impl World {
         self.outputs = outputs;
         // Do this last, because it produces new outputs that must follow the ones above.
         if reads {
-            self.tell_contact(name);
+            self.send_contact(name);
         }
         if self.stats.inputs.is_multiple_of(CHECK_EVERY.max(self.oracle.size())) {
             self.check_node(name);
         }
     }
 
-    pub(super) fn process_mut(&mut self, name: &MemberName) -> Option<(Process, &mut Up)> {
+    pub(super) fn process_mut(
+        &mut self,
+        name: &MemberName,
+    ) -> Option<(Process, &mut RunningProcess)> {
         let host = self.hosts.get_mut(name)?;
         let process = host.process(name);
         Some((process, host.up.as_mut()?))
     }
 
-    pub(super) fn see_view(&mut self, name: &MemberName) {
+    pub(super) fn record_view(&mut self, name: &MemberName) {
         let Some(up) = self.up(name) else { return };
         let view = up.node.inspect().view();
         if up.view != Some(view.digest) {
             up.view = Some(view.digest);
-            self.see(Fact::Views { host: name.clone(), members: view.members });
+            self.record(Fact::Views { host: name.clone(), members: view.members });
         }
     }
 
     pub(super) fn check_node(&mut self, name: &MemberName) {
         let checked = self.process(name).map(|(_, up)| up.node.check_invariants());
         if let Some(Err(violation)) = checked {
-            self.see(Fact::NodeBroke { host: name.clone(), what: violation.what });
+            self.record(Fact::NodeBroke { host: name.clone(), what: violation.what });
         }
     }
 
@@ -258,36 +264,36 @@ impl World {
                 self.kept(name, child, run, number, refusal);
             }
             Output::Reply(id, reply) => self.replied(name, id, &reply),
-            Output::Event(event) => self.told(name, event),
+            Output::Event(event) => self.emitted(name, event),
             Output::Stopped => self.stopped(name),
             _ => {}
         }
     }
 
     /// Passes a node its lease deadline and peer probe results, on its own clock.
-    fn tell_contact(&mut self, name: &MemberName) {
+    fn send_contact(&mut self, name: &MemberName) {
         let now = self.now;
         let Some((_, up)) = self.process(name) else { return };
         let (Some(session), clock) = (up.session, up.clock) else { return };
         let contact = self.backend.contact(now, session, clock);
-        self.looks += 1;
-        if self.looks > LOOKS {
+        self.contact_depth += 1;
+        if self.contact_depth > MAX_CONTACT_DEPTH {
             let what = format!("{name} rereads its lease and probe results in an endless loop");
-            self.break_law("S17 time advances", what);
+            self.report_violation("S17 time advances", what);
         }
         self.handle(name, "contact", Input::Contact(contact));
-        self.looks -= 1;
+        self.contact_depth -= 1;
     }
 
     /// Handles an event that a node emits to its subscribers.
-    fn told(&mut self, name: &MemberName, event: node::Event) {
+    fn emitted(&mut self, name: &MemberName, event: node::Event) {
         let host = name.clone();
         match &event {
             node::Event::Bug { what } => {
-                return self.see(Fact::NodeBroke { host, what: what.clone() });
+                return self.record(Fact::NodeBroke { host, what: what.clone() });
             }
             node::Event::HandoverLost { id, .. } => {
-                self.see(Fact::HandoverLost { host, child: id.clone() });
+                self.record(Fact::HandoverLost { host, child: id.clone() });
             }
             _ => {}
         }
@@ -303,12 +309,12 @@ impl World {
         let Some((process, up)) = self.process(name) else { return };
         let Some(session) = up.session else {
             let answer = Answer::Failed(MembershipError::SessionEnded);
-            let way = self.way(&process, id, "way back");
-            self.agenda.add(self.now + way, Happening::Answer(process, id, answer));
+            let latency = self.latency(&process, id, "way back");
+            self.queue.add(self.now + latency, SimEvent::Answer(process, id, answer));
             return;
         };
-        let way = self.way(&process, id, "way there");
-        self.agenda.add(self.now + way, Happening::Apply(process, session, id, request));
+        let latency = self.latency(&process, id, "way there");
+        self.queue.add(self.now + latency, SimEvent::Apply(process, session, id, request));
     }
 
     /// Handles a request's arrival at the backend, even if its sender has since exited.
@@ -329,8 +335,8 @@ impl World {
             let reason = "the reply was lost".to_owned();
             answer = Answer::Failed(MembershipError::Ambiguous { backend: "sim", reason });
         }
-        let way = self.way(&process, id, "way back");
-        self.agenda.add(self.now + way, Happening::Answer(process, id, answer));
+        let latency = self.latency(&process, id, "way back");
+        self.queue.add(self.now + latency, SimEvent::Answer(process, id, answer));
     }
 
     pub(super) fn answer(&mut self, process: &Process, id: RequestId, answer: Answer) {
@@ -339,7 +345,7 @@ impl World {
         }
     }
 
-    fn way(&self, process: &Process, id: RequestId, purpose: &str) -> Duration {
+    fn latency(&self, process: &Process, id: RequestId, purpose: &str) -> Duration {
         let counter = process.start << 32 | id.get();
         let mean = match self.options.backend {
             BackendKind::Hub => self.options.latency / 2,

@@ -27,7 +27,7 @@ const JUST_ENDED: Duration = Duration::from_secs(2);
 impl World {
     /// Checks that a change that a gossip member acknowledged has been replicated to another
     /// member.
-    pub(super) fn judge_acceptance(&mut self, host: &MemberName, child: &ChildId, stamp: Stamp) {
+    pub(super) fn check_replicated(&mut self, host: &MemberName, child: &ChildId, stamp: Stamp) {
         if self.options.backend != BackendKind::Gossip || self.is_held_elsewhere(host, child, stamp)
         {
             return;
@@ -42,7 +42,7 @@ impl World {
             other.synced && !other.leaving && other.paused.is_none() && other.slow.is_zero()
         });
         // The change may also be in a slow process's backlog.
-        let all_show = all_show && !self.is_anybody_late();
+        let all_show = all_show && !self.has_backlog();
         // A pause or partition may have delayed the exited peer's acknowledgement.
         let heard = if self.last_end == Timestamp::ZERO {
             self.last_end
@@ -52,7 +52,7 @@ impl World {
         let nobody_ended = self.now > heard + JUST_ENDED + self.picture.delay + self.longest_clog;
         if is_own && !is_alone && all_show && nobody_ended {
             let what = format!("acknowledges a change to {child} that no other member has");
-            self.see(Fact::BackendBroke { host: host.clone(), what });
+            self.record(Fact::BackendBroke { host: host.clone(), what });
         }
     }
 
@@ -142,7 +142,7 @@ impl World {
         let nobody_is_left =
             !self.picture.hosts.values().any(|host| host.joined && host.paused.is_none());
         if self.options.backend == BackendKind::Gossip && nobody_is_left {
-            self.see(Fact::Disturbed("the last member has ended"));
+            self.record(Fact::Disturbed("the last member has ended"));
             self.observe(&Observation::WritesLost);
         }
         let mut lost = Vec::new();

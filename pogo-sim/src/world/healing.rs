@@ -18,7 +18,7 @@ const FOR_EVER: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 impl World {
     pub(super) fn heal_all(&mut self) {
-        self.see(Fact::Phase("heal"));
+        self.record(Fact::Phase("heal"));
         self.end_twins();
         self.heal();
         self.heal_store();
@@ -65,7 +65,7 @@ impl World {
                     "cut off"
                 }
             };
-            self.see(Fact::Abandoned { host: name.clone(), how });
+            self.record(Fact::Abandoned { host: name.clone(), how });
             if let Some(host) = self.hosts.get_mut(name) {
                 host.is_abandoned = true;
             }
@@ -76,7 +76,7 @@ impl World {
             self.lose_changes();
             // The core cannot converge until it has detected these failures.
             let noticed = self.now + self.options.detection + self.options.lease_ttl;
-            self.rests_from = self.rests_from.max(noticed);
+            self.earliest_convergence = self.earliest_convergence.max(noticed);
         }
     }
 

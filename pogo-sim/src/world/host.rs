@@ -10,7 +10,7 @@ use pogo_core::{
     time::{Now, Timestamp, WallTime},
 };
 
-use super::{agenda::Process, backend::Session, real::Executor, stalls::Stall};
+use super::{backend::Session, events::Process, real_children::Executor, stalls::Stall};
 use crate::{
     invariant::Observer,
     plan::{ChildPlan, KIND},
@@ -33,12 +33,12 @@ pub(super) struct Host {
     /// Whether the host is left faulty and its events are ignored.
     pub(super) is_abandoned: bool,
     /// The running process, if any.
-    pub(super) up: Option<Up>,
+    pub(super) up: Option<RunningProcess>,
 }
 
 /// The state of a running member process.
 #[derive(Debug)]
-pub(super) struct Up {
+pub(super) struct RunningProcess {
     pub(super) node: Node,
     pub(super) boot: BootId,
     pub(super) clock: HostClock,
@@ -142,7 +142,7 @@ impl Host {
     }
 }
 
-impl Up {
+impl RunningProcess {
     /// Returns the node's next timer deadline, in simulation time.
     pub(super) fn deadline(&self, now: Timestamp) -> Option<Timestamp> {
         let local = self.node.poll_timeout()?;

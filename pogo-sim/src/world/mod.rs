@@ -4,26 +4,26 @@
 //! the children. Its behaviour depends only on the plan and keyed randomness (S19). Each observed
 //! event becomes a [`Fact`], which the invariants check.
 
-mod agenda;
 mod backend;
 mod calls;
 mod checkpoints;
 mod children;
 mod clients;
+mod convergence;
 mod driver;
+mod duplicate_names;
 mod durability;
-mod feeds;
+mod event_delivery;
+mod events;
+mod fenced_writes;
 mod gossip;
 mod healing;
 mod host;
-mod operate;
+mod operations;
 mod phases;
-mod real;
-mod resting;
+mod real_children;
 mod stalls;
 mod store;
-mod twins;
-mod writes;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -36,16 +36,16 @@ use pogo_core::{
 };
 
 use self::{
-    agenda::{Happening, Process},
     backend::Backend,
     clients::Clients,
-    host::{Host, Up},
-    resting::Missing,
-    twins::Twin,
+    convergence::Missing,
+    duplicate_names::Twin,
+    events::{Process, SimEvent},
+    host::{Host, RunningProcess},
 };
 pub(crate) use self::{
-    clients::Want,
-    real::{Executor, Workshop},
+    clients::ClientRequest,
+    real_children::{Executor, ExecutorFactory},
 };
 use crate::{
     coverage::{Coverage, Watch},
@@ -61,11 +61,11 @@ use crate::{
 };
 
 /// The maximum number of events at one instant before the run counts as livelocked (S17).
-const AT_ONCE: u32 = 100_000;
+const MAX_EVENTS_PER_INSTANT: u32 = 100_000;
 
 /// The number of events between full, non-incremental invariant checks. The interval grows to four
 /// events per child if that is larger.
-const FULL_EVERY: u64 = 512;
+const FULL_CHECK_INTERVAL: u64 = 512;
 
 /// The statistics of one run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -114,8 +114,8 @@ pub(crate) struct World {
     delay: Duration,
     now: Timestamp,
     /// The number of events processed at the current instant.
-    happened: u32,
-    agenda: Queue<Happening>,
+    events_at_instant: u32,
+    queue: Queue<SimEvent>,
     /// A reusable buffer for node outputs. It is empty between inputs.
     outputs: Vec<node::Output>,
     backend: Backend,
@@ -150,9 +150,9 @@ pub(crate) struct World {
     /// The number of members needed for every child to be allowed to run.
     needed: usize,
     /// The current nesting depth of `ReadContact` handling, used to detect livelock.
-    looks: u32,
+    contact_depth: u32,
     /// The earliest time at which the cluster may count as converged.
-    rests_from: Timestamp,
+    earliest_convergence: Timestamp,
     /// The largest extra latency injected on any link.
     longest_clog: Duration,
     /// The child that the previous convergence check found missing, if any.
@@ -160,7 +160,7 @@ pub(crate) struct World {
     /// Whether the harness has begun to heal.
     is_healing: bool,
     /// The factory for executors of real children, if the test kit is in use.
-    workshop: Option<Workshop>,
+    executor_factory: Option<ExecutorFactory>,
 }
 
 impl World {
@@ -172,8 +172,8 @@ impl World {
             draws: Draws::new(plan.seed),
             delay: options.delay,
             now: Timestamp::ZERO,
-            happened: 0,
-            agenda: Queue::default(),
+            events_at_instant: 0,
+            queue: Queue::default(),
             outputs: Vec::new(),
             backend: Backend::new(plan),
             sessions: 0,
@@ -203,12 +203,12 @@ impl World {
             last_strike: Timestamp::ZERO,
             has_lost_data: false,
             needed: healing::needed(plan),
-            looks: 0,
-            rests_from: Timestamp::ZERO,
+            contact_depth: 0,
+            earliest_convergence: Timestamp::ZERO,
             longest_clog: Duration::ZERO,
             missing: None,
             is_healing: false,
-            workshop: None,
+            executor_factory: None,
             options,
         }
     }
@@ -235,23 +235,23 @@ impl World {
         self.watch_feeds();
         while self.violation.is_none() {
             let steps_at = self.backend.next_step_at();
-            let next = self.agenda.next_at().into_iter().chain(steps_at).min();
+            let next = self.queue.next_at().into_iter().chain(steps_at).min();
             let Some(at) = next.filter(|at| *at <= until) else { break };
-            self.happened = if at == self.now { self.happened + 1 } else { 0 };
+            self.events_at_instant = if at == self.now { self.events_at_instant + 1 } else { 0 };
             self.now = at;
-            if self.happened > AT_ONCE {
-                self.break_law(
+            if self.events_at_instant > MAX_EVENTS_PER_INSTANT {
+                self.report_violation(
                     "S17 time advances",
-                    format!("livelock: more than {AT_ONCE} events at {at:?}"),
+                    format!("livelock: more than {MAX_EVENTS_PER_INSTANT} events at {at:?}"),
                 );
             }
             if steps_at == Some(at) {
                 self.backend.step(at);
-                self.see_division();
-            } else if let Some((_, happening)) = self.agenda.take_next() {
-                self.give(happening);
+                self.record_store_partition();
+            } else if let Some((_, event)) = self.queue.take_next() {
+                self.dispatch(event);
             }
-            self.take_news();
+            self.deliver_backend_outputs();
             self.watch_feeds();
         }
         if self.violation.is_none() {
@@ -259,57 +259,57 @@ impl World {
         }
     }
 
-    fn happen(&mut self, happening: Happening) {
-        match happening {
-            Happening::Op(op) => self.operate(op),
-            Happening::Join(process) => self.join(&process),
-            Happening::TwinJoins(process) => self.twin_joins(&process),
-            Happening::Wake(process) => self.wake(&process),
-            Happening::Deliver(process) => self.deliver(&process),
-            Happening::HubTimeout => self.hub_timeout(),
-            Happening::Apply(process, session, id, request) => {
+    fn run_event(&mut self, event: SimEvent) {
+        match event {
+            SimEvent::Op(op) => self.operate(op),
+            SimEvent::Join(process) => self.join(&process),
+            SimEvent::TwinJoins(process) => self.twin_joins(&process),
+            SimEvent::Wake(process) => self.wake(&process),
+            SimEvent::Deliver(process) => self.deliver(&process),
+            SimEvent::HubTimeout => self.hub_timeout(),
+            SimEvent::Apply(process, session, id, request) => {
                 self.apply(process, session, id, &request);
             }
-            Happening::Answer(process, id, answer) => self.answer(&process, id, answer),
-            Happening::Child(process, child, run, step) => {
+            SimEvent::Answer(process, id, answer) => self.answer(&process, id, answer),
+            SimEvent::Child(process, child, run, step) => {
                 self.child_step(&process, &child, run, step);
             }
-            Happening::Write(child, token) => self.see(Fact::Wrote { child, token }),
-            Happening::Call(process, child, backoff) => self.route_call(process, child, backoff),
-            Happening::Ask(via, ask) => self.ask_again(via, ask),
-            Happening::Request(process, id, request) => {
+            SimEvent::Write(child, token) => self.record(Fact::Wrote { child, token }),
+            SimEvent::Call(process, child, backoff) => self.route_call(process, child, backoff),
+            SimEvent::Attempt(via, ask) => self.ask_again(via, ask),
+            SimEvent::Request(process, id, request) => {
                 self.handle(&process.host, "client", Input::Client(id, request));
             }
-            Happening::Leave(process, drain) => self.leave(&process, drain),
-            Happening::News(process, what) => self.tell(&process, what),
-            Happening::Resume(process) => self.resume(&process),
-            Happening::Fence(process) => self.fence(&process),
-            Happening::Noticed => self.must_have_noticed(),
-            Happening::Late(process, happening) => self.late(&process, *happening),
+            SimEvent::Leave(process, drain) => self.leave(&process, drain),
+            SimEvent::Delivery(process, what) => self.handle_backend_output(&process, what),
+            SimEvent::Resume(process) => self.resume(&process),
+            SimEvent::Fence(process) => self.fence(&process),
+            SimEvent::Noticed => self.end_temporary_partition(),
+            SimEvent::Late(process, event) => self.late(&process, *event),
         }
     }
 
     /// Checks an event against the invariants, then adds it to the cluster state and the trace.
-    fn see(&mut self, fact: Fact) {
+    fn record(&mut self, fact: Fact) {
         let is_abandoned =
             |host: &MemberName| self.hosts.get(host).is_some_and(|it| it.is_abandoned);
         if self.violation.is_some() || fact.host().is_some_and(is_abandoned) {
             return;
         }
         self.trace_hash.add(self.now, &fact);
-        let judged = self.laws.on_fact(self.now, &fact, &self.picture);
+        let checked = self.laws.on_fact(self.now, &fact, &self.picture);
         self.count_move(&fact);
         self.watch.see(self.now, &fact, &self.picture);
         self.picture.apply(self.now, &fact);
         self.facts += 1;
-        let every = FULL_EVERY.max(4 * self.oracle.size());
+        let every = FULL_CHECK_INTERVAL.max(4 * self.oracle.size());
         let in_full =
             matches!(fact, Fact::Healed | Fact::Phase(_)) || self.facts.is_multiple_of(every);
         let whole = if in_full { self.laws.on_picture(self.now, &self.picture) } else { Ok(()) };
         if !matches!(fact, Fact::Handled { .. }) {
             self.trace.push((self.now, fact));
         }
-        if let Err(violation) = judged.and(whole) {
+        if let Err(violation) = checked.and(whole) {
             self.violation = Some((self.now, violation));
         }
     }
@@ -331,7 +331,7 @@ impl World {
         }
     }
 
-    fn break_law(&mut self, law: &'static str, what: String) {
+    fn report_violation(&mut self, law: &'static str, what: String) {
         let violation = Violation { law, child: None, what };
         self.violation.get_or_insert((self.now, violation));
     }
@@ -346,17 +346,17 @@ impl World {
         names.clone().filter(|name| *name >= via).chain(names).find(takes_part).cloned()
     }
 
-    fn up(&mut self, host: &MemberName) -> Option<&mut Up> {
+    fn up(&mut self, host: &MemberName) -> Option<&mut RunningProcess> {
         self.hosts.get_mut(host)?.up.as_mut()
     }
 
     /// The process, if it still runs.
-    fn current(&mut self, process: &Process) -> Option<&mut Up> {
+    fn current(&mut self, process: &Process) -> Option<&mut RunningProcess> {
         let host = self.hosts.get_mut(&process.host)?;
         if host.starts == process.start { host.up.as_mut() } else { None }
     }
 
-    fn process(&self, name: &MemberName) -> Option<(Process, &Up)> {
+    fn process(&self, name: &MemberName) -> Option<(Process, &RunningProcess)> {
         let host = self.hosts.get(name)?;
         Some((host.process(name), host.up.as_ref()?))
     }
@@ -370,7 +370,7 @@ impl World {
 
     /// Returns the metadata that every member advertises.
     fn metadata(&self) -> MemberMetadata {
-        let real = self.workshop.as_ref().map(|it| it.metadata.clone());
+        let real = self.executor_factory.as_ref().map(|it| it.metadata.clone());
         real.unwrap_or_else(host::metadata)
     }
 

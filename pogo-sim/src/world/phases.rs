@@ -11,14 +11,14 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{World, clients::Want};
+use super::{World, clients::ClientRequest};
 use crate::{
     fact::Fact,
     plan::{ChildPlan, Plan},
 };
 
 /// The interval between convergence checks.
-const LOOK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The maximum time for a member to restart and be crashed again by the same child.
 const KILLED_AGAIN: Duration = Duration::from_secs(60);
 /// The number of member crashes after which a child is quarantined (R11).
@@ -27,7 +27,7 @@ const STRIKES: usize = 3;
 impl World {
     pub(super) fn run(&mut self, plan: &Plan) {
         self.take_plan(plan);
-        self.see(Fact::Phase("run"));
+        self.record(Fact::Phase("run"));
         let end = plan.ops.iter().map(|(at, _)| *at).max().unwrap_or_default();
         self.run_until(Timestamp::from_start(end));
         self.heal_all();
@@ -50,17 +50,17 @@ impl World {
     /// Convergence is not required if a child keeps crashing each member before the next one joins.
     /// No peer observes those crashes, so the child is never quarantined (R11).
     fn settle(&mut self) -> bool {
-        self.see(Fact::Phase("settle"));
+        self.record(Fact::Phase("settle"));
         let began = self.now;
         while self.violation.is_none() {
-            self.run_until(self.now + LOOK);
+            self.run_until(self.now + CHECK_INTERVAL);
             self.boot_enough(false);
             let deadline = began.max(self.last_strike) + self.options.settle;
             // L5 accepts no steady state while delayed messages may still be in flight.
             let deadline = self.picture.next_delay.map_or(deadline, |(at, _)| deadline.max(at));
-            let judged = self.judge_rest();
-            match judged {
-                Ok(()) if self.now >= self.rests_from => return true,
+            let checked = self.check_converged();
+            match checked {
+                Ok(()) if self.now >= self.earliest_convergence => return true,
                 Err(_) if self.now >= deadline && self.is_killed_unseen() => return false,
                 Err(violation) if self.now >= deadline => {
                     self.violation.get_or_insert((self.now, violation));
@@ -98,9 +98,9 @@ impl World {
         // A cordon changes views through an owned record, which does not trigger a view check.
         let names: Vec<MemberName> = self.hosts.keys().cloned().collect();
         for name in &names {
-            self.see_view(name);
+            self.record_view(name);
         }
-        self.see(Fact::Phase("quiet"));
+        self.record(Fact::Phase("quiet"));
         self.run_until(self.now + self.options.quiet);
         self.check_all_nodes();
     }
@@ -117,7 +117,7 @@ impl World {
         if self.violation.is_some() {
             return;
         }
-        self.see(Fact::Phase("serve"));
+        self.record(Fact::Phase("serve"));
         let names: Vec<MemberName> = self.expected_hosts().cloned().collect();
         let fresh: Vec<(MemberName, ChildId)> = names
             .iter()
@@ -126,7 +126,10 @@ impl World {
             .collect();
         for (via, child) in &fresh {
             let (children, plan) = (vec![child.clone()], ChildPlan::default());
-            self.want(via.clone(), Want::Start { children, plan, mode: StartMode::Start });
+            self.client_request(
+                via.clone(),
+                ClientRequest::Start { children, plan, mode: StartMode::Start },
+            );
         }
         if !self.settle() {
             return;
@@ -134,7 +137,7 @@ impl World {
         let vias = fresh.iter().skip(1).chain(&fresh).map(|(via, _)| via.clone());
         let others: Vec<_> = fresh.iter().map(|(_, child)| child.clone()).zip(vias).collect();
         for (child, via) in others {
-            self.want(via, Want::Terminate(child));
+            self.client_request(via, ClientRequest::Terminate(child));
         }
         self.settle();
     }

@@ -1,6 +1,6 @@
 //! Process pauses, slowdowns and clock faults, and self-fencing of strict instances.
 //!
-//! Every event for a process goes through [`World::give`], so delays are applied in one place.
+//! Every event for a process goes through [`World::dispatch`], so delays are applied in one place.
 //! Pausing a process also pauses its part of the backend.
 
 use std::{
@@ -12,13 +12,13 @@ use pogo_core::{id::MemberName, node::ExitReason, node::Input, time::Timestamp};
 
 use super::{
     World,
-    agenda::{Happening, Process},
-    clients::{Ask, Want},
+    clients::{Attempt, ClientRequest},
+    events::{Process, SimEvent},
 };
 use crate::{fact::Fact, plan::Stop};
 
 /// The minimum safety margin before lease expiry. A tenth of the TTL applies if larger (R16).
-const LEAST_MARGIN: Duration = Duration::from_millis(250);
+const MIN_MARGIN: Duration = Duration::from_millis(250);
 
 /// The pause and slowdown state that delays a process's events.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(super) struct Stall {
     /// When the current pause ends.
     until: Option<Timestamp>,
     /// The events buffered during the pause.
-    held: VecDeque<Happening>,
+    held: VecDeque<SimEvent>,
     /// The delay with which the process handles each event.
     by: Duration,
     /// When the process will have handled its current backlog.
@@ -47,54 +47,54 @@ impl Stall {
 
 impl World {
     /// Runs an event now, or defers it if its process is paused or slow.
-    pub(super) fn give(&mut self, happening: Happening) {
+    pub(super) fn dispatch(&mut self, event: SimEvent) {
         let now = self.now;
-        let Some(process) = happening.process() else { return self.happen(happening) };
+        let Some(process) = event.process() else { return self.run_event(event) };
         let Some(up) = self.current(process) else { return };
         let stall = &mut up.stall;
         // While a resumed process catches up, new events queue behind its backlog.
         if stall.is_paused() || !stall.held.is_empty() {
             // Timers are not buffered, because they are rescheduled on resume.
-            if matches!(happening, Happening::Wake(_)) {
+            if matches!(event, SimEvent::Wake(_)) {
                 up.wakes_at = None;
             } else {
-                stall.held.push_back(happening);
+                stall.held.push_back(event);
             }
             return;
         }
         if stall.is_prompt(now) {
-            return self.happen(happening);
+            return self.run_event(event);
         }
-        self.pass_on(&process.clone(), happening);
+        self.pass_on(&process.clone(), event);
     }
 
     /// Runs an event on an unpaused process, after its processing delay if it is slow.
-    fn pass_on(&mut self, process: &Process, happening: Happening) {
+    fn pass_on(&mut self, process: &Process, event: SimEvent) {
         let now = self.now;
         let Some(up) = self.current(process) else { return };
         let stall = &mut up.stall;
-        let is_wake = matches!(happening, Happening::Wake(_));
-        let is_late = matches!(happening, Happening::Late(..) | Happening::Fence(_));
+        let is_wake = matches!(event, SimEvent::Wake(_));
+        let is_late = matches!(event, SimEvent::Late(..) | SimEvent::Fence(_));
         if is_late || stall.is_prompt(now) {
-            return self.happen(happening);
+            return self.run_event(event);
         }
         if is_wake && std::mem::replace(&mut stall.is_waking, true) {
             return;
         }
         stall.busy_until = stall.busy_until.max(now + stall.by);
         let due = stall.busy_until;
-        self.agenda.add(due, Happening::Late(process.clone(), Box::new(happening)));
+        self.queue.add(due, SimEvent::Late(process.clone(), Box::new(event)));
     }
 
-    pub(super) fn late(&mut self, process: &Process, happening: Happening) {
-        if matches!(happening, Happening::Wake(_)) {
+    pub(super) fn late(&mut self, process: &Process, event: SimEvent) {
+        if matches!(event, SimEvent::Wake(_)) {
             if let Some(up) = self.current(process) {
                 up.stall.is_waking = false;
                 up.wakes_at = None;
             }
             self.handle(&process.host, "timeout", Input::Timeout);
         } else {
-            self.happen(happening);
+            self.run_event(event);
         }
     }
 
@@ -109,9 +109,9 @@ impl World {
         }
         if !was_paused {
             self.backend.pause(clock, &process);
-            self.see(Fact::Paused { host: name.clone() });
+            self.record(Fact::Paused { host: name.clone() });
         }
-        self.agenda.add(until, Happening::Resume(process));
+        self.queue.add(until, SimEvent::Resume(process));
     }
 
     /// Resumes a process if its pause is over. Expired strict instances are aborted first.
@@ -130,17 +130,17 @@ impl World {
         if let Some(real) = &mut up.real {
             real.set_paused(false);
         }
-        self.see(Fact::Resumed { host: process.host.clone() });
+        self.record(Fact::Resumed { host: process.host.clone() });
         self.fence(process);
         self.backend.resume(clock, process);
         // Handle the backlog before any new events that resuming the backend has produced.
-        while let Some(happening) = self.take_held(process) {
-            self.pass_on(process, happening);
+        while let Some(event) = self.take_held(process) {
+            self.pass_on(process, event);
         }
         self.rewake(&process.host);
     }
 
-    fn take_held(&mut self, process: &Process) -> Option<Happening> {
+    fn take_held(&mut self, process: &Process) -> Option<SimEvent> {
         self.current(process)?.stall.held.pop_front()
     }
 
@@ -151,7 +151,7 @@ impl World {
         let due = up.deadline(now);
         up.wakes_at = due;
         if let Some(due) = due {
-            self.agenda.add(due, Happening::Wake(process));
+            self.queue.add(due, SimEvent::Wake(process));
         }
     }
 
@@ -162,11 +162,11 @@ impl World {
         }
         up.stall.by = by;
         self.backend.slow(&process, by);
-        self.see(Fact::Slowed { host: name.clone(), by });
+        self.record(Fact::Slowed { host: name.clone(), by });
     }
 
     /// Returns whether any process is paused or has a backlog.
-    pub(super) fn is_anybody_late(&self) -> bool {
+    pub(super) fn has_backlog(&self) -> bool {
         let is_late = |stall: &Stall| stall.is_paused() || stall.busy_until > self.now;
         self.hosts.values().filter_map(|host| host.up.as_ref()).any(|up| is_late(&up.stall))
     }
@@ -178,7 +178,7 @@ impl World {
             self.slow(&name, Duration::ZERO);
             if let Some((process, up)) = self.process(&name) {
                 // The backlog may contain a plan operation, so convergence must wait for it.
-                self.rests_from = self.rests_from.max(up.stall.busy_until);
+                self.earliest_convergence = self.earliest_convergence.max(up.stall.busy_until);
                 self.end_pause(&process);
             }
         }
@@ -188,9 +188,9 @@ impl World {
     pub(super) fn jump(&mut self, name: &MemberName, by: Duration) {
         let now = self.now;
         self.set_clock(name, |clock| *clock = clock.jumping(now, by));
-        self.see(Fact::Jumped { host: name.clone(), by });
+        self.record(Fact::Jumped { host: name.clone(), by });
         if let Some((process, _)) = self.process(name) {
-            self.give(Happening::Fence(process));
+            self.dispatch(SimEvent::Fence(process));
         }
         self.rewake(name);
     }
@@ -202,7 +202,7 @@ impl World {
                 clock.skew_millis = clock.skew_millis.saturating_add(millis);
             });
         }
-        self.see(Fact::Stepped { hosts, millis });
+        self.record(Fact::Stepped { hosts, millis });
     }
 
     fn set_clock(&mut self, name: &MemberName, change: impl Fn(&mut super::host::HostClock)) {
@@ -225,8 +225,8 @@ impl World {
         let Some(deadline) = drain else {
             return self.handle(name, "shutdown", Input::Shutdown);
         };
-        if let Some((id, request)) =
-            self.open_call(name, Ask { want: Want::Drain(deadline), tries: 0 })
+        if let Some((id, request)) = self
+            .open_call(name, Attempt { client_request: ClientRequest::Drain(deadline), tries: 0 })
         {
             self.handle(name, "client", Input::Client(id, request));
         }
@@ -253,14 +253,14 @@ impl World {
             .collect();
         let lease = session.and_then(|session| self.backend.contact(now, session, clock).lease);
         let Some(lease) = lease.filter(|_| !strict.is_empty()) else { return };
-        let margin = LEAST_MARGIN.max(self.options.lease_ttl / 10);
+        let margin = MIN_MARGIN.max(self.options.lease_ttl / 10);
         let deadline = lease.earlier_by(margin);
         if clock.local_time(now) < deadline {
             if let Some(up) = self.current(process) {
                 up.is_fenced = true;
             }
             let due = clock.world_time(deadline, now);
-            self.agenda.add(due, Happening::Fence(process.clone()));
+            self.queue.add(due, SimEvent::Fence(process.clone()));
             return;
         }
         for (child, run) in strict {

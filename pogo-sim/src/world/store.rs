@@ -23,24 +23,24 @@ impl World {
         let may_lose = operate(store, now, op);
         if may_lose && !matches!(op, StoreOp::Failover(_)) {
             let held = self.held_by_all();
-            self.see(Fact::DataLost { held });
+            self.record(Fact::DataLost { held });
         }
         if may_lose && matches!(op, StoreOp::RestoreAbove) {
-            self.see(Fact::CopyOpened);
+            self.record(Fact::CopyOpened);
         }
-        self.see(Fact::Disturbed("the store"));
+        self.record(Fact::Disturbed("the store"));
         if may_lose {
             self.on_store_loss();
         }
-        self.see_feed_delay();
-        self.see_division();
+        self.record_feed_delay();
+        self.record_store_partition();
     }
 
     /// Postpones convergence until requests sent to a slow store have arrived, even if it recovers.
     fn wait_for_slow_requests(&mut self) {
         let slow = self.backend.store().map(|store| store.slow()).filter(|slow| *slow > 1);
         let arrived = slow.map(|slow| self.now + self.options.longest_way() * slow);
-        self.rests_from = self.rests_from.max(arrived.unwrap_or_default());
+        self.earliest_convergence = self.earliest_convergence.max(arrived.unwrap_or_default());
     }
 
     fn on_store_loss(&mut self) {
@@ -72,36 +72,36 @@ impl World {
             return;
         }
         store.heal(now);
-        self.see(Fact::Disturbed("the store"));
-        self.see_feed_delay();
-        self.see_division();
+        self.record(Fact::Disturbed("the store"));
+        self.record_feed_delay();
+        self.record_store_partition();
     }
 
     /// Records the maximum event delivery delay if it has changed.
-    pub(super) fn see_feed_delay(&mut self) {
+    pub(super) fn record_feed_delay(&mut self) {
         let usual = self.options.feed_delay(self.delay);
         let delay = match self.backend.store() {
             Some(store) => usual * store.slow() + store.most_stale(),
             None => usual,
         };
         if self.picture.next_delay.map_or(self.picture.delay, |(_, next)| next) != delay {
-            self.see(Fact::Delayed(delay));
+            self.record(Fact::Delayed(delay));
         }
     }
 
     /// Records a partition or heal when members lose or regain access to the store. Isolated
     /// members acknowledge nothing, so acknowledged changes stay totally ordered.
-    pub(super) fn see_division(&mut self) {
+    pub(super) fn record_store_partition(&mut self) {
         let Some(is_divided) = self.backend.store().map(|store| store.is_divided()) else { return };
         match (self.picture.divided, is_divided) {
-            (false, true) => self.see(Fact::Cut(Vec::new())),
-            (true, false) => self.see(Fact::Healed),
+            (false, true) => self.record(Fact::Cut(Vec::new())),
+            (true, false) => self.record(Fact::Healed),
             _ => {}
         }
     }
 
     /// Checks that every member is in sync with the store, including whether its session has ended.
-    pub(super) fn judge_sessions(&mut self) -> Result<(), Violation> {
+    pub(super) fn check_sessions(&mut self) -> Result<(), Violation> {
         // Members outside the core may stay isolated permanently.
         let core = &self.options.core;
         let counts = |name: &MemberName| core.is_empty() || core.contains(name);
@@ -114,7 +114,7 @@ impl World {
     }
 
     /// Returns whether both sides of a partition can acknowledge changes independently.
-    pub(super) fn has_islands(&self) -> bool {
+    pub(super) fn can_diverge(&self) -> bool {
         self.options.backend != BackendKind::Store
     }
 }

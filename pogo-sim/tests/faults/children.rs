@@ -62,7 +62,7 @@ fn state_that_is_too_large_is_not_handed_over() {
 }
 
 #[test]
-fn mode_of_the_scope_holds_for_those_that_do_not_say_themselves() {
+fn scope_exclusivity_applies_unless_the_spec_overrides_it() {
     use pogo_core::spec::Exclusivity;
     let plan = three("hub", "set mode=strict\n");
     let outcome = run(&format!(

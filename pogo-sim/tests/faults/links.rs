@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn ways_are_cut_in_one_direction_and_healed_one_by_one() {
+fn links_are_blocked_and_healed_per_direction() {
     let plan = three("gossip", "");
     // A member that receives nothing declares its peers failed, or is declared failed by them.
     let outcome =
@@ -16,7 +16,7 @@ fn ways_are_cut_in_one_direction_and_healed_one_by_one() {
 }
 
 #[test]
-fn clogged_way_delivers_late_and_in_order() {
+fn congested_link_delays_delivery() {
     let plan = three("gossip", "");
     let outcome = run(&format!(
         "{plan}2000 clog m0>m1,m2 400ms\n3000 start m0 c0,c1,c2,c3,c4,c5\n8000 clog m0>m1,m2 0ms\n12000 heal\n"
@@ -30,7 +30,7 @@ fn clogged_way_delivers_late_and_in_order() {
 }
 
 #[test]
-fn links_mean_nothing_where_members_do_not_talk_to_each_other() {
+fn link_faults_affect_only_gossip() {
     for backend in ["hub", "store"] {
         let plan = three(backend, "");
         let calm = run(&format!("{plan}2000 start m0 c0\n9000 heal\n"));
@@ -41,7 +41,7 @@ fn links_mean_nothing_where_members_do_not_talk_to_each_other() {
 }
 
 #[test]
-fn few_messages_take_much_longer_where_the_options_say_so() {
+fn tail_latency_option_changes_the_run() {
     let settled = |settings: &str| {
         let plan = three("gossip", settings);
         run(&format!("{plan}2000 start m0 c0,c1,c2\n20000 heal\n")).trace_hash

@@ -3,8 +3,8 @@
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test looks for the facts that it names")]
 
 mod children;
+mod infrastructure;
 mod links;
-mod ordinary;
 mod processes;
 mod stores;
 

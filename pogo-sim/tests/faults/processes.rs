@@ -80,7 +80,7 @@ fn slow_member_does_the_same_later() {
 }
 
 #[test]
-fn slow_member_gets_round_to_things_in_their_order() {
+fn slow_member_handles_inputs_in_order() {
     let plan = three("gossip", "");
     run(&format!(
         "{plan}2000 slow m0 500ms\n2000 slow m1 150ms\n3000 start m0 c0,c1,c2\n3100 slow m0 0ms\n3200 terminate m0 c1\n9000 heal\n"
@@ -139,7 +139,7 @@ fn step_of_a_wall_clock_moves_no_deadline() {
 }
 
 #[test]
-fn strict_run_is_dropped_when_its_lease_ends_before_its_process_looks() {
+fn strict_instance_is_aborted_on_resume_past_its_deadline() {
     // Without the pause, the node itself would stop the child in time.
     let settings = "set lease-ttl=4000ms\nset detection=5000ms\nset mode=strict\n";
     let plan = three("hub", settings);

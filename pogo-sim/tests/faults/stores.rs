@@ -20,7 +20,7 @@ fn children_of_members_at_a_server_that_hangs_stay_where_they_are() {
 }
 
 #[test]
-fn child_that_a_store_restored_above_has_lost_is_put_back() {
+fn members_recover_changes_lost_in_a_restore_with_bumped_revision() {
     let plan = strict();
     let outcome = run(&format!(
         "{plan}9000 store back-up\n10000 start m1 d0\n10000 terminate m0 c0\n15000 store restore-above\n30000 heal\n"

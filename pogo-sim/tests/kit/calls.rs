@@ -17,9 +17,9 @@ use pogo_sim::kit::SimCluster;
 type Read = Arc<Mutex<BTreeMap<u64, Vec<String>>>>;
 
 /// A child that replies with the number of requests that it and its predecessors have received.
-struct Desk(Read);
+struct Responder(Read);
 
-impl Child for Desk {
+impl Child for Responder {
     const KIND: &'static str = "desk";
     type Args = ();
     type State = u64;
@@ -42,20 +42,20 @@ impl Child for Desk {
     }
 }
 
-impl Callable for Desk {
+impl Callable for Responder {
     type Request = u64;
     type Reply = u64;
 }
 
 /// Makes 40 calls from each member while `disturb` runs, checks them, and counts the replies.
-fn judged(seed: u64, disturb: impl FnOnce(&mut SimCluster)) -> usize {
+fn check_calls(seed: u64, disturb: impl FnOnce(&mut SimCluster)) -> usize {
     let read = Read::default();
     let kinds = {
         let read = Arc::clone(&read);
-        move || ChildKinds::default().kind(Desk(Arc::clone(&read)))
+        move || ChildKinds::default().kind(Responder(Arc::clone(&read)))
     };
     let mut cluster = SimCluster::new(3, seed, kinds).unwrap();
-    cluster.start_child(ChildSpec::new::<Desk>("x", &()).unwrap()).unwrap();
+    cluster.start_child(ChildSpec::new::<Responder>("x", &()).unwrap()).unwrap();
     cluster.settle().unwrap();
     let id = ChildId::new("desk/x").unwrap();
     let mut calls = Vec::new();
@@ -69,7 +69,7 @@ fn judged(seed: u64, disturb: impl FnOnce(&mut SimCluster)) -> usize {
                 next.tick().await;
                 let number = u64::try_from(at).unwrap() * 1000 + n;
                 let within = Duration::from_secs(20);
-                heard.push((number, asker.call::<Desk>(&id, &number, within).await));
+                heard.push((number, asker.call::<Responder>(&id, &number, within).await));
             }
             heard
         }));
@@ -103,20 +103,20 @@ fn judged(seed: u64, disturb: impl FnOnce(&mut SimCluster)) -> usize {
 fn request_is_read_once_at_most_while_members_crash_drain_and_are_cut_off() {
     let mut replies = 0;
     for seed in 0..5 {
-        replies += judged(seed, |cluster| {
+        replies += check_calls(seed, |cluster| {
             cluster.run_for(Duration::from_millis(300 + seed * 7)).unwrap();
             cluster.crash("m1").unwrap();
             cluster.run_for(Duration::from_millis(200)).unwrap();
             cluster.boot("m1").unwrap();
             cluster.run_for(Duration::from_secs(2)).unwrap();
         });
-        replies += judged(seed, |cluster| {
+        replies += check_calls(seed, |cluster| {
             cluster.run_for(Duration::from_millis(200 + seed * 11)).unwrap();
             cluster.cut(&[&["m0"], &["m1", "m2"]]).unwrap();
             cluster.run_for(Duration::from_secs(3)).unwrap();
             cluster.heal();
         });
-        replies += judged(seed, |cluster| {
+        replies += check_calls(seed, |cluster| {
             cluster.run_for(Duration::from_millis(100 + seed * 13)).unwrap();
             cluster.drain("m2", Duration::from_secs(5)).unwrap();
         });
@@ -125,14 +125,14 @@ fn request_is_read_once_at_most_while_members_crash_drain_and_are_cut_off() {
 }
 
 #[test]
-fn child_is_asked_in_one_line() {
+fn call_returns_the_reply_or_not_found() {
     let read = Read::default();
-    let kinds = move || ChildKinds::default().kind(Desk(Arc::clone(&read)));
+    let kinds = move || ChildKinds::default().kind(Responder(Arc::clone(&read)));
     let mut cluster = SimCluster::new(2, 1, kinds).unwrap();
-    cluster.start_child(ChildSpec::new::<Desk>("x", &()).unwrap()).unwrap();
-    assert_eq!(cluster.call::<Desk>("m0", "desk/x", &1).unwrap(), 1);
-    assert_eq!(cluster.call::<Desk>("m1", "desk/x", &2).unwrap(), 2);
-    let missing = cluster.call::<Desk>("m1", "desk/y", &3).unwrap_err();
+    cluster.start_child(ChildSpec::new::<Responder>("x", &()).unwrap()).unwrap();
+    assert_eq!(cluster.call::<Responder>("m0", "desk/x", &1).unwrap(), 1);
+    assert_eq!(cluster.call::<Responder>("m1", "desk/x", &2).unwrap(), 2);
+    let missing = cluster.call::<Responder>("m1", "desk/y", &3).unwrap_err();
     let source = std::error::Error::source(&missing).expect("why");
     assert!(matches!(source.downcast_ref(), Some(CallError::NotFound { .. })), "{missing}");
 }

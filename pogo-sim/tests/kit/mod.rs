@@ -123,7 +123,7 @@ impl Child for Ledger {
 }
 
 #[test]
-fn what_the_cluster_kept_outlives_every_member_that_dies() {
+fn checkpoints_survive_member_crashes() {
     for backend in [BackendKind::Hub, BackendKind::Gossip, BackendKind::Store] {
         for seed in 0..by_tier(3, 20) {
             let (kept, forgetful) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
@@ -186,7 +186,7 @@ fn child_that_does_not_stop_is_aborted_when_its_grace_is_over() {
 }
 
 #[test]
-fn child_that_always_fails_ends_the_test_by_its_name() {
+fn settle_error_names_a_child_that_always_fails() {
     let kinds = || {
         ChildKinds::default()
             .kind_fn("bad", async |(): (), _cx: ChildContext| -> Exit { Err("no".into()) })

@@ -29,7 +29,7 @@ impl Child for Actor {
 }
 
 #[test]
-fn strict_child_of_a_member_that_stands_still_does_not_act_beside_its_successor() {
+fn strict_child_of_a_paused_member_never_overlaps_its_successor() {
     for backend in [BackendKind::Hub, BackendKind::Store] {
         for seed in 0..20 {
             let acts = Acts::default();
@@ -63,7 +63,7 @@ fn strict_child_of_a_member_that_stands_still_does_not_act_beside_its_successor(
 }
 
 #[test]
-fn children_of_a_member_that_stood_still_for_a_moment_go_on() {
+fn short_pause_moves_no_child() {
     let (mut cluster, _) = counters(BackendKind::Hub, 3);
     let before = (0..6).map(|n| cluster.holders(&format!("counter/{n}")).unwrap());
     let before: Vec<_> = before.collect();

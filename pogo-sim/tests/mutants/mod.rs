@@ -49,7 +49,7 @@ fn run(over: Over, seed: u64) -> Outcome {
 }
 
 /// Returns the invariant that a run violates. A panic counts as a failed consistency check.
-fn broken_law(over: Over, seed: u64) -> Option<&'static str> {
+fn violated_invariant(over: Over, seed: u64) -> Option<&'static str> {
     match panic::catch_unwind(|| run(over, seed)) {
         Ok(outcome) => outcome.violation.map(|(_, violation)| violation.law),
         Err(_) => Some("S12 local consistency"),
@@ -60,16 +60,16 @@ fn broken_law(over: Over, seed: u64) -> Option<&'static str> {
 fn find(mutant: &Mutant) -> Option<Found> {
     (0..mutant.within).find_map(|seed| {
         plant(Some(mutant.name));
-        let law = broken_law(mutant.over, seed);
+        let law = violated_invariant(mutant.over, seed);
         plant(None);
         let law = law?;
-        let is_due_to_it = broken_law(mutant.over, seed).is_none();
+        let is_due_to_it = violated_invariant(mutant.over, seed).is_none();
         is_due_to_it.then_some(Found { law, seeds: seed + 1 })
     })
 }
 
 #[test]
-fn each_mutant_breaks_a_law_within_its_seeds() {
+fn each_mutant_violates_an_invariant_within_its_seed_budget() {
     let only = std::env::var("MUTANT").ok();
     let chosen: Vec<&Mutant> = MUTANTS
         .iter()
@@ -113,7 +113,7 @@ fn each_mutant_breaks_a_law_within_its_seeds() {
 }
 
 #[test]
-fn each_planted_fault_has_its_row_and_each_row_its_fault() {
+fn mutant_table_matches_the_source_and_the_docs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut planted = BTreeSet::new();
     for dir in ["pogo-core/src/node", "pogo-gossip/src", "pogo-sim/src/store"] {

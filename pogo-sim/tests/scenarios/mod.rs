@@ -109,7 +109,7 @@ fn crash_of_all_but_one_loses_no_child() {
 }
 
 #[test]
-fn strict_children_that_do_not_stop_are_not_started_beside_themselves() {
+fn strict_children_that_ignore_stop_never_overlap() {
     holds_under("deaf-drain", 20);
     holds_on(BackendKind::Store, "deaf-drain", 0..20);
 }
@@ -127,19 +127,19 @@ fn member_that_slept_through_its_lease_takes_its_children_back_with_new_claims()
 }
 
 #[test]
-fn anything_at_any_time_keeps_the_laws() {
+fn random_faults_satisfy_the_invariants() {
     holds_under("swarm", 400);
 }
 
 #[test]
-fn two_things_within_one_round_trip_keep_the_laws() {
+fn racing_operations_satisfy_the_invariants() {
     for backend in [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip] {
         holds_on(backend, "at-once", 0..40);
     }
 }
 
 #[test]
-fn plan_that_went_through_its_text_runs_the_same() {
+fn plan_runs_identically_after_a_text_round_trip() {
     let scenario = scenario::find("swarm").unwrap();
     let plan = (scenario.plan)(3);
     let again = plan.to_string().parse().unwrap();

@@ -59,12 +59,12 @@ fn calm_cluster_over_a_store_moves_and_starts_nothing_for_an_hour() {
 }
 
 #[test]
-fn anything_at_any_time_keeps_the_laws_over_a_store() {
+fn random_faults_satisfy_the_invariants_over_a_store() {
     holds_on(BackendKind::Store, "swarm", 0..100);
 }
 
 #[test]
-fn whatever_goes_wrong_with_a_store_keeps_the_laws() {
+fn store_faults_satisfy_the_invariants() {
     holds_under("store-faults", 200);
 }
 

@@ -15,66 +15,66 @@ pub(super) struct Family {
     pub(super) events: fn(&mut Cluster),
 }
 
-pub(super) const fn anywhere(events: fn(&mut Cluster)) -> Family {
+pub(super) const fn any_backend(events: fn(&mut Cluster)) -> Family {
     Family { fits: |_| true, events }
 }
 
-pub(super) const fn between_members(events: fn(&mut Cluster)) -> Family {
+pub(super) const fn gossip_only(events: fn(&mut Cluster)) -> Family {
     Family { fits: |backend| matches!(backend, BackendKind::Gossip), events }
 }
 
-const fn in_one_place(events: fn(&mut Cluster)) -> Family {
+const fn except_gossip(events: fn(&mut Cluster)) -> Family {
     Family { fits: |backend| !matches!(backend, BackendKind::Gossip), events }
 }
 
 /// The process, clock and network fault generators.
 pub(super) const FAMILIES: &[Family] = &[
-    anywhere(crash),
-    anywhere(crash_twice),
-    anywhere(leave),
-    anywhere(roll),
-    anywhere(pause),
-    anywhere(slow),
-    anywhere(twin),
-    anywhere(jump),
-    anywhere(step),
-    anywhere(cut),
-    anywhere(isolate),
-    anywhere(flap),
-    anywhere(delay),
-    anywhere(cordon),
-    anywhere(fail),
-    in_one_place(evict),
-    between_members(one_way),
-    between_members(bridge),
-    between_members(ring),
-    between_members(clog),
-    between_members(swizzle),
+    any_backend(crash),
+    any_backend(crash_twice),
+    any_backend(leave),
+    any_backend(roll),
+    any_backend(pause),
+    any_backend(slow),
+    any_backend(twin),
+    any_backend(jump),
+    any_backend(step),
+    any_backend(cut),
+    any_backend(isolate),
+    any_backend(flap),
+    any_backend(delay),
+    any_backend(cordon),
+    any_backend(fail),
+    except_gossip(evict),
+    gossip_only(one_way),
+    gossip_only(bridge),
+    gossip_only(ring),
+    gossip_only(clog),
+    gossip_only(swizzle),
 ];
 
 impl Cluster {
     fn crash(&mut self, member: &MemberName) {
-        let silent = self.script.chance(500);
-        self.script.op(Op::Crash { member: member.clone(), silent });
+        let silent = self.builder.chance(500);
+        self.builder.op(Op::Crash { member: member.clone(), silent });
     }
 
     /// Restarts a member immediately, before its failure is detected, or afterwards.
     fn reboot(&mut self, member: MemberName) {
         let detection = self.detection();
-        match self.script.below(3) {
-            0 => self.script.wait(0, 50),
-            1 => self.script.wait(50, detection.max(100)),
-            _ => self.script.wait(detection, detection * 2 + 2_000),
+        match self.builder.below(3) {
+            0 => self.builder.wait(0, 50),
+            1 => self.builder.wait(50, detection.max(100)),
+            _ => self.builder.wait(detection, detection * 2 + 2_000),
         }
-        self.script.op(Op::Boot(member));
+        self.builder.op(Op::Boot(member));
     }
 
     pub(super) fn detection(&self) -> u64 {
-        u64::try_from(self.script.plan.options.detection.as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(self.builder.plan.options.detection.as_millis()).unwrap_or(u64::MAX)
     }
 
     fn lease(&self) -> u64 {
-        let options = &self.script.plan.options;
+        let options = &self.builder.plan.options;
         let gossips = options.backend == BackendKind::Gossip;
         let lease = if gossips { options.detection } else { options.lease_ttl };
         u64::try_from(lease.as_millis()).unwrap_or(u64::MAX)
@@ -98,34 +98,34 @@ fn crash(cluster: &mut Cluster) {
 fn crash_twice(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
     cluster.crash(&member);
-    cluster.script.wait(0, 1_000);
-    cluster.script.op(Op::Boot(member.clone()));
-    cluster.script.wait(0, 1_000);
+    cluster.builder.wait(0, 1_000);
+    cluster.builder.op(Op::Boot(member.clone()));
+    cluster.builder.wait(0, 1_000);
     cluster.crash(&member);
     cluster.reboot(member);
 }
 
 fn leave(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
-    let deadline = cluster.script.duration(1, 20_000);
-    let drains = cluster.script.chance(500);
-    cluster.script.op(if drains {
+    let deadline = cluster.builder.duration(1, 20_000);
+    let drains = cluster.builder.chance(500);
+    cluster.builder.op(if drains {
         Op::Drain { member: member.clone(), deadline }
     } else {
         Op::Shutdown(member.clone())
     });
-    cluster.script.wait(0, 10_000);
-    cluster.script.op(Op::Boot(member));
+    cluster.builder.wait(0, 10_000);
+    cluster.builder.op(Op::Boot(member));
 }
 
 /// Performs a rolling restart of all members. Restarts may overlap.
 fn roll(cluster: &mut Cluster) {
-    let pause = 500 + cluster.script.below(5_000);
+    let pause = 500 + cluster.builder.below(5_000);
     for member in cluster.hosts.clone() {
-        cluster.script.op(Op::Shutdown(member.clone()));
-        cluster.script.wait(pause, pause * 2);
-        cluster.script.op(Op::Boot(member));
-        cluster.script.wait(pause, pause * 2);
+        cluster.builder.op(Op::Shutdown(member.clone()));
+        cluster.builder.wait(pause, pause * 2);
+        cluster.builder.op(Op::Boot(member));
+        cluster.builder.wait(pause, pause * 2);
     }
 }
 
@@ -133,16 +133,16 @@ fn roll(cluster: &mut Cluster) {
 fn pause(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
     let lease = cluster.lease();
-    let lasts = cluster.script.duration(lease / 10, lease * 4);
-    cluster.script.op(Op::Pause { member, lasts });
+    let lasts = cluster.builder.duration(lease / 10, lease * 4);
+    cluster.builder.op(Op::Pause { member, lasts });
 }
 
 fn slow(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
-    let by = cluster.script.duration(1, 1_000);
-    cluster.script.op(Op::Slow { member: member.clone(), by });
-    cluster.script.wait(1_000, 20_000);
-    cluster.script.op(Op::Slow { member, by: Duration::ZERO });
+    let by = cluster.builder.duration(1, 1_000);
+    cluster.builder.op(Op::Slow { member: member.clone(), by });
+    cluster.builder.wait(1_000, 20_000);
+    cluster.builder.op(Op::Slow { member, by: Duration::ZERO });
 }
 
 fn twin(cluster: &mut Cluster) {
@@ -152,90 +152,90 @@ fn twin(cluster: &mut Cluster) {
         return;
     };
     cluster.twins += 1;
-    cluster.script.op(Op::Twin { host: host.clone(), name: name.clone(), stays: false });
-    if cluster.script.chance(500) {
-        cluster.script.wait(0, 3_000);
+    cluster.builder.op(Op::Twin { host: host.clone(), name: name.clone(), stays: false });
+    if cluster.builder.chance(500) {
+        cluster.builder.wait(0, 3_000);
         cluster.crash(&name);
         cluster.reboot(name);
     }
-    cluster.script.wait(0, 5_000);
-    cluster.script.op(Op::Crash { member: host, silent: false });
+    cluster.builder.wait(0, 5_000);
+    cluster.builder.op(Op::Crash { member: host, silent: false });
 }
 
 fn jump(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
     let lease = cluster.lease();
-    let by = cluster.script.duration(1, lease * 10);
-    cluster.script.op(Op::Jump { member, by });
+    let by = cluster.builder.duration(1, lease * 10);
+    cluster.builder.op(Op::Jump { member, by });
 }
 
 fn step(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
-    let by = cluster.script.duration(1, 120_000);
+    let by = cluster.builder.duration(1, 120_000);
     let millis = i64::try_from(by.as_millis()).unwrap_or(0);
-    let millis = if cluster.script.chance(500) { millis } else { -millis };
-    cluster.script.op(Op::Step { members: [member].into(), millis });
+    let millis = if cluster.builder.chance(500) { millis } else { -millis };
+    cluster.builder.op(Op::Step { members: [member].into(), millis });
 }
 
 fn cut(cluster: &mut Cluster) {
     let (near, far) = cluster.two_groups();
-    cluster.script.op(Op::Cut(vec![near, far]));
+    cluster.builder.op(Op::Cut(vec![near, far]));
     heal_later(cluster);
 }
 
 fn isolate(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
-    cluster.script.op(Op::Cut(vec![[member].into()]));
+    cluster.builder.op(Op::Cut(vec![[member].into()]));
     heal_later(cluster);
 }
 
 /// Creates and heals the same partition repeatedly.
 fn flap(cluster: &mut Cluster) {
     let (near, far) = cluster.two_groups();
-    let period = 200 + cluster.script.below(2_800);
-    for _ in 0..2 + cluster.script.below(8) {
-        cluster.script.op(Op::Cut(vec![near.clone(), far.clone()]));
-        cluster.script.wait(period / 2, period);
-        cluster.script.op(Op::Heal);
-        cluster.script.wait(period / 2, period);
+    let period = 200 + cluster.builder.below(2_800);
+    for _ in 0..2 + cluster.builder.below(8) {
+        cluster.builder.op(Op::Cut(vec![near.clone(), far.clone()]));
+        cluster.builder.wait(period / 2, period);
+        cluster.builder.op(Op::Heal);
+        cluster.builder.wait(period / 2, period);
     }
 }
 
 fn delay(cluster: &mut Cluster) {
-    let usual = cluster.script.plan.options.delay;
-    let delay = cluster.script.duration(1, 300);
-    cluster.script.op(Op::Delay(delay));
-    cluster.script.wait(1_000, 10_000);
-    cluster.script.op(Op::Delay(usual));
+    let usual = cluster.builder.plan.options.delay;
+    let delay = cluster.builder.duration(1, 300);
+    cluster.builder.op(Op::Delay(delay));
+    cluster.builder.wait(1_000, 10_000);
+    cluster.builder.op(Op::Delay(usual));
 }
 
 fn cordon(cluster: &mut Cluster) {
     let (Some(via), Some(member)) = (cluster.any_member(), cluster.any_member()) else { return };
-    cluster.script.op(Op::Cordon { via, member: member.clone() });
-    cluster.script.wait(500, 10_000);
-    if let Some(via) = cluster.any_member().filter(|_| cluster.script.chance(750)) {
-        cluster.script.op(Op::Uncordon { via, member });
+    cluster.builder.op(Op::Cordon { via, member: member.clone() });
+    cluster.builder.wait(500, 10_000);
+    if let Some(via) = cluster.any_member().filter(|_| cluster.builder.chance(750)) {
+        cluster.builder.op(Op::Uncordon { via, member });
     }
 }
 
 fn fail(cluster: &mut Cluster) {
     if let Some(child) = cluster.any_child() {
-        cluster.script.op(Op::Fail(child));
+        cluster.builder.op(Op::Fail(child));
     }
 }
 
 fn evict(cluster: &mut Cluster) {
     if let Some(member) = cluster.any_member() {
-        cluster.script.op(Op::Evict(member));
+        cluster.builder.op(Op::Evict(member));
     }
 }
 
 /// Blocks traffic between two groups in one direction only.
 fn one_way(cluster: &mut Cluster) {
     let (from, to) = cluster.two_groups();
-    cluster.script.op(Op::CutLinks { from: from.clone(), to: to.clone() });
-    cluster.script.wait(500, 12_000);
-    cluster.script.op(Op::HealLinks { from, to });
+    cluster.builder.op(Op::CutLinks { from: from.clone(), to: to.clone() });
+    cluster.builder.wait(500, 12_000);
+    cluster.builder.op(Op::HealLinks { from, to });
 }
 
 /// Partitions two groups while one member can still reach both.
@@ -249,11 +249,11 @@ fn bridge(cluster: &mut Cluster) {
     }
     let sides = [(one.clone(), other.clone()), (other, one)];
     for (from, to) in sides.clone() {
-        cluster.script.op(Op::CutLinks { from, to });
+        cluster.builder.op(Op::CutLinks { from, to });
     }
-    cluster.script.wait(500, 12_000);
+    cluster.builder.wait(500, 12_000);
     for (from, to) in sides {
-        cluster.script.op(Op::HealLinks { from, to });
+        cluster.builder.op(Op::HealLinks { from, to });
     }
 }
 
@@ -272,21 +272,21 @@ fn ring(cluster: &mut Cluster) {
         }
     }
     for (from, to) in cuts.clone() {
-        cluster.script.op(Op::CutLinks { from, to });
+        cluster.builder.op(Op::CutLinks { from, to });
     }
-    cluster.script.wait(500, 12_000);
+    cluster.builder.wait(500, 12_000);
     for (from, to) in cuts {
-        cluster.script.op(Op::HealLinks { from, to });
+        cluster.builder.op(Op::HealLinks { from, to });
     }
 }
 
 /// Adds latency between two groups in one direction.
 fn clog(cluster: &mut Cluster) {
     let (from, to) = cluster.two_groups();
-    let by = cluster.script.duration(50, 5_000);
-    cluster.script.op(Op::Clog { from: from.clone(), to: to.clone(), by });
-    cluster.script.wait(500, 12_000);
-    cluster.script.op(Op::Clog { from, to, by: Duration::ZERO });
+    let by = cluster.builder.duration(50, 5_000);
+    cluster.builder.op(Op::Clog { from: from.clone(), to: to.clone(), by });
+    cluster.builder.wait(500, 12_000);
+    cluster.builder.op(Op::Clog { from, to, by: Duration::ZERO });
 }
 
 /// Delays the outgoing traffic of several members one by one, then restores it in random order.
@@ -298,18 +298,18 @@ fn swizzle(cluster: &mut Cluster) {
     };
     for member in silenced.clone() {
         let (from, to) = links(cluster, &member);
-        cluster.script.op(Op::Clog { from, to, by: Duration::from_secs(5) });
-        cluster.script.wait(0, 1_000);
+        cluster.builder.op(Op::Clog { from, to, by: Duration::from_secs(5) });
+        cluster.builder.wait(0, 1_000);
     }
     let count = silenced.len();
-    for member in cluster.script.take(&mut silenced, count) {
-        cluster.script.wait(0, 3_000);
+    for member in cluster.builder.take(&mut silenced, count) {
+        cluster.builder.wait(0, 3_000);
         let (from, to) = links(cluster, &member);
-        cluster.script.op(Op::Clog { from, to, by: Duration::ZERO });
+        cluster.builder.op(Op::Clog { from, to, by: Duration::ZERO });
     }
 }
 
 fn heal_later(cluster: &mut Cluster) {
-    cluster.script.wait(0, 15_000);
-    cluster.script.op(Op::Heal);
+    cluster.builder.wait(0, 15_000);
+    cluster.builder.op(Op::Heal);
 }

@@ -4,18 +4,18 @@
 //! other. Settings cover their valid range, including extremes, and are printed with the plan.
 
 mod faults;
+pub(crate) mod infrastructure_faults;
 mod options;
-pub(crate) mod ordinary;
 mod races;
 mod store;
-mod work;
+mod workload;
 
 use pogo_core::{
     id::{ChildId, MemberName},
     spec::Exclusivity,
 };
 
-use super::script::{Script, children, members};
+use super::plan_builder::{PlanBuilder, children, members};
 use crate::{
     draw::Draws,
     plan::{BackendKind, ChildPlan, Op, Plan},
@@ -50,32 +50,32 @@ impl Default for Shape {
 
 /// Generates the plan for `seed` with the given cluster parameters.
 pub fn plan(shape: Shape, seed: u64) -> Plan {
-    let mut script = Script::new(seed);
-    script.plan.options = options::draw(Draws::new(seed), shape);
+    let mut builder = PlanBuilder::new(seed);
+    builder.plan.options = options::draw(Draws::new(seed), shape);
     let mut cluster = Cluster {
-        script,
+        builder,
         shape,
         hosts: members(0, shape.nodes.max(2)),
         ids: children(0, shape.children),
         twins: 0,
     };
     cluster.form();
-    let from = cluster.script.now;
-    cluster.happen(from);
+    let from = cluster.builder.now;
+    cluster.schedule(from);
     cluster.choose_core();
-    if ordinary::ORDINARY_FAULTS {
-        cluster.meet_ordinary_hosts(from);
+    if infrastructure_faults::INFRASTRUCTURE_FAULTS {
+        cluster.add_infrastructure_faults(from);
     }
     cluster.add_races(from);
-    let mut plan = cluster.script.plan;
-    store::spare_claims(&mut plan);
+    let mut plan = cluster.builder.plan;
+    store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);
     plan
 }
 
 /// A builder for a random cluster's plan.
 struct Cluster {
-    script: Script,
+    builder: PlanBuilder,
     shape: Shape,
     hosts: Vec<MemberName>,
     ids: Vec<ChildId>,
@@ -86,79 +86,79 @@ impl Cluster {
     /// Boots the members, some possibly late, and starts the initial children.
     fn form(&mut self) {
         let early =
-            if self.script.chance(250) { self.hosts.len().div_ceil(2) } else { self.hosts.len() };
+            if self.builder.chance(250) { self.hosts.len().div_ceil(2) } else { self.hosts.len() };
         let (first, later) = self.hosts.split_at(early);
         let (first, later) = (first.to_vec(), later.to_vec());
         let within = [0, 500, 5_000];
-        let within = self.script.pick(&within).unwrap_or(500);
-        self.script.boot(&first, within);
-        let from = self.script.now;
+        let within = self.builder.pick(&within).unwrap_or(500);
+        self.builder.boot(&first, within);
+        let from = self.builder.now;
         for member in later {
-            self.script.now = from + self.script.below(self.shape.seconds * 500 + 1);
-            self.script.op(Op::Boot(member));
+            self.builder.now = from + self.builder.below(self.shape.seconds * 500 + 1);
+            self.builder.op(Op::Boot(member));
         }
-        self.script.now = from;
-        let all_well = self.script.chance(500);
+        self.builder.now = from;
+        let all_well = self.builder.chance(500);
         for child in self.ids.clone() {
             let mut plan = self.child_plan(&child);
             if all_well {
                 plan = ChildPlan { exclusivity: plan.exclusivity, ..ChildPlan::default() };
             }
-            if let Some(via) = self.script.pick(&first) {
-                self.script.op(Op::Start { via, children: vec![child], plan });
+            if let Some(via) = self.builder.pick(&first) {
+                self.builder.op(Op::Start { via, children: vec![child], plan });
             }
-            self.script.wait(0, 30);
+            self.builder.wait(0, 30);
         }
     }
 
     /// Enables a random subset of the fault and request generators and schedules their events.
-    fn happen(&mut self, from: u64) {
+    fn schedule(&mut self, from: u64) {
         let seconds = self.shape.seconds;
         for family in faults::FAMILIES.iter().chain(store::FAMILIES) {
-            if (family.fits)(self.shape.backend) && self.script.chance(500) {
+            if (family.fits)(self.shape.backend) && self.builder.chance(500) {
                 self.spread(from, 1 + seconds / 20, family.events);
             }
         }
-        for family in work::FAMILIES {
-            if self.script.chance(500) {
+        for family in workload::FAMILIES {
+            if self.builder.chance(500) {
                 self.spread(from, 1 + seconds / 6, *family);
             }
         }
-        self.script.now = from + seconds * 1_000;
-        self.script.op(Op::Heal);
+        self.builder.now = from + seconds * 1_000;
+        self.builder.op(Op::Heal);
     }
 
     /// Calls a generator up to `most` times, each at a random time in the run.
     fn spread(&mut self, from: u64, most: u64, happens: fn(&mut Self)) {
-        for _ in 0..=self.script.below(most) {
-            self.script.now = from + self.script.below(self.shape.seconds * 1_000 + 1);
+        for _ in 0..=self.builder.below(most) {
+            self.builder.now = from + self.builder.below(self.shape.seconds * 1_000 + 1);
             happens(self);
         }
     }
 
     /// For half of the seeds, selects a majority to recover and leaves the other members faulty.
     fn choose_core(&mut self) {
-        if self.script.chance(500) {
+        if self.builder.chance(500) {
             let mut others = self.hosts.clone();
-            let core = self.script.take(&mut others, self.hosts.len() / 2 + 1);
-            self.script.plan.options.core = core.into_iter().collect();
+            let core = self.builder.take(&mut others, self.hosts.len() / 2 + 1);
+            self.builder.plan.options.core = core.into_iter().collect();
         }
     }
 
     fn any_member(&mut self) -> Option<MemberName> {
-        self.script.pick(&self.hosts)
+        self.builder.pick(&self.hosts)
     }
 
     fn any_child(&mut self) -> Option<ChildId> {
-        self.script.pick(&self.ids)
+        self.builder.pick(&self.ids)
     }
 
     /// Returns a random non-empty proper subset of the members.
     fn some_members(&mut self) -> Vec<MemberName> {
         let most = self.hosts.len().saturating_sub(1).max(1) as u64;
-        let count = usize::try_from(1 + self.script.below(most)).unwrap_or(1);
+        let count = usize::try_from(1 + self.builder.below(most)).unwrap_or(1);
         let mut all = self.hosts.clone();
-        self.script.take(&mut all, count)
+        self.builder.take(&mut all, count)
     }
 }
 
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_of_a_seed_survives_its_text_and_is_the_same_again() {
+    fn generated_plan_is_deterministic_and_round_trips_through_text() {
         for backend in [BackendKind::Hub, BackendKind::Gossip, BackendKind::Store] {
             for seed in 0..20 {
                 let shape = shape(backend, 3 + usize::try_from(seed).unwrap() * 2);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn each_family_is_drawn_and_none_always() {
+    fn each_fault_appears_in_some_but_not_all_plans() {
         let plans: Vec<String> =
             (0..60).map(|seed| plan(shape(BackendKind::Gossip, 5), seed).to_string()).collect();
         let stores: Vec<String> =

@@ -33,19 +33,19 @@ pub(super) const FAMILIES: &[Family] = &[
 
 impl Cluster {
     fn store(&mut self, op: StoreOp) {
-        self.script.op(Op::Store(op));
+        self.builder.op(Op::Store(op));
     }
 
     fn store_for(&mut self, most: u64, begin: StoreOp, end: StoreOp) {
         self.store(begin);
-        self.script.wait(50, most);
+        self.builder.wait(50, most);
         self.store(end);
     }
 }
 
 /// Removes faults that can grant a lock twice if the plan has strict children: early lease expiry,
 /// and failover of a best-effort store. Only fencing tokens protect against those faults.
-pub(super) fn spare_claims(plan: &mut Plan) {
+pub(super) fn remove_lock_breaking_faults(plan: &mut Plan) {
     let is_weak = plan.options.strength == Strength::BestEffort;
     let rests_on_claims = plan.options.mode == Exclusivity::Strict
         || plan.ops.iter().any(|(_, op)| match op {
@@ -66,7 +66,7 @@ fn outage(cluster: &mut Cluster) {
 }
 
 fn slow(cluster: &mut Cluster) {
-    let factor = u32::try_from(2 + cluster.script.below(50)).unwrap_or(2);
+    let factor = u32::try_from(2 + cluster.builder.below(50)).unwrap_or(2);
     cluster.store_for(15_000, StoreOp::Slow(factor), StoreOp::Slow(1));
 }
 
@@ -94,13 +94,13 @@ fn compact(cluster: &mut Cluster) {
 
 fn stale(cluster: &mut Cluster) {
     let Some(member) = cluster.any_member() else { return };
-    let by = cluster.script.duration(1, 5_000);
+    let by = cluster.builder.duration(1, 5_000);
     let end = StoreOp::Stale(member.clone(), Duration::ZERO);
     cluster.store_for(20_000, StoreOp::Stale(member, by), end);
 }
 
 fn fail_over(cluster: &mut Cluster) {
-    let lost = cluster.script.below(20);
+    let lost = cluster.builder.below(20);
     cluster.store(StoreOp::Failover(lost));
 }
 

@@ -1,11 +1,11 @@
 //! A fixture that drives the store model and its clients in virtual time.
 
 mod clients;
-mod laws;
-mod losses;
+mod data_loss;
 mod membership;
 mod names;
-mod servers;
+mod properties;
+mod server_faults;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,7 +25,7 @@ use super::*;
 const TTL: Duration = Duration::from_secs(4);
 
 /// A store model with a virtual clock and the collected outputs of each session.
-struct Bed {
+struct Fixture {
     store: StoreModel,
     now: Timestamp,
     sessions: u64,
@@ -33,7 +33,7 @@ struct Bed {
     told: BTreeMap<SessionId, Vec<Told>>,
 }
 
-impl Bed {
+impl Fixture {
     fn new() -> Self {
         Self::with(StoreConfig { lease_ttl: TTL, ..StoreConfig::default() })
     }

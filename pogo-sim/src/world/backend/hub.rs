@@ -12,8 +12,8 @@ use pogo_core::{
     time::{Now, Timestamp},
 };
 
-use super::{Joiner, News, Session, Tidings};
-use crate::{plan::Plan, world::agenda::Process};
+use super::{BackendOutput, Delivery, Joiner, Session};
+use crate::{plan::Plan, world::events::Process};
 
 #[derive(Debug)]
 pub(in crate::world) struct HubBackend {
@@ -21,7 +21,7 @@ pub(in crate::world) struct HubBackend {
     sessions: BTreeMap<Session, memory::SessionId>,
     /// The latest session of each process, even if the join response is still in flight.
     last: BTreeMap<Process, Session>,
-    news: VecDeque<News>,
+    deliveries: VecDeque<Delivery>,
     /// The time of the backend's next scheduled timer event.
     due: Option<Timestamp>,
     changed: bool,
@@ -42,7 +42,7 @@ impl HubBackend {
             hub: Hub::new(config),
             sessions: BTreeMap::new(),
             last: BTreeMap::new(),
-            news: VecDeque::new(),
+            deliveries: VecDeque::new(),
             due: None,
             changed: false,
         }
@@ -56,11 +56,11 @@ impl HubBackend {
             Ok((id, me)) => {
                 self.sessions.insert(session, id);
                 self.last.insert(process.clone(), session);
-                Tidings::Joined(session, me, self.hub.capabilities())
+                BackendOutput::Joined(session, me, self.hub.capabilities())
             }
-            Err(error) => Tidings::Refused(error),
+            Err(error) => BackendOutput::Refused(error),
         };
-        self.news.push_back(News { process, what });
+        self.deliveries.push_back(Delivery { process, what });
     }
 
     pub(super) fn request(
@@ -111,8 +111,8 @@ impl HubBackend {
         self.hub.lease_deadline(now, *self.sessions.get(&session)?)
     }
 
-    pub(super) fn poll_news(&mut self) -> Option<News> {
-        self.news.pop_front()
+    pub(super) fn poll_delivery(&mut self) -> Option<Delivery> {
+        self.deliveries.pop_front()
     }
 
     /// Advances the backend to `now` and returns the session's next due event.

@@ -1,6 +1,6 @@
 //! A common interface to the three simulated backends.
 //!
-//! The simulation passes requests and faults to the backend and receives [`News`] values from it.
+//! The simulation passes requests and faults to the backend and receives [`Delivery`] values from it.
 //! The in-memory backend also has event streams, which members read when an event is due.
 
 mod hub;
@@ -18,7 +18,7 @@ use pogo_core::{
 use pogo_gossip::engine::Engine;
 
 pub(super) use self::{hub::HubBackend, store::StoreBackend};
-use super::{agenda::Process, gossip::Net, host::HostClock};
+use super::{events::Process, gossip::Net, host::HostClock};
 use crate::{
     coverage,
     plan::{BackendKind, Plan},
@@ -31,14 +31,14 @@ pub(super) struct Session(pub(super) u64);
 
 /// A backend output addressed to a process.
 #[derive(Debug)]
-pub(super) struct News {
+pub(super) struct Delivery {
     pub(super) process: Process,
-    pub(super) what: Tidings,
+    pub(super) what: BackendOutput,
 }
 
 /// A join result, response or event produced by a backend.
 #[derive(Debug, Clone)]
-pub(super) enum Tidings {
+pub(super) enum BackendOutput {
     /// A session began.
     Joined(Session, MemberId, Capabilities),
     /// A join failed.
@@ -90,7 +90,7 @@ impl Backend {
         }
     }
 
-    /// Starts a join. The result arrives through `poll_news`.
+    /// Starts a join. The result arrives through `poll_delivery`.
     pub(super) fn join(&mut self, now: Now, joiner: Joiner, metadata: MemberMetadata) {
         match self {
             Self::Hub(hub) => hub.join(now, joiner, metadata),
@@ -99,7 +99,7 @@ impl Backend {
         }
     }
 
-    /// Submits a request. If this returns `None`, the response arrives through `poll_news`.
+    /// Submits a request. If this returns `None`, the response arrives through `poll_delivery`.
     pub(super) fn request(
         &mut self,
         now: Now,
@@ -366,11 +366,11 @@ impl Backend {
         states.into_iter().filter(|(_, is_reached)| *is_reached).map(|(name, _)| name).collect()
     }
 
-    pub(super) fn poll_news(&mut self) -> Option<News> {
+    pub(super) fn poll_delivery(&mut self) -> Option<Delivery> {
         match self {
-            Self::Hub(hub) => hub.poll_news(),
-            Self::Gossip(net) => net.poll_news(),
-            Self::Store(store) => store.poll_news(),
+            Self::Hub(hub) => hub.poll_delivery(),
+            Self::Gossip(net) => net.poll_delivery(),
+            Self::Store(store) => store.poll_delivery(),
         }
     }
 }

@@ -10,11 +10,11 @@ use pogo_core::{
     time::{Now, Timestamp},
 };
 
-use super::{HostClock, Joiner, News, Session, Tidings};
+use super::{BackendOutput, Delivery, HostClock, Joiner, Session};
 use crate::{
     plan::Plan,
     store::{SessionId, StoreConfig, StoreModel, Told},
-    world::agenda::Process,
+    world::events::Process,
 };
 
 #[derive(Debug)]
@@ -100,21 +100,21 @@ impl StoreBackend {
         }
     }
 
-    pub(super) fn poll_news(&mut self) -> Option<News> {
+    pub(super) fn poll_delivery(&mut self) -> Option<Delivery> {
         loop {
-            let (session, told) = self.model.poll_told()?;
+            let (session, emitted) = self.model.poll_told()?;
             let Some(process) = self.processes.get(&session).cloned() else { continue };
             let of_world = Session(session.0);
-            let what = match told {
-                Told::Joined(me) => Tidings::Joined(of_world, me, self.model.capabilities()),
+            let what = match emitted {
+                Told::Joined(me) => BackendOutput::Joined(of_world, me, self.model.capabilities()),
                 Told::Refused(error) => {
                     self.processes.remove(&session);
-                    Tidings::Refused(error)
+                    BackendOutput::Refused(error)
                 }
-                Told::Answer(id, answer) => Tidings::Answer(id, answer),
-                Told::Event(event) => Tidings::Event(of_world, event),
+                Told::Answer(id, answer) => BackendOutput::Answer(id, answer),
+                Told::Event(event) => BackendOutput::Event(of_world, event),
             };
-            return Some(News { process, what });
+            return Some(Delivery { process, what });
         }
     }
 }

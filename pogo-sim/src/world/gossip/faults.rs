@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use pogo_core::{id::MemberName, time::Timestamp};
 use pogo_gossip::engine::Input;
 
-use super::{Endpoint, HostClock, Net, Place, Process};
+use super::{Endpoint, HostClock, MachineIndex, Net, Process};
 
 impl<E: Endpoint> Net<E> {
     pub(in crate::world) fn set_cut(
@@ -16,11 +16,11 @@ impl<E: Endpoint> Net<E> {
         cut: bool,
     ) {
         self.now = now;
-        for (from, to) in self.lines_of(from, to) {
+        for (from, to) in self.links_between(from, to) {
             if cut {
-                self.lines.cut(from, to);
+                self.link_faults.cut(from, to);
             } else {
-                self.lines.open(from, to);
+                self.link_faults.open(from, to);
             }
         }
         self.resend_all();
@@ -34,8 +34,8 @@ impl<E: Endpoint> Net<E> {
         streams: bool,
     ) {
         self.now = now;
-        for (from, to) in self.lines_of(from, to) {
-            self.lines.refuse(from, to, streams);
+        for (from, to) in self.links_between(from, to) {
+            self.link_faults.refuse(from, to, streams);
             self.reset_between(from, to);
         }
     }
@@ -45,7 +45,7 @@ impl<E: Endpoint> Net<E> {
         from: &BTreeSet<MemberName>,
         to: &BTreeSet<MemberName>,
     ) {
-        for (one, other) in self.lines_of(from, to) {
+        for (one, other) in self.links_between(from, to) {
             self.forget_between(one, other);
         }
     }
@@ -56,35 +56,38 @@ impl<E: Endpoint> Net<E> {
         to: &BTreeSet<MemberName>,
         by: Duration,
     ) {
-        for (from, to) in self.lines_of(from, to) {
-            self.lines.set_delay(from, to, by);
+        for (from, to) in self.links_between(from, to) {
+            self.link_faults.set_delay(from, to, by);
         }
     }
 
     /// Turns off tail latency and the limit on datagrams in flight.
     pub(in crate::world) const fn calm(&mut self) {
-        self.ways.tail = 0;
-        self.lines.most = 0;
+        self.sampler.tail = 0;
+        self.link_faults.max = 0;
     }
 
     /// Ends all link faults.
     pub(in crate::world) fn heal_links(&mut self, now: Timestamp) {
         self.now = now;
-        if self.lines.heal() {
+        if self.link_faults.heal() {
             self.resend_all();
         }
     }
 
-    fn lines_of(
+    fn links_between(
         &self,
         from: &BTreeSet<MemberName>,
         to: &BTreeSet<MemberName>,
-    ) -> Vec<(Place, Place)> {
-        let places = |names: &BTreeSet<MemberName>| -> Vec<Place> {
-            names.iter().filter_map(|name| self.place(name)).collect()
+    ) -> Vec<(MachineIndex, MachineIndex)> {
+        let indices = |names: &BTreeSet<MemberName>| -> Vec<MachineIndex> {
+            names.iter().filter_map(|name| self.index(name)).collect()
         };
-        let to = places(to);
-        places(from).into_iter().flat_map(|one| to.iter().map(move |other| (one, *other))).collect()
+        let to = indices(to);
+        indices(from)
+            .into_iter()
+            .flat_map(|one| to.iter().map(move |other| (one, *other)))
+            .collect()
     }
 
     pub(in crate::world) fn pause(&mut self, now: Timestamp, process: &Process) {
@@ -98,16 +101,16 @@ impl<E: Endpoint> Net<E> {
     /// chosen at random.
     pub(in crate::world) fn resume(&mut self, now: Timestamp, process: &Process) {
         self.now = now;
-        let Some(place) = self.running_at(process) else { return };
+        let Some(index) = self.running_at(process) else { return };
         let Some(running) = self.running_mut(process) else { return };
         let mut held = running.lag.resume();
-        if self.ways.is_timeout_first(place) {
+        if self.sampler.is_timeout_first(index) {
             held.insert(0, Input::Timeout);
         } else {
             held.push(Input::Timeout);
         }
         for input in held {
-            self.handle(place, input);
+            self.handle(index, input);
         }
     }
 
@@ -124,10 +127,10 @@ impl<E: Endpoint> Net<E> {
         clock: HostClock,
     ) {
         self.now = now;
-        let Some(place) = self.running_at(process) else { return };
+        let Some(index) = self.running_at(process) else { return };
         if let Some(running) = self.running_mut(process) {
             running.clock = clock;
         }
-        self.handle(place, Input::Timeout);
+        self.handle(index, Input::Timeout);
     }
 }

@@ -12,11 +12,11 @@ use pogo_core::{
 };
 use pogo_gossip::engine::{Config, Engine, Input, Output};
 
-use super::Place;
+use super::MachineIndex;
 use crate::world::host::HostClock;
 
 /// The capacity of a socket's receive buffer, in datagrams.
-const SOCKET: usize = 256;
+const SOCKET_BUFFER: usize = 256;
 
 /// The interface that the network needs from a gossip engine. Tests substitute a recorder.
 pub(in crate::world) trait Endpoint: Debug {
@@ -49,11 +49,11 @@ pub(super) struct Machine<E> {
     /// Whether other members may use this machine as a seed node.
     pub(super) is_seed: bool,
     /// The machine's side of the current partition.
-    pub(super) island: Option<usize>,
+    pub(super) partition: Option<usize>,
     /// Whether the machine is powered off.
     pub(super) is_gone: bool,
     /// The number of power losses. Each one discards the machine's unsent data.
-    pub(super) kernel: u64,
+    pub(super) reboots: u64,
     pub(super) running: Option<Running<E>>,
 }
 
@@ -63,7 +63,7 @@ pub(super) struct Running<E> {
     pub(super) start: u64,
     pub(super) engine: E,
     pub(super) clock: HostClock,
-    pub(super) seeds: Vec<Place>,
+    pub(super) seeds: Vec<MachineIndex>,
     pub(super) wakes_at: Option<Timestamp>,
     pub(super) lag: Lag,
 }
@@ -101,7 +101,7 @@ impl Lag {
     }
 
     /// Releases a delayed input, or buffers it if the process has since been paused.
-    pub(super) fn get_round_to(&mut self, input: Input) -> Option<Input> {
+    pub(super) fn release_delayed(&mut self, input: Input) -> Option<Input> {
         if matches!(input, Input::Timeout) {
             self.is_waking = false;
         }
@@ -131,7 +131,7 @@ impl Lag {
     fn hold(&mut self, input: Input) {
         match &input {
             Input::Timeout => return,
-            Input::Datagram { .. } if self.datagrams >= SOCKET => return,
+            Input::Datagram { .. } if self.datagrams >= SOCKET_BUFFER => return,
             Input::Datagram { .. } => self.datagrams += 1,
             _ => {}
         }
@@ -140,16 +140,16 @@ impl Lag {
 }
 
 impl<E> Machine<E> {
-    pub(super) fn new(name: &MemberName, place: Place, is_seed: bool) -> Self {
-        let host = u32::try_from(place).unwrap_or(u32::MAX).saturating_add(1);
+    pub(super) fn new(name: &MemberName, index: MachineIndex, is_seed: bool) -> Self {
+        let host = u32::try_from(index).unwrap_or(u32::MAX).saturating_add(1);
         let ip = Ipv4Addr::from_bits(Ipv4Addr::new(10, 0, 0, 0).to_bits().saturating_add(host));
         Self {
             name: name.clone(),
             addr: SocketAddr::new(IpAddr::V4(ip), 7946),
             is_seed,
-            island: None,
+            partition: None,
             is_gone: false,
-            kernel: 0,
+            reboots: 0,
             running: None,
         }
     }

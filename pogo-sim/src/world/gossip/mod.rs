@@ -4,10 +4,10 @@
 //! are reproducible (S19). Each member has its own machine, whose address survives restarts.
 
 mod faults;
-mod lines;
-mod links;
+mod latency;
+mod link_faults;
 mod machine;
-mod ways;
+mod tcp;
 
 #[cfg(test)]
 mod tests;
@@ -39,14 +39,14 @@ use rustc_hash::FxHashMap;
 
 pub(super) use self::machine::Endpoint;
 use self::{
-    lines::Lines,
-    links::{Dial, End},
+    latency::NetworkSampler,
+    link_faults::LinkFaults,
     machine::{Lag, Machine, Running},
-    ways::Ways,
+    tcp::{Dial, End},
 };
 use super::{
-    agenda::Process,
-    backend::{Joiner, News, Session, Tidings},
+    backend::{BackendOutput, Delivery, Joiner, Session},
+    events::Process,
     host::HostClock,
 };
 use crate::{
@@ -58,23 +58,23 @@ use crate::{
 const SCOPE: &str = "sim";
 
 /// A machine's index in the list sorted by name.
-type Place = usize;
+type MachineIndex = usize;
 
 /// A scheduled network event.
 #[derive(Debug)]
 enum Step {
     /// An engine's timer fires.
-    Timeout(Place, u64),
+    Timeout(MachineIndex, u64),
     /// A slow process handles an input that it had delayed.
-    Late(Place, u64, Box<Input>),
+    Late(MachineIndex, u64, Box<Input>),
     /// A datagram arrives.
-    Datagram { from: Place, to: Place, packet: Packet },
+    Datagram { from: MachineIndex, to: MachineIndex, packet: Packet },
     /// A connection request reaches its target or is retransmitted.
-    Knock { link: LinkId, tries: u32 },
+    Connect { link: LinkId, tries: u32 },
     /// The target or a firewall refuses a connection.
     Refused(LinkId, DialError),
     /// A connection attempt times out.
-    GiveUp(LinkId),
+    DialTimeout(LinkId),
     /// Data arrives at a stream end.
     Arrive(LinkId),
     /// Stalled data is retransmitted to a stream end.
@@ -88,8 +88,8 @@ enum Step {
 /// All gossip engines and the network between them.
 #[derive(Debug)]
 pub(super) struct Net<E> {
-    ways: Ways,
-    lines: Lines,
+    sampler: NetworkSampler,
+    link_faults: LinkFaults,
     timing: Timing,
     seeds: usize,
     join_within: Duration,
@@ -101,7 +101,7 @@ pub(super) struct Net<E> {
     ends: FxHashMap<LinkId, End>,
     dials: BTreeMap<LinkId, Dial>,
     dialled: u64,
-    news: VecDeque<News>,
+    deliveries: VecDeque<Delivery>,
     /// For each session and peer, the send time of the last answered probe, on the sender's clock.
     contacts: BTreeMap<Session, BTreeMap<BootId, Timestamp>>,
 }
@@ -118,13 +118,13 @@ impl Net<Engine> {
     /// seeds are included only if `were_apart` is set.
     pub(super) fn unknown_to(&self, host: &MemberName, were_apart: bool) -> BTreeSet<MemberName> {
         let running =
-            self.place(host).and_then(|me| Some((me, self.machines.get(me)?.running.as_ref()?)));
+            self.index(host).and_then(|me| Some((me, self.machines.get(me)?.running.as_ref()?)));
         let Some((me, running)) = running else { return BTreeSet::new() };
-        let unknown = self.machines.iter().enumerate().filter(|(place, other)| {
+        let unknown = self.machines.iter().enumerate().filter(|(index, other)| {
             let is_far = |it: &Running<Engine>| {
-                were_apart || !(it.seeds.contains(&me) && running.seeds.contains(place))
+                were_apart || !(it.seeds.contains(&me) && running.seeds.contains(index))
             };
-            *place != me
+            *index != me
                 && other.running.as_ref().is_some_and(is_far)
                 && running.engine.peers().all(|peer| peer.addr != other.addr)
         });
@@ -133,7 +133,7 @@ impl Net<Engine> {
 
     /// The version of a shared record that a member's process has.
     pub(super) fn version(&self, host: &MemberName, key: &Key) -> Option<Version> {
-        let running = self.machines.get(self.place(host)?)?.running.as_ref()?;
+        let running = self.machines.get(self.index(host)?)?.running.as_ref()?;
         let key = ScopedKey { scope: SCOPE.parse().ok()?, key: key.clone() };
         running.engine.record(&key).map(|record| record.stamp.version)
     }
@@ -156,8 +156,8 @@ impl<E: Endpoint> Net<E> {
         let machines: Vec<_> =
             machines.map(|(at, (name, is_seed))| Machine::new(name, at, is_seed)).collect();
         Self {
-            ways: Ways::new(plan.seed, options),
-            lines: Lines::new(options),
+            sampler: NetworkSampler::new(plan.seed, options),
+            link_faults: LinkFaults::new(options),
             timing: options.timing(),
             seeds: usize::try_from(options.seeds).unwrap_or(0),
             join_within: options.join_within,
@@ -168,17 +168,17 @@ impl<E: Endpoint> Net<E> {
             ends: FxHashMap::default(),
             dials: BTreeMap::new(),
             dialled: 0,
-            news: VecDeque::new(),
+            deliveries: VecDeque::new(),
             contacts: BTreeMap::new(),
         }
     }
 
     pub(super) fn boot(&mut self, now: Timestamp, process: &Process, clock: HostClock) {
         self.now = now;
-        let Some(place) = self.place(&process.host) else { return };
-        let seeds = self.seeds_of(place);
-        let (id, seed) = self.ways.identity(process);
-        let Some(machine) = self.machines.get_mut(place) else { return };
+        let Some(index) = self.index(&process.host) else { return };
+        let seeds = self.seeds_of(index);
+        let (id, seed) = self.sampler.identity(process);
+        let Some(machine) = self.machines.get_mut(index) else { return };
         let config = Config {
             backend: "gossip",
             me: PeerId::from_random(id),
@@ -200,14 +200,14 @@ impl<E: Endpoint> Net<E> {
             lag: Lag::default(),
         });
         self.resend_all();
-        self.handle(place, Input::Timeout);
+        self.handle(index, Input::Timeout);
     }
 
     /// Returns a machine's seed nodes: the first `self.seeds` machines, or all others if that is 0.
-    fn seeds_of(&self, place: Place) -> Vec<Place> {
+    fn seeds_of(&self, index: MachineIndex) -> Vec<MachineIndex> {
         let all = self.machines.iter().enumerate().filter(|(_, it)| it.is_seed).map(|(at, _)| at);
         if self.seeds == 0 {
-            all.filter(|other| *other != place).collect()
+            all.filter(|other| *other != index).collect()
         } else {
             all.take(self.seeds).collect()
         }
@@ -216,11 +216,11 @@ impl<E: Endpoint> Net<E> {
     pub(super) fn join(&mut self, now: Timestamp, joiner: Joiner, metadata: MemberMetadata) {
         self.now = now;
         let Joiner { process, name, session, boot } = joiner;
-        let Some(place) = self.place(&process.host) else { return };
+        let Some(index) = self.index(&process.host) else { return };
         let Ok(scope) = SCOPE.parse() else { return };
         let name = NameChoice::Exactly(name);
         let (session, within) = (SessionId(session.0), self.join_within);
-        self.handle(place, Input::Join { session, scope, name, boot, metadata, within });
+        self.handle(index, Input::Join { session, scope, name, boot, metadata, within });
     }
 
     pub(super) fn probe_all(
@@ -231,8 +231,8 @@ impl<E: Endpoint> Net<E> {
         on: bool,
     ) {
         self.now = now;
-        if let Some(place) = self.running_at(process) {
-            self.handle(place, Input::ProbeAll { session: SessionId(session.0), on });
+        if let Some(index) = self.running_at(process) {
+            self.handle(index, Input::ProbeAll { session: SessionId(session.0), on });
         }
     }
 
@@ -250,56 +250,56 @@ impl<E: Endpoint> Net<E> {
         (id, request): (RequestId, &MembershipRequest),
     ) {
         self.now = now;
-        let Some(place) = self.running_at(process) else { return };
+        let Some(index) = self.running_at(process) else { return };
         let (session, call) = (SessionId(session.0), CallId(id.get()));
-        self.handle(place, Input::Request { session, call, request: request.clone() });
+        self.handle(index, Input::Request { session, call, request: request.clone() });
     }
 
     /// Crashes a process. If `silent` is set, its machine also goes down, so peers are not
     /// notified.
     pub(super) fn crash(&mut self, now: Timestamp, process: &Process, silent: bool) {
         self.now = now;
-        let Some(place) = self.running_at(process) else { return };
-        let Some(machine) = self.machines.get_mut(place) else { return };
+        let Some(index) = self.running_at(process) else { return };
+        let Some(machine) = self.machines.get_mut(index) else { return };
         machine.running = None;
         if silent {
             machine.is_gone = true;
-            machine.kernel += 1;
+            machine.reboots += 1;
         }
-        self.close_all(place, if silent { links::Ending::Silent } else { links::Ending::Killed });
+        self.close_all(index, if silent { tcp::Ending::Silent } else { tcp::Ending::Killed });
     }
 
     /// Handles a process's normal exit and drops any remaining session.
     pub(super) fn stop(&mut self, now: Timestamp, process: &Process, session: Option<Session>) {
         self.now = now;
-        let Some(place) = self.running_at(process) else { return };
+        let Some(index) = self.running_at(process) else { return };
         if let Some(Session(session)) = session {
-            self.handle(place, Input::Drop(SessionId(session)));
+            self.handle(index, Input::Drop(SessionId(session)));
         }
-        if let Some(machine) = self.machines.get_mut(place) {
+        if let Some(machine) = self.machines.get_mut(index) {
             machine.running = None;
         }
-        self.close_all(place, links::Ending::Orderly);
+        self.close_all(index, tcp::Ending::Orderly);
     }
 
     pub(super) fn cut(&mut self, now: Timestamp, groups: &[BTreeSet<MemberName>]) {
         self.now = now;
         for machine in &mut self.machines {
-            machine.island = groups.iter().position(|group| group.contains(&machine.name));
+            machine.partition = groups.iter().position(|group| group.contains(&machine.name));
         }
         self.resend_all();
     }
 
     pub(super) const fn delay(&mut self, delay: Duration) {
-        self.ways.delay = delay;
+        self.sampler.delay = delay;
     }
 
     pub(super) fn next_step_at(&self) -> Option<Timestamp> {
         self.steps.next_at()
     }
 
-    pub(super) fn poll_news(&mut self) -> Option<News> {
-        self.news.pop_front()
+    pub(super) fn poll_delivery(&mut self) -> Option<Delivery> {
+        self.deliveries.pop_front()
     }
 
     /// Runs the next scheduled network event.
@@ -307,12 +307,12 @@ impl<E: Endpoint> Net<E> {
         self.now = now;
         let Some((_, step)) = self.steps.take_next() else { return };
         match step {
-            Step::Timeout(place, start) => self.timeout(place, start),
-            Step::Late(place, start, input) => self.late(place, start, *input),
+            Step::Timeout(index, start) => self.timeout(index, start),
+            Step::Late(index, start, input) => self.late(index, start, *input),
             Step::Datagram { from, to, packet } => self.datagram(from, to, packet),
-            Step::Knock { link, tries } => self.knock(link, tries),
+            Step::Connect { link, tries } => self.connect(link, tries),
             Step::Refused(link, error) => self.end_dial(link, error),
-            Step::GiveUp(link) => {
+            Step::DialTimeout(link) => {
                 self.end_dial(link, DialError::Unreachable("no answer".to_owned()));
             }
             Step::Arrive(link) => self.arrive(link),
@@ -330,76 +330,78 @@ impl<E: Endpoint> Net<E> {
         self.steps.add(at, step);
     }
 
-    fn place(&self, name: &MemberName) -> Option<Place> {
+    fn index(&self, name: &MemberName) -> Option<MachineIndex> {
         self.machines.binary_search_by(|machine| machine.name.cmp(name)).ok()
     }
 
-    fn running_at(&self, process: &Process) -> Option<Place> {
-        let place = self.place(&process.host)?;
-        let running = self.machines.get(place)?.running.as_ref()?;
-        (running.start == process.start).then_some(place)
+    fn running_at(&self, process: &Process) -> Option<MachineIndex> {
+        let index = self.index(&process.host)?;
+        let running = self.machines.get(index)?.running.as_ref()?;
+        (running.start == process.start).then_some(index)
     }
 
     /// Returns whether traffic from one machine currently reaches the other.
-    fn reaches(&self, from: Place, to: Place) -> bool {
+    fn reaches(&self, from: MachineIndex, to: MachineIndex) -> bool {
         match (self.machines.get(from), self.machines.get(to)) {
             (Some(sender), Some(reader)) => {
-                sender.island == reader.island && !reader.is_gone && !self.lines.is_cut(from, to)
+                sender.partition == reader.partition
+                    && !reader.is_gone
+                    && !self.link_faults.is_cut(from, to)
             }
             _ => false,
         }
     }
 
-    fn timeout(&mut self, place: Place, start: u64) {
+    fn timeout(&mut self, index: MachineIndex, start: u64) {
         let now = self.now;
-        let running = self.machines.get_mut(place).and_then(|machine| machine.running.as_mut());
+        let running = self.machines.get_mut(index).and_then(|machine| machine.running.as_mut());
         let due = running.filter(|it| it.start == start && it.wakes_at == Some(now));
         if let Some(running) = due {
             running.wakes_at = None;
-            self.handle(place, Input::Timeout);
+            self.handle(index, Input::Timeout);
         }
     }
 
-    fn datagram(&mut self, from: Place, to: Place, packet: Packet) {
-        self.lines.arrive(from, to);
-        let passes = self.reaches(from, to) && !self.lines.refuses_all(from, to);
+    fn datagram(&mut self, from: MachineIndex, to: MachineIndex, packet: Packet) {
+        self.link_faults.arrive(from, to);
+        let passes = self.reaches(from, to) && !self.link_faults.refuses_all(from, to);
         if let Some(addr) = self.machines.get(from).map(|it| it.addr).filter(|_| passes) {
             self.handle(to, Input::Datagram { from: addr, packet });
         }
     }
 
     /// Passes an input to an engine, after any delay due to a pause or slowdown.
-    fn handle(&mut self, place: Place, input: Input) {
+    fn handle(&mut self, index: MachineIndex, input: Input) {
         let now = self.now;
-        let Some(running) = self.machines.get_mut(place).and_then(|it| it.running.as_mut()) else {
+        let Some(running) = self.machines.get_mut(index).and_then(|it| it.running.as_mut()) else {
             return;
         };
         let start = running.start;
         let Some((due, input)) = running.lag.admit(now, input) else { return };
         if due > now {
-            self.add_at(due, Step::Late(place, start, Box::new(input)));
+            self.add_at(due, Step::Late(index, start, Box::new(input)));
         } else {
-            self.step_engine(place, input);
+            self.step_engine(index, input);
         }
     }
 
-    fn late(&mut self, place: Place, start: u64, input: Input) {
-        let running = self.machines.get_mut(place).and_then(|it| it.running.as_mut());
+    fn late(&mut self, index: MachineIndex, start: u64, input: Input) {
+        let running = self.machines.get_mut(index).and_then(|it| it.running.as_mut());
         let Some(running) = running.filter(|it| it.start == start) else { return };
-        if let Some(input) = running.lag.get_round_to(input) {
-            self.step_engine(place, input);
+        if let Some(input) = running.lag.release_delayed(input) {
+            self.step_engine(index, input);
         }
     }
 
     fn running_mut(&mut self, process: &Process) -> Option<&mut Running<E>> {
-        let place = self.running_at(process)?;
-        self.machines.get_mut(place)?.running.as_mut()
+        let index = self.running_at(process)?;
+        self.machines.get_mut(index)?.running.as_mut()
     }
 
     /// Passes an input to an engine and executes the resulting outputs.
-    fn step_engine(&mut self, place: Place, input: Input) {
+    fn step_engine(&mut self, index: MachineIndex, input: Input) {
         let now = self.now;
-        let Some(machine) = self.machines.get_mut(place) else { return };
+        let Some(machine) = self.machines.get_mut(index) else { return };
         let Some(running) = &mut machine.running else { return };
         running.engine.handle(running.clock.read(now), input);
 
@@ -408,59 +410,61 @@ impl<E: Endpoint> Net<E> {
         if next != running.wakes_at {
             running.wakes_at = next;
             if let Some(at) = next {
-                self.add_at(at, Step::Timeout(place, start));
+                self.add_at(at, Step::Timeout(index, start));
             }
         }
         // Outputs only schedule later events, so this loop never re-enters an engine.
-        while let Some(output) = self.poll_output(place) {
-            self.carry_out(place, start, output);
+        while let Some(output) = self.poll_output(index) {
+            self.carry_out(index, start, output);
         }
     }
 
-    fn poll_output(&mut self, place: Place) -> Option<Output> {
-        self.machines.get_mut(place)?.running.as_mut()?.engine.poll_output()
+    fn poll_output(&mut self, index: MachineIndex) -> Option<Output> {
+        self.machines.get_mut(index)?.running.as_mut()?.engine.poll_output()
     }
 
-    fn carry_out(&mut self, place: Place, start: u64, output: Output) {
+    fn carry_out(&mut self, index: MachineIndex, start: u64, output: Output) {
         let what = match output {
-            Output::Datagram { to, packet } => return self.send_datagram(place, to, packet),
-            Output::Dial(target) => return self.dial(place, start, target),
+            Output::Datagram { to, packet } => return self.send_datagram(index, to, packet),
+            Output::Dial(target) => return self.dial(index, start, target),
             Output::Send { link, message } => return self.send(link, message),
             Output::Close(link) => return self.close(link),
             Output::Joined { session, me } => {
                 let Timing { detection, view_settle, .. } = self.timing;
                 let mut capabilities = Capabilities::least(detection, view_settle);
                 capabilities.contacts = true;
-                Tidings::Joined(Session(session.0), me, capabilities)
+                BackendOutput::Joined(Session(session.0), me, capabilities)
             }
             Output::Contact { session, member, asked } => {
                 self.contacts.entry(Session(session.0)).or_default().insert(member, asked);
                 return;
             }
             Output::Detected { .. } => return,
-            Output::JoinFailed { error, .. } => Tidings::Refused(error),
-            Output::Event { session, event } => Tidings::Event(Session(session.0), event),
-            Output::Answer { call, answer } => Tidings::Answer(RequestId::new(call.0), answer),
+            Output::JoinFailed { error, .. } => BackendOutput::Refused(error),
+            Output::Event { session, event } => BackendOutput::Event(Session(session.0), event),
+            Output::Answer { call, answer } => {
+                BackendOutput::Answer(RequestId::new(call.0), answer)
+            }
         };
-        let Some(host) = self.machines.get(place).map(|it| it.name.clone()) else { return };
-        self.news.push_back(News { process: Process { host, start }, what });
+        let Some(host) = self.machines.get(index).map(|it| it.name.clone()) else { return };
+        self.deliveries.push_back(Delivery { process: Process { host, start }, what });
     }
 
-    fn send_datagram(&mut self, from: Place, addr: std::net::SocketAddr, packet: Packet) {
+    fn send_datagram(&mut self, from: MachineIndex, addr: std::net::SocketAddr, packet: Packet) {
         let Some(to) = self.machines.iter().position(|machine| machine.addr == addr) else {
             return;
         };
         let packet = if self.is_encoded { self.through_codec(from, packet) } else { packet };
-        for _ in 0..self.ways.arrivals(from) {
-            let way = self.ways.one_way(from) + self.lines.delay(from, to);
-            if self.lines.depart(from, to) {
-                self.add(way, Step::Datagram { from, to, packet: packet.clone() });
+        for _ in 0..self.sampler.arrivals(from) {
+            let latency = self.sampler.one_way(from) + self.link_faults.delay(from, to);
+            if self.link_faults.depart(from, to) {
+                self.add(latency, Step::Datagram { from, to, packet: packet.clone() });
             }
         }
     }
 
     /// Encodes and decodes a message, and reports a bug if that changes it.
-    fn through_codec<T>(&mut self, from: Place, sent: T) -> T
+    fn through_codec<T>(&mut self, from: MachineIndex, sent: T) -> T
     where
         T: serde::Serialize + serde::de::DeserializeOwned + PartialEq + Debug,
     {
@@ -470,20 +474,21 @@ impl<E: Endpoint> Net<E> {
             && let Some(running) = &machine.running
         {
             let process = Process { host: machine.name.clone(), start: running.start };
-            let what =
-                Tidings::Bug(format!("{sent:?} changed in a serialization round trip to {read:?}"));
-            self.news.push_back(News { process, what });
+            let what = BackendOutput::Bug(format!(
+                "{sent:?} changed in a serialization round trip to {read:?}"
+            ));
+            self.deliveries.push_back(Delivery { process, what });
         }
         read.unwrap_or(sent)
     }
 
-    fn message(&mut self, from: Place, message: Message) -> Message {
+    fn message(&mut self, from: MachineIndex, message: Message) -> Message {
         if self.is_encoded { self.through_codec(from, message) } else { message }
     }
 
-    fn target(&self, place: Place, target: Target) -> Option<Place> {
+    fn target(&self, index: MachineIndex, target: Target) -> Option<MachineIndex> {
         match target {
-            Target::Seed(at) => self.machines.get(place)?.running.as_ref()?.seeds.get(at).copied(),
+            Target::Seed(at) => self.machines.get(index)?.running.as_ref()?.seeds.get(at).copied(),
             Target::Peer(addr) => self.machines.iter().position(|machine| machine.addr == addr),
         }
     }

@@ -10,12 +10,12 @@ use crate::plan::Options;
 
 /// A fake engine that records its inputs and emits the outputs that a test supplies.
 #[derive(Debug)]
-struct Notes {
+struct Recorder {
     inputs: Vec<Input>,
     outputs: VecDeque<Output>,
 }
 
-impl Endpoint for Notes {
+impl Endpoint for Recorder {
     fn new(_config: Config, _seed: u64, _now: Now) -> Self {
         Self { inputs: Vec::new(), outputs: VecDeque::new() }
     }
@@ -32,25 +32,25 @@ impl Endpoint for Notes {
     }
 }
 
-const A: Place = 0;
-const B: Place = 1;
+const A: MachineIndex = 0;
+const B: MachineIndex = 1;
 
-struct World(Net<Notes>);
+struct World(Net<Recorder>);
 
 fn at(seconds: u64) -> Timestamp {
     Timestamp::from_nanos(seconds * 1_000_000_000)
 }
 
-fn process(place: Place, start: u64) -> Process {
-    Process { host: MemberName::new(["a", "b"][place]).unwrap(), start }
+fn process(index: MachineIndex, start: u64) -> Process {
+    Process { host: MemberName::new(["a", "b"][index]).unwrap(), start }
 }
 
 impl World {
     fn new(seed: u64, change: impl FnOnce(&mut Options)) -> Self {
         let mut plan = Plan::new(seed, Options::default());
         change(&mut plan.options);
-        for place in [A, B] {
-            plan.at(0, Op::Boot(process(place, 1).host));
+        for index in [A, B] {
+            plan.at(0, Op::Boot(process(index, 1).host));
         }
         let mut world = Self(Net::new(&plan));
         world.boot(A, 1);
@@ -58,13 +58,13 @@ impl World {
         world
     }
 
-    fn boot(&mut self, place: Place, start: u64) {
+    fn boot(&mut self, index: MachineIndex, start: u64) {
         let (now, clock) = (self.0.now, HostClock { started: self.0.now, ..HostClock::default() });
-        self.0.boot(now, &process(place, start), clock);
+        self.0.boot(now, &process(index, start), clock);
     }
 
-    fn crash(&mut self, place: Place, silent: bool) {
-        self.0.crash(self.0.now, &process(place, 1), silent);
+    fn crash(&mut self, index: MachineIndex, silent: bool) {
+        self.0.crash(self.0.now, &process(index, 1), silent);
     }
 
     fn cut(&mut self) {
@@ -82,20 +82,20 @@ impl World {
         self.0.now = until;
     }
 
-    fn asks(&mut self, place: Place, output: Output) {
-        let running = self.0.machines[place].running.as_mut().unwrap();
+    fn asks(&mut self, index: MachineIndex, output: Output) {
+        let running = self.0.machines[index].running.as_mut().unwrap();
         running.engine.outputs.push_back(output);
-        self.0.handle(place, Input::Timeout);
+        self.0.handle(index, Input::Timeout);
     }
 
     /// Returns the inputs that an endpoint received since the previous call.
-    fn seen(&mut self, place: Place) -> Vec<Input> {
-        let running = self.0.machines[place].running.as_mut();
+    fn seen(&mut self, index: MachineIndex) -> Vec<Input> {
+        let running = self.0.machines[index].running.as_mut();
         running.map(|it| std::mem::take(&mut it.engine.inputs)).unwrap_or_default()
     }
 
-    fn addr(&self, place: Place) -> SocketAddr {
-        self.0.machines[place].addr
+    fn addr(&self, index: MachineIndex) -> SocketAddr {
+        self.0.machines[index].addr
     }
 
     fn dials(&mut self) {
@@ -107,16 +107,16 @@ impl World {
     fn linked(&mut self) -> (LinkId, LinkId) {
         self.dials();
         self.run_until(self.0.now + Duration::from_secs(1));
-        let ups = [A, B].map(|place| match self.seen(place).as_slice() {
+        let ups = [A, B].map(|index| match self.seen(index).as_slice() {
             [Input::LinkUp { link, .. }] => *link,
             other => panic!("{other:?}"),
         });
         (ups[0], ups[1])
     }
 
-    fn sends(&mut self, place: Place, link: LinkId, numbers: std::ops::Range<u64>) {
+    fn sends(&mut self, index: MachineIndex, link: LinkId, numbers: std::ops::Range<u64>) {
         for number in numbers {
-            self.asks(place, Output::Send { link, message: Message::PutAck(number) });
+            self.asks(index, Output::Send { link, message: Message::PutAck(number) });
         }
     }
 
@@ -131,16 +131,16 @@ impl World {
         self.asks(A, Output::Datagram { to, packet });
     }
 
-    fn received(&mut self, place: Place) -> Vec<u64> {
-        let seen = self.seen(place).into_iter().filter_map(|input| match input {
+    fn received(&mut self, index: MachineIndex) -> Vec<u64> {
+        let seen = self.seen(index).into_iter().filter_map(|input| match input {
             Input::Received { message: Message::PutAck(number), .. } => Some(number),
             _ => None,
         });
         seen.collect()
     }
 
-    fn is_down(&mut self, place: Place) -> bool {
-        self.seen(place).iter().any(|input| matches!(input, Input::LinkDown(_)))
+    fn is_down(&mut self, index: MachineIndex) -> bool {
+        self.seen(index).iter().any(|input| matches!(input, Input::LinkDown(_)))
     }
 
     fn dial_error(&mut self) -> Option<DialError> {
@@ -152,7 +152,7 @@ impl World {
 }
 
 #[test]
-fn stream_keeps_order_whatever_happens_to_its_parts() {
+fn stream_stays_ordered_despite_loss_and_delay() {
     let mut world = World::new(1, |options| {
         options.loss = 200;
         options.delay = Duration::from_millis(20);
@@ -166,7 +166,7 @@ fn stream_keeps_order_whatever_happens_to_its_parts() {
 }
 
 #[test]
-fn datagrams_are_lost_repeated_and_overtaken_as_the_options_say() {
+fn datagrams_are_dropped_duplicated_and_reordered_as_configured() {
     let mut world = World::new(1, |options| {
         options.loss = 100;
         options.copies = 100;
@@ -189,7 +189,7 @@ fn datagrams_are_lost_repeated_and_overtaken_as_the_options_say() {
 }
 
 #[test]
-fn no_more_datagrams_are_under_way_than_there_is_room_for() {
+fn datagrams_in_flight_are_limited() {
     let mut world = World::new(1, |options| options.in_flight = 3);
     for _ in 0..2 {
         for probe in 0..10 {
@@ -201,7 +201,7 @@ fn no_more_datagrams_are_under_way_than_there_is_room_for() {
 }
 
 #[test]
-fn paused_process_is_given_what_came_meanwhile_in_order() {
+fn resumed_process_receives_its_buffered_input() {
     let mut world = World::new(1, |_| {});
     let (a, _) = world.linked();
     world.0.pause(world.0.now, &process(B, 1));
@@ -216,10 +216,10 @@ fn paused_process_is_given_what_came_meanwhile_in_order() {
 }
 
 #[test]
-fn cut_or_clogged_way_is_so_in_one_direction() {
+fn link_faults_apply_in_one_direction() {
     let mut world = World::new(1, |_| {});
     let (a, b) = world.linked();
-    let [one, other] = [A, B].map(|place| BTreeSet::from([process(place, 1).host]));
+    let [one, other] = [A, B].map(|index| BTreeSet::from([process(index, 1).host]));
     world.0.clog(&one, &other, Duration::from_secs(2));
     world.sends(A, a, 0..3);
     world.sends(B, b, 0..3);
@@ -235,7 +235,7 @@ fn cut_or_clogged_way_is_so_in_one_direction() {
     world.run_until(at(6));
     assert!(world.seen(B).is_empty());
     assert_eq!(world.received(A), [3, 4]);
-    assert!(world.0.lines.heal(), "something was wrong");
+    assert!(world.0.link_faults.heal(), "something was wrong");
     world.probes(2);
     world.run_until(at(7));
     assert_eq!(world.seen(B).len(), 1);
@@ -256,7 +256,7 @@ fn slow_process_handles_everything_later_and_in_order() {
 }
 
 #[test]
-fn dial_tells_who_refuses_from_who_is_silent() {
+fn dial_distinguishes_refusal_from_timeout() {
     let mut world = World::new(1, |_| {});
     world.crash(B, false);
     world.dials();
@@ -301,7 +301,7 @@ fn killed_process_is_noticed_at_once_and_a_machine_that_goes_off_only_when_asked
 }
 
 #[test]
-fn stream_survives_a_cut_or_breaks_as_it_is_drawn() {
+fn stream_survives_a_partition_or_times_out_depending_on_the_seed() {
     let mut ends = BTreeSet::new();
     for seed in 0..30 {
         let mut world = World::new(seed, |_| {});
@@ -343,13 +343,13 @@ fn closed_link_delivers_what_was_sent_before() {
 }
 
 #[test]
-fn messages_come_unchanged_out_of_their_binary_form() {
+fn messages_survive_a_serialization_round_trip() {
     let mut world = World::new(1, |options| options.encoded = true);
     let (a, _) = world.linked();
     world.sends(A, a, 0..3);
     world.run_until(at(2));
     assert_eq!(world.received(B), [0, 1, 2]);
-    assert!(world.0.news.is_empty());
+    assert!(world.0.deliveries.is_empty());
 }
 
 #[test]
@@ -357,7 +357,7 @@ fn firewall_resets_streams_and_refuses_dials_though_both_ends_live() {
     for streams in [false, true] {
         let mut world = World::new(1, |_| {});
         world.linked();
-        let [one, other] = [A, B].map(|place| BTreeSet::from([process(place, 1).host]));
+        let [one, other] = [A, B].map(|index| BTreeSet::from([process(index, 1).host]));
         world.0.refuse(world.0.now, &one, &other, streams);
         world.run_until(at(2));
         assert!(world.is_down(A) && world.is_down(B));
@@ -381,10 +381,10 @@ fn firewall_resets_streams_and_refuses_dials_though_both_ends_live() {
 }
 
 #[test]
-fn forgotten_stream_carries_nothing_and_tells_nobody_while_a_new_one_does() {
+fn half_open_stream_drops_data_silently_while_new_streams_work() {
     let mut world = World::new(1, |_| {});
     let (a, b) = world.linked();
-    let [one, other] = [A, B].map(|place| BTreeSet::from([process(place, 1).host]));
+    let [one, other] = [A, B].map(|index| BTreeSet::from([process(index, 1).host]));
     world.0.forget(&other, &one);
     world.sends(A, a, 0..3);
     world.sends(B, b, 0..3);

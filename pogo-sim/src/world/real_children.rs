@@ -42,12 +42,12 @@ pub(crate) trait Executor: Debug {
 type Make = Box<dyn FnMut(&MemberName) -> Box<dyn Executor>>;
 
 /// A factory for child executors, with the metadata that their members advertise.
-pub(crate) struct Workshop {
+pub(crate) struct ExecutorFactory {
     pub(crate) metadata: MemberMetadata,
     pub(crate) make: Make,
 }
 
-impl Debug for Workshop {
+impl Debug for ExecutorFactory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Workshop").field("metadata", &self.metadata).finish_non_exhaustive()
     }
@@ -55,8 +55,8 @@ impl Debug for Workshop {
 
 impl World {
     /// Members that boot from now on run real children.
-    pub(crate) fn employ(&mut self, workshop: Workshop) {
-        self.workshop = Some(workshop);
+    pub(crate) fn set_executor_factory(&mut self, executor_factory: ExecutorFactory) {
+        self.executor_factory = Some(executor_factory);
     }
 
     pub(super) fn start_real(&mut self, host: &MemberName, start: &StartChild) -> bool {
@@ -85,7 +85,7 @@ impl World {
             return real.absorb(run, state);
         }
         let state = read_state(&state);
-        self.see(Fact::Absorbed { host: host.clone(), child, run, state });
+        self.record(Fact::Absorbed { host: host.clone(), child, run, state });
     }
 
     fn real(&mut self, host: &MemberName) -> Option<&mut Box<dyn Executor>> {
@@ -96,8 +96,8 @@ impl World {
     pub(crate) fn poll_real(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let ups = self.hosts.values_mut().filter_map(|host| host.up.as_mut());
         let ups = ups.filter(|up| !up.stall.is_paused()).filter_map(|up| up.real.as_mut());
-        let told = ups.map(|real| real.poll(context)).filter(Poll::is_ready).count();
-        if told > 0 { Poll::Ready(()) } else { Poll::Pending }
+        let emitted = ups.map(|real| real.poll(context)).filter(Poll::is_ready).count();
+        if emitted > 0 { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Refreshes the real children's lease deadlines and passes their updates to the nodes.
@@ -131,7 +131,7 @@ impl World {
         let name = host.clone();
         let label = match &input {
             Input::ChildReady { child, run, .. } => {
-                self.see(Fact::Ready { host: name, child: child.clone(), run: *run });
+                self.record(Fact::Ready { host: name, child: child.clone(), run: *run });
                 "ready"
             }
             Input::ChildExited { child, run, end } => {
@@ -139,7 +139,7 @@ impl World {
                     up.runs.remove(&(child.clone(), *run));
                 }
                 let how = end.reason.to_string();
-                self.see(Fact::Exited {
+                self.record(Fact::Exited {
                     host: name,
                     child: child.clone(),
                     run: *run,
@@ -149,7 +149,7 @@ impl World {
                 "exited"
             }
             Input::ChildStuck { child, run } => {
-                self.see(Fact::Stuck { host: name, child: child.clone(), run: *run });
+                self.record(Fact::Stuck { host: name, child: child.clone(), run: *run });
                 "stuck"
             }
             Input::ChildKeeps { .. } => "keeps",
@@ -161,7 +161,7 @@ impl World {
     /// Schedules the plan's operations and begins the run.
     pub(crate) fn begin(&mut self, plan: &Plan) {
         self.take_plan(plan);
-        self.see(Fact::Phase("run"));
+        self.record(Fact::Phase("run"));
     }
 
     pub(crate) const fn time(&self) -> Timestamp {
@@ -169,7 +169,7 @@ impl World {
     }
 
     /// Returns the time that the cluster is allowed for converging.
-    pub(crate) const fn settles_within(&self) -> Duration {
+    pub(crate) const fn settle_timeout(&self) -> Duration {
         self.options.settle
     }
 
@@ -215,6 +215,6 @@ impl World {
         let ups = self.hosts.values().filter_map(|host| host.up.as_ref());
         let ups = ups.filter(|up| !up.stall.is_paused()).filter_map(|up| up.real.as_ref());
         let alarms = ups.filter_map(|real| real.next_alarm());
-        self.agenda.next_at().into_iter().chain(steps).chain(alarms).min()
+        self.queue.next_at().into_iter().chain(steps).chain(alarms).min()
     }
 }

@@ -12,9 +12,9 @@ const WORDS: usize = 2;
 
 /// The properties of a failure that shrinking must preserve.
 #[derive(Debug)]
-pub(super) struct Sameness {
+pub(super) struct FailureSignature {
     law: &'static str,
-    breach: Vec<String>,
+    message_prefix: Vec<String>,
     subject: Option<Subject>,
 }
 
@@ -28,17 +28,19 @@ struct Subject {
     is_healthy: bool,
 }
 
-impl Sameness {
+impl FailureSignature {
     pub(super) fn new(plan: &Plan, violation: &Violation) -> Self {
         let subject = violation.child.as_ref().map(|child| Subject::new(plan, child));
-        Self { law: violation.law, breach: breach(violation), subject }
+        Self { law: violation.law, message_prefix: message_prefix(violation), subject }
     }
 
     /// Returns whether `run` produces the same failure for `plan`.
     pub(super) fn holds(&self, plan: &Plan, run: impl FnOnce() -> Option<Violation>) -> bool {
         let Some(violation) = run() else { return false };
         let same = Self::new(plan, &violation);
-        self.law == same.law && self.breach == same.breach && self.subject == same.subject
+        self.law == same.law
+            && self.message_prefix == same.message_prefix
+            && self.subject == same.subject
     }
 }
 
@@ -68,7 +70,7 @@ impl Subject {
 }
 
 /// Returns the first words of the violation message, ignoring names and numbers.
-fn breach(violation: &Violation) -> Vec<String> {
+fn message_prefix(violation: &Violation) -> Vec<String> {
     let words = violation.what.split_whitespace();
     let plain = words.map(|word| word.trim_end_matches([',', ':', ';', '.']));
     let plain = plain.filter(|word| word.chars().all(char::is_alphabetic) && *word != "and");

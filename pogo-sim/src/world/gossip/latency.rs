@@ -2,21 +2,21 @@
 
 use std::time::Duration;
 
-use super::{Place, Process};
+use super::{MachineIndex, Process};
 use crate::{
     draw::Draws,
     plan::{Options, RESEND, TAIL},
 };
 
 /// The minimum one-way latency.
-const SHORTEST: Duration = Duration::from_micros(50);
+const MIN_LATENCY: Duration = Duration::from_micros(50);
 /// The minimum extra delay of a message that suffers tail latency.
-const SHORTEST_TAIL: Duration = Duration::from_millis(200);
+const MIN_TAIL_LATENCY: Duration = Duration::from_millis(200);
 
 /// The network's random source. Each machine has its own counter, so that its values do not depend
 /// on other machines' activity.
 #[derive(Debug)]
-pub(super) struct Ways {
+pub(super) struct NetworkSampler {
     draws: Draws,
     latency: Duration,
     loss: u32,
@@ -26,7 +26,7 @@ pub(super) struct Ways {
     drawn: Vec<u64>,
 }
 
-impl Ways {
+impl NetworkSampler {
     pub(super) fn new(seed: u64, options: &Options) -> Self {
         Self {
             draws: Draws::new(seed),
@@ -47,14 +47,14 @@ impl Ways {
     }
 
     /// Samples the one-way latency of a message from this machine.
-    pub(super) fn one_way(&mut self, from: Place) -> Duration {
+    pub(super) fn one_way(&mut self, from: MachineIndex) -> Duration {
         let counter = self.count(from);
-        let way = self.draws.exponential("way", "", counter, self.latency);
-        SHORTEST + way + self.below("delay", counter, self.delay * 2) + self.tail(from)
+        let latency = self.draws.exponential("way", "", counter, self.latency);
+        MIN_LATENCY + latency + self.below("delay", counter, self.delay * 2) + self.tail(from)
     }
 
     /// Samples the extra tail latency, which is zero for most messages.
-    fn tail(&mut self, from: Place) -> Duration {
+    fn tail(&mut self, from: MachineIndex) -> Duration {
         if self.tail == 0 {
             return Duration::ZERO;
         }
@@ -62,23 +62,23 @@ impl Ways {
         if !self.draws.chance("tail", "", counter, self.tail) {
             return Duration::ZERO;
         }
-        SHORTEST_TAIL + self.below("how late", counter, TAIL.saturating_sub(SHORTEST_TAIL))
+        MIN_TAIL_LATENCY + self.below("how late", counter, TAIL.saturating_sub(MIN_TAIL_LATENCY))
     }
 
     /// Decides whether a resuming process handles its timer before its buffered input.
-    pub(super) fn is_timeout_first(&mut self, place: Place) -> bool {
-        let counter = self.count(place);
+    pub(super) fn is_timeout_first(&mut self, index: MachineIndex) -> bool {
+        let counter = self.count(index);
         self.draws.chance("timeout first", "", counter, 500)
     }
 
     /// Samples the latency of stream data, for which packet loss adds a retransmission delay.
-    pub(super) fn one_way_for_certain(&mut self, from: Place) -> Duration {
-        let way = self.one_way(from);
-        if self.loses(from) { way + RESEND } else { way }
+    pub(super) fn stream_latency(&mut self, from: MachineIndex) -> Duration {
+        let latency = self.one_way(from);
+        if self.loses(from) { latency + RESEND } else { latency }
     }
 
     /// Samples how many copies of a datagram arrive: 0, 1 or 2.
-    pub(super) fn arrivals(&mut self, from: Place) -> u32 {
+    pub(super) fn arrivals(&mut self, from: MachineIndex) -> u32 {
         if self.loses(from) {
             return 0;
         }
@@ -88,29 +88,29 @@ impl Ways {
 
     /// Samples how long a machine retransmits before it abandons a stream. About half of the values
     /// outlast any partition.
-    pub(super) fn patience(&mut self, from: Place) -> Duration {
+    pub(super) fn stream_timeout(&mut self, from: MachineIndex) -> Duration {
         let counter = self.count(from);
-        let (least, most) = if self.draws.chance("patience", "", counter, 500) {
+        let (least, max) = if self.draws.chance("patience", "", counter, 500) {
             (Duration::from_millis(500), Duration::from_secs(8))
         } else {
             (Duration::from_secs(60), Duration::from_secs(300))
         };
-        least + self.below("how patient", counter, most)
+        least + self.below("how patient", counter, max)
     }
 
     /// Samples the delay before stalled data is retransmitted over a restored link.
-    pub(super) fn pause(&mut self, from: Place) -> Duration {
+    pub(super) fn pause(&mut self, from: MachineIndex) -> Duration {
         let counter = self.count(from);
         self.below("pause", counter, Duration::from_secs(1))
     }
 
     /// Decides whether a killed process's stream closes gracefully or is reset.
-    pub(super) fn ends_orderly(&mut self, from: Place) -> bool {
+    pub(super) fn ends_orderly(&mut self, from: MachineIndex) -> bool {
         let counter = self.count(from);
         self.draws.chance("ends orderly", "", counter, 500)
     }
 
-    fn loses(&mut self, from: Place) -> bool {
+    fn loses(&mut self, from: MachineIndex) -> bool {
         if self.loss == 0 {
             return false;
         }
@@ -123,7 +123,7 @@ impl Ways {
         Duration::from_nanos(self.draws.below(what, "", counter, bound))
     }
 
-    fn count(&mut self, from: Place) -> u64 {
+    fn count(&mut self, from: MachineIndex) -> u64 {
         if self.drawn.len() <= from {
             self.drawn.resize(from + 1, 0);
         }

@@ -11,16 +11,16 @@ use pogo_core::{
 
 use super::{
     World,
-    agenda::{Happening, Process},
-    backend::{Joiner, Session, Tidings},
+    backend::{BackendOutput, Joiner, Session},
     boot_id,
     driver::JOIN_PAUSE,
+    events::{Process, SimEvent},
     host::{Host, HostClock},
 };
 use crate::fact::Fact;
 
 /// The maximum number of join attempts of a duplicate process.
-const TRIES: u32 = 40;
+const MAX_ATTEMPTS: u32 = 40;
 
 /// A process that tries to join under another member's name.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl World {
         self.backend.boot(self.now, &process, clock);
         let twin = Twin { name: name.clone(), process: process.clone(), boot, clock, tries: 0 };
         self.twins.insert(host.clone(), twin);
-        self.see(Fact::Twin { host: host.clone(), name: name.clone() });
+        self.record(Fact::Twin { host: host.clone(), name: name.clone() });
         self.twin_joins(&process);
     }
 
@@ -55,7 +55,7 @@ impl World {
         }
         let host = Host { name: name.clone(), ..Host::new(machine, self.clock_of(machine)) };
         self.hosts.insert(machine.clone(), host);
-        self.see(Fact::Twin { host: machine.clone(), name });
+        self.record(Fact::Twin { host: machine.clone(), name });
         self.boot(machine);
     }
 
@@ -65,7 +65,7 @@ impl World {
             return;
         };
         twin.tries += 1;
-        if twin.tries > TRIES {
+        if twin.tries > MAX_ATTEMPTS {
             return self.end_twin(&process.host);
         }
         let clock = Now { mono: self.now, ..twin.clock.read(self.now) };
@@ -81,16 +81,16 @@ impl World {
     }
 
     /// Handles a backend output for a duplicate process. Returns `false` for any other process.
-    pub(super) fn tell_twin(&mut self, process: &Process, what: &Tidings) -> bool {
+    pub(super) fn handle_twin_output(&mut self, process: &Process, what: &BackendOutput) -> bool {
         if self.twins.get(&process.host).is_none_or(|twin| twin.process != *process) {
             return false;
         }
         match what {
-            Tidings::Joined(..) => self.end_twin(&process.host),
-            Tidings::Refused(error) => {
+            BackendOutput::Joined(..) => self.end_twin(&process.host),
+            BackendOutput::Refused(error) => {
                 let (host, why) = (process.host.clone(), error.to_string());
-                self.see(Fact::Refused { host, why });
-                self.agenda.add(self.now + JOIN_PAUSE, Happening::TwinJoins(process.clone()));
+                self.record(Fact::Refused { host, why });
+                self.queue.add(self.now + JOIN_PAUSE, SimEvent::TwinJoins(process.clone()));
             }
             _ => {}
         }
@@ -113,7 +113,7 @@ impl World {
     pub(super) fn end_twin(&mut self, host: &MemberName) {
         if let Some(twin) = self.twins.remove(host) {
             self.backend.crash(self.true_clock(), &twin.process, false);
-            self.see(Fact::Disturbed("the second process under a name has ended"));
+            self.record(Fact::Disturbed("the second process under a name has ended"));
         }
     }
 }

@@ -16,19 +16,19 @@ use pogo_gossip::{
     timing::Timing,
 };
 
-use super::{Endpoint, Net, Place, Step};
+use super::{Endpoint, MachineIndex, Net, Step};
 
 /// The initial delay before retransmitting an unanswered connection request. It doubles each time.
-const KNOCK_AGAIN: Duration = Duration::from_secs(1);
+const SYN_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The default TCP retransmission timeout of a stream whose data a firewall drops.
 const HALF_OPEN: Duration = Duration::from_secs(15 * 60);
 
 /// One end of a stream.
 #[derive(Debug)]
 pub(super) struct End {
-    place: Place,
+    index: MachineIndex,
     /// The machine's reboot count when the stream was created.
-    kernel: u64,
+    reboots: u64,
     /// Whether the process still has this end open.
     is_open: bool,
     /// The data in flight to this end, in order.
@@ -45,9 +45,9 @@ pub(super) struct End {
 /// A connection attempt in progress.
 #[derive(Debug)]
 pub(super) struct Dial {
-    from: Place,
+    from: MachineIndex,
     start: u64,
-    to: Option<Place>,
+    to: Option<MachineIndex>,
     target: Target,
 }
 
@@ -73,7 +73,7 @@ pub(super) enum Ending {
 }
 
 /// Returns the connect timeout for a timing preset.
-fn dial_patience(timing: &Timing) -> Duration {
+fn connect_timeout(timing: &Timing) -> Duration {
     if timing.detection <= Timing::LOCAL.detection {
         Duration::from_millis(250)
     } else if timing.detection <= Timing::LAN.detection {
@@ -89,44 +89,44 @@ const fn other(link: LinkId) -> LinkId {
 }
 
 impl<E: Endpoint> Net<E> {
-    pub(super) fn dial(&mut self, from: Place, start: u64, target: Target) {
+    pub(super) fn dial(&mut self, from: MachineIndex, start: u64, target: Target) {
         self.dialled += 1;
         let link = LinkId(self.dialled * 2);
         let to = self.target(from, target);
         self.dials.insert(link, Dial { from, start, to, target });
-        let clog = to.map_or(Duration::ZERO, |to| self.lines.delay(from, to));
-        let way = self.ways.one_way(from) + clog;
-        self.add(way, Step::Knock { link, tries: 0 });
-        let patience = dial_patience(&self.timing);
-        self.add(patience, Step::GiveUp(link));
+        let clog = to.map_or(Duration::ZERO, |to| self.link_faults.delay(from, to));
+        let latency = self.sampler.one_way(from) + clog;
+        self.add(latency, Step::Connect { link, tries: 0 });
+        let timeout = connect_timeout(&self.timing);
+        self.add(timeout, Step::DialTimeout(link));
     }
 
-    pub(super) fn knock(&mut self, link: LinkId, tries: u32) {
+    pub(super) fn connect(&mut self, link: LinkId, tries: u32) {
         let Some(Dial { from, to, .. }) = self.dials.get(&link) else { return };
         let (from, Some(to)) = (*from, *to) else { return };
-        let is_refused = self.lines.refuses(from, to);
-        let is_answered = is_refused || !self.lines.refuses(to, from);
-        if !self.reaches(from, to) || self.lines.is_cut(to, from) || !is_answered {
-            self.add(KNOCK_AGAIN * 2_u32.pow(tries), Step::Knock { link, tries: tries + 1 });
+        let is_refused = self.link_faults.refuses(from, to);
+        let is_answered = is_refused || !self.link_faults.refuses(to, from);
+        if !self.reaches(from, to) || self.link_faults.is_cut(to, from) || !is_answered {
+            self.add(SYN_RETRY_DELAY * 2_u32.pow(tries), Step::Connect { link, tries: tries + 1 });
             return;
         }
-        let way = self.ways.one_way(to) + self.lines.delay(to, from);
+        let latency = self.sampler.one_way(to) + self.link_faults.delay(to, from);
         let is_down = self.machines.get(to).is_none_or(|machine| machine.running.is_none());
         if is_refused || is_down {
             // The real transport confirms a refusal with a UDP probe before it reports `Refused`.
-            let error = if is_down || self.lines.refuses_all(from, to) {
+            let error = if is_down || self.link_faults.refuses_all(from, to) {
                 DialError::Refused
             } else {
                 DialError::Unreachable("refused on the way".to_owned())
             };
-            self.add(way, Step::Refused(link, error));
+            self.add(latency, Step::Refused(link, error));
             return;
         }
-        for (link, place) in [(link, from), (other(link), to)] {
-            let kernel = self.kernel(place);
-            self.ends.insert(link, End::new(place, kernel));
+        for (link, index) in [(link, from), (other(link), to)] {
+            let reboots = self.reboots(index);
+            self.ends.insert(link, End::new(index, reboots));
         }
-        self.push(link, way, Item::Answer);
+        self.push(link, latency, Item::Answer);
         self.handle(to, Input::LinkUp { link: other(link), dialled: None });
     }
 
@@ -145,36 +145,36 @@ impl<E: Endpoint> Net<E> {
 
     pub(super) fn send(&mut self, link: LinkId, message: Message) {
         let Some(end) = self.ends.get(&link).filter(|end| end.is_open) else { return };
-        let from = end.place;
+        let from = end.index;
         let message = self.message(from, message);
-        let way = self.ways.one_way_for_certain(from) + self.extra(link);
-        self.push(other(link), way, Item::Message(message));
+        let latency = self.sampler.stream_latency(from) + self.extra(link);
+        self.push(other(link), latency, Item::Message(message));
     }
 
     /// Closes one end of a stream gracefully.
     pub(super) fn close(&mut self, link: LinkId) {
         let Some(end) = self.ends.get_mut(&link).filter(|end| end.is_open) else { return };
         end.is_open = false;
-        let from = end.place;
-        let way = self.ways.one_way_for_certain(from) + self.extra(link);
-        self.push(other(link), way, Item::End);
+        let from = end.index;
+        let latency = self.sampler.stream_latency(from) + self.extra(link);
+        self.push(other(link), latency, Item::End);
     }
 
     /// Returns the extra latency from this end of the stream to the other.
     fn extra(&self, link: LinkId) -> Duration {
         match (self.ends.get(&link), self.ends.get(&other(link))) {
-            (Some(from), Some(to)) => self.lines.delay(from.place, to.place),
+            (Some(from), Some(to)) => self.link_faults.delay(from.index, to.index),
             _ => Duration::ZERO,
         }
     }
 
     /// Closes all streams of an exiting process.
-    pub(super) fn close_all(&mut self, place: Place, ending: Ending) {
-        self.dials.retain(|_, dial| dial.from != place);
-        for (link, _) in self.ends_where(|_, end| end.place == place && end.is_open) {
+    pub(super) fn close_all(&mut self, index: MachineIndex, ending: Ending) {
+        self.dials.retain(|_, dial| dial.from != index);
+        for (link, _) in self.ends_where(|_, end| end.index == index && end.is_open) {
             let orderly = match ending {
                 Ending::Orderly => true,
-                Ending::Killed => self.ways.ends_orderly(place),
+                Ending::Killed => self.sampler.ends_orderly(index),
                 Ending::Silent => false,
             };
             if orderly {
@@ -185,8 +185,8 @@ impl<E: Endpoint> Net<E> {
                 end.is_open = false;
             }
             if ending == Ending::Killed {
-                let way = self.ways.one_way(place);
-                self.add(way, Step::Reset(other(link)));
+                let latency = self.sampler.one_way(index);
+                self.add(latency, Step::Reset(other(link)));
             }
         }
     }
@@ -198,8 +198,8 @@ impl<E: Endpoint> Net<E> {
             if end.waits || !is_due {
                 return;
             }
-            let to = end.place;
-            let Some(from) = self.ends.get(&other(link)).map(|sender| sender.place) else { return };
+            let to = end.index;
+            let Some(from) = self.ends.get(&other(link)).map(|sender| sender.index) else { return };
             if end.is_forgotten || !self.reaches(from, to) {
                 self.wait(link, from);
                 return;
@@ -210,8 +210,8 @@ impl<E: Endpoint> Net<E> {
                 Some(Item::End) => self.shut(link),
                 _ if !is_open => {
                     end.inbox.clear();
-                    let way = self.ways.one_way(to);
-                    self.add(way, Step::Reset(other(link)));
+                    let latency = self.sampler.one_way(to);
+                    self.add(latency, Step::Reset(other(link)));
                 }
                 Some(Item::Answer) => {
                     let dialled = self.dials.remove(&link).map(|dial| dial.target);
@@ -226,22 +226,22 @@ impl<E: Endpoint> Net<E> {
     }
 
     /// Stalls delivery to this end and starts the sender's retransmission timeout.
-    fn wait(&mut self, link: LinkId, from: Place) {
-        let patience = self.ways.patience(from);
+    fn wait(&mut self, link: LinkId, from: MachineIndex) {
+        let stream_timeout = self.sampler.stream_timeout(from);
         let Some(end) = self.ends.get_mut(&link) else { return };
-        let patience = if end.is_forgotten { HALF_OPEN } else { patience };
+        let stream_timeout = if end.is_forgotten { HALF_OPEN } else { stream_timeout };
         end.waits = true;
         end.wait += 1;
         let wait = end.wait;
-        self.add(patience, Step::Break(link, wait));
+        self.add(stream_timeout, Step::Break(link, wait));
     }
 
     /// Schedules retransmission on every stalled stream whose receiver is reachable again.
     pub(super) fn resend_all(&mut self) {
         for (link, to) in self.ends_where(|_, end| end.waits && !end.is_forgotten) {
-            let sender = self.ends.get(&other(link)).map(|end| end.place);
+            let sender = self.ends.get(&other(link)).map(|end| end.index);
             if let Some(from) = sender.filter(|from| self.reaches(*from, to)) {
-                let pause = self.ways.pause(from);
+                let pause = self.sampler.pause(from);
                 self.add(pause, Step::Resend(link));
             }
         }
@@ -249,7 +249,7 @@ impl<E: Endpoint> Net<E> {
 
     pub(super) fn resend(&mut self, link: LinkId) {
         let Some(sender) = self.ends.get(&other(link)) else { return };
-        let is_lost = self.kernel(sender.place) != sender.kernel;
+        let is_lost = self.reboots(sender.index) != sender.reboots;
         let Some(end) = self.ends.get_mut(&link) else { return };
         end.waits = false;
         if is_lost {
@@ -273,7 +273,7 @@ impl<E: Endpoint> Net<E> {
         let (Some(end), Some(sender)) = (self.ends.get(&link), self.ends.get(&other(link))) else {
             return;
         };
-        if !end.is_forgotten && self.reaches(sender.place, end.place) {
+        if !end.is_forgotten && self.reaches(sender.index, end.index) {
             if let Some(end) = self.ends.get_mut(&link) {
                 end.inbox.clear();
             }
@@ -282,15 +282,15 @@ impl<E: Endpoint> Net<E> {
     }
 
     /// Resets both ends of all streams between two machines.
-    pub(super) fn reset_between(&mut self, one: Place, another: Place) {
-        for (link, place) in self.ends_between(one, another) {
-            let way = self.ways.one_way(place);
-            self.add(way, Step::Reset(link));
+    pub(super) fn reset_between(&mut self, one: MachineIndex, another: MachineIndex) {
+        for (link, index) in self.ends_between(one, another) {
+            let latency = self.sampler.one_way(index);
+            self.add(latency, Step::Reset(link));
         }
     }
 
     /// Makes the established streams between two machines drop all data silently.
-    pub(super) fn forget_between(&mut self, one: Place, another: Place) {
+    pub(super) fn forget_between(&mut self, one: MachineIndex, another: MachineIndex) {
         for (link, _) in self.ends_between(one, another) {
             if let Some(end) = self.ends.get_mut(&link) {
                 end.is_forgotten = true;
@@ -299,17 +299,21 @@ impl<E: Endpoint> Net<E> {
     }
 
     /// Returns both ends of each stream between two machines, each with its machine.
-    fn ends_between(&self, one: Place, another: Place) -> Vec<(LinkId, Place)> {
+    fn ends_between(
+        &self,
+        one: MachineIndex,
+        another: MachineIndex,
+    ) -> Vec<(LinkId, MachineIndex)> {
         self.ends_where(|link, end| {
-            let there = self.ends.get(&other(link)).map(|end| end.place);
-            [(one, Some(another)), (another, Some(one))].contains(&(end.place, there))
+            let there = self.ends.get(&other(link)).map(|end| end.index);
+            [(one, Some(another)), (another, Some(one))].contains(&(end.index, there))
         })
     }
 
     /// Returns the stream ends that match a predicate, with their machines, in deterministic order.
-    fn ends_where(&self, holds: impl Fn(LinkId, &End) -> bool) -> Vec<(LinkId, Place)> {
+    fn ends_where(&self, holds: impl Fn(LinkId, &End) -> bool) -> Vec<(LinkId, MachineIndex)> {
         let ends = self.ends.iter().filter(|(link, end)| holds(**link, end));
-        let mut ends: Vec<_> = ends.map(|(link, end)| (*link, end.place)).collect();
+        let mut ends: Vec<_> = ends.map(|(link, end)| (*link, end.index)).collect();
         ends.sort_unstable();
         ends
     }
@@ -317,12 +321,12 @@ impl<E: Endpoint> Net<E> {
     /// Closes this end immediately and notifies its engine.
     fn shut(&mut self, link: LinkId) {
         let Some(end) = self.ends.get_mut(&link) else { return };
-        let (place, was_open) = (end.place, end.is_open);
+        let (index, was_open) = (end.index, end.is_open);
         end.is_open = false;
         if self.dials.contains_key(&link) {
             self.end_dial(link, DialError::Unreachable("closed while dialling".to_owned()));
         } else if was_open {
-            self.handle(place, Input::LinkDown(link));
+            self.handle(index, Input::LinkDown(link));
         }
         let is_over = |link| self.ends.get(&link).is_none_or(|end| !end.is_open);
         if is_over(link) && is_over(other(link)) {
@@ -331,8 +335,8 @@ impl<E: Endpoint> Net<E> {
         }
     }
 
-    fn push(&mut self, link: LinkId, way: Duration, item: Item) {
-        let at = self.now + way;
+    fn push(&mut self, link: LinkId, latency: Duration, item: Item) {
+        let at = self.now + latency;
         let Some(end) = self.ends.get_mut(&link) else { return };
         let at = at.max(end.last);
         end.last = at;
@@ -340,16 +344,16 @@ impl<E: Endpoint> Net<E> {
         self.add_at(at, Step::Arrive(link));
     }
 
-    fn kernel(&self, place: Place) -> u64 {
-        self.machines.get(place).map_or(0, |machine| machine.kernel)
+    fn reboots(&self, index: MachineIndex) -> u64 {
+        self.machines.get(index).map_or(0, |machine| machine.reboots)
     }
 }
 
 impl End {
-    const fn new(place: Place, kernel: u64) -> Self {
+    const fn new(index: MachineIndex, reboots: u64) -> Self {
         Self {
-            place,
-            kernel,
+            index,
+            reboots,
             is_open: true,
             inbox: VecDeque::new(),
             last: Timestamp::ZERO,

@@ -15,8 +15,8 @@ use super::Build;
 
 /// Settings for shrinking and saving failing plans.
 #[derive(Debug)]
-pub(super) struct Failing {
-    pub(super) folder: PathBuf,
+pub(super) struct FailureHandler {
+    pub(super) dir: PathBuf,
     pub(super) shrinks: bool,
     /// The cluster size flags to append to a replay command.
     pub(super) sizes: String,
@@ -40,12 +40,17 @@ pub(super) struct Report {
     pub(super) build: Build,
 }
 
-impl Failing {
+impl FailureHandler {
     /// Saves the plan and returns a report with a replay command.
-    pub(super) fn keep(&self, failure: &Failure, small: Option<Failure>, is_full: bool) -> Report {
+    pub(super) fn save_and_report(
+        &self,
+        failure: &Failure,
+        small: Option<Failure>,
+        is_full: bool,
+    ) -> Report {
         let shrunk = small.as_ref().map(|small| (failure.plan.ops.len(), small.plan.ops.len()));
         let shown = small.unwrap_or_else(|| failure.clone());
-        let saved = save(&self.folder, &shown);
+        let saved = save(&self.dir, &shown);
         let by_file = saved.as_ref().ok().filter(|_| shown.is_in_plan());
         let args = match by_file {
             Some(file) => plan_args(file),
@@ -55,14 +60,17 @@ impl Failing {
     }
 
     /// Returns the report for a plan that is already saved in `file`.
-    pub(super) fn known(&self, shown: Failure, file: PathBuf) -> Report {
+    pub(super) fn report_saved(&self, shown: Failure, file: PathBuf) -> Report {
         let replay = command(&plan_args(&file));
         Report { shown, is_full: true, shrunk: None, saved: Ok(file), replay, build: self.build }
     }
 }
 
 /// Searches for a smaller plan with the same failure, within the time budget.
-pub(super) fn make_small(failure: &Failure, ends: &mut dyn FnMut() -> bool) -> Option<Failure> {
+pub(super) fn shrink_failure(
+    failure: &Failure,
+    interrupted: &mut dyn FnMut() -> bool,
+) -> Option<Failure> {
     let until = Instant::now() + shrink::BUDGET;
     let silence = failure.violation.law == PANIC;
     // Silence the panic hook, or every candidate plan would print the same panic.
@@ -71,7 +79,7 @@ pub(super) fn make_small(failure: &Failure, ends: &mut dyn FnMut() -> bool) -> O
         panic::set_hook(Box::new(|_| {}));
         hook
     });
-    let small = failure.shrunk(&mut || ends() || until <= Instant::now());
+    let small = failure.shrunk(&mut || interrupted() || until <= Instant::now());
     if let Some(hook) = hook {
         panic::set_hook(hook);
     }
@@ -88,9 +96,9 @@ fn command(args: &str) -> String {
     format!("{} sim {args}", quoted(Path::new(&program)))
 }
 
-fn save(folder: &Path, failure: &Failure) -> Result<PathBuf, (PathBuf, io::Error)> {
-    let file = folder.join(failure.file_name());
-    let written = fs::create_dir_all(folder).and_then(|()| fs::write(&file, failure.file_text()));
+fn save(dir: &Path, failure: &Failure) -> Result<PathBuf, (PathBuf, io::Error)> {
+    let file = dir.join(failure.file_name());
+    let written = fs::create_dir_all(dir).and_then(|()| fs::write(&file, failure.file_text()));
     match written {
         Ok(()) => Ok(file),
         Err(error) => Err((file, error)),

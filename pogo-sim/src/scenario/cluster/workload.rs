@@ -9,7 +9,7 @@ use super::{Cluster, options::majority};
 use crate::{
     draw::Draws,
     plan::{BackendKind, ChildPlan, Op, Start, Stop, Then},
-    scenario::script::Script,
+    scenario::plan_builder::PlanBuilder,
 };
 
 /// The client request generators.
@@ -19,38 +19,38 @@ pub(super) const FAMILIES: &[fn(&mut Cluster)] =
 fn start(cluster: &mut Cluster) {
     let (Some(via), Some(child)) = (cluster.any_member(), cluster.any_child()) else { return };
     let plan = cluster.child_plan(&child);
-    cluster.script.op(Op::Start { via, children: vec![child], plan });
+    cluster.builder.op(Op::Start { via, children: vec![child], plan });
 }
 
 fn replace(cluster: &mut Cluster) {
     let (Some(via), Some(child)) = (cluster.any_member(), cluster.any_child()) else { return };
     let plan = cluster.child_plan(&child);
-    cluster.script.op(Op::Replace { via, child, plan });
+    cluster.builder.op(Op::Replace { via, child, plan });
 }
 
 fn terminate(cluster: &mut Cluster) {
     let (Some(via), Some(child)) = (cluster.any_member(), cluster.any_child()) else { return };
-    cluster.script.op(Op::Terminate { via, child });
+    cluster.builder.op(Op::Terminate { via, child });
 }
 
 fn restart(cluster: &mut Cluster) {
     let (Some(via), Some(child)) = (cluster.any_member(), cluster.any_child()) else { return };
-    cluster.script.op(Op::Restart { via, child });
+    cluster.builder.op(Op::Restart { via, child });
 }
 
 /// Sends conflicting requests for one child to several members almost simultaneously.
 fn contend(cluster: &mut Cluster) {
     let Some(child) = cluster.any_child() else { return };
-    for _ in 0..2 + cluster.script.below(3) {
+    for _ in 0..2 + cluster.builder.below(3) {
         let Some(via) = cluster.any_member() else { return };
         let plan = cluster.child_plan(&child);
-        let op = match cluster.script.below(3) {
+        let op = match cluster.builder.below(3) {
             0 => Op::Terminate { via, child: child.clone() },
             1 => Op::Start { via, children: vec![child.clone()], plan },
             _ => Op::Replace { via, child: child.clone(), plan },
         };
-        cluster.script.op(op);
-        cluster.script.wait(0, 30);
+        cluster.builder.op(op);
+        cluster.builder.wait(0, 30);
     }
 }
 
@@ -58,16 +58,16 @@ fn contend(cluster: &mut Cluster) {
 fn repeat(cluster: &mut Cluster) {
     let Some(child) = cluster.any_child() else { return };
     let plan = cluster.child_plan(&child);
-    let terminates = cluster.script.chance(300);
+    let terminates = cluster.builder.chance(300);
     for _ in 0..2 {
         let Some(via) = cluster.any_member() else { return };
         let children = vec![child.clone()];
-        cluster.script.op(if terminates {
+        cluster.builder.op(if terminates {
             Op::Terminate { via, child: child.clone() }
         } else {
             Op::Start { via, children, plan }
         });
-        cluster.script.wait(0, 200);
+        cluster.builder.wait(0, 200);
     }
 }
 
@@ -75,12 +75,12 @@ fn repeat(cluster: &mut Cluster) {
 fn call_and_crash(cluster: &mut Cluster) {
     let (Some(via), Some(child)) = (cluster.any_member(), cluster.any_child()) else { return };
     let plan = cluster.child_plan(&child);
-    cluster.script.op(Op::Replace { via: via.clone(), child, plan });
-    cluster.script.wait(0, 300);
-    let silent = cluster.script.chance(500);
-    cluster.script.op(Op::Crash { member: via.clone(), silent });
-    cluster.script.wait(0, 10_000);
-    cluster.script.op(Op::Boot(via));
+    cluster.builder.op(Op::Replace { via: via.clone(), child, plan });
+    cluster.builder.wait(0, 300);
+    let silent = cluster.builder.chance(500);
+    cluster.builder.op(Op::Crash { member: via.clone(), silent });
+    cluster.builder.wait(0, 10_000);
+    cluster.builder.op(Op::Boot(via));
 }
 
 /// Sends a request to the minority side of a partition.
@@ -88,19 +88,19 @@ fn call_in_minority(cluster: &mut Cluster) {
     let Some(child) = cluster.any_child() else { return };
     let mut all = cluster.hosts.clone();
     let most = (all.len().saturating_sub(1) / 2).max(1);
-    let few = cluster.script.take(&mut all, most);
-    let Some(via) = cluster.script.pick(&few) else { return };
-    cluster.script.op(Op::Cut(vec![few.into_iter().collect()]));
-    cluster.script.wait(0, 3_000);
+    let few = cluster.builder.take(&mut all, most);
+    let Some(via) = cluster.builder.pick(&few) else { return };
+    cluster.builder.op(Op::Cut(vec![few.into_iter().collect()]));
+    cluster.builder.wait(0, 3_000);
     let plan = cluster.child_plan(&child);
-    let terminates = cluster.script.chance(500);
-    cluster.script.op(if terminates {
+    let terminates = cluster.builder.chance(500);
+    cluster.builder.op(if terminates {
         Op::Terminate { via, child }
     } else {
         Op::Replace { via, child, plan }
     });
-    cluster.script.wait(0, 8_000);
-    cluster.script.op(Op::Heal);
+    cluster.builder.wait(0, 8_000);
+    cluster.builder.op(Op::Heal);
 }
 
 impl Cluster {
@@ -108,7 +108,7 @@ impl Cluster {
     /// guaranteed between instances with different modes.
     pub(super) fn child_plan(&mut self, child: &ChildId) -> ChildPlan {
         let quorum = Exclusivity::Quorum { size: majority(self.shape) };
-        let draws = Draws::new(self.script.plan.seed);
+        let draws = Draws::new(self.builder.plan.seed);
         let exclusivity = match draws.below("child's mode", child.as_str(), 0, 30) {
             0 => Some(Exclusivity::Available),
             1 => Some(quorum),
@@ -116,20 +116,20 @@ impl Cluster {
             2 => Some(Exclusivity::Strict),
             _ => None,
         };
-        ChildPlan { exclusivity, ..child_plan(&mut self.script) }
+        ChildPlan { exclusivity, ..child_plan(&mut self.builder) }
     }
 }
 
 /// Picks a child behaviour that is either healthy or faulty in one way.
-fn child_plan(script: &mut Script) -> ChildPlan {
+fn child_plan(builder: &mut PlanBuilder) -> ChildPlan {
     let mut plan =
-        ChildPlan { value: u32::try_from(script.below(3)).unwrap_or(0), ..ChildPlan::default() };
-    if script.chance(500) {
+        ChildPlan { value: u32::try_from(builder.below(3)).unwrap_or(0), ..ChildPlan::default() };
+    if builder.chance(500) {
         return plan;
     }
-    let some = script.duration(1, 2_000);
-    let long = script.duration(1, 30_000);
-    match script.below(16) {
+    let some = builder.duration(1, 2_000);
+    let long = builder.duration(1, 30_000);
+    match builder.below(16) {
         0 => plan.start = Start::Fails(some),
         1 => plan.start = Start::Hangs,
         2 => plan.start = Start::Panics(some),
@@ -144,12 +144,12 @@ fn child_plan(script: &mut Script) -> ChildPlan {
         11 => plan.stop = Stop::Blocks(Some(some * 2)),
         12 => plan.stop = Stop::Blocks(None),
         13 => plan.huge = true,
-        14 => plan.grace = script.duration(1, 5_000),
-        _ if script.chance(200) => plan.start = Start::Kills(some),
+        14 => plan.grace = builder.duration(1, 5_000),
+        _ if builder.chance(200) => plan.start = Start::Kills(some),
         _ => plan.restart = Restart::Temporary,
     }
     // Combine with any behaviour: a temporary child must not restart however it exits.
-    if script.chance(50) {
+    if builder.chance(50) {
         plan.restart = Restart::Temporary;
     }
     plan

@@ -13,47 +13,47 @@ use pogo_sim::{
 };
 use serde_json::{Map, Value, json};
 
-use super::{Build, failing::Report};
+use super::{Build, failures::Report};
 
 /// The interval between redraws of the progress bar.
-const AGAIN_AFTER: Duration = Duration::from_millis(500);
+const REDRAW_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval between progress lines if stderr is not a terminal.
-const LOGGED_AFTER: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The width of the progress bar, in characters.
-const BAR: u64 = 24;
+const BAR_WIDTH: u64 = 24;
 
 /// Prints results and progress.
 #[derive(Debug)]
-pub(super) struct Teller {
+pub(super) struct Printer {
     json: bool,
     /// Whether to draw a progress bar on stderr.
     shows_progress: bool,
     began: Instant,
-    told_at: Option<Instant>,
+    printed_at: Option<Instant>,
 }
 
-impl Teller {
+impl Printer {
     pub(super) fn new(json: bool) -> Self {
         let shows_progress = !json && io::stderr().is_terminal();
-        Self { json, shows_progress, began: Instant::now(), told_at: None }
+        Self { json, shows_progress, began: Instant::now(), printed_at: None }
     }
 
     /// Prints progress at most twice a second on a terminal, and once a minute otherwise.
     pub(super) fn progress(&mut self, sum: &Batch, seeds: &Range<u64>) -> io::Result<()> {
         let is_due = if self.shows_progress {
-            self.told_at.is_none_or(|at| at.elapsed() >= AGAIN_AFTER)
+            self.printed_at.is_none_or(|at| at.elapsed() >= REDRAW_INTERVAL)
         } else {
-            !self.json && self.told_at.unwrap_or(self.began).elapsed() >= LOGGED_AFTER
+            !self.json && self.printed_at.unwrap_or(self.began).elapsed() >= LOG_INTERVAL
         };
         if !is_due {
             return Ok(());
         }
-        self.told_at = Some(Instant::now());
+        self.printed_at = Some(Instant::now());
         let all = seeds.end - seeds.start;
         let how_far = if all == u64::MAX {
             format!("{} seeds", sum.seeds)
         } else {
-            let marks = usize::try_from(sum.seeds * BAR / all.max(1)).unwrap_or(0);
+            let marks = usize::try_from(sum.seeds * BAR_WIDTH / all.max(1)).unwrap_or(0);
             format!("[{:<24}] {} of {all} seeds", "#".repeat(marks), sum.seeds)
         };
         let (seconds, took) = (sum.virtual_time.as_secs(), self.began.elapsed().as_secs());
@@ -71,7 +71,7 @@ impl Teller {
 
     /// Erases the progress line.
     pub(super) fn clear(&mut self) -> io::Result<()> {
-        self.told_at = None;
+        self.printed_at = None;
         self.line("")
     }
 
@@ -142,10 +142,10 @@ impl Teller {
         writeln!(out, "{line}")
     }
 
-    pub(super) fn summary(&self, sum: &Batch, is_whole: bool, build: Build) -> io::Result<()> {
+    pub(super) fn summary(&self, sum: &Batch, is_complete: bool, build: Build) -> io::Result<()> {
         let mut out = io::stdout().lock();
         if self.json {
-            return writeln!(out, "{}", summary_json(sum, is_whole, build));
+            return writeln!(out, "{}", summary_json(sum, is_complete, build));
         }
         let heads = ["mode", "backend", "seeds", "cluster-seconds", "violations", "per CPU-second"];
         row(&mut out, heads.map(str::to_owned))?;
@@ -162,7 +162,7 @@ impl Teller {
         for (law, seeds) in &sum.laws {
             writeln!(out, "{law}: violated by {seeds} seed(s)")?;
         }
-        if !is_whole {
+        if !is_complete {
             writeln!(out, "stopped before all seeds had run")?;
         }
         Ok(())
@@ -239,7 +239,7 @@ fn violation_json(report: &Report) -> String {
     .to_string()
 }
 
-fn summary_json(sum: &Batch, is_whole: bool, build: Build) -> Value {
+fn summary_json(sum: &Batch, is_complete: bool, build: Build) -> Value {
     let kinds: Vec<Value> = sum
         .tallies
         .iter()
@@ -263,7 +263,7 @@ fn summary_json(sum: &Batch, is_whole: bool, build: Build) -> Value {
         "cluster_seconds_per_cpu_second": sum.whole().cluster_seconds_per_cpu_second(),
         "starts": sum.starts,
         "inputs": sum.inputs,
-        "ended_early": !is_whole,
+        "ended_early": !is_complete,
         "kinds": kinds,
         "laws": sum.laws,
         "version": build.version,

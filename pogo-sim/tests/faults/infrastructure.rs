@@ -29,7 +29,7 @@ fn accepted(outcome: &Outcome) -> Vec<Timestamp> {
 }
 
 #[test]
-fn member_whose_dials_are_refused_on_the_way_lives_as_long_as_somebody_hears_it() {
+fn firewalled_member_stays_alive_while_one_peer_reaches_it() {
     for how in ["", " streams"] {
         let plan = three("gossip", "");
         let outcome = run(&format!(
@@ -50,7 +50,7 @@ fn member_whose_dials_are_refused_on_the_way_lives_as_long_as_somebody_hears_it(
 }
 
 #[test]
-fn stream_that_carries_nothing_is_noticed_within_the_time_of_detection() {
+fn half_open_stream_is_detected_in_time() {
     for (names, forgotten) in [
         (&["m0", "m1"][..], "5000 forget m0>m1\n"),
         (&["m0", "m1", "m2"], "5000 forget m0>m1,m2\n5000 forget m1>m2\n"),
@@ -69,7 +69,7 @@ fn stream_that_carries_nothing_is_noticed_within_the_time_of_detection() {
 }
 
 #[test]
-fn clocks_that_are_set_together_hold_nothing_up() {
+fn cluster_wide_clock_step_delays_nothing() {
     for step in ["+90000ms", "-90000ms", "+7200000ms", "-7200000ms"] {
         let plan = three("gossip", "");
         let outcome = run(&format!(

@@ -19,15 +19,15 @@ use crate::{
 pub(super) struct Missing {
     child: ChildId,
     violation: Violation,
-    grounds: Grounds,
+    inputs: CheckInputs,
 }
 
 /// The inputs that determine the convergence check's result for a child with no instance.
 #[derive(Debug, PartialEq, Eq)]
-struct Grounds {
+struct CheckInputs {
     /// The hash of the view on which all nodes agree.
     view: u64,
-    said: Vec<Said>,
+    views: Vec<ChildView>,
     changes: usize,
     failures: Option<u32>,
     strikes: usize,
@@ -35,7 +35,7 @@ struct Grounds {
 
 /// One node's listing, record and owner for the child.
 #[derive(Debug, PartialEq, Eq)]
-struct Said {
+struct ChildView {
     host: MemberName,
     listed: Option<ChildInfo>,
     record: Option<(Stamp, bool)>,
@@ -48,16 +48,16 @@ impl Missing {
         if violation.law != "L1 desired is running" {
             return None;
         }
-        let grounds = Grounds::of(&child, world)?;
-        Some(Self { child, violation: violation.clone(), grounds })
+        let inputs = CheckInputs::of(&child, world)?;
+        Some(Self { child, violation: violation.clone(), inputs })
     }
 
     fn is_unchanged(&self, world: &World) -> bool {
-        Grounds::of(&self.child, world).is_some_and(|grounds| grounds == self.grounds)
+        CheckInputs::of(&self.child, world).is_some_and(|inputs| inputs == self.inputs)
     }
 }
 
-impl Grounds {
+impl CheckInputs {
     /// Collects the inputs, or returns `None` if the child has an instance and needs a full check.
     fn of(child: &ChildId, world: &World) -> Option<Self> {
         let picture = &world.picture;
@@ -65,12 +65,12 @@ impl Grounds {
             return None;
         }
         let mut view = None;
-        let mut said = Vec::new();
+        let mut views = Vec::new();
         for host in world.expected_hosts() {
             let Some((_, up)) = world.process(host) else { continue };
             let inspect = up.node.inspect();
             view.get_or_insert_with(|| inspect.view().digest);
-            said.push(Said {
+            views.push(ChildView {
                 host: host.clone(),
                 listed: inspect.child(child),
                 record: inspect.record(child),
@@ -79,7 +79,7 @@ impl Grounds {
         }
         Some(Self {
             view: view?,
-            said,
+            views,
             changes: world.oracle.changes(child).len(),
             failures: picture.failures.get(child).copied(),
             strikes: picture.strikes.get(child).map_or(0, std::collections::BTreeSet::len),
@@ -88,14 +88,14 @@ impl Grounds {
 }
 
 impl World {
-    pub(crate) fn judge_rest(&mut self) -> Result<(), Violation> {
+    pub(crate) fn check_converged(&mut self) -> Result<(), Violation> {
         if self.clients.is_retrying() {
             let what = "a client is still retrying its request".to_owned();
             return Err(Violation { law: "L6 answers", child: None, what });
         }
         self.laws.may_rest(self.now, &self.picture, &self.oracle)?;
-        self.judge_sessions()?;
-        self.judge_digests()?;
+        self.check_sessions()?;
+        self.check_digests()?;
         if let Some(missing) = self.missing.as_ref().filter(|it| it.is_unchanged(self)) {
             return Err(missing.violation.clone());
         }
@@ -106,13 +106,13 @@ impl World {
             oracle: &self.oracle,
             nodes: self.expected_hosts().filter_map(|name| self.node_view(name)).collect(),
         };
-        let judged = self.laws.at_rest(self.now, &rest);
-        self.missing = judged.as_ref().err().and_then(|violation| Missing::of(violation, self));
-        judged
+        let checked = self.laws.at_rest(self.now, &rest);
+        self.missing = checked.as_ref().err().and_then(|violation| Missing::of(violation, self));
+        checked
     }
 
     /// Compares the nodes' view and spec hashes, as a cheap test before the full comparison (L3).
-    fn judge_digests(&self) -> Result<(), Violation> {
+    fn check_digests(&self) -> Result<(), Violation> {
         let ups = self.expected_hosts().filter_map(|name| Some((name, self.process(name)?.1)));
         let mut ups = ups.map(|(name, up)| (name, up.node.inspect()));
         let Some((first, one)) = ups.next() else { return Ok(()) };

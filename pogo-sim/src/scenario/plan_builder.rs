@@ -17,7 +17,7 @@ use crate::{
 
 /// A plan builder with a current time and a random stream.
 #[derive(Debug)]
-pub(super) struct Script {
+pub(super) struct PlanBuilder {
     pub(super) plan: Plan,
     /// The time of the next operation, in milliseconds since the start.
     pub(super) now: u64,
@@ -27,18 +27,18 @@ pub(super) struct Script {
     drawn: u64,
 }
 
-impl Script {
+impl PlanBuilder {
     /// Creates an empty plan with random cluster settings.
     pub(super) fn new(seed: u64) -> Self {
-        let mut script = Self {
+        let mut builder = Self {
             plan: Plan::new(seed, Options::default()),
             now: 0,
             draws: Draws::new(seed),
             purpose: "script",
             drawn: 0,
         };
-        let options = &mut script.plan.options;
-        let draws = script.draws;
+        let options = &mut builder.plan.options;
+        let draws = builder.draws;
         let pick = |what: &str, choices: &[u64]| {
             let at = draws.below("option", what, 0, choices.len() as u64);
             let at = usize::try_from(at).unwrap_or(0);
@@ -51,7 +51,7 @@ impl Script {
         if draws.chance("option", "lost replies", 0, 250) {
             options.lost_replies = 20;
         }
-        script
+        builder
     }
 
     /// Returns the next random number below `bound`.
@@ -61,7 +61,7 @@ impl Script {
     }
 
     /// Switches to an independent random stream labelled `purpose`.
-    pub(super) const fn draw_aside(&mut self, purpose: &'static str) {
+    pub(super) const fn switch_random_stream(&mut self, purpose: &'static str) {
         (self.purpose, self.drawn) = (purpose, 0);
     }
 
@@ -199,9 +199,9 @@ pub(super) fn runs_exactly(plan: &Plan, outcome: &Outcome, count: usize) -> Resu
 }
 
 /// Returns the cluster state just before the first event that matches the predicate.
-pub(super) fn picture_before(outcome: &Outcome, is_it: impl Fn(&Fact) -> bool) -> Picture {
+pub(super) fn picture_before(outcome: &Outcome, predicate: impl Fn(&Fact) -> bool) -> Picture {
     let mut picture = Picture::default();
-    for (at, fact) in outcome.trace.iter().take_while(|(_, fact)| !is_it(fact)) {
+    for (at, fact) in outcome.trace.iter().take_while(|(_, fact)| !predicate(fact)) {
         picture.apply(*at, fact);
     }
     picture

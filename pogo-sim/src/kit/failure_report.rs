@@ -8,10 +8,10 @@ use super::KitError;
 use crate::fact::Fact;
 
 /// The maximum number of events to print.
-const LINES: usize = 20;
+const MAX_EVENTS: usize = 20;
 
 /// Formats the error, the seed, the child's recent events and a command that reruns the test.
-pub(super) fn story(seed: u64, error: &KitError, trace: &[(Timestamp, Fact)]) -> String {
+pub(super) fn report(seed: u64, error: &KitError, trace: &[(Timestamp, Fact)]) -> String {
     let child = match error {
         KitError::Broken { violation, .. } => violation.child.as_ref(),
         KitError::NotRunning(child) => Some(child),
@@ -29,23 +29,23 @@ pub(super) fn story(seed: u64, error: &KitError, trace: &[(Timestamp, Fact)]) ->
         .rev()
         .filter(|(_, fact)| about(fact))
         .filter_map(|(at, fact)| Some(format!("{:>9.3} s  {}", seconds(*at), line(fact)?)))
-        .take(LINES)
+        .take(MAX_EVENTS)
         .collect();
     lines.reverse();
-    let mut story = format!("{error}\nwith seed {seed}");
+    let mut report = format!("{error}\nwith seed {seed}");
     if let Some(child) = child {
         // Formatting into a string does not fail.
-        let _written = write!(story, "; recent events of {child} and the members:");
+        let _written = write!(report, "; recent events of {child} and the members:");
     }
     for line in lines {
-        story.push_str("\n  ");
-        story.push_str(&line);
+        report.push_str("\n  ");
+        report.push_str(&line);
     }
     // The test harness names each thread after its test.
     if let Some(test) = thread::current().name().filter(|it| *it != "main") {
-        let _written = write!(story, "\nto reproduce: cargo test {test} -- --exact --nocapture");
+        let _written = write!(report, "\nto reproduce: cargo test {test} -- --exact --nocapture");
     }
-    story
+    report
 }
 
 /// Returns the child's most recent exit reason in the trace.

@@ -9,7 +9,7 @@ use pogo_core::{
 
 use super::{
     Scenario,
-    script::{Script, children, members},
+    plan_builder::{PlanBuilder, children, members},
 };
 use crate::plan::{ChildPlan, Op, Plan, Stop, Then};
 
@@ -67,21 +67,21 @@ const SECOND: &[Second] = &[
 ];
 
 fn plan(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
+    let mut builder = PlanBuilder::new(seed);
     let hosts = members(0, 3);
-    script.boot(&hosts, 500);
+    builder.boot(&hosts, 500);
     let mut guests = members(3, PAIRS);
     for pair in 0..PAIRS {
         let ids = children(pair * CHILDREN, CHILDREN);
-        let (first, second) = (script.pick(FIRST), script.pick(SECOND));
+        let (first, second) = (builder.pick(FIRST), builder.pick(SECOND));
         if let (Some(first), Some(second), Some(guest)) = (first, second, guests.pop()) {
-            begin(&mut script, first, (&hosts, &guest), &ids);
-            follow(&mut script, second, (&hosts, &guest), &ids);
+            begin(&mut builder, first, (&hosts, &guest), &ids);
+            follow(&mut builder, second, (&hosts, &guest), &ids);
         }
-        let failover = script.failover();
-        script.wait(failover, failover + 2_000);
+        let failover = builder.failover();
+        builder.wait(failover, failover + 2_000);
     }
-    script.end()
+    builder.end()
 }
 
 /// Returns a child behaviour that exits soon or stops slowly, to open a race window.
@@ -96,33 +96,33 @@ fn child_plan(first: First) -> ChildPlan {
 
 /// Schedules the first event of a race.
 fn begin(
-    script: &mut Script,
+    builder: &mut PlanBuilder,
     first: First,
     (hosts, guest): (&[MemberName], &MemberName),
     ids: &[ChildId],
 ) {
     if matches!(first, First::Drains) {
-        script.op(Op::Boot(guest.clone()));
-        script.wait(3_000, 4_000);
+        builder.op(Op::Boot(guest.clone()));
+        builder.wait(3_000, 4_000);
     }
-    script.start(hosts, ids, child_plan(first));
+    builder.start(hosts, ids, child_plan(first));
     match first {
         First::Ends | First::Fails => {}
         First::Joins => {
-            script.wait(2_000, 3_000);
-            script.op(Op::Boot(guest.clone()));
+            builder.wait(2_000, 3_000);
+            builder.op(Op::Boot(guest.clone()));
             // The new member waits for a stable view before it takes children.
-            script.wait(0, 1_000);
+            builder.wait(0, 1_000);
         }
         First::Drains => {
-            script.wait(2_000, 3_000);
-            script.op(Op::Drain { member: guest.clone(), deadline: Duration::from_secs(20) });
+            builder.wait(2_000, 3_000);
+            builder.op(Op::Drain { member: guest.clone(), deadline: Duration::from_secs(20) });
         }
         First::Restarts => {
-            script.wait(2_000, 3_000);
+            builder.wait(2_000, 3_000);
             for child in ids {
-                if let Some(via) = script.pick(hosts) {
-                    script.op(Op::Restart { via, child: child.clone() });
+                if let Some(via) = builder.pick(hosts) {
+                    builder.op(Op::Restart { via, child: child.clone() });
                 }
             }
         }
@@ -130,39 +130,39 @@ fn begin(
 }
 
 fn follow(
-    script: &mut Script,
+    builder: &mut PlanBuilder,
     second: Second,
     (hosts, guest): (&[MemberName], &MemberName),
     ids: &[ChildId],
 ) {
-    script.wait(0, 100);
-    let Some(member) = script.pick(hosts) else { return };
+    builder.wait(0, 100);
+    let Some(member) = builder.pick(hosts) else { return };
     let (via, other) = (member.clone(), guest.clone());
     match second {
         Second::Ask(change) => {
             for child in ids {
-                script.wait(0, 60);
-                let via = script.pick(hosts).unwrap_or_else(|| via.clone());
-                script.op(ask(change, via, child.clone()));
+                builder.wait(0, 60);
+                let via = builder.pick(hosts).unwrap_or_else(|| via.clone());
+                builder.op(ask(change, via, child.clone()));
             }
         }
         Second::Cordon => {
-            script.op(Op::Cordon { via: via.clone(), member: other.clone() });
-            script.wait(0, 2_000);
-            script.op(Op::Uncordon { via, member: other });
+            builder.op(Op::Cordon { via: via.clone(), member: other.clone() });
+            builder.wait(0, 2_000);
+            builder.op(Op::Uncordon { via, member: other });
         }
-        Second::Drain => script.op(Op::Drain { member: other, deadline: Duration::from_secs(20) }),
+        Second::Drain => builder.op(Op::Drain { member: other, deadline: Duration::from_secs(20) }),
         Second::Pause => {
-            let lasts = script.duration(10, 3_000);
-            script.op(Op::Pause { member, lasts });
+            let lasts = builder.duration(10, 3_000);
+            builder.op(Op::Pause { member, lasts });
         }
         Second::Crash => {
-            let silent = script.chance(500);
-            script.op(Op::Crash { member: member.clone(), silent });
-            script.wait(500, 8_000);
-            script.op(Op::Boot(member));
+            let silent = builder.chance(500);
+            builder.op(Op::Crash { member: member.clone(), silent });
+            builder.wait(500, 8_000);
+            builder.op(Op::Boot(member));
         }
-        Second::Evict => script.op(Op::Evict(member)),
+        Second::Evict => builder.op(Op::Evict(member)),
     }
 }
 

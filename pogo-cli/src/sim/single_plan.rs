@@ -13,7 +13,7 @@ use pogo_sim::{
     runner::{Case, FILE, Failure},
 };
 
-use super::{Failing, SimArgs, SimError, Teller, failing::make_small};
+use super::{FailureHandler, Printer, SimArgs, SimError, failures::shrink_failure};
 use crate::verdict::Verdict;
 
 pub(super) fn print(plan: &Plan) -> io::Result<()> {
@@ -21,7 +21,11 @@ pub(super) fn print(plan: &Plan) -> io::Result<()> {
 }
 
 /// Replays the plan stored at `path`.
-pub(super) fn run(path: &Path, args: &SimArgs, failing: &Failing) -> Result<Verdict, SimError> {
+pub(super) fn run(
+    path: &Path,
+    args: &SimArgs,
+    failures: &FailureHandler,
+) -> Result<Verdict, SimError> {
     let text = fs::read_to_string(path)
         .map_err(|source| SimError::Read { path: path.to_owned(), source })?;
     let plan: Plan =
@@ -29,22 +33,22 @@ pub(super) fn run(path: &Path, args: &SimArgs, failing: &Failing) -> Result<Verd
     let mode = Mode::of(plan.options.mode);
     let case = Case { plan, scenario: FILE, mode, check: None };
     let ran = case.run_caught(args.check_determinism);
-    let teller = Teller::new(args.json);
+    let printer = Printer::new(args.json);
     if let Ok(outcome) = &ran {
         if let Some(child) = &args.trace {
             trace(&outcome.trace, child.as_deref())?;
         }
-        teller.single(outcome)?;
+        printer.single(outcome)?;
     }
     let Some(failure) = Failure::of(case, ran) else { return Ok(Verdict::Kept) };
     // The plan is already saved, so spend time shrinking it only on request.
     let report = if args.shrink {
-        let small = make_small(&failure, &mut || false);
-        failing.keep(&failure, small, true)
+        let small = shrink_failure(&failure, &mut || false);
+        failures.save_and_report(&failure, small, true)
     } else {
-        failing.known(failure, PathBuf::from(path))
+        failures.report_saved(failure, PathBuf::from(path))
     };
-    teller.violation(&report)?;
+    printer.violation(&report)?;
     Ok(Verdict::Broken)
 }
 

@@ -5,7 +5,7 @@ use pogo_core::spec::Exclusivity;
 
 use super::{
     Scenario,
-    script::{Script, children, members, runs_exactly},
+    plan_builder::{PlanBuilder, children, members, runs_exactly},
 };
 use crate::{
     plan::{ChildPlan, Op, Plan},
@@ -15,18 +15,18 @@ use crate::{
 pub(super) const FORMING: Scenario = Scenario { name: "forming", plan, check: Some(check) };
 
 fn plan(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
-    let strict = script.chance(500);
+    let mut builder = PlanBuilder::new(seed);
+    let strict = builder.chance(500);
     let exclusivity = strict.then_some(Exclusivity::Strict);
     let plan = ChildPlan { exclusivity, ..ChildPlan::default() };
     for member in members(0, 5) {
-        script.now = script.below(10_000);
-        script.op(Op::Boot(member.clone()));
-        script.wait(300, 600);
-        script.op(Op::Start { via: member, children: children(0, 100), plan });
+        builder.now = builder.below(10_000);
+        builder.op(Op::Boot(member.clone()));
+        builder.wait(300, 600);
+        builder.op(Op::Start { via: member, children: children(0, 100), plan });
     }
-    script.now = 11_000;
-    script.end()
+    builder.now = 11_000;
+    builder.end()
 }
 
 fn check(plan: &Plan, outcome: &Outcome) -> Result<(), String> {

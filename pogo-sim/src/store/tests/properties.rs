@@ -9,7 +9,7 @@ const CLAIMS: [&str; 2] = ["x", "y"];
 
 /// The state of one randomized test run.
 struct History {
-    bed: Bed,
+    fixture: Fixture,
     draws: Draws,
     drawn: u64,
     /// The current session of each process, indexed like `NAMES`.
@@ -46,7 +46,7 @@ impl History {
             ..StoreConfig::default()
         };
         Self {
-            bed: Bed::with(config),
+            fixture: Fixture::with(config),
             draws,
             drawn: 0,
             sessions: [None; 4],
@@ -70,12 +70,12 @@ impl History {
     fn step(&mut self) {
         let place = self.place();
         let member = name(NAMES[place]);
-        let now = self.bed.now;
+        let now = self.fixture.now;
         let boot = u128::try_from(place).unwrap() + 1;
         match (self.below(27), self.sessions[place]) {
             (0..=4, None) => {
                 let choice = NameChoice::Exactly(member);
-                self.sessions[place] = Some(self.bed.ask_to_join(choice, boot));
+                self.sessions[place] = Some(self.fixture.ask_to_join(choice, boot));
             }
             (0..=2, Some(session)) => self.put(session),
             (3..=6, Some(session)) => {
@@ -91,54 +91,54 @@ impl History {
             (9..=10, Some(session)) => self.ask(session, owned("k", "v"), Asked::Other),
             (22, Some(session)) => {
                 let paused = self.below(2) == 0;
-                self.bed.store.set_paused(now, session, paused);
+                self.fixture.store.set_paused(now, session, paused);
             }
             (what, _) => self.disturb(what, &member),
         }
         let pause = self.below(600);
-        self.bed.run(pause);
+        self.fixture.run(pause);
         self.judge();
     }
 
     /// Injects or ends the store fault selected by `what`.
     fn disturb(&mut self, what: u64, member: &MemberName) {
-        let now = self.bed.now;
+        let now = self.fixture.now;
         match what {
             11 => {
                 let cut = self.below(2) == 0;
-                self.bed.store.set_cut_off(now, member, cut);
+                self.fixture.store.set_cut_off(now, member, cut);
             }
             12 => {
                 let out = self.below(3) == 0;
-                self.bed.store.set_outage(now, out);
+                self.fixture.store.set_outage(now, out);
             }
-            13 => self.bed.store.lose_events(now, member),
-            14 => self.bed.store.compact(),
-            15 => self.bed.store.evict(now, member),
+            13 => self.fixture.store.lose_events(now, member),
+            14 => self.fixture.store.compact(),
+            15 => self.fixture.store.evict(now, member),
             16 => {
                 let by = self.below(2) * 700;
-                self.bed.store.set_stale(now, member, Duration::from_millis(by));
+                self.fixture.store.set_stale(now, member, Duration::from_millis(by));
             }
             17 if self.below(6) == 0 => self.lose(StoreModel::wipe),
-            18 if self.below(3) == 0 => self.bed.store.back_up(),
+            18 if self.below(3) == 0 => self.fixture.store.back_up(),
             19 if self.below(6) == 0 => self.lose(|store, now| _ = store.restore(now)),
             24 if self.below(6) == 0 => self.lose(|store, now| _ = store.restore_above(now)),
-            25 => self.bed.store.hang(member),
+            25 => self.fixture.store.hang(member),
             26 => {
                 let full = self.below(5) == 0;
-                self.bed.store.set_full(now, full);
+                self.fixture.store.set_full(now, full);
             }
             20 if self.below(3) == 0 => {
                 let lost = self.below(6);
-                if self.bed.store.server.strength == Strength::BestEffort {
+                if self.fixture.store.server.strength == Strength::BestEffort {
                     self.acknowledged.clear();
                 }
-                self.bed.store.fail_over(now, lost);
+                self.fixture.store.fail_over(now, lost);
             }
-            21 if self.below(3) == 0 => self.bed.store.heal(now),
+            21 if self.below(3) == 0 => self.fixture.store.heal(now),
             23 => {
                 let denied = self.below(2) == 0;
-                self.bed.store.set_denied(now, member, denied);
+                self.fixture.store.set_denied(now, member, denied);
             }
             _ => {}
         }
@@ -146,8 +146,8 @@ impl History {
 
     fn lose(&mut self, how: fn(&mut StoreModel, Timestamp)) {
         self.acknowledged.clear();
-        let now = self.bed.now;
-        how(&mut self.bed.store, now);
+        let now = self.fixture.now;
+        how(&mut self.fixture.store, now);
     }
 
     fn put(&mut self, session: SessionId) {
@@ -158,37 +158,38 @@ impl History {
     }
 
     fn ask(&mut self, session: SessionId, request: MembershipRequest, asked: Asked) {
-        let life = self.bed.store.server.life;
-        let id = self.bed.send(session, request);
-        assert_eq!(life, self.bed.store.server.life);
+        let generation = self.fixture.store.server.generation;
+        let id = self.fixture.send(session, request);
+        assert_eq!(generation, self.fixture.store.server.generation);
         self.open.insert(id, (session, asked));
     }
 
     fn judge(&mut self) {
-        for (session, told) in std::mem::take(&mut self.bed.told) {
+        for (session, told) in std::mem::take(&mut self.fixture.told) {
             for told in told {
-                self.hear(session, told);
+                self.receive(session, told);
             }
         }
         for (key, hlc) in &self.acknowledged {
-            let there = self.bed.store.record(&Key::new(key.as_str()));
+            let there = self.fixture.store.record(&Key::new(key.as_str()));
             let there = there.map(|record| record.stamp.version.hlc);
             assert!(there >= Some(*hlc), "{key} is at {there:?}, acknowledged was {hlc}");
         }
         // A client's lease deadline must not be later than the server's, unless data was lost.
         for place in 0..4 {
             let Some(session) = self.sessions[place] else { continue };
-            let renewed = self.bed.store.renewed(self.bed.now, session);
-            let lease = self.bed.store.server.lease(session);
-            let client = self.bed.store.clients.get(&session);
-            let knows = client.is_some_and(|client| client.life == self.bed.store.server.life);
+            let renewed = self.fixture.store.renewed(self.fixture.now, session);
+            let lease = self.fixture.store.server.lease(session);
+            let client = self.fixture.store.clients.get(&session);
+            let knows = client
+                .is_some_and(|client| client.generation == self.fixture.store.server.generation);
             if let (Some(renewed), Some(lease), true) = (renewed, lease, knows) {
                 assert!(renewed + TTL <= lease.until, "its own deadline is the earlier one");
             }
         }
     }
 
-    fn hear(&mut self, session: SessionId, told: Told) {
+    fn receive(&mut self, session: SessionId, told: Told) {
         match told {
             Told::Refused(_) | Told::Event(Event::Evicted) => {
                 for place in &mut self.sessions {
@@ -202,7 +203,7 @@ impl History {
                     (Asked::Put(key, hlc), Answer::Put(outcomes)) => {
                         let applied = outcomes == [PutOutcome::Applied];
                         // A write applied before data loss may be acknowledged just after it.
-                        let there = self.bed.store.record(&Key::new(key.as_str()));
+                        let there = self.fixture.store.record(&Key::new(key.as_str()));
                         if applied && there.is_some_and(|it| it.stamp.version.hlc >= hlc) {
                             self.acknowledged.insert(key, hlc);
                             self.judged += 1;
@@ -211,7 +212,7 @@ impl History {
                     (Asked::Claim(claim), Answer::Acquired(outcomes)) => {
                         if let [ClaimOutcome::Held { token }] = outcomes[..] {
                             let highest = self.highest.entry(claim).or_default();
-                            let held = self.bed.store.claims();
+                            let held = self.fixture.store.claims();
                             let still = held.contains_key(&Key::new(claim));
                             // A delayed response may describe a lock that has since been released.
                             assert!(token.get() >= *highest || !still, "{token} after {highest}");
@@ -236,14 +237,14 @@ fn whatever_happens_nothing_acknowledged_is_lost_and_tokens_grow() {
             history.step();
         }
         // After healing, every pending request must get a response.
-        let now = history.bed.now;
-        history.bed.store.heal(now);
+        let now = history.fixture.now;
+        history.fixture.store.heal(now);
         for place in 0..4 {
             if let Some(session) = history.sessions[place] {
-                history.bed.store.set_paused(now, session, false);
+                history.fixture.store.set_paused(now, session, false);
             }
         }
-        history.bed.run(20_000);
+        history.fixture.run(20_000);
         history.judge();
         assert!(history.open.is_empty(), "seed {seed}: {:?}", history.open);
         judged += history.judged;
@@ -255,22 +256,22 @@ fn whatever_happens_nothing_acknowledged_is_lost_and_tokens_grow() {
 fn every_reader_ends_with_the_members_and_records_that_the_server_has() {
     for seed in 0..150 {
         let mut history = History::new(seed);
-        let watcher = history.bed.ask_to_join(NameChoice::Exactly(name("w")), 77);
+        let watcher = history.fixture.ask_to_join(NameChoice::Exactly(name("w")), 77);
         let mut folded = Folded::default();
         let mut session = watcher;
         for _ in 0..120 {
             history.step_for(&mut session, &mut folded);
         }
-        let now = history.bed.now;
-        history.bed.store.heal(now);
+        let now = history.fixture.now;
+        history.fixture.store.heal(now);
         for _ in 0..60 {
             history.rest_for(&mut session, &mut folded);
         }
-        let server: Vec<MemberName> = history.bed.store.members().into_iter().collect();
+        let server: Vec<MemberName> = history.fixture.store.members().into_iter().collect();
         let seen: Vec<MemberName> = folded.members.iter().map(|id| id.name.clone()).collect();
         assert_eq!(seen, server, "seed {seed}");
         for (key, hlc) in &folded.shared {
-            let there = history.bed.store.record(key).map(|it| it.stamp.version.hlc);
+            let there = history.fixture.store.record(key).map(|it| it.stamp.version.hlc);
             assert_eq!(there, Some(*hlc), "seed {seed}, {key}");
         }
     }
@@ -314,7 +315,7 @@ impl History {
     }
 
     fn rest_for(&mut self, session: &mut SessionId, folded: &mut Folded) {
-        self.bed.run(500);
+        self.fixture.run(500);
         self.fold(session, folded);
         self.judge();
     }
@@ -322,37 +323,37 @@ impl History {
     /// Runs a random step like `step`, without consuming the watcher's events.
     fn step_quietly(&mut self) {
         let place = self.place();
-        let now = self.bed.now;
+        let now = self.fixture.now;
         match self.below(10) {
             0 | 1 if self.sessions[place].is_none() => {
                 let boot = u128::try_from(place).unwrap() + 1;
                 let choice = NameChoice::Exactly(name(NAMES[place]));
-                self.sessions[place] = Some(self.bed.ask_to_join(choice, boot));
+                self.sessions[place] = Some(self.fixture.ask_to_join(choice, boot));
             }
             2..=4 => {
                 if let Some(session) = self.sessions[place] {
                     self.put(session);
                 }
             }
-            5 => self.bed.store.lose_events(now, &name("w")),
-            6 => self.bed.store.compact(),
+            5 => self.fixture.store.lose_events(now, &name("w")),
+            6 => self.fixture.store.compact(),
             7 => {
                 let cut = self.below(2) == 0;
-                self.bed.store.set_cut_off(now, &name("w"), cut);
+                self.fixture.store.set_cut_off(now, &name("w"), cut);
             }
             8 if self.below(4) == 0 => self.lose(StoreModel::wipe),
-            9 => self.bed.store.evict(now, &name(NAMES[place])),
+            9 => self.fixture.store.evict(now, &name(NAMES[place])),
             _ => {}
         }
         let pause = self.below(400);
-        self.bed.run(pause);
+        self.fixture.run(pause);
     }
 
     fn fold(&mut self, session: &mut SessionId, folded: &mut Folded) {
-        for told in self.bed.told.remove(session).unwrap_or_default() {
+        for told in self.fixture.told.remove(session).unwrap_or_default() {
             match told {
                 Told::Event(Event::Evicted) | Told::Refused(_) => {
-                    *session = self.bed.ask_to_join(NameChoice::Exactly(name("w")), 77);
+                    *session = self.fixture.ask_to_join(NameChoice::Exactly(name("w")), 77);
                 }
                 Told::Event(event) => folded.take(event),
                 Told::Joined(_) | Told::Answer(..) => {}

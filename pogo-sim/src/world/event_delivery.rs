@@ -6,8 +6,8 @@ use pogo_core::id::MemberName;
 
 use super::{
     World,
-    agenda::{Happening, Process},
     backend::{Backend, HubBackend},
+    events::{Process, SimEvent},
 };
 
 impl World {
@@ -36,7 +36,7 @@ impl World {
         let has_reader = self.watch_feeds_of(..);
         let now = self.now;
         if has_reader && let Some(due) = self.hub().and_then(|hub| hub.new_deadline(now)) {
-            self.agenda.add(due, Happening::HubTimeout);
+            self.queue.add(due, SimEvent::HubTimeout);
         }
     }
 
@@ -52,7 +52,7 @@ impl World {
             if let Some(due) = due.filter(|due| up.delivers_at.is_none_or(|at| *due < at)) {
                 up.delivers_at = Some(due);
                 let process = Process { host: name.clone(), start: host.starts };
-                self.agenda.add(due, Happening::Deliver(process));
+                self.queue.add(due, SimEvent::Deliver(process));
             }
         }
         has_reader

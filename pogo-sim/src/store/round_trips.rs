@@ -8,18 +8,19 @@ use pogo_core::{
 };
 
 use super::{
-    SessionId, Step, StoreModel, Told, ambiguous, client::Open, denied, past::Known, unavailable,
+    SessionId, Step, StoreModel, Told, ambiguous, client::PendingRequest, data_loss::SeenCommits,
+    denied, unavailable,
 };
 
 /// The probability, per 1,000, that a full store applies a write but still returns an error.
-const RUNS_IN_FULL: u32 = 200;
+const APPLIED_WHEN_FULL: u32 = 200;
 
 /// A request in flight to the server.
 #[derive(Debug, Clone)]
 pub(super) struct Call {
     session: SessionId,
     link: u64,
-    life: u64,
+    generation: u64,
     member: MemberId,
     id: RequestId,
     request: MembershipRequest,
@@ -34,7 +35,7 @@ impl StoreModel {
         id: RequestId,
         request: MembershipRequest,
     ) {
-        let (pace, patience) = (self.pace, self.patience());
+        let (timing, request_timeout) = (self.timing, self.request_timeout());
         let refused = self.check_size(&request);
         let Some(client) = self.clients.get_mut(&session) else {
             self.answer(session, id, MembershipError::SessionEnded);
@@ -58,14 +59,16 @@ impl StoreModel {
             return;
         }
         let is_leave = matches!(request, MembershipRequest::Leave);
-        client.open.insert(id, Open { sent: now, is_leave, shows: Known::default() });
-        let arrival = (now + client.line.way(&pace)).max(client.last_arrival);
+        client
+            .open
+            .insert(id, PendingRequest { sent: now, is_leave, shows: SeenCommits::default() });
+        let arrival = (now + client.sampler.one_way(&timing)).max(client.last_arrival);
         client.last_arrival = arrival;
-        let (link, life, member) = (client.link, client.life, client.id.clone());
-        let call = Call { session, link, life, member, id, request };
+        let (link, generation, member) = (client.link, client.generation, client.id.clone());
+        let call = Call { session, link, generation, member, id, request };
         self.add(arrival, Step::Arrive(Box::new(call)));
-        if arrival >= now + patience {
-            self.add(now + patience, Step::NoReply(session, id));
+        if arrival >= now + request_timeout {
+            self.add(now + request_timeout, Step::NoReply(session, id));
         }
     }
 
@@ -85,12 +88,12 @@ impl StoreModel {
 
     /// Handles a request's arrival at the server, even if its sender has since crashed.
     pub(super) fn arrive(&mut self, at: Timestamp, call: &Call) {
-        let Call { session, link, life, member, id, request } = call;
+        let Call { session, link, generation, member, id, request } = call;
         let (session, id) = (*session, *id);
-        let (pace, patience) = (self.pace, self.patience());
-        let is_whole = self.clients.get(&session).is_none_or(|client| client.link == *link);
+        let (timing, request_timeout) = (self.timing, self.request_timeout());
+        let is_connected = self.clients.get(&session).is_none_or(|client| client.link == *link);
         // A server that restarted with different data has dropped all earlier connections.
-        let arrives = is_whole && self.server.life == *life;
+        let arrives = is_connected && self.server.generation == *generation;
         if !arrives || !self.faults.is_answered(&member.name, session) {
             self.lose_reply(at, session, id);
             return;
@@ -105,14 +108,14 @@ impl StoreModel {
         if matches!(answer, Answer::Put(_) | Answer::Got(_)) {
             open.shows.saw = self.server.shared;
         }
-        let back = (at + client.line.way(&pace)).max(client.last_reply);
+        let back = (at + client.sampler.one_way(&timing)).max(client.last_reply);
         client.last_reply = back;
         let lost_replies = self.config.lost_replies;
-        let is_lost = client.line.chance("store reply", &pace, lost_replies);
+        let is_lost = client.sampler.chance("store reply", &timing, lost_replies);
         let answer = if is_lost { Answer::Failed(ambiguous("the reply was lost")) } else { answer };
         self.add(back, Step::Reply(session, id, answer, revision));
-        if back >= sent + patience {
-            self.add((sent + patience).max(at), Step::NoReply(session, id));
+        if back >= sent + request_timeout {
+            self.add((sent + request_timeout).max(at), Step::NoReply(session, id));
         }
     }
 
@@ -128,7 +131,7 @@ impl StoreModel {
             return Answer::Failed(denied());
         }
         let is_refused = self.faults.is_full() && is_write(request);
-        if is_refused && !self.runs_in_full(session) {
+        if is_refused && !self.applies_when_full(session) {
             return Answer::Failed(unavailable("the store has no space left"));
         }
         let answer = self.server.apply(at, session, member, request);
@@ -138,17 +141,17 @@ impl StoreModel {
     }
 
     /// Decides at random whether a full store applies a write before returning an error.
-    fn runs_in_full(&mut self, session: SessionId) -> bool {
-        let pace = self.pace;
+    fn applies_when_full(&mut self, session: SessionId) -> bool {
+        let timing = self.timing;
         let client = self.clients.get_mut(&session);
-        client.is_some_and(|client| client.line.chance("store full", &pace, RUNS_IN_FULL))
+        client.is_some_and(|client| client.sampler.chance("store full", &timing, APPLIED_WHEN_FULL))
     }
 
     /// Drops a request's reply and schedules the client's timeout.
     fn lose_reply(&mut self, at: Timestamp, session: SessionId, id: RequestId) {
         let sent = self.clients.get(&session).and_then(|client| client.open.get(&id));
         if let Some(sent) = sent.map(|open| open.sent) {
-            self.add((sent + self.patience()).max(at), Step::NoReply(session, id));
+            self.add((sent + self.request_timeout()).max(at), Step::NoReply(session, id));
         }
     }
 
@@ -173,7 +176,7 @@ impl StoreModel {
         let open = client.open.remove(&id);
         let has_left = open.as_ref().is_some_and(|open| open.is_leave);
         if let Some(open) = open.filter(|_| !matches!(answer, Answer::Failed(_))) {
-            self.memories.entry(client.id.boot).or_default().known.learn(open.shows);
+            self.processes.entry(client.id.boot).or_default().known.learn(open.shows);
         }
         if let Answer::Failed(MembershipError::Denied { .. }) = &answer {
             self.break_link(at, session, "access is denied");
@@ -182,7 +185,7 @@ impl StoreModel {
                 self.reconnect_soon(at, |other| *other == name);
             }
         }
-        self.tell(session, Told::Answer(id, answer));
+        self.emit(session, Told::Answer(id, answer));
         if has_left {
             self.clients.remove(&session);
         }
@@ -215,12 +218,12 @@ impl StoreModel {
         if open.is_leave {
             self.clients.remove(&session);
         } else {
-            self.notice(at, session, None);
+            self.handle_timeout(at, session, None);
         }
     }
 
     pub(super) fn answer(&mut self, session: SessionId, id: RequestId, error: MembershipError) {
-        self.tell(session, Told::Answer(id, Answer::Failed(error)));
+        self.emit(session, Told::Answer(id, Answer::Failed(error)));
     }
 }
 

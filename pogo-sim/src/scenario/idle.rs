@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     Scenario,
-    script::{Script, children, members, runs_exactly},
+    plan_builder::{PlanBuilder, children, members, runs_exactly},
 };
 use crate::{
     plan::{ChildPlan, Plan},
@@ -16,12 +16,12 @@ pub(super) const CALM: Scenario = Scenario { name: "calm", plan, check: Some(che
 const CHILDREN: usize = 50;
 
 fn plan(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
-    script.plan.options.quiet = Duration::from_secs(3_600);
+    let mut builder = PlanBuilder::new(seed);
+    builder.plan.options.quiet = Duration::from_secs(3_600);
     let hosts = members(0, 5);
-    script.boot(&hosts, 500);
-    script.start(&hosts, &children(0, CHILDREN), ChildPlan::default());
-    script.end()
+    builder.boot(&hosts, 500);
+    builder.start(&hosts, &children(0, CHILDREN), ChildPlan::default());
+    builder.end()
 }
 
 /// Checks that each child started once and never moved, since the cluster had formed beforehand.

@@ -13,24 +13,24 @@ const BUMP: u64 = 1_000_000_000;
 
 /// Identifies a commit by its store generation and revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Mark {
-    pub(super) life: u64,
+pub(super) struct CommitId {
+    pub(super) generation: u64,
     pub(super) revision: u64,
 }
 
 /// The latest commits that a process has observed in the store.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Known {
+pub(super) struct SeenCommits {
     /// The process's own latest write.
-    pub(super) wrote: Option<Mark>,
+    pub(super) wrote: Option<CommitId>,
     /// The latest change to a shared record that the process saw.
-    pub(super) saw: Option<Mark>,
+    pub(super) saw: Option<CommitId>,
 }
 
-impl Known {
+impl SeenCommits {
     /// Returns whether either commit is missing from the store.
     pub(super) fn is_lost(&self, server: &Server) -> bool {
-        [self.wrote, self.saw].into_iter().flatten().any(|mark| !server.has(mark))
+        [self.wrote, self.saw].into_iter().flatten().any(|commit_id| !server.has(commit_id))
     }
 
     /// Merges in any newer commits from `other`.
@@ -42,17 +42,18 @@ impl Known {
 
 impl Server {
     /// Whether a change is in this store, as far as a client can tell.
-    pub(super) fn has(&self, mark: Mark) -> bool {
-        let is_kept = |end: &Mark| {
-            let is_there = mark.revision <= end.revision;
-            mark.life == end.life && (is_there || planted("restored store above is not noticed"))
+    pub(super) fn has(&self, commit_id: CommitId) -> bool {
+        let is_kept = |end: &CommitId| {
+            let is_there = commit_id.revision <= end.revision;
+            commit_id.generation == end.generation
+                && (is_there || planted("restored store above is not noticed"))
         };
-        mark.life == self.life || self.past.iter().any(is_kept)
+        commit_id.generation == self.generation || self.past.iter().any(is_kept)
     }
 
     /// Returns whether the given generation had the same cluster ID as the current one.
-    pub(super) fn is_same(&self, life: u64) -> bool {
-        life == self.life || self.past.iter().any(|end| end.life == life)
+    pub(super) fn is_same(&self, generation: u64) -> bool {
+        generation == self.generation || self.past.iter().any(|end| end.generation == generation)
     }
 
     /// Restores a backup under its original cluster ID, with a revision above all earlier ones.

@@ -11,9 +11,9 @@ use pogo_core::{
 
 use super::{
     SessionId, Step, StoreModel,
-    client::Heard,
+    client::CommitEffect,
+    data_loss::{CommitId, SeenCommits},
     keys::{Path, Value},
-    past::{Known, Mark},
     server::{Server, Watch},
 };
 
@@ -30,7 +30,7 @@ impl StoreModel {
 
     /// Schedules delivery of a watcher's next commit, unless it is already scheduled.
     pub(super) fn wake_feed(&mut self, now: Timestamp, session: SessionId) {
-        let pace = self.pace;
+        let timing = self.timing;
         let Some(client) = self.clients.get_mut(&session) else { return };
         let reads = client.can_read(&self.server) && client.reading.is_none();
         let is_answered = self.faults.is_answered(&client.id.name, session);
@@ -41,7 +41,7 @@ impl StoreModel {
             Watch::Nothing => {}
             Watch::Compacted => self.begin_snapshot(now, session),
             Watch::Commit(commit) => {
-                let delay = client.line.feed_delay(&pace) + self.faults.stale(&client.id.name);
+                let delay = client.sampler.feed_delay(&timing) + self.faults.stale(&client.id.name);
                 let due = (commit.at + delay).max(client.last_due).max(now);
                 client.last_due = due;
                 client.due = Some((due, client.next));
@@ -61,18 +61,18 @@ impl StoreModel {
         }
         if let Watch::Commit(commit) = self.server.watch(revision) {
             client.next += 1;
-            let memory = self.memories.entry(client.id.boot).or_default();
-            memory.epoch = memory.epoch.max(commit.epoch());
+            let process = self.processes.entry(client.id.boot).or_default();
+            process.epoch = process.epoch.max(commit.epoch());
             if commit.is_shared() {
-                let saw = Some(Mark { life: client.life, revision });
-                memory.known.learn(Known { wrote: None, saw });
+                let saw = Some(CommitId { generation: client.generation, revision });
+                process.known.learn(SeenCommits { wrote: None, saw });
             }
-            let Heard::Events(events) = client.hear(commit) else {
+            let CommitEffect::Events(events) = client.receive(commit) else {
                 self.end(session);
                 return;
             };
             for event in events {
-                self.tell_event(session, event);
+                self.emit_event(session, event);
             }
             self.sync(session);
         }
@@ -81,21 +81,21 @@ impl StoreModel {
 
     /// Starts a snapshot read, because the watch cannot resume from its current revision.
     pub(super) fn begin_snapshot(&mut self, now: Timestamp, session: SessionId) {
-        let pace = self.pace;
+        let timing = self.timing;
         let Some(client) = self.clients.get_mut(&session) else { return };
         client.reads += 1;
         client.reading = Some(client.reads);
         client.due = None;
-        let (at, reads) = (now + client.line.way(&pace), client.reads);
+        let (at, reads) = (now + client.sampler.one_way(&timing), client.reads);
         self.add(at, Step::Read(session, reads));
     }
 
     /// Handles a snapshot request at the server.
     pub(super) fn read(&mut self, at: Timestamp, session: SessionId, reads: u64) {
-        let pace = self.pace;
+        let timing = self.timing;
         let Some(client) = self.clients.get_mut(&session) else { return };
-        let is_whole = client.reading == Some(reads) && client.can_read(&self.server);
-        if !is_whole || !self.faults.is_answered(&client.id.name, session) {
+        let is_connected = client.reading == Some(reads) && client.can_read(&self.server);
+        if !is_connected || !self.faults.is_answered(&client.id.name, session) {
             return;
         }
         let mut snapshot = Snapshot::of(&self.server, &client.id, false);
@@ -105,7 +105,7 @@ impl StoreModel {
             client.waiting.retain(|key| !freed.contains(key));
             snapshot.events.push(Event::ClaimFree(freed));
         }
-        let back = at + client.line.way(&pace);
+        let back = at + client.sampler.one_way(&timing);
         self.add(back, Step::Snapshot(session, reads, snapshot));
     }
 
@@ -118,18 +118,18 @@ impl StoreModel {
         snapshot: Snapshot,
     ) {
         let Some(client) = self.clients.get_mut(&session) else { return };
-        let is_whole = client.reading == Some(reads) && client.can_read(&self.server);
-        if !is_whole || !self.faults.is_answered(&client.id.name, session) {
+        let is_connected = client.reading == Some(reads) && client.can_read(&self.server);
+        if !is_connected || !self.faults.is_answered(&client.id.name, session) {
             return;
         }
         client.reading = None;
         client.next = snapshot.revision + 1;
         client.last_due = at;
         client.syncs_at = Some(client.known.max(snapshot.revision));
-        let memory = self.memories.entry(client.id.boot).or_default();
-        memory.known.learn(Known { wrote: None, saw: snapshot.saw });
+        let process = self.processes.entry(client.id.boot).or_default();
+        process.known.learn(SeenCommits { wrote: None, saw: snapshot.saw });
         for event in snapshot.events {
-            self.tell_event(session, event);
+            self.emit_event(session, event);
         }
         self.sync(session);
         self.wake_feed(at, session);
@@ -142,7 +142,7 @@ impl StoreModel {
             return;
         }
         client.syncs_at = None;
-        self.tell_event(session, Event::Synced);
+        self.emit_event(session, Event::Synced);
         self.recover(session);
     }
 
@@ -165,7 +165,7 @@ pub(super) struct Snapshot {
     pub(super) events: Vec<Event>,
     revision: u64,
     /// The latest change to a shared record that the snapshot includes.
-    pub(super) saw: Option<Mark>,
+    pub(super) saw: Option<CommitId>,
 }
 
 impl Snapshot {

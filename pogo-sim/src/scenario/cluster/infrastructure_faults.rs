@@ -9,27 +9,23 @@ use pogo_core::id::MemberName;
 
 use super::{
     Cluster,
-    faults::{Family, anywhere, between_members},
+    faults::{Family, any_backend, gossip_only},
 };
 use crate::plan::Op;
 
 /// Whether random clusters include infrastructure faults and coverage requires their states.
-pub(crate) const ORDINARY_FAULTS: bool = true;
+pub(crate) const INFRASTRUCTURE_FAULTS: bool = true;
 
 /// The infrastructure fault generators.
-pub(super) const FAMILIES: &[Family] = &[
-    between_members(refuse),
-    between_members(forget),
-    anywhere(step_together),
-    between_members(take_over),
-];
+pub(super) const FAMILIES: &[Family] =
+    &[gossip_only(refuse), gossip_only(forget), any_backend(step_together), gossip_only(take_over)];
 
 impl Cluster {
     /// Adds each kind of infrastructure fault with probability 1/4.
-    pub(super) fn meet_ordinary_hosts(&mut self, from: u64) {
-        self.script.draw_aside("ordinary hosts");
+    pub(super) fn add_infrastructure_faults(&mut self, from: u64) {
+        self.builder.switch_random_stream("ordinary hosts");
         for family in FAMILIES {
-            if (family.fits)(self.shape.backend) && self.script.chance(250) {
+            if (family.fits)(self.shape.backend) && self.builder.chance(250) {
                 self.spread(from, 1 + self.shape.seconds / 20, family.events);
             }
         }
@@ -39,24 +35,24 @@ impl Cluster {
 /// Makes a firewall reject all traffic, or only streams, in one direction.
 fn refuse(cluster: &mut Cluster) {
     let (from, to) = cluster.two_groups();
-    let streams = cluster.script.chance(500);
-    cluster.script.op(Op::Refuse { from: from.clone(), to: to.clone(), streams });
-    cluster.script.wait(500, 12_000);
-    cluster.script.op(Op::HealLinks { from, to });
+    let streams = cluster.builder.chance(500);
+    cluster.builder.op(Op::Refuse { from: from.clone(), to: to.clone(), streams });
+    cluster.builder.wait(500, 12_000);
+    cluster.builder.op(Op::HealLinks { from, to });
 }
 
 fn forget(cluster: &mut Cluster) {
     let (from, to) = cluster.two_groups();
-    cluster.script.op(Op::Forget { from, to });
+    cluster.builder.op(Op::Forget { from, to });
 }
 
 /// Steps all wall clocks by the same amount, up to ten minutes, as a shared time server would.
 fn step_together(cluster: &mut Cluster) {
-    let by = cluster.script.duration(1, 600_000);
+    let by = cluster.builder.duration(1, 600_000);
     let millis = i64::try_from(by.as_millis()).unwrap_or(0);
-    let millis = if cluster.script.chance(500) { millis } else { -millis };
+    let millis = if cluster.builder.chance(500) { millis } else { -millis };
     let members = cluster.hosts.iter().cloned().collect();
-    cluster.script.op(Op::Step { members, millis });
+    cluster.builder.op(Op::Step { members, millis });
 }
 
 /// Gives an isolated or paused member's name to another machine, which keeps it for a while after
@@ -69,21 +65,21 @@ fn take_over(cluster: &mut Cluster) {
     };
     cluster.twins += 1;
     let detection = cluster.detection();
-    let away = detection * 2 + cluster.script.below(10_000);
-    let is_cut = cluster.script.chance(500);
-    cluster.script.op(if is_cut {
+    let away = detection * 2 + cluster.builder.below(10_000);
+    let is_cut = cluster.builder.chance(500);
+    cluster.builder.op(if is_cut {
         Op::Cut(vec![[name.clone()].into()])
     } else {
         Op::Pause { member: name.clone(), lasts: Duration::from_millis(away) }
     });
-    let from = cluster.script.now;
-    cluster.script.wait(0, away);
-    cluster.script.op(Op::Twin { host: host.clone(), name, stays: true });
-    cluster.script.now = from + away;
+    let from = cluster.builder.now;
+    cluster.builder.wait(0, away);
+    cluster.builder.op(Op::Twin { host: host.clone(), name, stays: true });
+    cluster.builder.now = from + away;
     if is_cut {
-        cluster.script.op(Op::Heal);
+        cluster.builder.op(Op::Heal);
     }
-    cluster.script.wait(0, 20_000);
-    let silent = cluster.script.chance(500);
-    cluster.script.op(Op::Crash { member: host, silent });
+    cluster.builder.wait(0, 20_000);
+    let silent = cluster.builder.chance(500);
+    cluster.builder.op(Op::Crash { member: host, silent });
 }

@@ -9,14 +9,14 @@ use pogo_core::id::{ChildId, RunId};
 
 use super::{
     World,
-    agenda::{ChildStep, Happening, Process},
+    events::{ChildStep, Process, SimEvent},
 };
 use crate::fact::Fact;
 
 /// Mean time between two writes of an instance.
-const EVERY: Duration = Duration::from_secs(3);
+const MEAN_INTERVAL: Duration = Duration::from_secs(3);
 /// The mean network delay of a write.
-const WAY: Duration = Duration::from_millis(300);
+const MEAN_LATENCY: Duration = Duration::from_millis(300);
 
 impl World {
     /// Schedules an instance's next write at a random time, if it has a fencing token.
@@ -28,9 +28,9 @@ impl World {
         }
         found.writes += 1;
         let purpose = format!("write {}", found.writes);
-        let after = self.run_draw(&purpose, &process, child, run, EVERY);
-        let writes = Happening::Child(process, child.clone(), run, ChildStep::Writes);
-        self.agenda.add(self.now + after, writes);
+        let after = self.run_draw(&purpose, &process, child, run, MEAN_INTERVAL);
+        let writes = SimEvent::Child(process, child.clone(), run, ChildStep::Writes);
+        self.queue.add(self.now + after, writes);
     }
 
     pub(super) fn write(&mut self, process: &Process, child: &ChildId, run: RunId) {
@@ -38,9 +38,9 @@ impl World {
         let Some(found) = up.runs.get(&(child.clone(), run)) else { return };
         let Some(token) = found.token else { return };
         let purpose = format!("way of write {}", found.writes);
-        let way = self.run_draw(&purpose, process, child, run, WAY);
-        self.see(Fact::Writes { host: process.host.clone(), child: child.clone(), run });
-        self.agenda.add(self.now + way, Happening::Write(child.clone(), token));
+        let latency = self.run_draw(&purpose, process, child, run, MEAN_LATENCY);
+        self.record(Fact::Writes { host: process.host.clone(), child: child.clone(), run });
+        self.queue.add(self.now + latency, SimEvent::Write(child.clone(), token));
         self.write_later(process.clone(), child, run);
     }
 }

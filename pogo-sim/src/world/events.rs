@@ -8,8 +8,8 @@ use pogo_core::{
 };
 
 use super::{
-    backend::{Session, Tidings},
-    clients::Ask,
+    backend::{BackendOutput, Session},
+    clients::Attempt,
 };
 use crate::plan::Op;
 
@@ -22,7 +22,7 @@ pub(super) struct Process {
 
 /// A scheduled simulation event.
 #[derive(Debug, Clone)]
-pub(super) enum Happening {
+pub(super) enum SimEvent {
     /// The plan's next operation.
     Op(Op),
     /// A process tries to join, for the first time or again.
@@ -46,13 +46,13 @@ pub(super) enum Happening {
     /// A process tries to call a child, and waits this long before its next attempt.
     Call(Process, ChildId, Duration),
     /// A client sends or retries a request.
-    Ask(MemberName, Ask),
+    Attempt(MemberName, Attempt),
     /// A client's request reaches a member.
     Request(Process, RequestId, Request),
     /// A member is told to drain within this time, or to stop.
     Leave(Process, Option<Duration>),
     /// A backend output reaches a member.
-    News(Process, Tidings),
+    Delivery(Process, BackendOutput),
     /// A paused process resumes.
     Resume(Process),
     /// A process checks whether its strict instances have reached their lease deadline (R16).
@@ -63,7 +63,7 @@ pub(super) enum Happening {
     Late(Process, Box<Self>),
 }
 
-impl Happening {
+impl SimEvent {
     /// Returns the process that must be running to handle this event, if any.
     pub(super) const fn process(&self) -> Option<&Process> {
         match self {
@@ -74,7 +74,7 @@ impl Happening {
             | Self::Child(process, ..)
             | Self::Request(process, ..)
             | Self::Leave(process, _)
-            | Self::News(process, _)
+            | Self::Delivery(process, _)
             | Self::Fence(process)
             | Self::Late(process, _) => Some(process),
             Self::Op(_)
@@ -83,7 +83,7 @@ impl Happening {
             | Self::Write(..)
             | Self::Call(..)
             | Self::Apply(..)
-            | Self::Ask(..)
+            | Self::Attempt(..)
             | Self::TwinJoins(_)
             | Self::Resume(_) => None,
         }

@@ -9,9 +9,9 @@ use pogo_core::{
 
 use super::{
     World,
-    agenda::{Happening, Process},
-    clients::{Ask, Want},
-    host::{Host, HostClock, Up},
+    clients::{Attempt, ClientRequest},
+    events::{Process, SimEvent},
+    host::{Host, HostClock, RunningProcess},
 };
 use crate::{
     fact::Fact,
@@ -19,10 +19,10 @@ use crate::{
 };
 
 /// The time, beyond failure detection, that members need to reconnect and resynchronize.
-const MOMENT: Duration = Duration::from_secs(2);
+const RESYNC_TIME: Duration = Duration::from_secs(2);
 
 /// The interval between connection attempts to unresponsive seed nodes (R12).
-const SEEDS_DIALLED: Duration = Duration::from_secs(10);
+const SEED_DIAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The message delay above which a member may exit before its leave message arrives.
 const SLOW_LEAVE: Duration = Duration::from_millis(500);
@@ -35,19 +35,19 @@ impl World {
                 let clock = self.clock_of(name);
                 self.hosts.entry(name.clone()).or_insert_with(|| Host::new(name, clock));
             }
-            self.agenda.add(pogo_core::time::Timestamp::from_start(*at), Happening::Op(op.clone()));
+            self.queue.add(pogo_core::time::Timestamp::from_start(*at), SimEvent::Op(op.clone()));
         }
     }
 
     pub(super) fn clock_of(&self, name: &MemberName) -> HostClock {
         let most = u64::try_from(self.options.clock_skew.as_millis()).unwrap_or(u64::MAX);
-        let skew_millis = self.either_way("skew", name, most);
-        let drift = self.either_way("drift", name, u64::from(self.options.drift));
+        let skew_millis = self.signed_random("skew", name, most);
+        let drift = self.signed_random("drift", name, u64::from(self.options.drift));
         let drift = i32::try_from(drift).unwrap_or(0);
         HostClock { skew_millis, drift, ..HostClock::default() }
     }
 
-    fn either_way(&self, purpose: &str, name: &MemberName, most: u64) -> i64 {
+    fn signed_random(&self, purpose: &str, name: &MemberName, most: u64) -> i64 {
         let drawn = self.draws.below(purpose, name.as_str(), 0, most.saturating_mul(2) + 1);
         i64::try_from(drawn).unwrap_or(0) - i64::try_from(most).unwrap_or(0)
     }
@@ -76,28 +76,35 @@ impl World {
             Op::Clog { from, to, by } => self.clog(from, to, by),
             Op::Store(op) => self.operate_store(&op),
             Op::Start { via, children, plan } => {
-                self.want(via, Want::Start { children, plan, mode: StartMode::Start });
+                self.client_request(
+                    via,
+                    ClientRequest::Start { children, plan, mode: StartMode::Start },
+                );
             }
             Op::Replace { via, child, plan } => {
                 let (children, mode) = (vec![child], StartMode::StartOrReplace);
-                self.want(via, Want::Start { children, plan, mode });
+                self.client_request(via, ClientRequest::Start { children, plan, mode });
             }
             Op::Update { via, child, plan } => {
-                self.want(
+                self.client_request(
                     via,
-                    Want::Start { children: vec![child], plan, mode: StartMode::Replace },
+                    ClientRequest::Start { children: vec![child], plan, mode: StartMode::Replace },
                 );
             }
             Op::Checkpoint { child, every } => self.checkpoint_all(child, every),
-            Op::Terminate { via, child } => self.want(via, Want::Terminate(child)),
-            Op::Restart { via, child } => self.want(via, Want::Restart(child)),
-            Op::Cordon { via, member } => self.want(via, Want::Cordon(member)),
-            Op::Uncordon { via, member } => self.want(via, Want::Uncordon(member)),
+            Op::Terminate { via, child } => {
+                self.client_request(via, ClientRequest::Terminate(child))
+            }
+            Op::Restart { via, child } => self.client_request(via, ClientRequest::Restart(child)),
+            Op::Cordon { via, member } => self.client_request(via, ClientRequest::Cordon(member)),
+            Op::Uncordon { via, member } => {
+                self.client_request(via, ClientRequest::Uncordon(member))
+            }
         }
     }
 
-    pub(crate) fn want(&mut self, via: MemberName, want: Want) {
-        self.ask(via, Ask { want, tries: 0 });
+    pub(crate) fn client_request(&mut self, via: MemberName, client_request: ClientRequest) {
+        self.ask(via, Attempt { client_request, tries: 0 });
     }
 
     pub(super) fn crash(&mut self, name: &MemberName, silent: bool) {
@@ -106,7 +113,7 @@ impl World {
         self.strike_announced(name);
         let Some((process, _)) = self.end_process(name) else { return };
         self.backend.crash(clock, &process, silent);
-        self.see(Fact::Crashed { host: name.clone(), silent });
+        self.record(Fact::Crashed { host: name.clone(), silent });
         self.last_end = self.now;
         self.lose_changes();
         self.lose_calls(name);
@@ -134,20 +141,20 @@ impl World {
         if let Some(real) = up.real {
             real.leave();
         }
-        self.see(Fact::Stopped { host: name.clone() });
+        self.record(Fact::Stopped { host: name.clone() });
         self.last_end = self.now;
         self.lose_changes();
         self.lose_calls(name);
     }
 
-    fn end_process(&mut self, name: &MemberName) -> Option<(Process, Up)> {
+    fn end_process(&mut self, name: &MemberName) -> Option<(Process, RunningProcess)> {
         let host = self.hosts.get_mut(name)?;
         Some((host.process(name), host.up.take()?))
     }
 
     fn tell_to_leave(&mut self, name: &MemberName, drain: Option<Duration>) {
         if let Some((process, _)) = self.process(name) {
-            self.give(Happening::Leave(process, drain));
+            self.dispatch(SimEvent::Leave(process, drain));
         }
     }
 
@@ -159,17 +166,17 @@ impl World {
             if self.picture.divided || self.picture.delay > SLOW_LEAVE {
                 self.strike_announced(name);
             }
-            self.see(Fact::Leaving { host: name.clone(), deadline });
+            self.record(Fact::Leaving { host: name.clone(), deadline });
         }
         begins
     }
 
     fn cut(&mut self, groups: Vec<BTreeSet<MemberName>>) {
         self.backend.cut(self.true_clock(), &groups);
-        if self.has_islands() {
+        if self.can_diverge() {
             self.oracle.cut(self.now);
         }
-        self.see(Fact::Cut(groups));
+        self.record(Fact::Cut(groups));
     }
 
     fn set_link_cut(&mut self, from: BTreeSet<MemberName>, to: BTreeSet<MemberName>, cut: bool) {
@@ -178,11 +185,11 @@ impl World {
         }
         self.backend.set_cut(self.now, (&from, &to), cut);
         let how = "cut";
-        self.see(if cut { Fact::Unlinked { from, to, how } } else { Fact::Linked { from, to } });
+        self.record(if cut { Fact::Unlinked { from, to, how } } else { Fact::Linked { from, to } });
         if !cut {
-            self.see_islands_of_a_division();
+            self.record_separate_clusters();
         }
-        self.note_division();
+        self.update_oracle_partition();
     }
 
     fn refuse(&mut self, from: BTreeSet<MemberName>, to: BTreeSet<MemberName>, streams: bool) {
@@ -191,8 +198,8 @@ impl World {
         }
         self.backend.refuse(self.now, (&from, &to), streams);
         let how = if streams { "streams are refused" } else { "refused" };
-        self.see(Fact::Unlinked { from, to, how });
-        self.note_division();
+        self.record(Fact::Unlinked { from, to, how });
+        self.update_oracle_partition();
     }
 
     /// Makes the streams between these members drop data. They count as partitioned until they must
@@ -202,38 +209,43 @@ impl World {
             return;
         }
         self.backend.forget((&from, &to));
-        self.see_apart(from, to, self.options.detection);
+        self.record_temporary_partition(from, to, self.options.detection);
     }
 
     /// Treats `host` as partitioned from undiscovered members until they next contact their seeds
     /// (R12).
-    pub(super) fn see_islands(&mut self, host: &MemberName, were_apart: bool) {
+    pub(super) fn record_undiscovered_peers(&mut self, host: &MemberName, were_apart: bool) {
         let others = self.backend.unknown_to(host, were_apart);
         if !others.is_empty() {
-            self.see_apart([host.clone()].into(), others, SEEDS_DIALLED);
+            self.record_temporary_partition([host.clone()].into(), others, SEED_DIAL_INTERVAL);
         }
     }
 
     /// Allows time for the clusters that formed separately during a partition to discover each
     /// other.
-    fn see_islands_of_a_division(&mut self) {
+    fn record_separate_clusters(&mut self) {
         let joined = self.picture.hosts.iter().filter(|(_, host)| host.joined);
         for host in joined.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.see_islands(&host, true);
+            self.record_undiscovered_peers(&host, true);
         }
     }
 
-    fn see_apart(&mut self, from: BTreeSet<MemberName>, to: BTreeSet<MemberName>, lasts: Duration) {
-        let until = self.now + lasts + self.options.slack() + MOMENT;
-        self.rests_from = self.rests_from.max(until);
-        self.agenda.add(until, Happening::Noticed);
-        self.see(Fact::Forgotten { from, to, until });
-        self.note_division();
+    fn record_temporary_partition(
+        &mut self,
+        from: BTreeSet<MemberName>,
+        to: BTreeSet<MemberName>,
+        lasts: Duration,
+    ) {
+        let until = self.now + lasts + self.options.slack() + RESYNC_TIME;
+        self.earliest_convergence = self.earliest_convergence.max(until);
+        self.queue.add(until, SimEvent::Noticed);
+        self.record(Fact::Forgotten { from, to, until });
+        self.update_oracle_partition();
     }
 
-    pub(super) fn must_have_noticed(&mut self) {
-        self.see(Fact::Noticed);
-        self.note_division();
+    pub(super) fn end_temporary_partition(&mut self) {
+        self.record(Fact::Noticed);
+        self.update_oracle_partition();
     }
 
     fn clog(&mut self, from: BTreeSet<MemberName>, to: BTreeSet<MemberName>, by: Duration) {
@@ -243,21 +255,21 @@ impl World {
         self.backend.clog((&from, &to), by);
         self.longest_clog = self.longest_clog.max(by);
         if by.is_zero() {
-            self.see_clogs_linger();
+            self.record_remaining_congestion();
         }
-        self.see(Fact::Clogged { from, to, by });
-        self.note_division();
+        self.record(Fact::Clogged { from, to, by });
+        self.update_oracle_partition();
     }
 
     /// Extends a congestion fault until the messages already in flight on those links have arrived.
-    fn see_clogs_linger(&mut self) {
+    fn record_remaining_congestion(&mut self) {
         if !self.picture.clogged.is_empty() {
             let (from, to) = self.picture.clogged.iter().cloned().unzip();
-            self.see_apart(from, to, self.longest_clog);
+            self.record_temporary_partition(from, to, self.longest_clog);
         }
     }
 
-    fn note_division(&mut self) {
+    fn update_oracle_partition(&mut self) {
         if !self.picture.divided {
             self.oracle.healed(self.now);
         } else if !self.oracle.is_divided() {
@@ -267,23 +279,23 @@ impl World {
 
     fn evict(&mut self, name: &MemberName) {
         self.backend.evict(self.true_clock(), name);
-        self.see(Fact::Disturbed("eviction"));
+        self.record(Fact::Disturbed("eviction"));
     }
 
     pub(super) fn heal(&mut self) {
         if !self.picture.divided {
             return;
         }
-        self.see_clogs_linger();
+        self.record_remaining_congestion();
         self.backend.heal(self.true_clock());
         self.oracle.healed(self.now);
         let is_divided = self.backend.store().is_some_and(|store| store.is_divided());
         // If another fault still isolates a member from the store, only the groups are removed.
-        self.see(if is_divided { Fact::Cut(Vec::new()) } else { Fact::Healed });
+        self.record(if is_divided { Fact::Cut(Vec::new()) } else { Fact::Healed });
         // Healing does not repair half-open streams.
         if self.backend.has_links() {
-            self.see_islands_of_a_division();
-            self.note_division();
+            self.record_separate_clusters();
+            self.update_oracle_partition();
         }
     }
 
@@ -293,6 +305,6 @@ impl World {
         }
         self.delay = delay;
         self.backend.delay(self.now, delay);
-        self.see_feed_delay();
+        self.record_feed_delay();
     }
 }

@@ -10,7 +10,7 @@ use pogo_core::{
 
 use super::{
     Scenario,
-    script::{Script, children, members},
+    plan_builder::{PlanBuilder, children, members},
 };
 use crate::plan::{ChildPlan, Op, Plan, StoreOp};
 
@@ -64,49 +64,49 @@ const FAULTS: &[Family] = &[
 ];
 
 fn plan(seed: u64) -> Plan {
-    let mut script = Script::new(seed);
-    let hosts = members(0, 3 + usize::try_from(script.below(4)).unwrap_or(0));
-    let ids = children(0, 5 + usize::try_from(script.below(20)).unwrap_or(0));
-    let strict = script.chance(500);
+    let mut builder = PlanBuilder::new(seed);
+    let hosts = members(0, 3 + usize::try_from(builder.below(4)).unwrap_or(0));
+    let ids = children(0, 5 + usize::try_from(builder.below(20)).unwrap_or(0));
+    let strict = builder.chance(500);
     let exclusivity = if strict { Exclusivity::Strict } else { Exclusivity::Available };
     let child = ChildPlan { exclusivity: Some(exclusivity), ..ChildPlan::default() };
-    script.boot(&hosts, 2_000);
-    script.start(&hosts, &ids, child);
+    builder.boot(&hosts, 2_000);
+    builder.start(&hosts, &ids, child);
     let mut families = vec![Family::Start, Family::Terminate];
     for family in FAULTS {
         // After an early lease expiry, only fencing tokens protect a strict child.
         let fits = !strict || !matches!(family, Family::Expire);
-        if fits && script.chance(400) {
+        if fits && builder.chance(400) {
             families.push(*family);
         }
     }
-    let from = script.now;
-    let mut times: Vec<u64> = (0..OPS).map(|_| from + script.below(MILLIS)).collect();
+    let from = builder.now;
+    let mut times: Vec<u64> = (0..OPS).map(|_| from + builder.below(MILLIS)).collect();
     times.sort_unstable();
     for at in times {
-        script.now = at;
-        if let Some(family) = script.pick(&families) {
-            happen(&mut script, family, (&hosts, &ids), child);
+        builder.now = at;
+        if let Some(family) = builder.pick(&families) {
+            schedule(&mut builder, family, (&hosts, &ids), child);
         }
     }
-    script.end()
+    builder.end()
 }
 
-fn happen(
-    script: &mut Script,
+fn schedule(
+    builder: &mut PlanBuilder,
     family: Family,
     (hosts, ids): (&[MemberName], &[ChildId]),
     plan: ChildPlan,
 ) {
     let (Some(via), Some(member), Some(child)) =
-        (script.pick(hosts), script.pick(hosts), script.pick(ids))
+        (builder.pick(hosts), builder.pick(hosts), builder.pick(ids))
     else {
         return;
     };
     let (begin, end) = match family {
         Family::Outage => (StoreOp::Outage(true), Some(StoreOp::Outage(false))),
         Family::Slow => {
-            let factor = u32::try_from(2 + script.below(50)).unwrap_or(2);
+            let factor = u32::try_from(2 + builder.below(50)).unwrap_or(2);
             (StoreOp::Slow(factor), Some(StoreOp::Slow(1)))
         }
         Family::CutOff => {
@@ -116,30 +116,30 @@ fn happen(
             (StoreOp::Denied(member.clone(), true), Some(StoreOp::Denied(member, false)))
         }
         Family::Stale => {
-            let by = Duration::from_millis(1 + script.below(3_000));
+            let by = Duration::from_millis(1 + builder.below(3_000));
             (StoreOp::Stale(member.clone(), by), Some(StoreOp::Stale(member, Duration::ZERO)))
         }
         Family::Gap => (StoreOp::Gap(member), None),
         Family::Compact => (StoreOp::Compact, None),
-        Family::Failover => (StoreOp::Failover(script.below(20)), None),
+        Family::Failover => (StoreOp::Failover(builder.below(20)), None),
         Family::Wipe => (StoreOp::Wipe, None),
         Family::Restore => (StoreOp::BackUp, Some(StoreOp::Restore)),
         Family::RestoreAbove => (StoreOp::BackUp, Some(StoreOp::RestoreAbove)),
         Family::Hang => (StoreOp::Hang(member), None),
         Family::Full => (StoreOp::Full(true), Some(StoreOp::Full(false))),
         Family::Expire => (StoreOp::Expire(member), None),
-        Family::Evict => return script.op(Op::Evict(member)),
+        Family::Evict => return builder.op(Op::Evict(member)),
         Family::Crash => {
-            script.op(Op::Crash { member: member.clone(), silent: true });
-            script.wait(0, 8_000);
-            return script.op(Op::Boot(member));
+            builder.op(Op::Crash { member: member.clone(), silent: true });
+            builder.wait(0, 8_000);
+            return builder.op(Op::Boot(member));
         }
-        Family::Start => return script.op(Op::Start { via, children: vec![child], plan }),
-        Family::Terminate => return script.op(Op::Terminate { via, child }),
+        Family::Start => return builder.op(Op::Start { via, children: vec![child], plan }),
+        Family::Terminate => return builder.op(Op::Terminate { via, child }),
     };
-    script.op(Op::Store(begin));
+    builder.op(Op::Store(begin));
     if let Some(end) = end {
-        script.wait(100, 15_000);
-        script.op(Op::Store(end));
+        builder.wait(100, 15_000);
+        builder.op(Op::Store(end));
     }
 }
