@@ -40,14 +40,14 @@ pub enum Fact {
         /// The error message.
         why: String,
     },
-    /// A process ended without leaving.
+    /// A process crashed without leaving the cluster.
     Crashed {
         /// The affected member.
         host: MemberName,
         /// Whether peers get no notification and must detect the crash by timeout.
         silent: bool,
     },
-    /// A process ended after it had left.
+    /// A process exited after leaving the cluster gracefully.
     Stopped {
         /// The affected member.
         host: MemberName,
@@ -347,9 +347,9 @@ pub struct Started {
     pub inherited: Option<u64>,
     /// The instance's fencing token, if any (R18).
     pub token: Option<FencingToken>,
-    /// The child's record at that member, and whether it is a live, uncompleted spec.
+    /// The member's version of the spec, and whether it is neither terminated nor completed.
     pub record: Option<(Stamp, bool)>,
-    /// Whether that member is the owner by its own view.
+    /// Whether the member considers itself the child's owner.
     pub owned: bool,
     /// How long ago that member decided to run the child.
     pub decided: Duration,

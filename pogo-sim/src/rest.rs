@@ -53,9 +53,9 @@ pub struct NodeView {
 /// One node's record and computed owner of a child.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Known {
-    /// The record, and whether it is a live, uncompleted spec.
+    /// The version of the child's spec, and whether it is neither terminated nor completed.
     pub record: Option<(Stamp, bool)>,
-    /// The owner by the node's view.
+    /// The member to which this node assigns the child.
     pub owner: Option<MemberName>,
 }
 
@@ -108,7 +108,7 @@ impl Rest<'_> {
         self.nodes.values().filter_map(asks_for).any(|asked| asked as usize > there)
     }
 
-    /// Whether the child can be expected to run and stay running.
+    /// Returns whether the child can be expected to run and stay running.
     pub fn is_healthy(&self, child: &ChildId) -> bool {
         is_healthy(child, self.picture, self.oracle)
     }

@@ -81,7 +81,7 @@ impl DelaySampler {
     }
 }
 
-/// What a process remembers between its sessions.
+/// The client state that a process retains between sessions.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ProcessState {
     /// The number of join attempts.

@@ -41,7 +41,7 @@ impl SeenCommits {
 }
 
 impl Server {
-    /// Whether a change is in this store, as far as a client can tell.
+    /// Returns whether a commit is in this store, as far as a client can tell.
     pub(super) fn has(&self, commit_id: CommitId) -> bool {
         let is_kept = |end: &CommitId| {
             let is_there = commit_id.revision <= end.revision;

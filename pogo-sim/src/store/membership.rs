@@ -210,7 +210,7 @@ struct SessionGuard {
 }
 
 impl SessionGuard {
-    /// The next event; `None` when the session has ended.
+    /// Waits for the next event. Returns `None` once the session has ended.
     async fn next_event(&self) -> Option<Event> {
         let session = self.session;
         let check = |shared: &mut Shared| {

@@ -200,7 +200,7 @@ pub struct StoreModel {
     /// The last renewal time of each ended session, which still sets its strict children's
     /// deadline.
     ended: BTreeMap<SessionId, Timestamp>,
-    /// What processes remember between their sessions.
+    /// The client state that each process retains between sessions.
     processes: BTreeMap<BootId, ProcessState>,
     steps: Queue<Step>,
     told: VecDeque<(SessionId, Told)>,

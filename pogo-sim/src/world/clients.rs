@@ -64,7 +64,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Why the last start was refused, if it was.
+    /// Takes the error message of the latest start request, if it was rejected.
     pub(super) fn take_refusal(&mut self) -> Option<String> {
         self.refusal.take()
     }

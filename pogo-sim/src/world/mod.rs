@@ -350,7 +350,7 @@ impl World {
         self.hosts.get_mut(host)?.up.as_mut()
     }
 
-    /// The process, if it still runs.
+    /// Returns the state of `process` if it is still running.
     fn current(&mut self, process: &Process) -> Option<&mut RunningProcess> {
         let host = self.hosts.get_mut(&process.host)?;
         if host.starts == process.start { host.up.as_mut() } else { None }

@@ -199,12 +199,12 @@ impl World {
         self.clients.is_open() || self.clients.is_retrying()
     }
 
-    /// Why the last start was refused, if it was.
+    /// Takes the error message of the latest start request, if it was rejected.
     pub(crate) fn take_refusal(&mut self) -> Option<String> {
         self.clients.take_refusal()
     }
 
-    /// A child as a member sees it.
+    /// Returns a child's status as the given member sees it.
     pub(crate) fn seen_by(&self, member: &MemberName, child: &ChildId) -> Option<ChildInfo> {
         self.hosts.get(member)?.up.as_ref()?.node.inspect().child(child)
     }

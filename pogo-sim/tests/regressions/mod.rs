@@ -1,5 +1,8 @@
-//! Plans that once broke a law, kept as text: a seed means another plan with the next draw added to
-//! its scenario.
+//! Replays plans that once violated an invariant, through a bug in Pogo or in the simulator.
+//!
+//! Comments in the past tense describe the bug. Those in the present tense describe a situation
+//! that must pass. Plans are stored as text, because a seed produces a different plan whenever its
+//! generator changes.
 
 use std::{fs, path::Path};
 
@@ -9,7 +12,7 @@ fn holds(name: &str) {
     assert!(starts_of(name) > 0);
 }
 
-/// How often the plan, which breaks no law, starts children.
+/// Runs a corpus plan, asserts that it violates no invariant, and returns the number of starts.
 fn starts_of(name: &str) -> u64 {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus").join(name);
     let plan: Plan = fs::read_to_string(file).unwrap().parse().unwrap();
@@ -18,533 +21,566 @@ fn starts_of(name: &str) -> u64 {
     outcome.stats.starts
 }
 
-/// A draining member launched what it had prepared before it was asked to drain (S13).
+/// A draining member launched a child that it had prepared before the drain (S13).
 #[test]
-fn draining_member_launches_nothing_that_it_had_prepared() {
-    holds("drain-launches-nothing.plan");
+fn drain_cancels_prepared_starts() {
+    holds("drain-cancels-prepared-starts.plan");
 }
 
-/// The record of the first death arrived after the second death and replaced both (R11).
+/// The record of a first member crash arrived after a second crash and overwrote both (R11).
 #[test]
-fn strike_outlives_an_older_record_that_comes_late() {
-    holds("strike-outlives-late-record.plan");
+fn crash_count_survives_stale_record() {
+    holds("crash-count-survives-stale-record.plan");
 }
 
-/// Members that were only cut off or evicted counted as having died (R11).
+/// Members that were only isolated or evicted were counted as crashed by their children (R11).
 #[test]
-fn division_strikes_no_child() {
-    holds("division-strikes-nobody.plan");
+fn partition_is_not_counted_as_crash() {
+    holds("partition-is-not-counted-as-crash.plan");
 }
 
-/// A member that was asked to leave before its first snapshot stayed a member (R13).
+/// A member that was asked to leave before its first snapshot stayed in the cluster (R13).
 #[test]
-fn leave_before_the_first_snapshot_frees_the_name() {
-    holds("leave-before-first-snapshot.plan");
+fn early_leave_frees_member_name() {
+    holds("early-leave-frees-member-name.plan");
 }
 
-/// A report learnt anew after a division made a child look young that had run for long (R11).
+/// A status received again after a partition made a long-running child look newly started (R11).
 #[test]
-fn strike_needs_a_start_that_was_seen() {
-    holds("strike-needs-a-seen-start.plan");
+fn crash_is_blamed_only_on_observed_starts() {
+    holds("crash-is-blamed-only-on-observed-starts.plan");
 }
 
-/// A member came back while the record that it had died was on its way (R11).
+/// A member rejoined while the record of its supposed crash was still in flight (R11).
 #[test]
-fn member_that_is_back_lapses_strikes_that_come_late() {
-    holds("strike-lapses-for-the-living.plan");
+fn rejoin_cancels_late_crash_record() {
+    holds("rejoin-cancels-late-crash-record.plan");
 }
 
-/// Two members that held each other to be dead met, and neither said that it was alive (L2).
+/// Two members that had declared each other failed reconnected, and neither refuted its failure
+/// (L2).
 #[test]
-fn members_whose_hellos_cross_are_alive_to_each_other_over_gossip() {
-    holds("gossip-hellos-that-cross.plan");
+fn gossip_simultaneous_handshakes_refute_failure() {
+    holds("gossip-simultaneous-handshakes-refute-failure.plan");
 }
 
-/// The new seeds formed a cluster of their own, and those who had stayed never dialled them (R12).
+/// All seed nodes restarted and formed a new cluster, and the remaining members never contacted
+/// them (R12).
 #[test]
-fn seeds_that_all_restarted_are_found_by_those_who_stayed_over_gossip() {
-    holds("gossip-seeds-that-all-restarted.plan");
+fn gossip_restarted_seeds_are_rediscovered() {
+    holds("gossip-restarted-seeds-are-rediscovered.plan");
 }
 
-/// A process whose name was taken acknowledged a change, and nobody else had it (R3).
+/// A process whose name was taken acknowledged a change that no other member had (R3).
 #[test]
-fn refused_process_keeps_no_change_over_gossip() {
-    holds("gossip-refused-process-keeps-nothing.plan");
+fn gossip_rejected_process_is_not_a_replica() {
+    holds("gossip-rejected-process-is-not-a-replica.plan");
 }
 
-/// A temporary child's one start was taken, and its mark arrived while its member drained (R5, R23).
+/// A temporary child's at-most-once marker is confirmed while its member drains. The child may
+/// still start there (R5, R23).
 #[test]
-fn temporary_child_begins_where_its_one_start_was_taken() {
-    holds("temporary-start-is-taken-before-the-drain.plan");
+fn gossip_marked_temporary_child_starts_during_drain() {
+    holds("gossip-marked-temporary-child-starts-during-drain.plan");
 }
 
-/// Who was asked for a change died without it, and another had returned meanwhile (R3).
+/// A peer crashed before replicating a change, and another peer that had rejoined was not sent the
+/// change (R3).
 #[test]
-fn change_is_not_accepted_alone_where_somebody_returned_over_gossip() {
-    holds("gossip-change-asks-who-returned.plan");
+fn gossip_write_replicates_to_rejoined_peer() {
+    holds("gossip-write-replicates-to-rejoined-peer.plan");
 }
 
-/// The release of a claim was answered after the claim was granted anew (S12).
+/// The response to a lock release arrived after the lock had been granted again (S12).
 #[test]
-fn claim_is_asked_for_only_after_its_release() {
-    holds("claim-is-asked-for-after-its-release.plan");
+fn lock_request_waits_for_pending_release() {
+    holds("lock-request-waits-for-pending-release.plan");
 }
 
-/// A wiped store has no record of a child that a member which is away will put back (R15, S5).
+/// A wiped store has no record of a child that an absent member will later restore (R15, S5).
 #[test]
-fn nothing_found_in_a_wiped_store_ends_no_child() {
-    holds("not-found-in-a-wiped-store.plan");
+fn store_not_found_after_wipe_terminates_nothing() {
+    holds("store-not-found-after-wipe-terminates-nothing.plan");
 }
 
-/// With as many members as the quorum needs, nobody but the new process of the dead member started
-/// the child, and nobody had written the strike (R11).
+/// With every member needed for the quorum, no member recorded the crashes that a child caused, so
+/// it was never quarantined (R11).
 #[test]
-fn poison_child_is_quarantined_where_every_member_is_needed_for_the_quorum() {
-    holds("poison-in-a-quorum.plan");
+fn poison_child_is_quarantined_in_minimal_quorum() {
+    holds("poison-child-is-quarantined-in-minimal-quorum.plan");
 }
 
-/// A member that gave its failing child up for an instance that ended meanwhile counted anew (R11).
+/// A member yielded a failing child to another instance, took it back, and reset its failure count
+/// (R11).
 #[test]
-fn failures_outlast_a_drop() {
-    holds("failures-outlast-a-drop.plan");
+fn failure_count_survives_yielding() {
+    holds("failure-count-survives-yielding.plan");
 }
 
-/// A process that stood still found out that its session had ended before it had read that it had
-/// one, and never joined again (the world: what came first is found first).
+/// The simulator delivered a paused process's eviction before its join response, so it never
+/// rejoined.
 #[test]
-fn process_that_goes_on_reads_what_waited_before_what_follows() {
-    holds("pause-over-a-restored-store.plan");
+fn store_resume_handles_join_before_eviction() {
+    holds("store-resume-handles-join-before-eviction.plan");
 }
 
-/// A process that stood still was told of members before it was told that it had joined, so it never
-/// knew of them and started a child of theirs (the world; L2).
+/// The simulator delivered member events to a paused process before its join response, so it missed
+/// those members and started one of their children (L2).
 #[test]
-fn process_that_goes_on_knows_of_who_came_meanwhile() {
-    holds("twin-asks-while-its-bearer-stands-still.plan");
+fn store_resume_handles_join_before_member_events() {
+    holds("store-resume-handles-join-before-member-events.plan");
 }
 
-/// A strict run that was stopped late, after a pause, had its whole grace past its deadline (R16).
+/// A strict instance that was stopped late, after a pause, got its full grace period beyond its
+/// lease deadline (R16).
 #[test]
-fn late_stop_ends_by_the_deadline() {
-    holds("late-stop-ends-by-the-deadline.plan");
+fn late_stop_respects_lease_deadline() {
+    holds("late-stop-respects-lease-deadline.plan");
 }
 
-/// A start that was decided in a division may begin just after its end (R6; the law).
+/// A start decided during a partition waits for state from unreachable peers, and may begin just
+/// after healing (R6).
 #[test]
-fn start_that_was_decided_apart_may_begin_over_gossip() {
-    holds("gossip-start-decided-in-a-division.plan");
+fn gossip_start_decided_in_partition_may_follow_heal() {
+    holds("gossip-start-decided-in-partition-may-follow-heal.plan");
 }
 
-/// The store named fewer members than the quorum, and a run went on until the next look (R17).
+/// The store listed fewer members than the quorum, but an instance ran until the next lease check
+/// (R17).
 #[test]
-fn quorum_ends_when_the_store_names_too_few_members() {
-    holds("quorum-ends-with-its-members.plan");
+fn quorum_ends_when_too_few_members_remain() {
+    holds("quorum-ends-when-too-few-members-remain.plan");
 }
 
-/// 'Not found' is no promise while others put back what a wiped store lost (R15; the oracle).
+/// The oracle trusted a "not found" reply while other members were restoring a wiped store (R15).
 #[test]
-fn nothing_is_promised_while_others_put_a_child_back() {
-    holds("not-found-while-others-put-it-back.plan");
+fn store_not_found_may_be_stale_after_wipe() {
+    holds("store-not-found-may-be-stale-after-wipe.plan");
 }
 
-/// 'Already present' is no promise while others put back what a wiped store lost (R15; the oracle).
+/// The oracle trusted an "already present" reply while another member was restoring the child's
+/// tombstone (R15).
 #[test]
-fn present_is_no_promise_while_others_put_back_that_it_was_ended() {
-    holds("present-in-a-wiped-store.plan");
+fn store_already_present_may_be_stale_after_wipe() {
+    holds("store-already-present-may-be-stale-after-wipe.plan");
 }
 
-/// A termination that the store had lost came back, by a clock that was ahead, above a start that was
-/// accepted meanwhile: the order of records decides (R2, R15; the oracle).
+/// A lost termination from a fast clock is restored over a later start. The oracle must follow
+/// version order (R2, R15).
 #[test]
-fn change_that_a_store_lost_is_ordered_by_its_stamp_when_it_is_put_back() {
-    holds("lost-change-comes-back-above-a-later-one.plan");
+fn store_restored_change_is_ordered_by_version() {
+    holds("store-restored-change-is-ordered-by-version.plan");
 }
 
-/// A start waited for the record of a strike and that for the back-off of an outage that was over, while
-/// another member, which could not know, began the child (R6, R11).
+/// A start waited for a crash record that was still in backoff after an outage, so another member
+/// started the child too (R6, R11).
 #[test]
-fn what_failed_in_an_outage_is_written_as_soon_as_there_is_a_session() {
-    holds("failed-write-meets-a-new-session.plan");
+fn store_new_session_resets_write_backoff() {
+    holds("store-new-session-resets-write-backoff.plan");
 }
 
-/// It waited for a claim in a store of whose epoch nobody knew, and its member was its owner no more
-/// (R5, R18; the law).
+/// A temporary child waits for its lock while the epoch is unknown. It may start on the member that
+/// marked it, even if the owner has changed (R5, R18).
 #[test]
-fn temporary_child_begins_where_its_one_start_was_taken_however_late() {
-    holds("temporary-start-waits-for-its-claim.plan");
+fn store_marked_temporary_child_waits_for_lock() {
+    holds("store-marked-temporary-child-waits-for-lock.plan");
 }
 
-/// One event was on its way for seconds after the store had its speed again (L2; the store model).
+/// The store model kept an event in flight for seconds after a slowdown had ended (L2).
 #[test]
-fn feed_of_a_slow_store_catches_up_when_the_store_does() {
-    holds("store-is-fast-again.plan");
+fn store_watch_catches_up_after_slowdown() {
+    holds("store-watch-catches-up-after-slowdown.plan");
 }
 
-/// The larger side of a division ran the child when the smaller one, in which it had been released to
-/// a member, came back (R17).
+/// A child was released to a member in a minority partition, and was already running in the
+/// majority when that member returned (R17).
 #[test]
-fn release_to_a_member_that_lost_its_quorum_is_void_over_gossip() {
-    holds("gossip-release-outlived-a-quorum.plan");
+fn gossip_quorum_loss_voids_handover() {
+    holds("gossip-quorum-loss-voids-handover.plan");
 }
 
-/// Who acknowledged a change had a newer one of its own under way, and its node did not know that it
-/// stood (R3; the world).
+/// The peer that acknowledged a change had a newer pending write, which the simulator missed
+/// because only its gossip engine held it (R3).
 #[test]
-fn change_below_a_newer_one_that_is_under_way_is_accepted_over_gossip() {
-    holds("gossip-newer-change-under-way.plan");
+fn gossip_replica_with_newer_pending_write_counts() {
+    holds("gossip-replica-with-newer-pending-write-counts.plan");
 }
 
-/// The world looked for changed views only with some events, and a cordon that others had long heard of
-/// seemed to change a view at rest (L5; the world).
+/// The simulator noticed an old cordon late, so a view appeared to change in steady state (L5).
 #[test]
-fn cordon_is_seen_before_the_cluster_rests() {
-    holds("cordon-is-seen-before-rest.plan");
+fn store_cordon_is_recorded_before_steady_state() {
+    holds("store-cordon-is-recorded-before-steady-state.plan");
 }
 
-/// A release was dropped for a newer version of the child, and its releaser began that while the one it
-/// was released to, cordoned meanwhile, took the release up (R7).
+/// A holder cancelled a handover to start a newer spec, while the recipient, now cordoned, also
+/// started the child (R7).
 #[test]
-fn release_stands_while_its_taker_lives_whatever_the_version() {
-    holds("release-outlives-a-newer-version.plan");
+fn store_handover_survives_spec_update() {
+    holds("store-handover-survives-spec-update.plan");
 }
 
-/// Who saw a releaser leave, but not yet that its child was taken up, started it beside the taker (R7).
+/// A third member saw the old holder leave before it saw the recipient start, and started a
+/// duplicate (R7).
 #[test]
-fn release_that_is_gone_was_taken_up() {
-    holds("release-outlives-its-releaser.plan");
+fn handover_survives_sender_leave() {
+    holds("handover-survives-sender-leave.plan");
 }
 
-/// The only member ended, and its next process was held to a state that nobody kept (S16; the world).
+/// The only member exited, and the simulator expected its next process to have the handover state
+/// (S16).
 #[test]
-fn state_ends_with_the_last_member_where_members_alone_keep_it() {
-    holds("gossip-last-member-ends.plan");
+fn gossip_state_is_lost_with_last_member() {
+    holds("gossip-state-is-lost-with-last-member.plan");
 }
 
-/// The session in which a store was found empty ended before a child was put back, and the next one
-/// took the child for terminated (R15).
+/// A session ended before it restored a child to a wiped store, and the next session treated the
+/// child as terminated (R15).
 #[test]
-fn child_is_put_back_however_many_sessions_that_takes() {
-    holds("put-back-outlives-its-session.plan");
+fn store_restore_continues_in_next_session() {
+    holds("store-restore-continues-in-next-session.plan");
 }
 
-/// A move waited for another one, and the child's start failed meanwhile (R7; the law).
+/// A move waits for another move, and the child's start fails in the meantime (R7).
 #[test]
-fn move_may_follow_a_failed_start_long_after_its_cause() {
-    holds("move-waits-while-a-start-fails.plan");
+fn store_queued_move_may_follow_failed_start() {
+    holds("store-queued-move-may-follow-failed-start.plan");
 }
 
-/// A member was cordoned and uncordoned before the others had read of the first, and took their views
-/// for equal to its own (R6, R17).
+/// A member was cordoned and uncordoned before its peers noticed, and mistook their old views for
+/// current ones (R6, R17).
 #[test]
-fn quorum_child_runs_once_where_a_cordon_is_taken_back_at_once() {
-    holds("cordon-that-was-taken-back-at-once.plan");
+fn store_brief_cordon_does_not_duplicate_quorum_child() {
+    holds("store-brief-cordon-does-not-duplicate-quorum-child.plan");
 }
 
-/// A member was evicted and back at once; its releaser had read of its end and ran the child again, and
-/// it took the release up in its new session (R17).
+/// An evicted member rejoined and accepted a handover, although the old holder had seen the
+/// eviction and restarted the child (R17).
 #[test]
-fn quorum_child_released_across_an_eviction_waits_for_views_to_agree() {
-    holds("release-across-an-eviction.plan");
+fn store_handover_across_eviction_waits_for_views() {
+    holds("store-handover-across-eviction-waits-for-views.plan");
 }
 
-/// The store was well again, and a renewal that it had held up still kept the next one waiting (R17).
+/// After the store recovered, a delayed lease renewal still held up the next one (R17).
 #[test]
-fn quorum_outlasts_a_store_that_was_slow_and_is_fast_again() {
-    holds("renewals-of-a-store-that-is-fast-again.plan");
+fn store_quorum_survives_slowdown() {
+    holds("store-quorum-survives-slowdown.plan");
 }
 
-/// A tombstone was lost before its writer heard of it; that said 'not found', and who had seen the
-/// tombstone put it back (R15).
+/// A wipe loses an unacknowledged tombstone. Its writer replies "not found", and another member
+/// restores the tombstone (R15).
 #[test]
-fn child_that_was_terminated_right_before_its_store_was_wiped_may_be_gone_or_not() {
-    holds("terminated-in-a-wiped-store.plan");
+fn store_termination_before_wipe_is_ambiguous() {
+    holds("store-termination-before-wipe-is-ambiguous.plan");
 }
 
-/// A member stood still while a temporary child ran elsewhere. Its own mark of the one start came second, was
-/// acknowledged all the same, and the child ran again (R5; random clusters, seed 506).
+/// A temporary child ran elsewhere while its owner was paused. The owner's later at-most-once
+/// marker was also acknowledged, so the child ran again (R5).
 #[test]
-fn temporary_child_that_ran_while_its_owner_stood_still_runs_once_over_gossip() {
-    holds("gossip-temporary-start-comes-second.plan");
+fn gossip_temporary_child_runs_once_despite_pause() {
+    holds("gossip-temporary-child-runs-once-despite-pause.plan");
 }
 
-/// A member left when the answers of the others had last been read a while ago. They were not read again, and
-/// the child ran on when its member was cut off (R17; random clusters, seed 746).
+/// Stale probe results were not refreshed after a member left, so a quorum child kept running on an
+/// isolated member (R17).
 #[test]
-fn quorum_child_of_a_member_that_is_cut_off_stops_after_another_has_left_over_gossip() {
-    holds("gossip-quorum-ends-after-a-leave.plan");
+fn gossip_quorum_is_rechecked_after_leave() {
+    holds("gossip-quorum-is-rechecked-after-leave.plan");
 }
 
-/// A member whose name had been taken for good had told a child to stop that blocks its thread, and who started it
-/// elsewhere could not know (S7; the law; random clusters, seed 1138).
+/// A member loses its name and cannot stop a blocking child. The member that starts the child next
+/// cannot know this (S7).
 #[test]
-fn child_that_heeds_no_stop_is_not_waited_for_where_its_member_has_no_name_over_gossip() {
-    holds("gossip-stop-unheeded-without-a-name.plan");
+fn gossip_blocked_child_may_overlap_after_name_loss() {
+    holds("gossip-blocked-child-may-overlap-after-name-loss.plan");
 }
 
-/// Two members that met each owned a child; the second start waited until its report, whose answer was lost, was
-/// repeated (S7; the law; random clusters, seed 1728).
+/// Two members each own a child before they meet. The second start is late because its status
+/// update must be retried (S7).
 #[test]
-fn start_that_was_decided_before_members_met_may_wait_for_its_report() {
-    holds("report-without-an-answer.plan");
+fn start_may_wait_for_status_retry() {
+    holds("start-may-wait-for-status-retry.plan");
 }
 
-/// Members that a poison child killed had announced the start of a strict one, which still waited for its claim (R11).
+/// A poison child crashes three members that have also announced a strict child's start. The strict
+/// child may be quarantined too (R11).
 #[test]
-fn strict_child_that_waits_for_its_claim_beside_a_poison_child_may_be_quarantined_with_it() {
-    holds("strict-child-waits-beside-a-poison-child.plan");
+fn store_child_awaiting_lock_may_share_quarantine() {
+    holds("store-child-awaiting-lock-may-share-quarantine.plan");
 }
 
-/// Nobody was left who knew the epoch between two losses, so it began again (R18; the store model).
+/// No member knew the epoch between two wipes, so the store model reused it (R18).
 #[test]
-fn operator_sees_to_the_epoch_of_a_store_that_was_wiped_twice() {
-    holds("wiped-again-with-nobody-who-knows.plan");
+fn store_epoch_increases_after_double_wipe() {
+    holds("store-epoch-increases-after-double-wipe.plan");
 }
 
-/// A member had waited for a claim since before its cordon, and started the child all the same (R23).
+/// A member was cordoned while it waited for a lock, but still started the child (R23).
 #[test]
-fn cordoned_member_starts_nothing_whose_claim_it_still_waits_for() {
-    holds("cordoned-before-its-claim.plan");
+fn store_cordon_cancels_start_awaiting_lock() {
+    holds("store-cordon-cancels-start-awaiting-lock.plan");
 }
 
-/// A state was too large for the backend: the one before it, which nobody had used, was what there was (R9).
+/// A state is too large for the backend and its loss is reported. The previous unused state may be
+/// inherited instead (R9).
 #[test]
-fn unused_state_is_good_where_the_loss_of_a_newer_one_was_told() {
-    holds("older-state-after-a-loss-that-was-told.plan");
+fn store_older_state_may_replace_oversized_state() {
+    holds("store-older-state-may-replace-oversized-state.plan");
 }
 
-/// A store had lost a child, which a member put back above its termination, by a clock that was ahead (R15).
+/// A member restores a lost spec whose version, from a fast clock, is above the child's termination
+/// (R15).
 #[test]
-fn child_that_is_put_back_above_its_termination_runs_on() {
-    holds("change-that-is-back-before-the-answer.plan");
+fn store_restored_spec_may_override_termination() {
+    holds("store-restored-spec-may-override-termination.plan");
 }
 
-/// A renewal was refused, and allowed again before its sender had noticed (R16).
+/// A lease renewal was rejected, and renewals did not resume because access returned before the
+/// client noticed (R16).
 #[test]
-fn member_renews_again_after_a_renewal_without_an_answer() {
-    holds("renewal-without-an-answer.plan");
+fn store_renewal_resumes_after_lost_request() {
+    holds("store-renewal-resumes-after-lost-request.plan");
 }
 
-/// A process that did everything a second late ended its strict child after its deadline, and did not poll it (S1; the
-/// law).
+/// A process with a one-second delay reports a strict child's exit after the deadline, but does not
+/// poll the child (S1).
 #[test]
-fn strict_child_of_a_slow_process_may_be_seen_to_end_late() {
-    holds("slow-process-ends-late.plan");
+fn store_slow_process_may_report_exit_late() {
+    holds("store-slow-process-may-report-exit-late.plan");
 }
 
-/// A change got no certain answer, and the next try was told of a child that nobody else had heard of (R3).
+/// The retry of an ambiguous start got "already present" for a child that no other member knew
+/// (R3).
 #[test]
-fn child_is_called_present_once_the_others_have_it_over_gossip() {
-    holds("gossip-present-only-here.plan");
+fn gossip_already_present_requires_replication() {
+    holds("gossip-already-present-requires-replication.plan");
 }
 
-/// Two members were found dead at one moment, and a change was accepted between the two (R3).
+/// Two members were declared failed at once, and a change was acknowledged between the two events
+/// (R3).
 #[test]
-fn change_waits_for_all_that_is_known_of_deaths_over_gossip() {
-    holds("gossip-deaths-at-one-moment.plan");
+fn gossip_write_waits_for_simultaneous_failures() {
+    holds("gossip-write-waits-for-simultaneous-failures.plan");
 }
 
-/// A member was alone but for one that was joining, and accepted a change (R3; the law).
+/// A member whose only peer is still joining may acknowledge a change without replicating it (R3).
 #[test]
-fn member_beside_a_newcomer_accepts_changes_alone_over_gossip() {
-    holds("gossip-alone-beside-a-newcomer.plan");
+fn gossip_lone_member_may_ignore_joining_peer() {
+    holds("gossip-lone-member-may-ignore-joining-peer.plan");
 }
 
-/// A member yielded a child that had just failed there, was handed it at once, and started it without a delay (R11).
+/// A member yielded a child that had just failed, received it back, and restarted it without
+/// backoff (R11).
 #[test]
-fn delay_outlasts_a_release_by_one_that_failed_too() {
-    holds("delay-outlasts-a-release.plan");
+fn store_restart_backoff_survives_handover() {
+    holds("store-restart-backoff-survives-handover.plan");
 }
 
-/// A cordoned member that waited for claims started their children where nobody else could own them (R23).
+/// The only member was cordoned while it waited for locks, but still started the children (R23).
 #[test]
-fn cordoned_member_starts_nothing_though_nobody_else_may() {
-    assert_eq!(starts_of("cordoned-with-nobody-else.plan"), 0);
+fn store_sole_cordoned_member_starts_nothing() {
+    assert_eq!(starts_of("store-sole-cordoned-member-starts-nothing.plan"), 0);
 }
 
-/// Two members that waited for no news started a child microseconds after they had met (S7; the law).
+/// With no latency or view settling time, two members may both start a child microseconds after
+/// they meet (S7).
 #[test]
-fn start_takes_time_over_the_fastest_ways_too() {
-    holds("start-takes-its-time.plan");
+fn store_starts_may_overlap_at_zero_latency() {
+    holds("store-starts-may-overlap-at-zero-latency.plan");
 }
 
-/// Two instances gave way to a third one whose member had died, as the feed was slow (L2; the law).
+/// Two instances yield to a third one because a slow watch has not yet reported its member's crash
+/// (L2).
 #[test]
-fn instances_may_give_way_to_one_of_whose_death_the_feed_tells_late() {
-    holds("death-told-by-a-slow-feed.plan");
+fn store_duplicates_may_yield_to_crashed_member() {
+    holds("store-duplicates-may-yield-to-crashed-member.plan");
 }
 
-/// An operator put a copy of the store back and let members reach it at once (S1; the law).
+/// A restored store that is opened without waiting one TTL grants a lock that is still in use. Only
+/// fencing tokens protect the resource (S1).
 #[test]
-fn tokens_keep_strict_runs_apart_where_a_copy_serves_at_once() {
-    holds("copy-that-serves-at-once.plan");
+fn store_immediate_restore_relies_on_fencing_tokens() {
+    holds("store-immediate-restore-relies-on-fencing-tokens.plan");
 }
 
-/// Children that crashes may have put into quarantine began together once all was quiet (S10; the law).
+/// Children quarantined after member crashes may start together while the cluster is otherwise idle
+/// (S10).
 #[test]
-fn children_that_were_struck_may_begin_in_a_cluster_at_rest() {
-    holds("struck-children-begin-at-rest.plan");
+fn store_quarantine_may_end_in_steady_state() {
+    holds("store-quarantine-may-end-in-steady-state.plan");
 }
 
-/// A member whose clock was ahead could write neither that a state was used nor the next one (R9).
+/// A member with a fast clock could neither mark a state as used nor write a new one, so the old
+/// state was inherited again (R9).
 #[test]
-fn used_state_is_not_given_again_where_its_mark_was_refused_over_gossip() {
-    holds("gossip-used-state-is-not-given-again.plan");
+fn gossip_used_state_is_not_reused_after_rejected_write() {
+    holds("gossip-used-state-is-not-reused-after-rejected-write.plan");
 }
 
-/// A release was taken back before its member had left, and came ahead of the state that it named (R9).
+/// A handover notice overtook its state and was withdrawn before the old holder left, so the
+/// recipient missed the state (R9).
 #[test]
-fn state_that_comes_behind_its_release_is_read_over_gossip() {
-    holds("gossip-state-behind-its-release.plan");
+fn gossip_state_arriving_after_handover_is_read() {
+    holds("gossip-state-arriving-after-handover-is-read.plan");
 }
 
-/// Two instances were told to stop at once, and each handed its state over (R9).
+/// Two instances handed over state at once, and the loss of one state was not reported (R9).
 #[test]
-fn of_two_that_hand_over_at_once_one_tells_its_loss_over_gossip() {
-    holds("gossip-two-hand-over-at-once.plan");
+fn gossip_concurrent_replacements_report_state_loss() {
+    holds("gossip-concurrent-replacements-report-state-loss.plan");
 }
 
-/// A member had been draining for long, in no view any more, when it left its quorum (S18; the law).
+/// A quorum may be lost when a member leaves that has been draining long enough to be in no view
+/// (S18).
 #[test]
-fn quorum_may_end_with_a_member_that_drained_for_long_over_gossip() {
-    holds("gossip-quorum-ends-with-a-drain.plan");
+fn gossip_long_drain_may_end_quorum() {
+    holds("gossip-long-drain-may-end-quorum.plan");
 }
 
-/// An island replaced a child below its termination on another, which had the higher clock (S4, R2; the law; random
-/// clusters, seed 2944).
+/// One cluster replaces a child and a separate one terminates it. The termination wins because its
+/// clock is ahead (S4, R2).
 #[test]
-fn changes_on_islands_that_have_not_met_are_ordered_by_their_clocks() {
-    holds("gossip-islands-go-by-their-clocks.plan");
+fn gossip_separate_clusters_order_writes_by_clock() {
+    holds("gossip-separate-clusters-order-writes-by-clock.plan");
 }
 
-/// A member that had formed an island over slow ways truly said that it knew no such child (S5, R12; the law; random
-/// clusters, seed 3271).
+/// A member that formed its own cluster over slow links may reply that an existing child is unknown
+/// (S5, R12).
 #[test]
-fn island_may_say_that_there_is_no_child_of_which_it_has_not_heard() {
-    holds("gossip-island-has-not-heard.plan");
+fn gossip_separate_cluster_may_reply_not_found() {
+    holds("gossip-separate-cluster-may-reply-not-found.plan");
 }
 
-/// Members met again over ways as slow as their dials are patient, and a duplicate ran longer (L2, R8; the law; swarm,
-/// seed 346).
+/// Members reconnect over links whose latency is near the connect timeout, so a duplicate runs
+/// longer (L2, R8).
 #[test]
-fn duplicates_may_last_longer_where_ways_have_become_slow() {
-    holds("gossip-ways-that-became-slow.plan");
+fn gossip_slow_links_may_prolong_duplicates() {
+    holds("gossip-slow-links-may-prolong-duplicates.plan");
 }
 
-/// A member saw enough others again before it next read who answers, and tried a failing child beside its
-/// new holder as if it had never been out of its quorum (R17).
+/// A member regained its quorum between probe checks. It retried a failing child next to the new
+/// holder as if it had never lost the quorum (R17).
 #[test]
-fn quorum_that_members_make_whole_again_is_a_new_one() {
-    holds("quorum-begins-with-its-members.plan");
+fn regained_quorum_counts_as_new() {
+    holds("regained-quorum-counts-as-new.plan");
 }
 
-/// The time to take a released quorum child up was shorter than its taker's report took: its releaser and its
-/// taker both began it (R7, R17).
+/// A quorum child's handover timed out while the recipient's status was in flight, so both members
+/// started the child (R7, R17).
 #[test]
-fn released_quorum_child_is_waited_for_while_news_may_be_on_its_way() {
-    holds("released-to-a-taker-that-is-slow-to-tell.plan");
+fn quorum_handover_waits_for_late_status() {
+    holds("quorum-handover-waits-for-late-status.plan");
 }
 
-/// A member heard that it was uncordoned as the sides of a division were drawn anew, and was given a child (S8;
-/// the law).
+/// A member learns of its uncordon when the sides of a partition change, so a child may move to it
+/// then (S8).
 #[test]
-fn child_may_move_when_a_changed_division_brings_news_of_a_cordon() {
-    holds("cordon-is-told-as-a-division-changes.plan");
+fn repartition_may_reveal_uncordon() {
+    holds("repartition-may-reveal-uncordon.plan");
 }
 
-/// Members read what the end of all faults had brought them only when something else happened (S7; the world).
+/// The simulator did not deliver the events from the final heal until something else happened (S7).
 #[test]
-fn members_read_at_once_what_the_end_of_a_division_brings() {
-    holds("news-at-the-end-of-all-faults.plan");
+fn events_are_delivered_right_after_heal() {
+    holds("events-are-delivered-right-after-heal.plan");
 }
 
-/// A start found the child present while its termination had no answer yet, and was accepted (R3).
+/// A start was acknowledged as "already present" while the child's termination was still pending
+/// (R3).
 #[test]
-fn start_behind_an_unanswered_termination_holds_over_gossip() {
-    holds("gossip-start-behind-an-unanswered-end.plan");
+fn gossip_start_survives_pending_termination() {
+    holds("gossip-start-survives-pending-termination.plan");
 }
 
-/// A cordoned member launched what it had prepared for as long as its owner was cut off (R23).
+/// A cordoned member launched a child that it had prepared while the owner was isolated (R23).
 #[test]
-fn cordoned_member_gives_up_what_it_only_prepared() {
-    holds("cordoned-before-its-start.plan");
+fn cordon_cancels_prepared_start() {
+    holds("cordon-cancels-prepared-start.plan");
 }
 
-/// A newcomer took the name of a member that had been cut off, and had not heard of that (R17).
+/// A new member took the name of an isolated member without knowing that the latter might still run
+/// quorum children (R17).
 #[test]
-fn newcomer_waits_for_what_its_predecessor_may_run_over_gossip() {
-    holds("gossip-newcomer-hears-of-its-predecessor.plan");
+fn gossip_new_member_waits_for_previous_name_holder() {
+    holds("gossip-new-member-waits-for-previous-name-holder.plan");
 }
 
-/// A child killed one member after the other, each before the next had joined, so nobody counted that (R11; the
-/// world).
+/// A child crashes each member before the next one joins, so no member can count the crashes (R11).
 #[test]
-fn cluster_whose_members_die_unseen_need_not_come_to_rest() {
-    holds("gossip-killed-one-by-one.plan");
-    holds("killed-one-by-one.plan");
+fn unobserved_crashes_need_not_converge() {
+    holds("gossip-unobserved-member-crashes.plan");
+    holds("store-unobserved-member-crashes.plan");
 }
 
-/// A member that came back after long had its former list, and clocks had gone back meanwhile (R13).
+/// A member returned with an old member list after clocks had stepped back, and saw two processes
+/// with one name (R13).
 #[test]
-fn member_that_was_away_never_sees_two_starts_of_one_name() {
-    holds("gossip-namesake-of-a-former-session.plan");
+fn gossip_returning_member_sees_unique_names() {
+    holds("gossip-returning-member-sees-unique-names.plan");
 }
 
-/// An instance gave way to one that was on its way to another member (R9).
+/// An instance yielded to one that was moving to another member, and its state was lost silently
+/// (R9).
 #[test]
-fn state_left_for_an_instance_follows_it_to_another_member() {
-    holds("state-follows-who-has-moved-on.plan");
+fn duplicate_state_follows_moving_survivor() {
+    holds("duplicate-state-follows-moving-survivor.plan");
 }
 
-/// Each took the other's state for one that somebody had been given (R9).
+/// Two instances moved at once. One state overwrote the other, and no loss was reported (R9).
 #[test]
-fn loss_of_one_of_two_states_handed_over_at_once_is_told_on_the_hub() {
-    holds("two-hand-over-at-once.plan");
+fn concurrent_moves_report_state_loss() {
+    holds("concurrent-moves-report-state-loss.plan");
 }
 
-/// Nobody told the hub that a process had ended which did not know of its new stay (L3; the world).
+/// A process crashed before it received its join response, and the simulator left its session open
+/// (L3).
 #[test]
-fn process_that_ends_as_it_joins_again_leaves_its_name_free() {
-    holds("hub-joins-again-as-it-crashes.plan");
+fn crash_during_rejoin_frees_name() {
+    holds("crash-during-rejoin-frees-name.plan");
 }
 
-/// The start was decided while the others were there (R22).
+/// A member decides to start a child, then loses its session or its peers before the start (R22).
 #[test]
-fn member_whose_stay_was_ended_takes_nothing_over_that_it_had_decided_on() {
-    holds("start-decided-before-an-eviction.plan");
-    holds("start-decided-before-a-loss.plan");
+fn eviction_cancels_decided_takeover() {
+    holds("start-decided-before-eviction.plan");
+    holds("start-decided-before-peer-loss.plan");
 }
 
-/// The clocks were set right, and it asked nobody again (R2).
+/// A member rejected for clock skew kept using its old measurements after the clocks were corrected
+/// (R2).
 #[test]
-fn member_that_was_refused_for_its_clock_joins_once_all_clocks_are_right_over_gossip() {
-    holds("gossip-refused-by-clocks-since-set-right.plan");
+fn gossip_member_joins_after_clocks_are_fixed() {
+    holds("gossip-member-joins-after-clocks-are-fixed.plan");
 }
 
-/// It was there, and had not said yet what it held (R17).
+/// A new member started a quorum child before a returning member had published that it held the
+/// child (R17).
 #[test]
-fn quorum_child_is_not_started_beside_a_member_that_is_coming_back_with_it() {
-    holds("quorum-newcomer-beside-one-that-returns.plan");
+fn store_quorum_start_waits_for_returning_holder() {
+    holds("store-quorum-start-waits-for-returning-holder.plan");
 }
 
-/// The release was gone with its member before it was taken up (R11).
+/// A drain ended before a quarantined child was handed over, and the next member retried the child
+/// at once (R11).
 #[test]
-fn quarantine_goes_on_after_a_drain_that_had_no_time() {
-    holds("quarantine-outlives-a-drain-without-time.plan");
+fn quarantine_survives_immediate_drain() {
+    holds("quarantine-survives-immediate-drain.plan");
 }
 
-/// Each was on its way when the law held that it must be there (S7, S16, S18, S20, L1; the laws).
+/// The invariants required members to know of updates that were still in flight (S7, S16, S18, S20,
+/// L1).
 #[test]
-fn laws_wait_for_what_is_on_its_way() {
-    holds("cordoned-as-a-division-ends.plan");
-    holds("restart-as-another-hands-over.plan");
-    holds("gossip-replaced-by-a-slow-member.plan");
-    holds("state-left-over-a-slow-feed.plan");
-    holds("start-as-long-as-its-limit.plan");
+fn invariants_allow_for_messages_in_flight() {
+    holds("cordon-as-partition-heals.plan");
+    holds("restart-during-duplicate-handover.plan");
+    holds("gossip-slow-member-hands-over-new-spec.plan");
+    holds("store-slow-watch-delays-duplicate-state.plan");
+    holds("start-time-equals-timeout.plan");
 }
 
-/// They had its strikes, and were tried again together with it for ever (R11).
+/// Healthy children were blamed for a poison child's crashes and were retried together with it
+/// forever (R11).
 #[test]
-fn innocents_that_start_beside_a_child_that_kills_come_out_of_quarantine() {
+fn healthy_children_leave_shared_quarantine() {
     let start = "seed 1
         0 boot m0
         0 boot m1
@@ -558,7 +594,7 @@ fn innocents_that_start_beside_a_child_that_kills_come_out_of_quarantine() {
     let crashes = outcome.trace.iter().filter(|(_, fact)| matches!(fact, Fact::Crashed { .. }));
     assert!(crashes.count() > 10);
     assert_eq!(outcome.running.len(), 8, "{:?}", outcome.running);
-    // Three deaths quarantine all, and the fourth tells the one to blame from all but those tried just then.
+    // Three crashes quarantine all children. The fourth clears all but those being retried then.
     let (mut deaths, mut tried) = (0, std::collections::BTreeSet::new());
     for (_, fact) in &outcome.trace {
         deaths += u32::from(matches!(fact, Fact::Crashed { .. }));
@@ -571,190 +607,208 @@ fn innocents_that_start_beside_a_child_that_kills_come_out_of_quarantine() {
     assert_eq!(tried.len(), 9, "{tried:?}");
 }
 
-/// Only what had changed since was told of it, and its child was listed as pending for ever (R13).
+/// A member regained its name, but peers received only its newer statuses and listed its child as
+/// pending forever (R13).
 #[test]
-fn member_that_a_namesake_held_back_is_shown_with_all_its_reports() {
-    holds("gossip-held-back-by-a-namesake.plan");
+fn gossip_regained_name_restores_child_statuses() {
+    holds("gossip-regained-name-restores-child-statuses.plan");
 }
 
-/// Its delay ended before the answer came, and it began with a token that had passed on (R25).
+/// A restart backoff ended while the lock was being rechecked, so the child started with a stale
+/// fencing token (R25).
 #[test]
-fn strict_child_is_not_tried_again_while_its_claim_is_in_doubt() {
-    holds("attempt-on-a-doubted-claim.plan");
+fn restart_waits_for_lock_recheck() {
+    holds("restart-waits-for-lock-recheck.plan");
 }
 
-/// The model forgot the lease with the session; real stores do not (R16; the model).
+/// The store model forgot the lease deadline when a session ended, unlike real stores (R16).
 #[test]
-fn strict_child_of_an_evicted_member_is_gone_by_its_deadline() {
-    holds("store-evicted-during-a-pause.plan");
+fn store_evicted_member_keeps_lease_deadline() {
+    holds("store-evicted-member-keeps-lease-deadline.plan");
 }
 
-/// Views settled sooner than news came, or a start that was decided was held up (S7, S16, S20; the laws).
+/// Starts may overlap if views settle before updates arrive, or if a decided start is delayed (S7,
+/// S16, S20).
 #[test]
-fn laws_allow_for_starts_that_cross() {
-    holds("state-used-as-a-second-starts.plan");
-    holds("run-begins-and-ends-during-a-start.plan");
-    holds("store-newcomer-seen-as-it-starts.plan");
-    holds("store-start-held-up-by-a-cut.plan");
-    holds("store-three-instances-give-way.plan");
+fn invariants_allow_for_concurrent_starts() {
+    holds("two-starts-share-one-state.plan");
+    holds("duplicate-runs-during-start.plan");
+    holds("store-holder-sees-new-member-late.plan");
+    holds("store-start-decided-while-holder-is-evicted.plan");
+    holds("store-duplicate-yields-to-exiting-instance.plan");
 }
 
-/// Members could not hear each other in time, or count their time otherwise (S7, S9, S15, S16, S18, S21; the laws).
+/// The invariants must allow for members that cannot communicate in time or whose clocks differ
+/// (S7, S9, S15, S16, S18, S21).
 #[test]
-fn laws_allow_for_members_that_are_apart_or_late() {
-    holds("gossip-all-seeds-are-new.plan");
-    holds("gossip-too-far-to-be-heard.plan");
-    holds("gossip-quarantine-of-one-unseen.plan");
-    holds("store-quarantined-while-evicted.plan");
-    holds("gossip-one-process-too-many.plan");
-    holds("quorum-lost-while-slow.plan");
-    holds("gossip-answers-slower-than-the-window.plan");
-    holds("clock-jumps-over-a-mass-loss.plan");
+fn invariants_allow_for_isolated_or_slow_members() {
+    holds("gossip-new-seeds-form-separate-cluster.plan");
+    holds("gossip-slow-links-cause-false-failure.plan");
+    holds("gossip-new-member-misses-quarantine.plan");
+    holds("store-eviction-during-quarantine.plan");
+    holds("gossip-six-processes-with-quorum-of-three.plan");
+    holds("quorum-loss-on-slow-member.plan");
+    holds("gossip-probe-replies-arrive-too-late.plan");
+    holds("clock-jump-ends-mass-loss-wait.plan");
 }
 
-/// One had no answer, the other was lost with the store and put back (S4; the oracle).
+/// A change that was unanswered, or was lost and restored, may take effect after a later change
+/// (S4).
 #[test]
-fn change_that_is_in_doubt_may_come_after_a_later_one() {
-    holds("gossip-present-before-an-open-write.plan");
-    holds("store-tombstone-put-back-late.plan");
+fn ambiguous_change_may_take_effect_late() {
+    holds("gossip-unanswered-write-applies-late.plan");
+    holds("store-tombstone-restored-late.plan");
 }
 
-/// It saw all five members that there can be, itself in the place of the one that ran the child (R17).
+/// A member took an isolated holder's name, saw a full cluster, and did not wait for the holder's
+/// quorum children to stop (R17).
 #[test]
-fn member_that_replaces_one_that_is_cut_off_waits_for_its_quorum_children() {
-    holds("gossip-replaces-one-that-is-cut-off.plan");
-    holds("gossip-replaces-one-after-joining-alone.plan");
+fn replacement_waits_for_isolated_quorum_holder() {
+    holds("gossip-replacement-of-isolated-member.plan");
+    holds("gossip-replacement-joins-alone.plan");
 }
 
-/// It ran on across a wipe, and a member with a late feed did not hear of that (R17).
+/// A quorum child kept running across a wipe, and a member with a slow watch did not know that
+/// (R17).
 #[test]
-fn quorum_child_stops_when_a_store_ends_the_stay_of_its_member() {
-    holds("store-quorum-across-a-wipe.plan");
+fn store_session_end_stops_quorum_child() {
+    holds("store-session-end-stops-quorum-child.plan");
 }
 
-/// The child was released, kept under a cordon or changed just before (S7, S8, S14, S18, S21; the laws).
+/// The invariants must allow for a handover, cordon or spec change that was already in progress
+/// (S7, S8, S14, S18, S21).
 #[test]
-fn laws_allow_for_what_was_decided_before() {
-    holds("released-during-a-mass-loss.plan");
-    holds("cordon-heard-before-the-start.plan");
-    holds("store-starts-wait-for-room.plan");
-    holds("gossip-quarantine-kept-under-a-cordon.plan");
-    holds("terminated-as-a-drain-begins.plan");
-    holds("store-replaced-over-a-late-feed.plan");
+fn invariants_allow_for_earlier_decisions() {
+    holds("handover-during-mass-loss.plan");
+    holds("cordon-overtakes-child-status.plan");
+    holds("store-starts-wait-for-free-space.plan");
+    holds("gossip-cordoned-member-keeps-quarantined-child.plan");
+    holds("termination-just-before-drain.plan");
+    holds("store-slow-watch-delays-replacement.plan");
 }
 
-/// Somebody stood still, was an island, or ended as a crashed one (S4, S7, S16, S20; the laws).
+/// The invariants must allow for updates missed because of a pause, a separate cluster or an
+/// unclean exit (S4, S7, S16, S20).
 #[test]
-fn laws_allow_for_what_nobody_could_hear() {
-    holds("gossip-tombstone-waits-for-a-sleeper.plan");
-    holds("gossip-asleep-between-two-cuts.plan");
-    holds("gossip-twin-that-nobody-dials.plan");
-    holds("gossip-stuck-member-ends-as-crashed.plan");
-    holds("gives-way-to-one-that-is-gone.plan");
+fn invariants_allow_for_undelivered_updates() {
+    holds("gossip-tombstone-buffered-in-paused-process.plan");
+    holds("gossip-pause-between-two-partitions.plan");
+    holds("gossip-undiscovered-duplicate-name.plan");
+    holds("gossip-stuck-child-prevents-clean-leave.plan");
+    holds("duplicate-yields-to-paused-member.plan");
 }
 
-/// It went on, and read the report of one that had died meanwhile (L2; the law).
+/// A member resumes and yields to an instance whose member crashed during the pause (L2).
 #[test]
-fn instance_may_give_way_to_a_report_that_waited_through_a_pause() {
-    holds("gossip-report-waits-through-a-pause.plan");
+fn gossip_resumed_member_may_yield_to_stale_status() {
+    holds("gossip-resumed-member-may-yield-to-stale-status.plan");
 }
 
-/// An older denial came after the grant; the claim was forgotten, and the child ran nowhere (R25).
+/// An old denial arrived after a lock was granted. The member forgot that it held the lock, so the
+/// child ran nowhere (R25).
 #[test]
-fn claim_is_given_back_though_a_denial_came_after_its_grant() {
-    holds("denial-after-its-grant.plan");
+fn late_denial_does_not_leak_lock() {
+    holds("late-denial-does-not-leak-lock.plan");
 }
 
-/// Ways had become slow meanwhile (B0, S15; the laws).
+/// The invariants must allow for latency that increases while a message is pending (B0, S15).
 #[test]
-fn laws_allow_for_ways_that_become_slow() {
-    holds("gossip-acknowledged-by-one-that-died.plan");
-    holds("feed-slows-as-a-cut-begins.plan");
+fn invariants_allow_for_increased_latency() {
+    holds("gossip-delayed-ack-from-crashed-peer.plan");
+    holds("watch-slows-as-partition-begins.plan");
 }
 
-/// No release named it, and the feed brought it late (R9).
+/// The only member stopped as another joined. Its state arrived late, so the child started without
+/// it (R9).
 #[test]
-fn newcomer_has_the_state_of_a_member_that_stops_as_it_joins() {
-    holds("state-of-one-that-stops-unseen.plan");
+fn joining_member_inherits_from_stopping_member() {
+    holds("joining-member-inherits-from-stopping-member.plan");
 }
 
-/// It was told "already present" (R3).
+/// A start got "already present" although the same member still held the tombstone of a timed-out
+/// termination (R3).
 #[test]
-fn start_is_kept_though_a_termination_that_was_given_up_stands_in_its_member() {
-    holds("gossip-start-after-a-write-given-up.plan");
+fn gossip_start_survives_timed_out_termination() {
+    holds("gossip-start-survives-timed-out-termination.plan");
 }
 
-/// The answer to the mark of the version before ended it without a run (R5).
+/// The response to an older version's at-most-once marker completed a temporary child that had not
+/// run (R5).
 #[test]
-fn temporary_child_that_replaces_another_is_not_completed_unrun() {
-    holds("gossip-late-answer-to-a-mark.plan");
+fn gossip_late_marker_reply_does_not_complete_replacement() {
+    holds("gossip-late-marker-reply-does-not-complete-replacement.plan");
 }
 
-/// The others were told that it had left, and did not wait (R13, R17).
+/// Peers treated a member that lost its name as having left, and did not wait for its quorum
+/// children to stop (R13, R17).
 #[test]
-fn quorum_children_of_a_member_that_loses_its_name_are_waited_for() {
-    holds("gossip-name-lost-is-no-leave.plan");
+fn gossip_name_loss_is_not_a_clean_leave() {
+    holds("gossip-name-loss-is-not-a-clean-leave.plan");
 }
 
-/// It was left for a member that had gone, and nobody said so (R9).
+/// An instance left its state for a survivor whose member stopped, and the loss was not reported
+/// (R9).
 #[test]
-fn loss_of_a_state_whose_heir_is_gone_is_told() {
-    holds("heir-is-gone.plan");
+fn state_loss_is_reported_if_survivor_stops() {
+    holds("state-loss-is-reported-if-survivor-stops.plan");
 }
 
-/// A slow one was given no snapshot, and one that stood still read on (L2, L3; the simulator).
+/// The simulator delivered events incorrectly to slow and paused members (L2, L3).
 #[test]
-fn feeds_of_the_hub_heed_slowness_and_pauses() {
-    holds("slow-member-joins-again.plan");
-    holds("only-member-stands-still.plan");
+fn memory_backend_respects_slowdowns_and_pauses() {
+    holds("slow-member-rejoins.plan");
+    holds("only-member-is-paused.plan");
 }
 
-/// What went wrong held them up (S7, S8, S16; the laws).
+/// A fault can delay a start, so the invariants must use the time at which it was decided (S7, S8,
+/// S16).
 #[test]
-fn starts_are_judged_by_when_they_were_decided() {
-    holds("store-start-waits-through-a-cut.plan");
-    holds("gossip-start-decided-long-before.plan");
-    holds("gossip-slow-holder-is-back.plan");
-    holds("gossip-release-behind-a-release.plan");
+fn starts_are_checked_at_decision_time() {
+    holds("store-start-delayed-by-partition.plan");
+    holds("gossip-move-right-after-delayed-start.plan");
+    holds("gossip-slow-holder-reappears-before-start.plan");
+    holds("gossip-handover-waits-for-earlier-handover.plan");
 }
 
-/// Something was still to come of what had gone wrong (L5, S10; the laws).
+/// The simulator assumed steady state while the effects of a fault were still pending (L5, S10).
 #[test]
-fn cluster_is_not_taken_to_be_at_rest_too_early() {
-    holds("gossip-clog-outlasts-its-end.plan");
-    holds("store-nobody-has-joined-again.plan");
-    holds("store-cordoned-waits-for-a-claim.plan");
-    holds("store-first-failures-at-rest.plan");
+fn steady_state_is_not_assumed_too_early() {
+    holds("gossip-replies-in-flight-after-congestion.plan");
+    holds("store-all-members-evicted.plan");
+    holds("store-cordoned-recipient-waits-for-lock.plan");
+    holds("store-first-failures-in-steady-state.plan");
 }
 
-/// Nobody could have told them (S4, S5, S7, S9, L2; the laws).
+/// The invariants required members to act on information that they could not have received (S4, S5,
+/// S7, S9, L2).
 #[test]
-fn members_are_not_held_to_what_they_cannot_know() {
-    holds("gossip-islands-of-a-cut.plan");
-    holds("gossip-met-just-before-a-cut.plan");
-    holds("store-mark-lost-with-everybody.plan");
-    holds("quarantine-that-nobody-took-up.plan");
-    holds("gossip-third-is-stopping.plan");
-    holds("gossip-ways-too-slow-to-dial.plan");
+fn invariants_allow_for_missing_information() {
+    holds("gossip-clusters-form-during-partition.plan");
+    holds("gossip-discovery-just-before-partition.plan");
+    holds("store-restore-loses-start-marker.plan");
+    holds("quarantine-lost-with-holder.plan");
+    holds("gossip-duplicate-yields-to-stopping-instance.plan");
+    holds("gossip-latency-exceeds-connect-timeout.plan");
 }
 
-/// R17 rests on clocks that count alike, and on 2 size - 1 processes at most (S15; the law).
+/// Quorum mode assumes clocks that run at the same rate and at most `2 * size - 1` processes (R17,
+/// S15).
 #[test]
-fn quorum_is_not_judged_beyond_what_it_rests_on() {
-    holds("store-clock-jumps-in-a-wait.plan");
-    holds("gossip-quorum-of-namesakes.plan");
+fn quorum_is_checked_only_within_its_assumptions() {
+    holds("store-clock-jump-during-quorum-wait.plan");
+    holds("gossip-duplicate-names-form-quorum.plan");
 }
 
-/// A quorum was waited for, or the child was handed back (S9; the law).
+/// The restart limit must allow for a restart that waited for a quorum or followed a handover (S9).
 #[test]
 fn restarts_are_counted_by_their_failures() {
-    holds("gossip-restart-waits-for-a-quorum.plan");
+    holds("gossip-restart-waits-for-quorum.plan");
     holds("store-failing-child-is-handed-back.plan");
 }
 
-/// It was tried again like any other (R5, R10).
+/// A temporary child was restarted after its start timed out (R5, R10).
 #[test]
-fn temporary_child_that_is_not_ready_in_time_has_had_its_one_run() {
+fn temporary_child_is_not_retried_after_start_timeout() {
     let plan =
         "seed 1\n0 boot m0\n1000 start m0 c0 start=hang stop=5ms restart=temporary\n60000 heal";
     let outcome = run_plan(&plan.parse().unwrap());
@@ -763,593 +817,677 @@ fn temporary_child_that_is_not_ready_in_time_has_had_its_one_run() {
     assert_eq!(outcome.trace.iter().filter(|(_, fact)| is_start(fact)).count(), 1);
 }
 
-/// The release waits to be published for longer than its time is (R7, R11).
+/// A handover timed out before it was published, so the next member reset a strict child's
+/// quarantine (R7, R11).
 #[test]
-fn quarantine_goes_on_where_a_release_is_published_late() {
-    holds("release-runs-out-unpublished.plan");
+fn quarantine_survives_late_handover() {
+    holds("quarantine-survives-late-handover.plan");
 }
 
-/// It was still on a way that had been clogged (L2; the law).
+/// A crashed member's alive message is still in flight after link congestion ends (L2).
 #[test]
-fn word_of_a_dead_member_may_come_after_the_end_of_a_clog() {
-    holds("gossip-last-word-on-a-clogged-way.plan");
+fn gossip_alive_message_may_arrive_after_crash() {
+    holds("gossip-alive-message-may-arrive-after-crash.plan");
 }
 
-/// It was released before the eviction, and its state is gone (S21; the law).
+/// A member may start a child that was handed over to it before it was paused and evicted (S21).
 #[test]
-fn child_that_was_handed_over_is_taken_from_nobody() {
-    holds("released-before-a-long-pause.plan");
+fn handover_may_complete_after_long_pause() {
+    holds("handover-may-complete-after-long-pause.plan");
 }
 
-/// It was late before an outage and after it, and never ran in between (L1; the law).
+/// A child's start times out before and after a one-minute outage, which is long enough for
+/// quarantine (L1).
 #[test]
-fn child_that_is_late_twice_a_patience_apart_may_be_quarantined() {
-    holds("store-late-before-and-after-an-outage.plan");
+fn store_timeouts_around_outage_may_quarantine() {
+    holds("store-timeouts-around-outage-may-quarantine.plan");
 }
 
-/// A third member had taken it over meanwhile, and was cut off in its turn (S15).
+/// A resumed member handed over a quorum child that a third, now isolated, member had taken over
+/// (S15).
 #[test]
-fn release_by_a_member_that_was_lost_waits_for_other_losses() {
-    holds("gossip-release-after-a-pause.plan");
+fn gossip_resumed_holder_handover_waits_for_lost_members() {
+    holds("gossip-resumed-holder-handover-waits-for-lost-members.plan");
 }
 
-/// It began a minute after it was decided, beside another (S7).
+/// A start waited for state while its member lost and regained its name, then began a minute late
+/// as a duplicate (S7).
 #[test]
-fn prepared_start_is_dropped_when_the_name_is_taken() {
-    holds("gossip-prepared-while-the-name-is-taken.plan");
+fn gossip_name_loss_cancels_prepared_start() {
+    holds("gossip-name-loss-cancels-prepared-start.plan");
 }
 
-/// Its member gave up waiting for the write (S16).
+/// A member with a suspect clock stops before its handover state is written, and must report the
+/// loss (S16).
 #[test]
-fn state_that_is_unwritten_at_the_leave_is_told_as_lost() {
-    holds("gossip-leave-before-the-state.plan");
+fn gossip_unwritten_state_is_reported_lost_on_leave() {
+    holds("gossip-unwritten-state-is-reported-lost-on-leave.plan");
 }
 
-/// Neither runs yet, and the one that was ready blocks (L2; the law).
+/// Two instances that are still starting need not yield while the previously ready one is blocked
+/// (L2).
 #[test]
-fn two_that_start_beside_a_blocked_one_need_not_give_way() {
-    holds("two-hang-beside-a-blocked-one.plan");
-    holds("two-slow-beside-a-blocked-one.plan");
+fn starting_duplicates_need_not_yield() {
+    holds("two-hung-starts-and-blocked-instance.plan");
+    holds("two-slow-starts-and-blocked-instance.plan");
 }
 
-/// Its taker had waited, and began it just as its giver took it back (S15).
+/// The recipient started a quorum child just as the handover expired and the old holder took it
+/// back (S15).
 #[test]
-fn release_is_not_taken_up_as_it_runs_out() {
-    holds("release-taken-as-it-runs-out.plan");
+fn expiring_handover_is_not_accepted() {
+    holds("expiring-handover-is-not-accepted.plan");
 }
 
-/// It dropped the start, as its name was another's, and prepared it again for a release, without end (S12).
+/// A member that had lost its name kept preparing and cancelling the start of a child handed over
+/// to it (S12).
 #[test]
-fn member_whose_name_is_taken_leaves_a_release_alone() {
-    holds("gossip-release-while-the-name-is-taken.plan");
+fn gossip_member_without_name_ignores_handover() {
+    holds("gossip-member-without-name-ignores-handover.plan");
 }
 
-/// A state that lay ready kept the start from being decided anew, and it began beside its successor (S21).
+/// A start whose state was already loaded was not reconsidered after an eviction, and created a
+/// duplicate (S21).
 #[test]
-fn start_with_a_state_is_decided_anew_after_an_eviction() {
-    holds("evicted-with-a-state-at-hand.plan");
+fn eviction_cancels_start_with_loaded_state() {
+    holds("eviction-cancels-start-with-loaded-state.plan");
 }
 
-/// It had been stuck on its way there since before the cordon (S8).
+/// A child gets stuck during a move, and the recipient is cordoned before it exits (S8).
 #[test]
-fn child_that_stops_late_goes_to_no_cordoned_member() {
-    holds("stuck-on-its-way-to-a-cordon.plan");
+fn stuck_child_does_not_move_to_cordoned_member() {
+    holds("stuck-child-does-not-move-to-cordoned-member.plan");
 }
 
-/// A restored store left two instances that never got ready, each with a state of its own (S16).
+/// A store restore leaves two instances that never become ready, each with its own state (S16).
 #[test]
-fn restart_in_place_keeps_its_state_against_that_of_a_second_instance() {
-    holds("store-two-lines-of-state.plan");
+fn store_local_restart_keeps_its_own_state() {
+    holds("store-local-restart-keeps-its-own-state.plan");
 }
 
-/// The lease of the member that was cut off began anew with the store's next leader (S15).
+/// An isolated member's lease is reset when the store elects a new leader, which delays the
+/// takeover (S15).
 #[test]
-fn side_that_keeps_the_store_waits_for_leases_that_an_election_prolongs() {
-    holds("store-cut-during-an-election.plan");
+fn store_takeover_allows_for_leases_extended_by_election() {
+    holds("store-takeover-allows-for-leases-extended-by-election.plan");
 }
 
-/// It had no session for longer than detection takes, as a strict child blocked (S7).
+/// A blocking strict child delays an evicted member's rejoin, so its other children may start
+/// elsewhere (S7).
 #[test]
-fn child_starts_beside_that_of_an_evicted_member_which_cannot_join_yet() {
-    holds("evicted-and-held-up-by-a-strict-child.plan");
+fn child_may_overlap_while_rejoin_is_blocked() {
+    holds("child-may-overlap-while-rejoin-is-blocked.plan");
 }
 
-/// The feed was slower than the wait for a taker, which had run the child and stopped it by then (S16).
+/// A watch is so slow that a member misses a third member running and stopping the child, and must
+/// fetch the state (S16).
 #[test]
-fn state_is_asked_for_where_the_taker_of_a_release_was_never_heard_of() {
-    holds("release-to-a-taker-never-heard-of.plan");
+fn state_is_fetched_after_unseen_handover() {
+    holds("state-is-fetched-after-unseen-handover.plan");
 }
 
-/// The lost one heard that the giver's report was gone, and never of the taker's (S15).
+/// An isolated member that still had its quorum saw the old holder's status disappear, but never
+/// saw the recipient's (S15).
 #[test]
-fn quorum_child_does_not_move_while_a_lost_member_may_be_in_its_quorum() {
-    holds("gossip-move-beside-a-lost-member.plan");
+fn gossip_quorum_child_does_not_move_during_member_loss() {
+    holds("gossip-quorum-child-does-not-move-during-member-loss.plan");
 }
 
-/// The end of its instance was among what it had put off (S1).
+/// A strict child's exit is still in the backlog of a member that has just stopped being slow (S1).
 #[test]
-fn strict_child_may_end_late_on_a_member_that_has_just_been_slow() {
-    holds("slow-member-catches-up.plan");
+fn backlog_may_delay_strict_exit() {
+    holds("backlog-may-delay-strict-exit.plan");
 }
 
-/// Its member could not say so until the division was over (L2).
+/// The preferred instance fails while its member is isolated, so the other may still yield to it
+/// (L2).
 #[test]
-fn instance_may_give_way_to_one_that_failed_during_a_division() {
-    holds("gossip-survivor-failed-unheard.plan");
+fn gossip_duplicate_may_yield_to_failed_instance() {
+    holds("gossip-duplicate-may-yield-to-failed-instance.plan");
 }
 
-/// None of the four had got ready; one state stands, and the loss of three is told (S16).
+/// Four instances that never became ready move at once. One state is kept, and three are reported
+/// lost (S16).
 #[test]
-fn instances_that_hand_over_at_once_tell_the_loss_of_all_states_but_one() {
-    holds("gossip-four-hand-over-at-once.plan");
+fn gossip_four_handovers_report_three_state_losses() {
+    holds("gossip-four-handovers-report-three-state-losses.plan");
 }
 
-/// Half of the members were there as it was decided; one of them left, and an answer was lost (S21).
+/// A start is decided while half of the members are present. One then leaves, and a lost reply
+/// delays the start (S21).
 #[test]
-fn start_that_was_decided_before_a_mass_loss_may_begin_after_it() {
-    holds("decided-as-the-second-of-four-leaves.plan");
+fn start_decided_before_mass_loss_may_proceed() {
+    holds("start-decided-before-mass-loss-may-proceed.plan");
 }
 
-/// Its owner heard that the release was gone before it heard the taker, and views settled at once (S15).
+/// The owner saw a quorum child's handover end before it saw the recipient's status, and started a
+/// duplicate (S15).
 #[test]
-fn quorum_child_whose_release_is_gone_is_not_started_beside_its_taker() {
-    holds("release-gone-before-its-taker-is-heard.plan");
+fn owner_waits_for_handover_recipient() {
+    holds("owner-waits-for-handover-recipient.plan");
 }
 
-/// The taker had begun too early by its jump, and the lost holder restarted its own instance (S15).
+/// A clock jump makes a member take over early, while the isolated holder restarts its own instance
+/// (S15).
 #[test]
-fn holder_may_restart_a_quorum_child_beside_a_taker_whose_clock_jumped() {
-    holds("store-jump-beside-a-restart.plan");
+fn store_restart_may_overlap_after_clock_jump() {
+    holds("store-restart-may-overlap-after-clock-jump.plan");
 }
 
-/// No answer had come for a window when the next round of questions was due (L5).
+/// A quorum may end after a fault is healed, if no probe was answered for a whole detection window
+/// (L5).
 #[test]
-fn quorum_may_end_just_after_the_fault_that_took_its_answers() {
-    holds("gossip-quorum-ends-after-the-fault.plan");
+fn gossip_quorum_may_end_just_after_fault() {
+    holds("gossip-quorum-may-end-just-after-fault.plan");
 }
 
-/// The giver knew of the termination and wrote no state; the taker did not yet (S16).
+/// The old holder knows of a termination and writes no state, while the recipient does not know yet
+/// (S16).
 #[test]
-fn state_of_a_child_that_is_being_terminated_is_owed_to_nobody() {
-    holds("state-of-a-terminated-move.plan");
+fn termination_during_move_may_drop_state() {
+    holds("termination-during-move-may-drop-state.plan");
 }
 
-/// The only member that it saw drained, and released the child to it (S21).
+/// The first member to rejoin may accept a child from its only visible peer, which is draining
+/// (S21).
 #[test]
-fn member_that_is_back_first_may_take_what_a_drain_releases() {
-    holds("drained-to-who-is-back-first.plan");
+fn first_to_rejoin_may_accept_drained_child() {
+    holds("first-to-rejoin-may-accept-drained-child.plan");
 }
 
-/// Its first run killed its member, and the next owner had not got the mark (S5).
+/// A temporary child crashed its member, and the next owner had not received the at-most-once
+/// marker (S5).
 #[test]
-fn temporary_child_that_kills_its_member_runs_once_although_packets_are_lost() {
-    holds("gossip-mark-that-one-member-lacks.plan");
+fn gossip_temporary_child_runs_once_despite_packet_loss() {
+    holds("gossip-temporary-child-runs-once-despite-packet-loss.plan");
 }
 
-/// The report had been sent while the feed was slower than views settle (S7).
+/// A status sent while the watch was slower than the view settling time arrives late, even after
+/// the watch speeds up (S7).
 #[test]
-fn report_that_is_on_its_way_is_as_late_as_the_feed_was() {
-    holds("report-under-way-as-the-feed-speeds-up.plan");
+fn status_in_flight_keeps_old_delay() {
+    holds("status-in-flight-keeps-old-delay.plan");
 }
 
-/// Two instances hung in their start; one was restarted as the other handed over (S16).
+/// Two instances hang on start. One restarts just as the other hands over, and may miss that state
+/// (S16).
 #[test]
-fn restart_that_is_under_way_need_not_have_the_state_of_another_instance() {
-    holds("restart-as-the-other-hands-over.plan");
+fn restart_may_miss_duplicate_state() {
+    holds("restart-may-miss-duplicate-state.plan");
 }
 
-/// The state in between had been used, and the loss of what came of it was told (S16).
+/// An older unused state may be inherited after a newer one was used and its successor was reported
+/// lost (S16).
 #[test]
-fn unused_older_state_may_follow_the_told_loss_of_a_newer_one() {
-    holds("gossip-older-state-after-a-told-loss.plan");
+fn gossip_older_state_may_follow_reported_loss() {
+    holds("gossip-older-state-may-follow-reported-loss.plan");
 }
 
-/// Answers to its publishes were lost for longer than its time, and the quarantine with it (S9).
+/// Lost replies made a handover expire before it was published, which also lost the child's
+/// quarantine (S9).
 #[test]
-fn release_does_not_run_out_before_it_is_published() {
-    holds("release-waits-to-be-published.plan");
+fn handover_timeout_starts_after_publication() {
+    holds("handover-timeout-starts-after-publication.plan");
 }
 
-/// The feed had told of neither the holder nor its state when its claim was free (S16).
+/// A lock became free before the watch had reported either its holder or the holder's state (S16).
 #[test]
-fn member_that_was_denied_a_claim_asks_for_the_state_of_its_holder() {
-    holds("claim-tells-of-a-holder.plan");
+fn denied_lock_triggers_state_fetch() {
+    holds("denied-lock-triggers-state-fetch.plan");
 }
 
-/// Who was to write its strikes was killed at the same moments, and the one that saw them never did (L5).
+/// The member responsible for recording crashes died at the same time, and the surviving observer
+/// never recorded them (L5).
 #[test]
-fn strikes_that_the_first_member_did_not_write_are_written_by_another() {
-    holds("gossip-first-dies-with-the-killed.plan");
+fn gossip_another_member_records_missed_crashes() {
+    holds("gossip-another-member-records-missed-crashes.plan");
 }
 
-/// The record was put back after the snapshot was read, and acknowledged before its end (S18).
+/// A record restored and acknowledged during a snapshot read was missing from the snapshot, so its
+/// child was stopped (S18).
 #[test]
-fn snapshot_does_not_end_a_child_that_was_written_while_it_was_read() {
-    holds("store-answer-during-a-snapshot.plan");
+fn store_snapshot_keeps_concurrent_write() {
+    holds("store-snapshot-keeps-concurrent-write.plan");
 }
 
-/// Two children killed their members, each death costing a join and a wait of a window (L5).
+/// Two children crash their members, and each crash costs a rejoin and a detection window (L5).
 #[test]
-fn cluster_has_its_time_to_rest_after_the_deaths_that_a_quarantine_takes() {
-    holds("gossip-killers-beside-slow-joins.plan");
+fn gossip_poison_crashes_extend_settle_deadline() {
+    holds("gossip-poison-crashes-extend-settle-deadline.plan");
 }
 
-/// A report that changed nothing waited for the silent peer alone, and an uncordon behind it (S8).
+/// An unchanged status waited for one unresponsive peer and blocked an uncordon queued behind it
+/// (S8).
 #[test]
-fn silent_peer_does_not_hold_up_what_a_member_publishes() {
-    holds("gossip-same-report-beside-a-silent-peer.plan");
+fn gossip_silent_peer_does_not_block_publishing() {
+    holds("gossip-silent-peer-does-not-block-publishing.plan");
 }
 
-/// The backup had the cordon, and who knew of its end came back half a minute later (S8).
+/// A backup contains a cordon, and the member that knows of the uncordon restores it 30 s later
+/// (S8).
 #[test]
-fn child_may_move_when_a_member_puts_back_the_end_of_a_cordon() {
-    holds("store-uncordon-put-back-late.plan");
+fn store_restored_uncordon_may_move_child() {
+    holds("store-restored-uncordon-may-move-child.plan");
 }
 
-/// The restart had no answer and was put back above a later start; it bore the spec that its member knew (S4).
+/// An unanswered restart carries its member's older spec and is restored over a later start (S4).
 #[test]
-fn restart_without_an_answer_may_have_written_what_its_member_knew() {
-    holds("store-unanswered-restart-of-another-spec.plan");
+fn store_unanswered_restart_may_restore_old_spec() {
+    holds("store-unanswered-restart-may-restore-old-spec.plan");
 }
 
-/// The store granted no claims after a wipe, and members that could not leave struck what waited for one (L1).
+/// The store granted no locks after a wipe, and a strict child that never ran was quarantined for
+/// three member exits (L1).
 #[test]
-fn child_that_gets_no_claim_is_not_blamed_for_deaths() {
-    holds("store-deaths-while-no-claim-is-granted.plan");
+fn store_child_without_lock_is_not_blamed_for_crashes() {
+    holds("store-child-without-lock-is-not-blamed-for-crashes.plan");
 }
 
-/// The read of a preparation that was dropped was answered after the next instance had been ready (S16).
+/// The state read of a cancelled start completed after the next instance was ready, so used state
+/// was inherited again (S16).
 #[test]
-fn late_read_brings_no_used_state_back() {
-    holds("read-of-a-state-outlasts-its-use.plan");
+fn late_read_does_not_revive_used_state() {
+    holds("late-read-does-not-revive-used-state.plan");
 }
 
-/// A release is no orphan, also where its giver has ended and a newcomer runs the child by then (S21).
+/// An evicted member may accept a handover that a partition delayed, even if the sender has exited
+/// and a new member runs the child (S21).
 #[test]
-fn release_that_is_heard_late_is_taken_up_after_a_mass_loss() {
-    holds("release-heard-after-a-division.plan");
+fn late_handover_is_accepted_after_mass_loss() {
+    holds("late-handover-is-accepted-after-mass-loss.plan");
 }
 
-/// Views had 25 ms to settle, and a request took 350 ms (S7, R6).
+/// A new member may start a duplicate if its status takes 350 ms to publish but views settle in 25
+/// ms (S7, R6).
 #[test]
-fn child_may_start_twice_where_a_request_outlasts_the_settling() {
-    holds("status-slower-than-settling.plan");
+fn slow_request_may_cause_duplicate() {
+    holds("slow-request-may-cause-duplicate.plan");
 }
 
-/// Views had no time to settle, so the owner did not wait for the taker, whose state it missed (S16, R6).
+/// With no view settling time, a newly uncordoned owner does not wait for a handover's recipient
+/// and misses its state (S16, R6).
 #[test]
-fn start_may_miss_a_taker_where_a_cordon_ends_and_views_do_not_settle() {
-    holds("uncordoned-as-its-child-is-released.plan");
+fn uncordoned_owner_may_miss_handover() {
+    holds("uncordoned-owner-may-miss-handover.plan");
 }
 
-/// The patience is counted by the clock of the member, jumps included (L1, R11).
+/// A child is quarantined 13 s early, because the time limit runs on its member's clock, which
+/// jumped (L1, R11).
 #[test]
-fn child_may_be_quarantined_sooner_where_its_members_clock_jumps() {
-    holds("store-patience-ends-by-a-jump.plan");
+fn store_clock_jump_may_hasten_quarantine() {
+    holds("store-clock-jump-may-hasten-quarantine.plan");
 }
 
-/// A start is accepted, not the mark that its member had heard of by then (S4, R5).
+/// A temporary child's at-most-once marker is lost with the replying member. The acknowledgement
+/// covers only the spec (S4, R5).
 #[test]
-fn accepted_start_outlives_the_mark_that_its_member_knew() {
-    holds("gossip-answer-beside-a-lost-mark.plan");
+fn gossip_acknowledged_start_survives_lost_marker() {
+    holds("gossip-acknowledged-start-survives-lost-marker.plan");
 }
 
-/// Its start was under way, and it handles every input 353 ms late (S16).
+/// A slow member is declared failed during a start, and inherits state that another instance has
+/// since used (S16).
 #[test]
-fn slow_member_may_begin_with_a_state_that_was_just_used() {
-    holds("gossip-slow-start-with-a-used-state.plan");
+fn gossip_slow_start_may_inherit_used_state() {
+    holds("gossip-slow-start-may-inherit-used-state.plan");
 }
 
-/// What a slow member had put off is still done late (S7).
+/// A member that has just stopped being slow starts a child whose status is still in its backlog
+/// (S7).
 #[test]
-fn member_that_catches_up_may_start_what_it_has_not_heard_of() {
-    holds("start-from-the-backlog-of-a-slow-member.plan");
+fn backlog_may_cause_duplicate() {
+    holds("backlog-may-cause-duplicate.plan");
 }
 
-/// What it left was for that instance alone; the next start has what the slow member handed over (S16, R8).
+/// An instance leaves state for a survivor that has already stopped. The next start inherits the
+/// survivor's state instead (S16, R8).
 #[test]
-fn start_is_not_owed_what_was_left_for_another_instance() {
-    holds("gossip-gives-way-to-one-that-has-stopped.plan");
+fn gossip_duplicate_state_is_only_for_survivor() {
+    holds("gossip-duplicate-state-is-only-for-survivor.plan");
 }
 
-/// That is another child, which begins with nothing (S16, R5).
+/// A temporary child stops with its member. A new child with the same ID starts without state (S16,
+/// R5).
 #[test]
-fn start_after_a_temporary_child_is_owed_no_state() {
-    holds("temporary-ends-with-its-member.plan");
+fn reused_temporary_id_inherits_no_state() {
+    holds("reused-temporary-id-inherits-no-state.plan");
 }
 
-/// The sleeper had the spec and was held to be dead before the mark was written (S5, R5).
+/// A paused member is declared failed before an at-most-once marker is written, and the only member
+/// with the marker crashes (S5, R5).
 #[test]
-fn member_that_was_held_dead_may_run_a_temporary_child_again() {
-    holds("gossip-temporary-beside-a-sleeper.plan");
+fn gossip_paused_member_may_rerun_temporary_child() {
+    holds("gossip-paused-member-may-rerun-temporary-child.plan");
 }
 
-/// It saw the others, who held it to be dead: its start is as old as it knew it (S4, R2).
+/// A member that was paused during a termination answers a start from its old spec, while peers
+/// still consider it failed (S4, R2).
 #[test]
-fn member_that_others_hold_dead_has_not_heard_of_their_changes() {
-    holds("gossip-sleeper-is-asked-as-the-cut-heals.plan");
+fn gossip_resumed_member_may_miss_termination() {
+    holds("gossip-resumed-member-may-miss-termination.plan");
 }
 
-/// A cluster is not at rest while a member has yet to do what it was told (L5).
+/// A slow member began its drain after the cluster appeared to have converged (L5).
 #[test]
-fn rest_waits_for_the_backlog_of_a_slow_member() {
-    holds("slow-member-drains-after-the-plan.plan");
+fn convergence_waits_for_backlog() {
+    holds("convergence-waits-for-backlog.plan");
 }
 
-/// How long ago it decided, its own clock says (S21, R22).
+/// A slow member decides on a start just as a peer leaves. The decision time is measured on its own
+/// drifting clock (S21, R22).
 #[test]
-fn start_that_was_decided_as_a_member_left_may_begin() {
-    holds("decided-by-a-clock-that-drifts.plan");
+fn start_decided_during_leave_may_proceed() {
+    holds("start-decided-during-leave-may-proceed.plan");
 }
 
-/// That is no rest: a cordoned member keeps its child (L1, L5, R23).
+/// The cluster appeared converged while a child on the only, cordoned, member was between restarts
+/// (L1, L5, R23).
 #[test]
-fn rest_waits_for_the_next_attempt_on_a_cordoned_member() {
-    holds("cordoned-member-tries-again.plan");
+fn convergence_waits_for_cordoned_restart() {
+    holds("convergence-waits-for-cordoned-restart.plan");
 }
 
-/// That is no rest: its taker begins it (L1, L5, R23).
+/// The cluster appeared converged while a child was moving between two cordoned members (L1, L5,
+/// R23).
 #[test]
-fn rest_waits_for_a_move_between_cordoned_members() {
-    holds("moves-as-all-are-cordoned.plan");
+fn convergence_waits_for_cordoned_move() {
+    holds("convergence-waits-for-cordoned-move.plan");
 }
 
-/// What is started after it begins with nothing (S16).
+/// A delayed termination takes effect between two replacements, so the second starts without state
+/// (S16).
 #[test]
-fn start_after_a_late_termination_is_owed_no_state() {
-    holds("termination-waits-for-a-session.plan");
+fn late_termination_discards_state() {
+    holds("late-termination-discards-state.plan");
 }
 
-/// The other side had the child (S5).
+/// A termination at the very end of a partition finds nothing, because only the other side knows
+/// the child (S5).
 #[test]
-fn termination_in_the_last_moment_of_a_division_may_find_nothing() {
-    holds("terminated-as-the-cut-heals.plan");
+fn termination_just_before_heal_may_miss_child() {
+    holds("termination-just-before-heal-may-miss-child.plan");
 }
 
-/// Deaths that nobody saw are no strikes: those that a quarantine takes are still to come (L1, R11).
+/// Two children crash both members for five minutes unobserved. Only the later, observed crashes
+/// count towards quarantine (L1, R11).
 #[test]
-fn cluster_has_its_time_again_once_deaths_are_seen() {
-    holds("store-killers-are-seen-at-last.plan");
+fn store_observed_crashes_restart_settle_deadline() {
+    holds("store-observed-crashes-restart-settle-deadline.plan");
 }
 
-/// The jump excuses the child, wherever it goes (S15, R17).
+/// A clock jump starts a quorum child too early. The overlap is still allowed after the child moves
+/// to a third member (S15, R17).
 #[test]
-fn child_that_began_early_by_a_jump_may_move_on() {
-    holds("store-early-start-is-handed-on.plan");
+fn store_child_started_early_by_clock_jump_may_move() {
+    holds("store-child-started-early-by-clock-jump-may-move.plan");
 }
 
-/// Its time to wait had run out while it heard nothing (S7, R6).
+/// A new member is isolated for longer than the view settling time, then reads a spec before the
+/// running instance's status (S7, R6).
 #[test]
-fn newcomer_that_was_cut_off_may_start_what_runs() {
-    holds("store-newcomer-catches-up.plan");
+fn store_isolated_new_member_may_start_duplicate() {
+    holds("store-isolated-new-member-may-start-duplicate.plan");
 }
 
-/// They had had no time to tell it (S4, R2).
+/// A member that was paused during a termination answers a start before its reconnected peers can
+/// update it (S4, R2).
 #[test]
-fn member_that_others_have_just_met_has_not_heard_of_their_changes() {
-    holds("gossip-sleeper-is-asked-as-it-is-met.plan");
+fn gossip_just_reconnected_member_may_miss_termination() {
+    holds("gossip-just-reconnected-member-may-miss-termination.plan");
 }
 
-/// The other member had the change when it said so (B0, R3).
+/// An acknowledgement arrives over a congested link after its sender crashed. It was true when sent
+/// (B0, R3).
 #[test]
-fn change_may_be_accepted_on_the_late_word_of_a_dead_member() {
-    holds("gossip-acknowledged-by-the-dead.plan");
+fn gossip_late_ack_from_crashed_peer_counts() {
+    holds("gossip-late-ack-from-crashed-peer-counts.plan");
 }
 
-/// That is no rest: it has ended, and its taker begins it (L1, L5, R23).
+/// The cluster appeared converged while all members were cordoned and the recipient still listed an
+/// exited child as stuck (L1, L5, R23).
 #[test]
-fn rest_waits_for_the_end_of_a_stuck_child_to_be_known() {
-    holds("stuck-child-ends-as-all-are-cordoned.plan");
+fn convergence_waits_for_stuck_child_exit() {
+    holds("convergence-waits-for-stuck-child-exit.plan");
 }
 
-/// Its answers count for a window more (S15, R17).
+/// Duplicate names create two quorums. A crashed process's probe replies still count for one
+/// detection window (S15, R17).
 #[test]
-fn too_many_namesakes_excuse_for_a_window_after_one_has_died() {
-    holds("gossip-one-of-too-many-has-just-died.plan");
+fn gossip_extra_process_counts_briefly_after_crash() {
+    holds("gossip-extra-process-counts-briefly-after-crash.plan");
 }
 
-/// It takes a while to be connected again (S7, R6).
+/// A new member is isolated for the view settling time, and its watch reconnects only some time
+/// after healing (S7, R6).
 #[test]
-fn newcomer_that_was_cut_off_may_catch_up_after_the_heal() {
-    holds("store-newcomer-catches-up-later.plan");
+fn store_new_member_may_catch_up_after_heal() {
+    holds("store-new-member-may-catch-up-after-heal.plan");
 }
 
-/// Nobody has heard of that quarantine (S9, R11).
+/// An immediate drain drops a child whose quarantine has not been published yet (S9, R11).
 #[test]
-fn quarantine_that_was_never_published_may_end_with_a_drain() {
-    holds("quarantined-just-before-a-drain.plan");
+fn drain_may_drop_unpublished_quarantine() {
+    holds("drain-may-drop-unpublished-quarantine.plan");
 }
 
-/// What is asked for and not answered yet is a cause (S18).
+/// A replacement that is still unanswered takes effect just as the old version starts (S18).
 #[test]
-fn child_may_be_replaced_by_a_request_that_is_still_open() {
-    holds("gossip-replacement-is-held-up.plan");
+fn gossip_pending_request_may_replace_child() {
+    holds("gossip-pending-request-may-replace-child.plan");
 }
 
-/// It has no other owner to go to (S8, R23).
+/// A child is stuck during a move while all members are cordoned, so it may start on its cordoned
+/// recipient (S8, R23).
 #[test]
-fn child_that_was_stuck_may_begin_on_its_cordoned_taker() {
-    holds("stuck-for-long-as-all-are-cordoned.plan");
+fn stuck_child_may_move_if_all_are_cordoned() {
+    holds("stuck-child-may-move-if-all-are-cordoned.plan");
 }
 
-/// The sleeper never had it (S16).
+/// The last unpaused member exits with handover state that the paused member never received (S16).
 #[test]
-fn state_ends_with_the_last_member_that_is_awake() {
-    holds("gossip-last-member-awake-ends.plan");
+fn gossip_state_is_lost_with_last_unpaused_member() {
+    holds("gossip-state-is-lost-with-last-unpaused-member.plan");
 }
 
-/// The feed was seconds behind, and the next start had no state, with no word of a loss (S16, R9).
+/// With a slow watch, a duplicate's forwarded state overwrote a later handover, so the next start
+/// silently had no state (S16, R9).
 #[test]
-fn state_that_follows_an_instance_replaces_no_later_handover() {
-    holds("store-old-state-follows-too-late.plan");
+fn store_forwarded_state_does_not_overwrite_handover() {
+    holds("store-forwarded-state-does-not-overwrite-handover.plan");
 }
 
-/// Every lost answer had made the next wait longer (S9, R11).
+/// The backoff for status updates never reset, so old lost replies delayed publishing a quarantine
+/// (S9, R11).
 #[test]
-fn lost_answers_that_are_long_over_hold_no_report_back() {
-    holds("reports-wait-for-old-failures.plan");
+fn status_backoff_resets_after_success() {
+    holds("status-backoff-resets-after-success.plan");
 }
 
-/// A feed that is fast again still has what it took on before (L5).
+/// The cluster appeared converged while an uncordon was still in flight on a previously slow watch
+/// (L5).
 #[test]
-fn rest_waits_for_what_is_on_a_slow_feed() {
-    holds("uncordon-on-a-slow-feed.plan");
+fn convergence_waits_for_slow_watch() {
+    holds("convergence-waits-for-slow-watch.plan");
 }
 
-/// A quorum rests on the answers of a whole window (L5, R17).
+/// A minimal quorum may end after healing, because of probe replies lost earlier in the detection
+/// window (L5, R17).
 #[test]
-fn quorum_may_end_at_rest_by_what_was_lost_before() {
-    holds("gossip-probes-lost-before-the-heal.plan");
+fn gossip_probes_lost_before_heal_may_end_quorum() {
+    holds("gossip-probes-lost-before-heal-may-end-quorum.plan");
 }
 
-/// The store was fast again by then (L5).
+/// The cluster appeared converged while a request sent during a store slowdown was still in flight
+/// (L5).
 #[test]
-fn rest_waits_for_requests_to_a_slow_store() {
-    holds("store-report-on-a-slow-way.plan");
+fn store_convergence_waits_for_slow_requests() {
+    holds("store-convergence-waits-for-slow-requests.plan");
 }
 
-/// It handles every input 353 ms late (S16).
+/// While a slow member prepares a start, another takes the child back, runs it and hands over newer
+/// state (S16).
 #[test]
-fn slow_member_may_begin_with_a_state_that_was_just_followed() {
-    holds("gossip-slow-start-is-overtaken.plan");
+fn gossip_slow_start_may_inherit_outdated_state() {
+    holds("gossip-slow-start-may-inherit-outdated-state.plan");
 }
 
-/// Nobody could know (S16).
+/// A slow member is declared failed before it can publish that its instance used the state (S16).
 #[test]
-fn state_that_a_slow_member_has_used_may_be_given_again() {
-    holds("gossip-slow-member-has-used-the-state.plan");
+fn gossip_state_used_by_slow_member_may_be_reused() {
+    holds("gossip-state-used-by-slow-member-may-be-reused.plan");
 }
 
-/// That is a release like any other (S21, R7).
+/// A replaced child may be handed over to a member that has just rejoined (S21, R7).
 #[test]
-fn replaced_child_may_be_released_to_who_is_back_first() {
-    holds("replaced-to-who-is-back-first.plan");
+fn first_to_rejoin_may_accept_replaced_child() {
+    holds("first-to-rejoin-may-accept-replaced-child.plan");
 }
 
-/// The news of the other one was on a slow feed (S9, R11).
+/// A slow watch reveals a duplicate late. The failing child yields, is handed back, and may restart
+/// its failure count (S9, R11).
 #[test]
-fn child_that_is_handed_back_late_may_count_afresh() {
-    holds("handed-back-after-a-second-failure.plan");
+fn late_hand_back_may_reset_failure_count() {
+    holds("late-hand-back-may-reset-failure-count.plan");
 }
 
-/// Their dials were lost in it, and they meet with the next (L2, R12).
+/// Two members form separate clusters just after a partition that dropped their connection
+/// attempts. They merge on the next attempt (L2, R12).
 #[test]
-fn islands_that_form_just_after_a_cut_meet_with_the_next_dial() {
-    holds("gossip-islands-form-just-after-a-cut.plan");
+fn gossip_clusters_formed_after_heal_merge_on_retry() {
+    holds("gossip-clusters-formed-after-heal-merge-on-retry.plan");
 }
 
-/// It told the loss of its own (S16, R2).
+/// A member with a fast clock cannot mark a state as used. It reports the loss of its own state and
+/// exits (S16, R2).
 #[test]
-fn used_state_may_be_given_again_where_nothing_could_be_written() {
-    holds("gossip-used-by-a-clock-that-is-ahead.plan");
+fn gossip_state_may_be_reused_if_writes_are_rejected() {
+    holds("gossip-state-may-be-reused-if-writes-are-rejected.plan");
 }
 
-/// It was taken up only at the slow pass, seconds after they did (S8, R7, R17).
+/// A quorum child's handover was accepted only at the periodic reconciliation, seconds after the
+/// views agreed (S8, R7, R17).
 #[test]
-fn release_is_taken_up_as_soon_as_it_counts() {
-    holds("released-before-views-agree.plan");
+fn handover_is_accepted_once_views_agree() {
+    holds("handover-is-accepted-once-views-agree.plan");
 }
 
-/// It was released to that member all the same (S21, R7).
+/// The recipient rejoins while a child takes a second to stop, and may then start it across a
+/// partition (S21, R7).
 #[test]
-fn child_that_stops_slowly_may_be_released_to_who_is_back_first() {
-    holds("slow-stop-for-who-is-back-first.plan");
+fn first_to_rejoin_may_accept_slowly_stopping_child() {
+    holds("first-to-rejoin-may-accept-slowly-stopping-child.plan");
 }
 
-/// It was accepted 7 s after that death, when another peer was found dead (B0, R3).
+/// Only a joining peer had a change. It became active and crashed, and the change was acknowledged
+/// 7 s later (B0, R3).
 #[test]
-fn change_is_accepted_when_the_peer_that_has_it_becomes_active() {
-    holds("gossip-only-a-joining-peer-has-it.plan");
+fn gossip_write_is_acknowledged_when_replica_becomes_active() {
+    holds("gossip-write-is-acknowledged-when-replica-becomes-active.plan");
 }
 
-/// The former version began with the join, before the snapshot was read (S18, R13).
+/// A member that regained its name started an outdated version of a child before reading its
+/// snapshot (S18, R13).
 #[test]
-fn member_whose_name_was_taken_begins_nothing_before_its_snapshot() {
-    holds("gossip-name-is-free-and-an-attempt-is-due.plan");
+fn gossip_rejoin_after_name_loss_waits_for_snapshot() {
+    holds("gossip-rejoin-after-name-loss-waits-for-snapshot.plan");
 }
 
-/// It was back by the time of the answer, and the oracle took its stage for a later write (S4, R15).
+/// A completed record with a higher version is restored over a replacement. The oracle mistook it
+/// for a later write (S4, R15).
 #[test]
-fn completed_record_that_is_put_back_may_stand_above_a_later_change() {
-    holds("completed-record-is-back-before-the-answer.plan");
+fn store_restored_completion_may_override_replacement() {
+    holds("store-restored-completion-may-override-replacement.plan");
 }
 
-/// Another had its view and not yet its status, took it for found, and started the child too (S15, R17).
+/// An evicted owner rejoined and started a quorum child. A peer that had its view but not its
+/// status started the child too (S15, R17).
 #[test]
-fn lost_member_is_waited_for_while_it_is_seen_joining() {
-    holds("back-at-once-and-still-seen-joining.plan");
+fn rejoining_member_still_counts_as_lost() {
+    holds("rejoining-member-still-counts-as-lost.plan");
 }
 
-/// For each of them all were sent again (S17, R3).
+/// Hundreds of writes waited for a failed peer, and each of them caused all to be resent to new
+/// peers (S17, R3).
 #[test]
-fn writes_that_have_lost_their_peers_go_to_newcomers_once() {
-    holds("gossip-many-writes-for-newcomers.plan");
+fn gossip_pending_writes_are_resent_once() {
+    holds("gossip-pending-writes-are-resent-once.plan");
 }
 
-/// Its owner, a third member, began afresh (S9, R11).
+/// A quarantined child's handover expired, and its owner, a third member, reset the quarantine (S9,
+/// R11).
 #[test]
-fn quarantine_outlasts_a_release_that_runs_out() {
-    holds("quarantined-and-released-in-vain.plan");
+fn store_quarantine_survives_expired_handover() {
+    holds("store-quarantine-survives-expired-handover.plan");
 }
 
-/// The survivor took what was left for it for older news, and no loss was told (S20, R9).
+/// After a restore, the survivor ignored a duplicate's state as outdated because of a slow clock,
+/// and no loss was reported (S20, R9).
 #[test]
-fn state_below_one_that_the_store_has_lost_is_absorbed() {
-    holds("restored-store-and-a-newcomer-gives-way.plan");
+fn store_state_with_lower_version_is_absorbed_after_restore() {
+    holds("store-state-with-lower-version-is-absorbed-after-restore.plan");
 }
 
-/// The others had its report and not yet its withdrawal; the harness counted no strike (L1, R11).
+/// A member crashes while peers still list its strict child as starting. The simulator did not
+/// count the crash against the child (L1, R11).
 #[test]
-fn death_strikes_what_others_still_see_starting() {
-    holds("dies-as-its-claim-is-denied.plan");
+fn crash_counts_against_announced_start() {
+    holds("crash-counts-against-announced-start.plan");
 }
 
-/// Their leaves never came through, so the others saw deaths; the harness counted no strike (L1, R11).
+/// Members stop on a slow store and their leave requests never arrive. The simulator did not count
+/// these as crashes (L1, R11).
 #[test]
-fn stop_that_is_not_heard_strikes_like_a_death() {
-    holds("stops-unheard-while-it-starts.plan");
+fn store_lost_leave_counts_as_crash() {
+    holds("store-lost-leave-counts-as-crash.plan");
 }
 
-/// The status was told first, and the next owner began the child beside it (S7, R23).
+/// After a partition, a member's draining status was delivered before its child statuses, so the
+/// next owner started a duplicate (S7, R23).
 #[test]
-fn status_is_told_behind_the_reports_that_it_came_with() {
-    holds("gossip-drain-is-told-with-its-reports.plan");
+fn gossip_drain_status_follows_child_statuses() {
+    holds("gossip-drain-status-follows-child-statuses.plan");
 }
 
-/// Its successor was given the state that had been used (S16, R9).
+/// A member with a fast clock could not mark a state as used, so the next instance inherited it
+/// again (S16, R9).
 #[test]
-fn state_that_could_not_be_marked_as_used_is_not_given_again() {
-    holds("gossip-used-state-is-not-marked.plan");
+fn gossip_unmarked_used_state_is_not_reused() {
+    holds("gossip-unmarked-used-state-is-not-reused.plan");
 }
 
-/// There were two before, and the taker cannot have heard of the other (S7).
+/// Both sides of a partition run a child, and one hands it to a member that has not noticed the
+/// partition yet (S7).
 #[test]
-fn one_of_two_instances_may_move_within_its_side() {
-    holds("one-of-two-moves-within-its-side.plan");
+fn duplicate_may_move_within_partition() {
+    holds("duplicate-may-move-within-partition.plan");
 }
 
-/// It is gone, and the drain has nothing to say of it (S14).
+/// A delayed termination takes effect during a drain, so the drain's result need not list the child
+/// (S14).
 #[test]
-fn child_whose_termination_was_held_up_is_not_named_by_a_drain() {
-    holds("gossip-termination-lands-in-a-drain.plan");
+fn gossip_drain_omits_terminated_child() {
+    holds("gossip-drain-omits-terminated-child.plan");
 }
 
-/// It was called present, and no other member had it (B0, R3).
+/// After a clock step, a rejected retry got "already present" although no other member had the
+/// child (B0, R3).
 #[test]
-fn retry_that_is_refused_for_its_clock_is_not_accepted() {
-    holds("gossip-retry-is-refused-for-its-clock.plan");
+fn gossip_retry_rejected_for_clock_skew_is_not_acknowledged() {
+    holds("gossip-retry-rejected-for-clock-skew-is-not-acknowledged.plan");
 }
 
-/// It is spent by a member that is gone, which is as good (S4, R5).
+/// A temporary child's completion is lost with its member. Its at-most-once marker still prevents a
+/// second run (S4, R5).
 #[test]
-fn end_of_a_temporary_child_is_no_part_of_its_start() {
-    holds("store-loses-the-end-of-a-temporary-child.plan");
+fn store_temporary_completion_may_be_lost() {
+    holds("store-temporary-completion-may-be-lost.plan");
 }
 
-/// That was ten microseconds before the law expected it (S7, R6).
+/// An isolated new member's view settling time expired on its fast clock, 10 microseconds before
+/// the invariant expected (S7, R6).
 #[test]
-fn time_to_settle_runs_out_by_the_clock_of_the_starter() {
-    holds("store-views-settle-by-a-fast-clock.plan");
+fn store_view_settling_uses_local_clock() {
+    holds("store-view-settling-uses-local-clock.plan");
 }
 
 /// The cluster had converged, but the simulator still waited for delayed messages (L5).

@@ -127,7 +127,7 @@ impl HubBackend {
         event
     }
 
-    /// When a session's next event is due.
+    /// Returns when a session's next event is due.
     pub(in crate::world) fn next_event_at(&self, session: Session) -> Option<Timestamp> {
         self.hub.next_event_at(*self.sessions.get(&session)?)
     }

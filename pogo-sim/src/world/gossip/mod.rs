@@ -131,7 +131,7 @@ impl Net<Engine> {
         unknown.map(|(_, other)| other.name.clone()).collect()
     }
 
-    /// The version of a shared record that a member's process has.
+    /// Returns the version of a shared record in a member's gossip engine.
     pub(super) fn version(&self, host: &MemberName, key: &Key) -> Option<Version> {
         let running = self.machines.get(self.index(host)?)?.running.as_ref()?;
         let key = ScopedKey { scope: SCOPE.parse().ok()?, key: key.clone() };
