@@ -75,7 +75,7 @@ use crate::{
     fact::Fact,
     picture::Instance,
     plan::{BackendKind, Op, Options, Plan},
-    world::{ClientRequest, Executor, ExecutorFactory, World},
+    world::{Action, Executor, ExecutorFactory, World},
 };
 
 /// The interval between convergence checks.
@@ -219,7 +219,7 @@ impl SimCluster {
     pub fn start_child(&mut self, spec: ChildSpec) -> Result<(), KitError> {
         spec.validate()?;
         let (id, restart) = (spec.id.clone(), spec.restart);
-        self.ask(ClientRequest::Spec(Box::new(spec), StartMode::StartOrReplace))?;
+        self.ask(Action::Spec(Box::new(spec), StartMode::StartOrReplace))?;
         self.wanted.remove(&id);
         if restart == Restart::Permanent {
             self.wanted.insert(id);
@@ -233,7 +233,7 @@ impl SimCluster {
     /// As [`run_for`](Self::run_for).
     pub fn terminate_child(&mut self, id: &str) -> Result<(), KitError> {
         let id = ChildId::new(id)?;
-        self.ask(ClientRequest::Terminate(id.clone()))?;
+        self.ask(Action::Terminate(id.clone()))?;
         self.wanted.remove(&id);
         Ok(())
     }
@@ -380,9 +380,9 @@ impl SimCluster {
         self.world.trace()
     }
 
-    fn ask(&mut self, client_request: ClientRequest) -> Result<(), KitError> {
+    fn ask(&mut self, action: Action) -> Result<(), KitError> {
         let via = MemberName::new("m0")?;
-        self.world.client_request(via, client_request);
+        self.world.submit(via, action);
         let deadline = self.world.time() + REQUEST_TIMEOUT;
         while self.world.has_open_requests() {
             self.run_for(Duration::from_millis(1))?;

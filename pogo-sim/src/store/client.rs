@@ -22,7 +22,7 @@ use crate::draw::Draws;
 
 /// The latency parameters of the store.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Latency {
+pub(super) struct StoreTiming {
     pub(super) draws: Draws,
     pub(super) latency: Duration,
     pub(super) delay: Duration,
@@ -50,23 +50,28 @@ impl DelaySampler {
     }
 
     /// Samples the one-way latency between client and server.
-    pub(super) fn one_way(&mut self, timing: &Latency) -> Duration {
+    pub(super) fn one_way(&mut self, timing: &StoreTiming) -> Duration {
         let counter = self.next();
         let mean = timing.latency / 2 * timing.slow;
         timing.draws.exponential("store way", self.name.as_str(), counter, mean)
     }
 
     /// Samples the total latency of `count` consecutive one-way trips.
-    pub(super) fn trips(&mut self, timing: &Latency, count: usize) -> Duration {
+    pub(super) fn trips(&mut self, timing: &StoreTiming, count: usize) -> Duration {
         (0..count).map(|_| self.one_way(timing)).sum()
     }
 
     /// Samples the delay between a commit and its watch event.
-    pub(super) fn feed_delay(&mut self, timing: &Latency) -> Duration {
+    pub(super) fn feed_delay(&mut self, timing: &StoreTiming) -> Duration {
         self.below("store feed", timing, timing.delay * 2 * timing.slow)
     }
 
-    pub(super) fn below(&mut self, purpose: &str, timing: &Latency, bound: Duration) -> Duration {
+    pub(super) fn below(
+        &mut self,
+        purpose: &str,
+        timing: &StoreTiming,
+        bound: Duration,
+    ) -> Duration {
         if bound.is_zero() {
             return bound;
         }
@@ -75,7 +80,7 @@ impl DelaySampler {
         Duration::from_nanos(timing.draws.below(purpose, self.name.as_str(), counter, bound))
     }
 
-    pub(super) fn chance(&mut self, purpose: &str, timing: &Latency, per_mille: u32) -> bool {
+    pub(super) fn chance(&mut self, purpose: &str, timing: &StoreTiming, per_mille: u32) -> bool {
         let counter = self.next();
         per_mille > 0 && timing.draws.chance(purpose, self.name.as_str(), counter, per_mille)
     }

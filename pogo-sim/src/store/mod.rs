@@ -57,7 +57,7 @@ pub(crate) use self::faults::ELECTION;
 #[cfg(feature = "kit")]
 pub use self::membership::StoreMembership;
 use self::{
-    client::{Client, Latency, ProcessState},
+    client::{Client, ProcessState, StoreTiming},
     faults::Faults,
     joining::Joiner,
     round_trips::Call,
@@ -192,7 +192,7 @@ enum Step {
 #[derive(Debug, Clone)]
 pub struct StoreModel {
     config: StoreConfig,
-    timing: Latency,
+    timing: StoreTiming,
     server: Server,
     faults: Faults,
     joiners: BTreeMap<SessionId, Joiner>,
@@ -222,7 +222,7 @@ pub(crate) struct Reached {
 impl StoreModel {
     /// Creates an empty store that counts as newly initialized, not as wiped (R18).
     pub fn new(config: StoreConfig) -> Self {
-        let timing = Latency {
+        let timing = StoreTiming {
             draws: Draws::new(config.seed),
             latency: config.latency,
             delay: config.delay,
@@ -272,7 +272,7 @@ impl StoreModel {
             Step::FallbackRenew(session, sent) => self.renew_on_fallback(at, session, sent),
             Step::LeaseGone(session) => self.end(session),
             Step::RenewalTimeout(session, renewal_loop) => {
-                self.handle_timeout(at, session, Some(renewal_loop))
+                self.handle_timeout(at, session, Some(renewal_loop));
             }
             Step::Reconnect(session, link) => self.reconnect(at, session, link),
             Step::Deliver(session) => self.deliver(at, session),

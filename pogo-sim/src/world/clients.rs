@@ -24,12 +24,12 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A client request and its attempt count.
 #[derive(Debug, Clone)]
 pub(super) struct Attempt {
-    pub(super) client_request: ClientRequest,
+    pub(super) action: Action,
     pub(super) tries: u32,
 }
 
 #[derive(Debug, Clone)]
-pub(crate) enum ClientRequest {
+pub(crate) enum Action {
     /// Starts a user-supplied spec unchanged.
     Spec(Box<ChildSpec>, StartMode),
     Start {
@@ -80,7 +80,7 @@ impl Clients {
     }
 }
 
-impl ClientRequest {
+impl Action {
     fn request(&self, host: &MemberName, kind: &Kind) -> Request {
         match self {
             Self::Spec(spec, mode) => {
@@ -149,36 +149,36 @@ impl World {
     ) -> Option<(RequestId, Request)> {
         let boot = self.process(host)?.1.boot;
         let kind = Kind::new(KIND).ok()?;
-        let request = ask.client_request.request(host, &kind);
+        let request = ask.action.request(host, &kind);
         self.clients.asked += 1;
         let id = RequestId::new(self.clients.asked);
-        let (children, wanted) = match &ask.client_request {
+        let (children, wanted) = match &ask.action {
             // A restart rewrites the current spec with a new version.
-            ClientRequest::Restart(child) => match self.oracle.restarted(child) {
+            Action::Restart(child) => match self.oracle.restarted(child) {
                 Some(plan) => (std::slice::from_ref(child), Some(plan)),
                 None => (&[][..], None),
             },
             other => other.changes(),
         };
         let now = self.now;
-        let what = format!("{:?}", ask.client_request);
-        let emitted = children.iter().map(|child| (child.clone(), wanted)).collect();
+        let what = format!("{:?}", ask.action);
+        let requested = children.iter().map(|child| (child.clone(), wanted)).collect();
         let mut changes = Vec::new();
         for child in children {
             let heard = self.heard_by(host, child);
             let change = self.oracle.asked(now, child, boot, wanted);
             self.oracle.heard(child, change, heard);
             if matches!(
-                ask.client_request,
-                ClientRequest::Restart(_) | ClientRequest::Start { mode: StartMode::Replace, .. }
+                ask.action,
+                Action::Restart(_) | Action::Start { mode: StartMode::Replace, .. }
             ) {
                 self.oracle.mark_update(child, change);
                 self.observe(&Observation::UpdateRequested(child.clone()));
             }
             changes.push((child.clone(), change));
         }
-        self.record(Fact::Asked { host: host.clone(), request: id, what, changes: emitted });
-        if let Some(member) = ask.client_request.cordons() {
+        self.record(Fact::Asked { host: host.clone(), request: id, what, changes: requested });
+        if let Some(member) = ask.action.cordons() {
             self.record(Fact::Cordon(member.clone()));
         }
         self.clients.calls.insert(id, Call { ask, host: host.clone(), changes });
@@ -209,7 +209,7 @@ impl World {
             .collect();
         for id in lost {
             let Some(call) = self.clients.calls.remove(&id) else { continue };
-            if !matches!(call.ask.client_request, ClientRequest::Drain(_)) {
+            if !matches!(call.ask.action, Action::Drain(_)) {
                 self.ask_later(call.host, call.ask);
             }
         }
@@ -238,8 +238,8 @@ impl World {
         }
         // `AlreadyPresent` writes nothing and only reflects the store's current contents.
         if let Reply::Started(results) = reply {
-            let emitted = results.iter().zip(changes).zip(&mut verdicts);
-            for ((result, (child, _)), verdict) in emitted {
+            let outcomes = results.iter().zip(changes).zip(&mut verdicts);
+            for ((result, (child, _)), verdict) in outcomes {
                 let is_told = matches!(result, Ok(Started::AlreadyPresent(_)));
                 if is_told && self.is_to_be_replaced(host, child) {
                     *verdict = Verdict::Unknown;
@@ -257,7 +257,7 @@ impl World {
             let left_behind = drained.left_behind.clone();
             self.record(Fact::Drained { host: host.clone(), moved, stopped, left_behind });
         }
-        if let Some(member) = call.ask.client_request.cordons() {
+        if let Some(member) = call.ask.action.cordons() {
             self.record(Fact::Cordon(member.clone()));
         }
         if let Reply::Started(results) = reply {
@@ -269,7 +269,7 @@ impl World {
         let mut open = Vec::new();
         for ((child, change), verdict) in call.changes.into_iter().zip(&verdicts) {
             if !matches!(verdict, Verdict::Refused | Verdict::NotApplied)
-                && matches!(call.ask.client_request, ClientRequest::Restart(_))
+                && matches!(call.ask.action, Action::Restart(_))
                 && let Some(plan) = self.plan_at(host, &child)
             {
                 self.oracle.rewrote(&child, change, plan);
@@ -298,8 +298,8 @@ impl World {
         }
         if verdicts.contains(&Verdict::Open) || (retries && verdicts.contains(&Verdict::NotApplied))
         {
-            let client_request = call.ask.client_request.only(open);
-            self.ask_later(call.host, Attempt { client_request, tries: call.ask.tries });
+            let action = call.ask.action.only(open);
+            self.ask_later(call.host, Attempt { action, tries: call.ask.tries });
         }
     }
 }

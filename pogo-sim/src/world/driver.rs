@@ -123,7 +123,7 @@ impl World {
                 }
             }
             BackendOutput::Bug(what) => {
-                self.record(Fact::BackendBroke { host: host.clone(), what })
+                self.record(Fact::BackendBroke { host: host.clone(), what });
             }
         }
     }
@@ -264,7 +264,7 @@ impl World {
                 self.kept(name, child, run, number, refusal);
             }
             Output::Reply(id, reply) => self.replied(name, id, &reply),
-            Output::Event(event) => self.emitted(name, event),
+            Output::Event(event) => self.handle_node_event(name, event),
             Output::Stopped => self.stopped(name),
             _ => {}
         }
@@ -286,7 +286,7 @@ impl World {
     }
 
     /// Handles an event that a node emits to its subscribers.
-    fn emitted(&mut self, name: &MemberName, event: node::Event) {
+    fn handle_node_event(&mut self, name: &MemberName, event: node::Event) {
         let host = name.clone();
         match &event {
             node::Event::Bug { what } => {

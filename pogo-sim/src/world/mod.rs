@@ -44,7 +44,7 @@ use self::{
     host::{Host, RunningProcess},
 };
 pub(crate) use self::{
-    clients::ClientRequest,
+    clients::Action,
     real_children::{Executor, ExecutorFactory},
 };
 use crate::{

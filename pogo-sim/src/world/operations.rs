@@ -9,7 +9,7 @@ use pogo_core::{
 
 use super::{
     World,
-    clients::{Attempt, ClientRequest},
+    clients::{Action, Attempt},
     events::{Process, SimEvent},
     host::{Host, HostClock, RunningProcess},
 };
@@ -76,35 +76,28 @@ impl World {
             Op::Clog { from, to, by } => self.clog(from, to, by),
             Op::Store(op) => self.operate_store(&op),
             Op::Start { via, children, plan } => {
-                self.client_request(
-                    via,
-                    ClientRequest::Start { children, plan, mode: StartMode::Start },
-                );
+                self.submit(via, Action::Start { children, plan, mode: StartMode::Start });
             }
             Op::Replace { via, child, plan } => {
                 let (children, mode) = (vec![child], StartMode::StartOrReplace);
-                self.client_request(via, ClientRequest::Start { children, plan, mode });
+                self.submit(via, Action::Start { children, plan, mode });
             }
             Op::Update { via, child, plan } => {
-                self.client_request(
+                self.submit(
                     via,
-                    ClientRequest::Start { children: vec![child], plan, mode: StartMode::Replace },
+                    Action::Start { children: vec![child], plan, mode: StartMode::Replace },
                 );
             }
             Op::Checkpoint { child, every } => self.checkpoint_all(child, every),
-            Op::Terminate { via, child } => {
-                self.client_request(via, ClientRequest::Terminate(child))
-            }
-            Op::Restart { via, child } => self.client_request(via, ClientRequest::Restart(child)),
-            Op::Cordon { via, member } => self.client_request(via, ClientRequest::Cordon(member)),
-            Op::Uncordon { via, member } => {
-                self.client_request(via, ClientRequest::Uncordon(member))
-            }
+            Op::Terminate { via, child } => self.submit(via, Action::Terminate(child)),
+            Op::Restart { via, child } => self.submit(via, Action::Restart(child)),
+            Op::Cordon { via, member } => self.submit(via, Action::Cordon(member)),
+            Op::Uncordon { via, member } => self.submit(via, Action::Uncordon(member)),
         }
     }
 
-    pub(crate) fn client_request(&mut self, via: MemberName, client_request: ClientRequest) {
-        self.ask(via, Attempt { client_request, tries: 0 });
+    pub(crate) fn submit(&mut self, via: MemberName, action: Action) {
+        self.ask(via, Attempt { action, tries: 0 });
     }
 
     pub(super) fn crash(&mut self, name: &MemberName, silent: bool) {

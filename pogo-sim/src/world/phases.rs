@@ -11,7 +11,7 @@ use pogo_core::{
     time::Timestamp,
 };
 
-use super::{World, clients::ClientRequest};
+use super::{World, clients::Action};
 use crate::{
     fact::Fact,
     plan::{ChildPlan, Plan},
@@ -126,10 +126,7 @@ impl World {
             .collect();
         for (via, child) in &fresh {
             let (children, plan) = (vec![child.clone()], ChildPlan::default());
-            self.client_request(
-                via.clone(),
-                ClientRequest::Start { children, plan, mode: StartMode::Start },
-            );
+            self.submit(via.clone(), Action::Start { children, plan, mode: StartMode::Start });
         }
         if !self.settle() {
             return;
@@ -137,7 +134,7 @@ impl World {
         let vias = fresh.iter().skip(1).chain(&fresh).map(|(via, _)| via.clone());
         let others: Vec<_> = fresh.iter().map(|(_, child)| child.clone()).zip(vias).collect();
         for (child, via) in others {
-            self.client_request(via, ClientRequest::Terminate(child));
+            self.submit(via, Action::Terminate(child));
         }
         self.settle();
     }

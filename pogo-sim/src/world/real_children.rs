@@ -96,8 +96,8 @@ impl World {
     pub(crate) fn poll_real(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let ups = self.hosts.values_mut().filter_map(|host| host.up.as_mut());
         let ups = ups.filter(|up| !up.stall.is_paused()).filter_map(|up| up.real.as_mut());
-        let emitted = ups.map(|real| real.poll(context)).filter(Poll::is_ready).count();
-        if emitted > 0 { Poll::Ready(()) } else { Poll::Pending }
+        let ready = ups.map(|real| real.poll(context)).filter(Poll::is_ready).count();
+        if ready > 0 { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Refreshes the real children's lease deadlines and passes their updates to the nodes.

@@ -12,7 +12,7 @@ use pogo_core::{id::MemberName, node::ExitReason, node::Input, time::Timestamp};
 
 use super::{
     World,
-    clients::{Attempt, ClientRequest},
+    clients::{Action, Attempt},
     events::{Process, SimEvent},
 };
 use crate::{fact::Fact, plan::Stop};
@@ -225,8 +225,8 @@ impl World {
         let Some(deadline) = drain else {
             return self.handle(name, "shutdown", Input::Shutdown);
         };
-        if let Some((id, request)) = self
-            .open_call(name, Attempt { client_request: ClientRequest::Drain(deadline), tries: 0 })
+        if let Some((id, request)) =
+            self.open_call(name, Attempt { action: Action::Drain(deadline), tries: 0 })
         {
             self.handle(name, "client", Input::Client(id, request));
         }

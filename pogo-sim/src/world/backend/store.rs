@@ -102,10 +102,10 @@ impl StoreBackend {
 
     pub(super) fn poll_delivery(&mut self) -> Option<Delivery> {
         loop {
-            let (session, emitted) = self.model.poll_told()?;
+            let (session, output) = self.model.poll_told()?;
             let Some(process) = self.processes.get(&session).cloned() else { continue };
             let of_world = Session(session.0);
-            let what = match emitted {
+            let what = match output {
                 Told::Joined(me) => BackendOutput::Joined(of_world, me, self.model.capabilities()),
                 Told::Refused(error) => {
                     self.processes.remove(&session);
