@@ -31,7 +31,8 @@ impl Child for Counter {
     type Args = bool;
     type State = u64;
 
-    async fn run(&self, checkpoints: bool, cx: ChildContext<u64>) -> Exit {
+    async fn run(&self, args: bool, cx: ChildContext<u64>) -> Exit {
+        let checkpoints = args;
         let mut count = cx.inherited()?.unwrap_or(0);
         // Later checkpoints must take precedence over this state.
         cx.hand_over(&count)?;
