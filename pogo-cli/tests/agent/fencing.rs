@@ -46,8 +46,14 @@ fn strict_programs_receive_their_fencing_token() {
 #[test]
 fn strict_programs_of_a_frozen_agent_stop_and_do_not_count_as_completed() {
     let dir = tempfile::tempdir().unwrap();
+    let healthy_agent = agent(dir.path());
     let agent = agent(dir.path());
     let script = "trap 'echo > $OUT.term; exit 0' TERM; echo $$ > $OUT; sleep 600 & wait";
+    // This program starts first, so it would be the first to stop if its deadline were not renewed.
+    let (mut args, renewed) = (shell(script), dir.path().join("renewed"));
+    args["env"] = json!({"OUT": renewed});
+    start(&healthy_agent, "renewed", &args, &["--strict"]);
+    wait_until_alive(&renewed, true);
     let files = programs(dir.path(), script).map(|(id, args)| {
         start(&agent, id, &args, &["--strict", "--restart", "transient"]);
         wait_until_alive(&dir.path().join(id), true);
@@ -68,6 +74,7 @@ fn strict_programs_of_a_frozen_agent_stop_and_do_not_count_as_completed() {
     for file in &files {
         wait_until_alive(file, true);
     }
+    assert!(!renewed.with_extension("term").exists());
 }
 
 #[test]

@@ -182,11 +182,12 @@ async fn leaving_member_answers_calls_in_flight_before_it_disconnects() {
     let mut test = Move::new();
     assert_eq!(test.call().await.unwrap(), "old");
     test.stop_old();
+    let mut closing = pin!(test.old.stop_listening());
+    assert!(closing.as_mut().now_or_never().is_none(), "the caller is still connected");
+    // The caller sends this request before it learns that the member is leaving.
     let mut call = pin!(test.call());
     assert!(call.as_mut().now_or_never().is_none());
-    timeout(Duration::from_millis(1), test.old.stop_listening())
-        .await
-        .expect("the caller disconnects");
+    timeout(Duration::from_millis(1), closing).await.expect("the caller disconnects");
     assert_pending(&mut call).await;
     test.announce_move();
     assert_eq!(call.await.unwrap(), "new");
