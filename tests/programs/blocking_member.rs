@@ -1,9 +1,9 @@
-//! A member of its own process, for the tests of stores: its strict child blocks its thread for ever and acts
-//! all the while, and the process ends itself where that goes on past the child's deadline (R16). At SIGTERM the
-//! member is shut down, and the process goes on.
+//! A member process whose strict child blocks its thread forever while it keeps printing. The
+//! process aborts if the child outlives its fencing deadline (R16). SIGTERM shuts down the member
+//! but not the process.
 //!
-//! Its arguments are a backend's URL, the member's name, and the child's id. It prints `runs with token TOKEN`,
-//! `acts at NANOSECONDS` of the machine's monotonic clock, and `is shut down`.
+//! Arguments: backend URL, member name, child ID. Prints `runs with token TOKEN`,
+//! `acts at NANOSECONDS` (monotonic clock) and `is shut down`.
 #![cfg_attr(unix, expect(clippy::print_stdout, reason = "the test reads what it prints"))]
 
 #[cfg(unix)]
@@ -16,7 +16,7 @@ mod program {
     use rustix::time::{ClockId, clock_gettime};
     use tokio::signal::unix::{SignalKind, signal};
 
-    /// Between two acts of the child.
+    /// Interval between the child's `acts at` lines.
     const PAUSE: Duration = Duration::from_millis(2);
 
     pub(super) async fn run() -> Result<(), Box<dyn Error>> {
@@ -62,6 +62,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     program::run().await
 }
 
-/// Processes are killed and read in another way there, and no test asks for it.
+/// Does nothing: the tests that use this program require Unix.
 #[cfg(not(unix))]
 fn main() {}

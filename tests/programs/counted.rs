@@ -1,6 +1,6 @@
-//! Three nodes do the same in every run, so that `scripts/counts.sh` can count what it takes.
+//! A deterministic three-node workload whose cost `scripts/counts.sh` measures.
 //!
-//! `counted CHILDREN [start] [failover] [join]` prints how many requests the nodes made of their backend.
+//! `counted CHILDREN [start] [failover] [join]` prints the number of backend requests.
 
 #![expect(clippy::print_stdout, reason = "the count is what it is for")]
 
@@ -12,7 +12,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let children: usize = arguments.next().ok_or("how many children?")?.parse()?;
     let mut specs = (0..children).map(spec).collect::<Result<_, _>>()?;
-    // Without a clock: valgrind takes away the page of the kernel through which that is read.
+    // Use a dummy clock, because Valgrind unmaps the vDSO that the real one needs.
     let mut cluster = Cluster::timed_by(3, || Duration::ZERO)?;
     for step in arguments {
         match step.as_str() {
@@ -21,7 +21,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             "join" => cluster.join("newcomer", 1)?,
             _ => return Err(format!("{step:?} is none of start, failover, join").into()),
         }
-        // A death right after a start would count against the children.
+        // A crash right after a start would count toward quarantining the children.
         cluster.advance(Duration::from_millis(1_100));
         if cluster.runs() != children {
             return Err(format!("{} of {children} run after {step}", cluster.runs()).into());

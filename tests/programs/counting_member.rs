@@ -1,10 +1,12 @@
-//! A member of its own process whose children count what they are asked to, for tests that kill, drain and cut off some
-//! of several.
+//! A member process that hosts counters, for testing calls during kills, drains and partitions.
 //!
-//! Its arguments are a backend's URL, the member's name and the mode of its children (`strict` or the size of a
-//! quorum). With a folder and the number of members that ask, it also starts 100 counters, asks
-//! them until the file `stop` appears in the folder, and puts into the folder what came of it. Once all have, it compares that with what the children have. It
-//! prints `takes part`, `has begun to ask`, and `counted:` with the figures, or ends with an error that says what is wrong.
+//! Arguments: backend URL, member name, mode (`strict` or a quorum size), and optionally a
+//! directory and the number of calling members.
+//!
+//! With the optional arguments, it starts 100 counters and calls them until the file `stop` appears
+//! in the directory. It then writes a report there and verifies the counters against all members'
+//! reports. It prints `takes part`, `has begun to ask` and `counted:` with the totals, or exits
+//! with an error.
 #![expect(clippy::print_stdout, reason = "the test reads what it prints")]
 
 use std::{
@@ -27,21 +29,21 @@ use tokio::{
 };
 
 const COUNTERS: u64 = 100;
-/// What each may take to end: where it is bound to a quorum its successor waits for so long.
+/// Shutdown grace period of a counter. In quorum mode it also delays the successor.
 const GRACE: Shutdown = Shutdown::Grace(Duration::from_millis(500));
-/// What a call waits at most: longer than a child needs to begin elsewhere.
+/// Call timeout, longer than a failover.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// How much later than that a call may return on a busy machine.
+/// How far a call may overrun its timeout on a busy machine.
 const SLACK: Duration = Duration::from_secs(2);
-/// Callers of each member, and how often each asks.
+/// Number of concurrent caller tasks per member.
 const CALLERS: u64 = 4;
 const EACH: Duration = Duration::from_millis(15);
-/// Whatever waits for others ends after this.
+/// Timeout for waiting on other members.
 const WITHIN: Duration = Duration::from_secs(60);
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Counts, and replies once the cluster has the sum.
+/// A counter that replies after its new value is checkpointed.
 struct Counter;
 
 impl Child for Counter {
@@ -56,7 +58,8 @@ impl Child for Counter {
             tokio::select! {
                 (add, reply) = cx.called::<Self>() => {
                     sum += add;
-                    // Who gets no reply does not know whether it counted.
+                    // If the checkpoint fails, send no reply, so the caller treats the outcome as
+                    // unknown.
                     if add == 0 || cx.keep(&sum).await.is_ok() {
                         reply.send(sum);
                     }
@@ -72,20 +75,20 @@ impl Callable for Counter {
     type Reply = u64;
 }
 
-/// What came of the calls to one child.
+/// Outcomes of the calls to one child.
 #[derive(Debug, Clone, Copy, Default)]
 struct Count {
-    /// It replied.
+    /// Number of acknowledged calls.
     done: u64,
-    /// It may have done it.
+    /// Number of failed calls that may have been applied.
     unsure: u64,
 }
 
-/// What came of all calls of one member.
+/// Outcomes of all calls made by one member.
 #[derive(Debug, Default)]
 struct Report {
     counts: BTreeMap<ChildId, Count>,
-    /// By the name of the error.
+    /// Number of errors of each kind.
     errors: BTreeMap<&'static str, u64>,
     longest: Duration,
 }
@@ -110,7 +113,7 @@ impl Report {
         } else if matches!(error, CallError::NoWay { .. }) {
             "no way"
         } else {
-            // Nothing else can come of a child that is there and takes what it is asked.
+            // No other error is valid for an existing child that accepts calls.
             return Err(format!("{id}: {error}").into());
         };
         *self.errors.entry(name).or_default() += 1;
@@ -137,7 +140,7 @@ impl Report {
     }
 }
 
-/// Asks one child after the other until `stop_file` exists.
+/// Calls the children round-robin until `stop_file` exists.
 async fn ask(
     member: Supervisor,
     ids: Arc<Vec<ChildId>>,
@@ -191,7 +194,7 @@ async fn ask_all(member: &Supervisor, stop_file: &Path) -> Result<Report, Failur
     Ok(all)
 }
 
-/// What all members that ask have put into the folder.
+/// Waits for the reports of all calling members and returns them.
 async fn reports(folder: &Path, askers: usize) -> Result<Vec<Value>, Failure> {
     let mut look = interval(Duration::from_millis(50));
     let until = Instant::now() + WITHIN;
@@ -212,7 +215,7 @@ async fn reports(folder: &Path, askers: usize) -> Result<Vec<Value>, Failure> {
     }
 }
 
-/// What a child has counted. It may still be on its way from a member that has just gone.
+/// Reads a counter's value, retrying because a failover may still be in progress.
 async fn sum(member: &Supervisor, id: &ChildId) -> Result<u64, Failure> {
     let until = Instant::now() + WITHIN;
     loop {
@@ -224,7 +227,7 @@ async fn sum(member: &Supervisor, id: &ChildId) -> Result<u64, Failure> {
     }
 }
 
-/// Compares what was told with what the children have.
+/// Checks each counter's value against the reported calls and returns a summary.
 async fn judge(member: &Supervisor, reports: &[Value]) -> Result<String, Failure> {
     let mut told: BTreeMap<String, Count> = BTreeMap::new();
     for counts in reports.iter().filter_map(|report| report["counts"].as_array()) {
@@ -277,7 +280,7 @@ async fn main() -> Result<(), Failure> {
     if let [folder, askers] = asks {
         let folder = Path::new(folder);
         let report = ask_all(&member, &folder.join("stop")).await?;
-        // Under its name it is there whole.
+        // Write and rename, so that readers never see a partial report.
         let draft = folder.join(name);
         fs::write(&draft, report.to_json().to_string())?;
         fs::rename(&draft, draft.with_extension("report"))?;

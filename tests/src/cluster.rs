@@ -1,7 +1,7 @@
-//! Real nodes over the pure hub in virtual time, with a count of what they do.
+//! Runs real nodes on the in-memory backend in virtual time and measures their work.
 //!
-//! No tokio and no clock but the one that counts: a change costs what the nodes spend on it, however busy the
-//! machine is otherwise. Children are ready and ended the moment that they are told to be.
+//! There is no async runtime, and only CPU time is measured, so machine load has little effect.
+//! Children start and stop instantly.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,21 +18,21 @@ use pogo_core::{
     time::{Now, Timestamp, WallTime},
 };
 
-/// What the nodes did.
+/// Counters for the work done by all nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Work {
     /// Inputs given to nodes.
     pub inputs: u64,
     /// Outputs taken from nodes.
     pub outputs: u64,
-    /// Those of them that go to the backend.
+    /// Outputs that are backend requests.
     pub requests: u64,
     /// Processor time spent in nodes.
     pub busy: Duration,
 }
 
 impl Work {
-    /// What was done since `earlier`.
+    /// Returns the work done since `earlier`.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Self {
         Self {
@@ -56,7 +56,7 @@ pub struct Cluster {
     last: RequestId,
 }
 
-/// One member: its node, and what is on the way to it.
+/// A member's node, pending inputs and running children.
 #[derive(Debug)]
 struct Member {
     name: MemberName,
@@ -71,18 +71,18 @@ struct Member {
 /// The kind of every child here.
 pub const KIND: &str = "worker";
 
-/// The `n`th child.
+/// Returns the ID of the `n`th child.
 ///
 /// # Errors
-/// None: such ids are always accepted.
+/// Never fails in practice: the generated IDs are valid.
 pub fn child(n: usize) -> Result<ChildId, IdError> {
     ChildId::new(format!("{KIND}/{n:06}"))
 }
 
-/// The spec of the `n`th child: arguments of a common size.
+/// Returns the spec of the `n`th child, with arguments of a typical size.
 ///
 /// # Errors
-/// None: such ids are always accepted.
+/// Never fails in practice: the generated IDs are valid.
 pub fn spec(n: usize) -> Result<ChildSpec, IdError> {
     let args =
         serde_json::json!({ "host": format!("10.0.{}.{}", n / 256 % 256, n % 256), "port": 80 });
@@ -90,18 +90,18 @@ pub fn spec(n: usize) -> Result<ChildSpec, IdError> {
 }
 
 impl Cluster {
-    /// A cluster of `members` members that have agreed on their views.
+    /// Creates a cluster of `members` members whose views have converged.
     ///
     /// # Errors
-    /// What the hub says to a join.
+    /// Fails if the backend rejects a join.
     pub fn new(members: u32) -> Result<Self, MembershipError> {
         Self::timed_by(members, processor_time)
     }
 
-    /// The same, with another clock for [`Work::busy`].
+    /// Like [`Self::new`], with a custom clock for [`Work::busy`].
     ///
     /// # Errors
-    /// What the hub says to a join.
+    /// Fails if the backend rejects a join.
     pub fn timed_by(members: u32, clock: fn() -> Duration) -> Result<Self, MembershipError> {
         let mut cluster = Self {
             clock,
@@ -119,10 +119,10 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Adds a member, which takes no part before `min_members` are seen.
+    /// Adds a member that becomes active once it sees `min_members` members.
     ///
     /// # Errors
-    /// What the hub says.
+    /// Fails if the name is invalid or the backend rejects the join.
     pub fn join(&mut self, name: &str, min_members: u32) -> Result<(), MembershipError> {
         self.boots += 1;
         let boot = BootId::from_random(self.boots << 64 | self.boots);
@@ -147,34 +147,34 @@ impl Cluster {
         Ok(())
     }
 
-    /// What all nodes have done so far.
+    /// Returns the total work done so far.
     pub const fn work(&self) -> Work {
         self.work
     }
 
-    /// What the nodes do for one change.
+    /// Applies `change` and returns the work that it caused.
     pub fn measure(&mut self, change: impl FnOnce(&mut Self)) -> Work {
         let began = self.work;
         change(self);
         self.work.since(began)
     }
 
-    /// The nodes of the members that live.
+    /// Returns the nodes of all live members.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.members.iter().map(|member| &member.node)
     }
 
-    /// Runs of all members.
+    /// Returns the number of running children in the cluster.
     pub fn runs(&self) -> usize {
         self.members.iter().map(|member| member.runs.len()).sum()
     }
 
-    /// Runs of the last member.
+    /// Returns the number of children running on the last member.
     pub fn runs_of_last(&self) -> usize {
         self.members.last().map_or(0, |member| member.runs.len())
     }
 
-    /// Asks the first member, and goes on until nothing is left to do.
+    /// Sends a request to the first member and runs the cluster until it is idle.
     pub fn ask(&mut self, request: Request) -> Option<Reply> {
         self.last = self.last.next();
         let input = Input::Client(self.last, request);
@@ -188,7 +188,7 @@ impl Cluster {
         self.ask(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false })
     }
 
-    /// Lets the run of a child fail where it runs, and waits until it runs again.
+    /// Fails a running child and advances time until it has restarted.
     pub fn fail(&mut self, child: &ChildId) {
         for member in &mut self.members {
             let Some(run) = member.runs.remove(child) else { continue };
@@ -200,7 +200,7 @@ impl Cluster {
         self.advance(Duration::from_millis(200));
     }
 
-    /// Kills the last member; the others know at once.
+    /// Crashes the last member. The others detect the crash immediately.
     pub fn crash_last(&mut self) {
         if let Some(member) = self.members.pop() {
             self.hub.crash(self.now, member.session, Crash::Noticed);
@@ -208,7 +208,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Lets the last member stop its children and leave.
+    /// Shuts down the last member gracefully.
     pub fn shut_down_last(&mut self) {
         if let Some(member) = self.members.last_mut() {
             member.inputs.push_back(Input::Shutdown);
@@ -218,12 +218,12 @@ impl Cluster {
         self.members.pop();
     }
 
-    /// The name of the last member.
+    /// Returns the name of the last member.
     pub fn last_name(&self) -> Option<&MemberName> {
         self.members.last().map(|member| &member.name)
     }
 
-    /// Lets time pass, deadline by deadline.
+    /// Advances virtual time, firing timers in order.
     pub fn advance(&mut self, by: Duration) {
         let until = self.now.mono + by;
         loop {
@@ -247,7 +247,7 @@ impl Cluster {
         self.now = Now { mono: self.now.mono.max(at), wall: WallTime::from_millis(wall) };
     }
 
-    /// Goes on until nothing is left to do at this time.
+    /// Processes all pending inputs without advancing time.
     fn settle(&mut self) {
         let mut quiet = false;
         while !quiet {
@@ -302,7 +302,7 @@ impl Member {
     }
 }
 
-/// The processor time that this thread has had: another program's turn in between does not count.
+/// Returns the CPU time used by the current thread.
 #[cfg(unix)]
 pub fn processor_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
@@ -310,7 +310,7 @@ pub fn processor_time() -> Duration {
     Duration::new(seconds, u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
-/// Time since the first call, where the system does not count a thread's own.
+/// Returns the time since the first call, as a fallback for per-thread CPU time.
 #[cfg(not(unix))]
 pub fn processor_time() -> Duration {
     static START: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();

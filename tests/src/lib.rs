@@ -1,12 +1,11 @@
-//! Tests that need more than one crate of the workspace.
+//! Shared helpers for tests that span several workspace crates.
 //!
-//! They are one binary, `tests/main.rs`, with one module for each subject: one binary links once, and a new subject is
-//! a new file and one `mod` line. Beside it stands `tests/stores`, which needs real servers. This library holds nothing
-//! but what several modules share.
+//! The tests are modules of one binary, `tests/main.rs`, to save link time. Tests that need real
+//! servers are in `tests/stores`.
 
 pub mod cluster;
 
-/// The code of `docs/library.md`, which is tested like that of every page of the API.
+/// Runs the examples in `docs/library.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/library.md")]
 pub struct Library;

@@ -1,5 +1,5 @@
-//! Children are asked without a pause while their members die and leave: what was acknowledged is counted,
-//! once, and every other call says what may have become of it.
+//! Calls children continuously while members crash and leave. Each acknowledged call must count
+//! exactly once, and each error must state whether the call may have run.
 
 use std::{
     collections::BTreeMap,
@@ -19,10 +19,10 @@ use crate::cluster::{
     Cluster, On, WITHIN, accepted, eventually, members_of, on_every_backend, running,
 };
 
-/// So long a child counts as one that has just started, and a bit.
+/// Period in which a crash is attributed to a newly started child, plus a margin.
 const FRESH: Duration = Duration::from_millis(1200);
 
-/// Counts, and replies once the cluster has the sum.
+/// A counter that replies after its new value is checkpointed.
 struct Counter;
 
 impl Child for Counter {
@@ -51,20 +51,20 @@ impl Callable for Counter {
     type Reply = u64;
 }
 
-/// What came of the calls to one child.
+/// Outcomes of the calls to one child.
 #[derive(Debug, Clone, Copy, Default)]
 struct Count {
-    /// It replied.
+    /// Number of acknowledged calls.
     done: u64,
-    /// It may have done it.
+    /// Number of failed calls that may have been applied.
     unsure: u64,
-    /// What it replied last.
+    /// Counter value in the latest reply.
     last: u64,
 }
 
 type Counts = BTreeMap<ChildId, Count>;
 
-/// Asks one child after the other until it is told to stop.
+/// Calls the children round-robin until `is_over` is set.
 async fn ask(member: Supervisor, ids: Arc<Vec<ChildId>>, is_over: Arc<AtomicBool>) -> Counts {
     let mut counts = Counts::new();
     for id in ids.iter().cycle() {
@@ -108,7 +108,7 @@ async fn acknowledged_calls_are_counted_once_while_members_die_and_leave(on: On)
             if own.is_empty() { Err(own) } else { Ok(()) }
         })
         .await;
-        // A death within a second after that would be held against the children.
+        // A crash within a second of their start would count toward quarantining the children.
         let since = Instant::now();
         eventually("they count as started", async || {
             let passed = since.elapsed();

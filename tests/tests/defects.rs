@@ -1,4 +1,4 @@
-//! What running Pogo 0.3.1 showed to be broken there, and must not be here: D1 to D8.
+//! Regression tests for eight defects (D1 to D8) observed in Elixir's Pogo 0.3.1.
 
 use std::time::{Duration, Instant};
 
@@ -36,7 +36,7 @@ async fn d1_terminate_then_start_of_one_id_ends_running(on: On) {
     running(&members[0], &spec.id).await;
     for round in 0..20 {
         let member = &members[round % 2];
-        // Neither waits for the other: they take effect in the order in which they were asked for.
+        // Concurrent requests take effect in the order in which they were submitted.
         let (ended, begun) =
             tokio::join!(member.terminate_child(&spec.id), member.start_child(spec.clone()));
         assert_eq!(ended.expect("taken"), Terminated::Accepted, "round {round}");
@@ -65,7 +65,7 @@ async fn d2_same_id_with_other_args_is_a_conflict_and_never_runs_with_them(on: O
         assert_eq!((id, Some(*present)), (spec.id.clone(), before.clone()));
         assert_eq!(seen(member, &spec.id).await, before, "nothing was changed");
     }
-    // Whoever takes over starts what was accepted.
+    // Each failover must use the originally accepted arguments.
     while members.len() > 1 {
         let at = holder(&members[0], &spec.id).await;
         let mut owner = None;
@@ -82,12 +82,11 @@ async fn d2_same_id_with_other_args_is_a_conflict_and_never_runs_with_them(on: O
     assert_eq!(args, [1, 1, 1]);
 }
 
-/// Ends the one run of a child and checks that no member ever starts it again, the holder's death
-/// included.
+/// Ends a child's run and checks that it never restarts, even after its member is gone.
 async fn end_is_final(on: On, test: &str, restart: Restart, order: Order, dies: bool) {
     let cluster = Cluster::on(on, test);
     let names = ["a", "b"];
-    // Full passes come often, as every tick was what started it again.
+    // Reconcile often, because the periodic sync is what restarted the child in Elixir's Pogo.
     let builder = |name| cluster.builder(name).sync_interval(Duration::from_millis(50));
     let a = cluster.mortal_of(builder("a")).await;
     let b = cluster.mortal_of(builder("b")).await;
@@ -118,7 +117,7 @@ async fn stays_ended(
     ended: ChildSpec,
     sibling: &ChildId,
 ) {
-    // The sibling shows that the survivor has taken over what there was to take over.
+    // Once the sibling runs on the survivor, the failover is complete.
     let all = std::slice::from_ref(sibling);
     cluster.settled(&[survivor], all).await;
     cluster.member("c").await.shutdown().await;
@@ -126,7 +125,7 @@ async fn stays_ended(
     assert_eq!(cluster.ledger.of(&ended.id).len(), 1, "one run, for ever");
     assert_eq!(seen(survivor, &ended.id).await, None);
 
-    // Final is not forbidden: asking anew starts it anew.
+    // A completed child can still be started again explicitly.
     accepted(survivor, [ended.clone()]).await;
     running(survivor, &ended.id).await;
     assert_eq!(cluster.ledger.of(&ended.id).len(), 2);
@@ -154,7 +153,7 @@ async fn d5_child_that_crashes_in_a_loop_harms_no_sibling(on: On) {
     accepted(&a, specs).await;
     cluster.settled(&[&a], &ids).await;
 
-    // More crashes within seconds than ended the whole supervisor there, by several at once.
+    // Crash several children at a rate that terminates the whole supervisor in Elixir's Pogo.
     let crashers: Vec<_> = (0..3).map(|n| of_kind("crasher", &format!("crasher/{n}"))).collect();
     accepted(&a, crashers.clone()).await;
     for crasher in &crashers {
@@ -226,7 +225,7 @@ async fn d6_failing_start_backs_off_and_ends_in_quarantine_that_every_member_sho
         assert_eq!(explained.child, child);
     }
 
-    // An operator ends the quarantine; nothing but the operator does within this test.
+    // A manual restart lifts the quarantine, which would not expire during this test.
     assert!(b.restart_child(&broken.id).await.expect("taken"));
     eventually("it is tried at once", async || {
         let runs = cluster.ledger.of(&broken.id);
@@ -261,7 +260,7 @@ async fn d7_planned_moves_never_overlap(on: On) {
     cluster.ledger.assert_no_overlap();
 }
 
-/// How many of these children `member` owns.
+/// Returns how many of `ids` placement assigns to `member`.
 fn share(ids: &[ChildId], member: &str, members: &[&str]) -> usize {
     ids.iter().filter(|id| owner_among(id, members) == member).count()
 }
@@ -283,7 +282,7 @@ async fn d8_drain_hands_every_child_over_and_loses_none(on: On) {
     let DrainOutcome::Drained(drained) = outcome else { panic!("not its own drain: {outcome:?}") };
     let moved = of_b.len();
     assert_eq!((drained.moved, drained.stopped, drained.left_behind), (of_b, vec![], vec![]));
-    // The drain ended only once all of them ran elsewhere.
+    // The drain returns only after all its children run on other members.
     let there = cluster.ledger.live();
     assert!(there.iter().all(|(_, at)| at.as_str() != "b"), "none is left behind: {there:?}");
     cluster.settled(&[&a, &c], &ids).await;
@@ -308,7 +307,7 @@ async fn d8_children_of_a_member_that_shuts_down_run_elsewhere_at_once(on: On) {
     println!("shutdown of a member with a half of 96 children: longest gap {gap:?}");
     record_latency("downtime of a moved child", gap, Duration::from_secs(1));
     cluster.ledger.assert_no_overlap();
-    // And each was told to stop rather than torn down.
+    // Each child was stopped gracefully, not aborted.
     let mut exits = 0;
     while let Ok(Some(item)) = timeout(WITHIN, told.next()).await {
         if let EventItem::Event(Event::RunExited { reason, .. }) = item {
@@ -320,7 +319,7 @@ async fn d8_children_of_a_member_that_shuts_down_run_elsewhere_at_once(on: On) {
 }
 
 async fn d8_joins_in_quick_succession_leave_no_child_waiting(on: On) {
-    // A child is given to the first joiner while the second, which owns it by then, comes in.
+    // A child can be moving to one new member when another joins and becomes its owner.
     for _ in 0..5 {
         let cluster = Cluster::on(on, "d8-joins").without_periodic_sync();
         let a = cluster.member("a").await;

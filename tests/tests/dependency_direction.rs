@@ -1,7 +1,7 @@
-//! The shape of the workspace: which crate may use which, and what the pure core must never pull in.
+//! Checks the dependencies between workspace crates, and that the core has no impure dependencies.
 //!
-//! An arrow may only point down, and only along the rows of [`LAYERS`]. The table names the crates of later backends
-//! too, so that adding one needs no change here, while a crate that nobody thought about fails the test.
+//! A crate may depend only on the lower layers listed for it in [`LAYERS`]. A crate that is missing
+//! from the table fails the test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
@@ -37,10 +37,10 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-test-support", &[]),
 ];
 
-/// Test code of a lower crate may also use the suites made for it; nothing that ships does.
+/// Test support crates that any crate may use as dev-dependencies.
 const TEST_ONLY: &[&str] = &["pogo-sim", "pogo-conformance", "pogo-test-support"];
 
-/// What the core without `runtime` must not reach: async runtimes, clocks, sources of randomness.
+/// Runtime, clock and randomness crates that the core may use only with the `runtime` feature.
 const IMPURE: &[&str] = &[
     "tokio",
     "async-std",

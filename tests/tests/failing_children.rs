@@ -1,5 +1,5 @@
-//! One child misbehaves among a hundred that do not, on three members: its siblings and the members
-//! are unharmed, and whoever looks sees what is wrong with it.
+//! Runs one faulty child among 100 healthy ones on three members. The fault must be visible on
+//! every member and affect nothing else.
 
 use std::{
     future::pending,
@@ -20,7 +20,7 @@ use crate::cluster::{
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// A child that does what its arguments say.
+/// A child that misbehaves in the way that its argument selects.
 struct Rogue {
     ledger: Ledger,
     gate: Gate,
@@ -55,7 +55,7 @@ impl Child for Rogue {
     }
 }
 
-/// Holds threads, and lets them go at the latest when the test ends.
+/// Blocks threads until it is opened, at the latest when the test ends.
 #[derive(Debug, Clone, Default)]
 struct Gate(Arc<(Mutex<bool>, Condvar)>);
 
@@ -73,7 +73,7 @@ impl Gate {
     }
 }
 
-/// Three members, a hundred healthy children, and room for one more.
+/// Three members with 100 healthy children, to which a test adds a faulty child.
 struct Society {
     cluster: Cluster,
     gate: Gate,
@@ -110,7 +110,7 @@ impl Society {
         Self { cluster, gate, members, streams, ids, identities }
     }
 
-    /// Asks for the rogue; also says which member owns it.
+    /// Starts the faulty child. Returns its spec and its owner's index.
     async fn add(&self, does: &str) -> (ChildSpec, usize) {
         let spec = ChildSpec::new::<Rogue>("r", &does.to_owned()).expect("a spec");
         let spec = spec.shutdown(Shutdown::Grace(Duration::from_millis(300)));
@@ -119,7 +119,7 @@ impl Society {
         (spec, NAMES.iter().position(|name| *name == owner).expect("a member"))
     }
 
-    /// Waits until every member shows the rogue like this.
+    /// Waits until the child's status satisfies `is` on every member.
     async fn all_show(&self, id: &ChildId, what: &str, is: impl Fn(&Status) -> bool) {
         for member in &self.members {
             eventually(what, async || {
@@ -130,7 +130,7 @@ impl Society {
         }
     }
 
-    /// How the next run of the rogue ends.
+    /// Waits for the next child exit on member `owner` and returns the reason.
     async fn exit(&mut self, owner: usize) -> ExitReason {
         next(&mut self.streams[owner], |event| match event {
             Event::RunExited { reason, completed, .. } => {
@@ -142,7 +142,7 @@ impl Society {
         .await
     }
 
-    /// Nobody but the rogue has noticed anything.
+    /// Asserts that the members and the healthy children were unaffected.
     async fn unharmed(&mut self) {
         for member in &self.members {
             let now: Vec<_> = members_of(member).await.into_iter().map(|it| it.id).collect();
@@ -153,7 +153,7 @@ impl Society {
             assert_eq!(child.restarts, 0, "{child:?}");
             assert_eq!(self.cluster.ledger.of(id).len(), 1, "{id} was touched");
         }
-        // Each member still does its work, the one with the rogue too.
+        // Every member can still start children, including the faulty child's owner.
         let mut late = Vec::new();
         for name in NAMES {
             let mut names = (0..).map(|n| steady(&format!("late{n}")));
@@ -167,7 +167,7 @@ impl Society {
         }
     }
 
-    /// The rogue is ended from a member that does not run it.
+    /// Terminates the faulty child through a member that does not run it.
     async fn terminate(&self, id: &ChildId, owner: usize) {
         let ended = self.members[(owner + 1) % 3].terminate_child(id).await.expect("taken");
         assert_eq!(ended, Terminated::Accepted);
@@ -180,7 +180,7 @@ impl Society {
     }
 }
 
-/// A rogue that ends by itself each time: back-off, then quarantine, with the reason.
+/// Checks that a repeatedly failing child backs off and is then quarantined with `reason`.
 async fn keeps_ending(does: &str, reason: ExitReason) {
     let mut society = Society::new(does).await;
     let (rogue, owner) = society.add(does).await;
@@ -293,7 +293,7 @@ async fn child_that_blocks_its_thread_in_its_start_is_shown_as_stuck_and_harms_n
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn args_that_a_member_cannot_decode_fail_the_child_there_and_harm_no_sibling() {
-    // The asker does not offer the kind, so nobody can tell before it is started.
+    // The requesting member does not register the kind, so it cannot validate the arguments.
     let cluster = Cluster::new("undecodable");
     let asker = cluster.member("asker").await;
     let rogue = Rogue { ledger: cluster.ledger.clone(), gate: Gate::default() };

@@ -1,7 +1,8 @@
-//! Work per change does not grow with the number of children, and an idle cluster does next to none.
+//! Checks that the work per change is independent of the child count, and that an idle cluster does
+//! almost no work.
 //!
-//! What nodes take and give is counted; their processor time has a wide margin for caches and for the logarithm of
-//! the trees. The figures themselves are in `cargo bench -p pogo-tests --bench scale`.
+//! Input and output counts must match exactly. CPU time has a wide margin for cache effects and
+//! logarithmic lookups. For measurements, run `cargo bench -p pogo-tests --bench scale`.
 
 use std::time::Duration;
 
@@ -10,9 +11,9 @@ use pogo_tests::cluster::{Cluster, Work, child, spec};
 
 const FEW: usize = 1_000;
 const MANY: usize = 16_000;
-/// Changes of one sort; the middle one counts.
+/// Number of samples for each median.
 const SAMPLES: usize = 51;
-/// How much dearer a change may be among 16 times as many children: far less than 16.
+/// Maximum allowed slowdown with 16 times as many children.
 const MARGIN: u32 = 3;
 
 fn cluster_of(children: usize) -> Cluster {
@@ -21,7 +22,7 @@ fn cluster_of(children: usize) -> Cluster {
         cluster.start((from..from + 1_000).map(|n| spec(n).unwrap()).collect());
     }
     assert_eq!(cluster.runs(), children);
-    // The deadlines of the start are over by then.
+    // Let all startup timers expire.
     cluster.advance(Duration::from_secs(120));
     cluster
 }
@@ -57,7 +58,7 @@ fn failure_of_one(cluster: &mut Cluster, children: usize) -> Work {
     middle(work)
 }
 
-/// What the end of the last member costs, per child that moved.
+/// Removes the last member and returns the CPU time per moved child.
 fn end_of_last(cluster: &mut Cluster, children: usize, end: fn(&mut Cluster)) -> Duration {
     let moved = u32::try_from(cluster.runs_of_last()).unwrap();
     let work = cluster.measure(end);

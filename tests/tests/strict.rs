@@ -1,4 +1,5 @@
-//! Strict on `memory://`: at most one instance, by a claim whose token grows with every holder.
+//! Tests strict mode on `memory://`: at most one instance runs, and each new holder gets a higher
+//! fencing token.
 
 use std::time::{Duration, Instant};
 
@@ -16,8 +17,7 @@ fn strict(cluster: &Cluster, name: &str) -> Builder {
     cluster.builder(name).exclusivity(Exclusivity::Strict)
 }
 
-/// No two holders at once, and whoever comes later has the higher token: what a guarded resource
-/// needs to tell them apart.
+/// Asserts that runs never overlap and that each new holder has a higher fencing token.
 fn assert_fenced(cluster: &Cluster) {
     cluster.ledger.assert_no_overlap();
     for (id, runs) in cluster.ledger.by_child() {
@@ -70,7 +70,7 @@ async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
     }
     cluster.settled(&[&a], &ids).await;
 
-    // Moves to those who join.
+    // Children move to new members.
     let b = cluster.mortal_of(strict(&cluster, "b")).await;
     let c = cluster.mortal_of(strict(&cluster, "c")).await;
     all_meet(&[Supervisor::clone(&a), Supervisor::clone(&b), Supervisor::clone(&c)]).await;
@@ -84,7 +84,7 @@ async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
     cluster.settled(&[&a, &b, &c], &ids).await;
     assert_listed_with_its_token(&c, &cluster, &ids).await;
 
-    // A crash, a shutdown, and the last one again under the name of the first.
+    // Crash one member, shut down another, then kill and restart the last under the same name.
     b.kill().await;
     cluster.settled(&[&a, &c], &ids).await;
     a.shutdown().await;
@@ -100,7 +100,7 @@ async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strict_children_of_an_evicted_member_stop_before_it_joins_again() {
-    // What was claimed stays claimed until the lease is over.
+    // Use a short TTL, because claims are held until the lease expires.
     let config = HubConfig { lease_ttl: Duration::from_secs(2), ..HubConfig::default() };
     let cluster = Cluster::with_config("evicted", config);
     let names = ["a", "b"];
@@ -132,7 +132,7 @@ async fn strict_children_of_an_evicted_member_stop_before_it_joins_again() {
         assert!(first.ended.is_some_and(|ended| ended <= back.1), "it ended before: {first:?}");
     }
     cluster.settled(&[&a, &b], &all_ids).await;
-    // What is not strict ran on all the while, and survives whatever was started beside it.
+    // The non-strict child was never interrupted and outlives any duplicate.
     let run = cluster.ledger.of(&available.id).remove(0);
     assert_eq!((run.ended, run.told), (None, None));
     cluster.ledger.assert_no_overlap_where(|id| ids.contains(id));

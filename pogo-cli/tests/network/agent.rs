@@ -1,4 +1,4 @@
-//! An agent as a process on a machine of its own.
+//! Runs an agent process in a network namespace.
 
 use std::{
     ffi::OsStr,
@@ -19,8 +19,8 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// Starts one with these further arguments; its log is `base` with the ending `log`, and is shown where the test
-    /// fails.
+    /// Starts an agent with extra arguments. It logs to `base` with the extension `log`. The log is
+    /// printed if the test fails.
     pub(crate) fn start<S: AsRef<OsStr>>(
         machine: &Namespace,
         name: &str,
@@ -33,7 +33,7 @@ impl Agent {
         Self::run(machine, program, base)
     }
 
-    /// Starts one by a command that is, or becomes, an agent.
+    /// Starts `program`, which must be an agent or `exec` one.
     pub(crate) fn run(machine: &Namespace, mut program: Command, base: &Path) -> Self {
         let log = base.with_extension("log");
         program.env("POGO_LOG", "info");
@@ -42,7 +42,7 @@ impl Agent {
         Self { process: machine.start(program), log }
     }
 
-    /// What it has logged so far, and those before it with the same `base`.
+    /// Returns the log, including the output of earlier agents with the same `base`.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -58,7 +58,7 @@ impl Drop for Agent {
     }
 }
 
-/// Asks the agent at a machine, over its own loopback.
+/// Queries the agent on `machine` through that machine's loopback interface.
 pub(crate) fn ask<T: Send + 'static>(
     machine: &Namespace,
     question: impl FnOnce(Interface) -> T + Send + 'static,

@@ -1,4 +1,4 @@
-//! Agents as processes, each on a machine of its own.
+//! A cluster of agent processes, each in its own network namespace.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +18,7 @@ use crate::{
     wait::eventually,
 };
 
-/// How long anything may take on a busy machine; what works needs a small part of it.
+/// Timeout for any wait, chosen generously for busy machines.
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
 
 const PORT: u16 = 7946;
@@ -29,19 +29,19 @@ pub(crate) struct Cluster {
     agents: Vec<Agent>,
     pub(crate) lan: Lan,
     pub(crate) spans: Spans,
-    /// Children that were asked for.
+    /// IDs of the children that should be running.
     pub(crate) children: BTreeSet<String>,
-    /// Goes last: it has the key, the spans and the logs.
+    /// Holds the key, span files and logs, so it must be dropped last.
     _folder: TempDir,
 }
 
 impl Cluster {
-    /// `count` agents that see each other by gossip, with this many idle children, each of which runs.
+    /// Starts `count` gossip agents and waits until `children` idle children are running.
     pub(crate) fn new(count: usize, children: usize) -> Self {
         Self::over("gossip", "key", count, children)
     }
 
-    /// The same over any backend whose members find each other, and take their key by this parameter.
+    /// Like `new`, for any peer-to-peer backend. `parameter` is the URL parameter for the key file.
     pub(crate) fn over(scheme: &str, parameter: &str, count: usize, children: usize) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let key = folder.path().join("pogo.key");
@@ -74,7 +74,8 @@ impl Cluster {
         self.settled();
     }
 
-    /// Waits until one instance of each child runs in the whole cluster, and every member lists it there. Returns it.
+    /// Waits until each child runs exactly once and all members list it correctly. Returns the
+    /// runs.
     pub(crate) fn settled(&mut self) -> BTreeMap<String, Run> {
         let all = self.all();
         eventually("each child runs once and every member lists that", WITHIN, || {
@@ -93,7 +94,7 @@ impl Cluster {
         });
     }
 
-    /// That each of `members` sees exactly these members.
+    /// Checks that each of `members` sees exactly `members`.
     pub(crate) fn each_sees(&self, members: &[usize]) -> Result<(), String> {
         let wanted: BTreeSet<_> = members.iter().map(|at| name(*at)).collect();
         for at in members {
@@ -106,7 +107,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// That a member lists exactly these runs, all of them ready.
+    /// Checks that member `at` lists exactly `runs`, all as running.
     fn lists(&self, at: usize, runs: &BTreeMap<String, Run>) -> Result<(), String> {
         let places = self.at(at, |agent| agent.places());
         let places = places.map_err(|error| format!("{}: {error}", name(at)))?;
@@ -118,7 +119,7 @@ impl Cluster {
         }
     }
 
-    /// Asks the agent at a machine.
+    /// Queries the agent on machine `at`.
     fn at<T: Send + 'static>(
         &self,
         at: usize,
@@ -132,7 +133,7 @@ fn name(at: usize) -> String {
     format!("m{at}")
 }
 
-/// The agent of a machine, with the first three as its seeds.
+/// Starts an agent on machine `at`, with the first three machines as seeds.
 fn start(
     lan: &Lan,
     at: usize,

@@ -1,5 +1,5 @@
-//! Members are killed, drained and cut off, and their children are asked all the while: what was
-//! acknowledged is counted once, every error is of its kind, and no call hangs.
+//! Calls children while members are killed, drained and partitioned. Each acknowledged call must
+//! count exactly once, errors must be of an expected kind, and no call may hang.
 
 use std::{
     fs::{self, File},
@@ -19,23 +19,23 @@ use crate::{
     wait::{eventually, throughout},
 };
 
-/// Those that ask, and live on.
+/// Number of members that make calls. They are never killed.
 const ASKERS: usize = 3;
-/// Those that are killed and drained.
+/// Indices of the members that are killed and drained.
 const MORTALS: [usize; 2] = [3, 4];
 const MEMBERS: usize = 6;
-/// More than half of them, where one is away.
+/// Quorum size: a majority that remains available with one member down.
 const QUORUM: &str = "4";
-/// Children that a death follows within a second on their start are held to have caused it.
+/// Pause between faults. A crash within a second of a child's start counts toward its quarantine.
 const CALM: Duration = Duration::from_millis(2500);
-/// More than a detection window of `preset=local`.
+/// Partition duration, longer than the detection window of `preset=local`.
 const CUT: Duration = Duration::from_secs(3);
 
 /// A process of `counting_member`, which is killed when this is dropped.
 #[derive(Debug)]
 struct Member {
     process: Child,
-    /// What it prints.
+    /// File that receives the process's stdout and stderr.
     out: PathBuf,
 }
 
@@ -44,7 +44,7 @@ impl Member {
         fs::read_to_string(&self.out).unwrap_or_default()
     }
 
-    /// Waits until it has printed this.
+    /// Waits until the output contains `what`.
     fn says(&self, what: &str, within: Duration) {
         eventually(&format!("a member prints {what:?}"), within, || {
             let said = self.said();
@@ -73,7 +73,7 @@ impl Drop for Member {
     }
 }
 
-/// One on each machine of a network.
+/// A cluster with one member on each machine of a network.
 struct Cluster {
     members: Vec<Member>,
     lan: Lan,
@@ -116,7 +116,7 @@ impl Cluster {
         Member { process: machine.start(program), out }
     }
 
-    /// Nothing happens for a while but that those who ask go on.
+    /// Asserts that the calling members keep running for `duration`.
     fn askers_live(&mut self, lasts: Duration) {
         let askers = &mut self.members[..ASKERS];
         throughout("those who ask live", lasts, || {
@@ -159,7 +159,7 @@ fn count_calls_under_faults(backend: fn(usize, &Path) -> String) {
             });
             cluster.askers_live(CALM);
         }
-        // One that asks, and one that does not.
+        // Alternate between isolating a non-calling and a calling member.
         cluster.cut_off([5, 2][round % 2]);
         cluster.askers_live(CALM);
     }

@@ -1,4 +1,4 @@
-//! An agent as the first process of a container, which the system treats unlike others.
+//! Tests an agent that runs as PID 1, where it must reap orphans and forward signals.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ use crate::{
 
 const WITHIN: Duration = Duration::from_secs(20);
 
-/// An agent with processes of its own around it, and nothing else of a container.
+/// An agent in its own PID namespace.
 struct Container {
     outside: Child,
     first: u32,
@@ -58,7 +58,7 @@ impl Drop for Container {
 #[test]
 fn first_process_of_a_container_buries_orphans_and_ends_as_its_agent_does() {
     let mut container = Container::start();
-    // Whoever starts a program in a container, as a health check, may leave a part of it behind.
+    // A command run in the container, such as a health check, can leave an orphan behind.
     let script = "sleep 1 & echo";
     let target = container.first.to_string();
     let mut visitor = mortal("nsenter");

@@ -1,10 +1,10 @@
-//! The demo on a machine that is so busy that a thread waits long for its turn.
+//! Tests `pogo demo` under long scheduling delays.
 
 use serde_json::Value;
 
 use crate::namespace::mortal;
 
-/// The others have taken over long before the thread that killed gets to look at the clock.
+/// Delays the return from `kill`, so that failover completes before the demo reads the clock.
 #[test]
 fn demo_that_is_held_up_right_after_a_kill_counts_no_duplicates() {
     let output = mortal("strace")

@@ -1,4 +1,4 @@
-//! Asking an agent over HTTP, as any program could: nothing of the client under test is used here.
+//! A minimal HTTP client for the agent API, independent of the client under test.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,10 +9,10 @@ use std::{
 
 use serde_json::{Value, json};
 
-/// Long beside what an answer takes.
+/// Connect and read timeout.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The HTTP interface of an agent.
+/// A client for one agent's HTTP API.
 #[derive(Debug, Clone)]
 pub(crate) struct Interface {
     pub(crate) address: SocketAddr,
@@ -20,13 +20,13 @@ pub(crate) struct Interface {
 }
 
 impl Interface {
-    /// The names of the members that it sees.
+    /// Returns the names of the members that the agent sees.
     pub(crate) fn members(&self) -> io::Result<BTreeSet<String>> {
         let members = self.ask("GET", "/v1/members", &Value::Null)?;
         Ok(each(&members).map(|member| text(&member["id"]["name"])).collect())
     }
 
-    /// Where children run, by their ids; an error names one that is not ready anywhere.
+    /// Returns each child's member, keyed by child ID. Fails if a child is not running.
     pub(crate) fn places(&self) -> io::Result<BTreeMap<String, String>> {
         let children = self.ask("GET", "/v1/children", &Value::Null)?;
         if let Some(other) = each(&children).find(|child| child["status"]["state"] != "running") {
@@ -35,7 +35,7 @@ impl Interface {
         Ok(each(&children).map(|child| (text(&child["id"]), text(&child["member"]))).collect())
     }
 
-    /// Asks for children that do nothing, and were never asked for before.
+    /// Starts idle children. The IDs must be new.
     pub(crate) fn start<'a>(&self, ids: impl IntoIterator<Item = &'a String>) {
         let spec = |id| json!({ "id": id, "kind": "idle", "args": null });
         let specs: Value = ids.into_iter().map(spec).collect();
@@ -43,7 +43,7 @@ impl Interface {
         assert!(each(&outcomes).all(|it| it["result"] == "accepted"), "{outcomes}");
     }
 
-    /// Sends a request; an answer that is no success is an error that says what it was.
+    /// Sends a request and parses the JSON response. Any status other than 200 is an error.
     pub(crate) fn ask(&self, method: &str, path: &str, body: &Value) -> io::Result<Value> {
         let answer = self.exchange(method, path, &body.to_string())?;
         let refused = || io::Error::other(format!("{method} {path}: {answer}"));

@@ -1,6 +1,6 @@
-//! The program `pogo` on several machines: network namespaces that can be cut off from each other, and containers.
+//! Tests the `pogo` binary across network namespaces and containers.
 //!
-//! Apart from the other tests because of what it takes: `scripts/test.sh --help` says what that is.
+//! This is a separate test binary because it has extra prerequisites. See `scripts/test.sh --help`.
 #![cfg(target_os = "linux")]
 
 #[cfg(test)]

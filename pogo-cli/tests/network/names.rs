@@ -1,4 +1,4 @@
-//! Names on real hosts: a host that was lost, and is back after another has taken its name; and who leaves last.
+//! Tests member name conflicts after a host is replaced, and the last member's shutdown warning.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,15 +23,15 @@ use crate::{
 
 const PORT: u16 = 7946;
 
-/// `preset=local`.
+/// Failure detection window of `preset=local`.
 const DETECTION: Duration = Duration::from_secs(1);
-/// R8: what a second instance may last after a division, beyond detection.
+/// Time beyond failure detection that a duplicate may run after a partition heals (R8).
 const SETTLING: Duration = Duration::from_secs(1);
 
-/// What is said where another member has a member's name.
+/// Log message for a member name conflict.
 const NAME_TAKEN: &str = "another member has taken this member's name";
 
-/// Machines, some with an agent, whose names the test chooses.
+/// Machines on which a test can start agents under chosen names.
 struct Hosts {
     agents: BTreeMap<usize, Agent>,
     lan: Lan,
@@ -92,7 +92,7 @@ impl Hosts {
         self.run_on(machines);
     }
 
-    /// Waits until each child runs once on these machines, and none of them runs nothing.
+    /// Waits until each child runs once on `machines` and each machine runs at least one child.
     fn run_on(&mut self, machines: &[usize]) {
         eventually("each child runs once, and every member some", WITHIN, || {
             self.spans.read();
@@ -106,7 +106,7 @@ impl Hosts {
         });
     }
 
-    /// Where every child runs, if the first three agents say the same of it.
+    /// Returns each child's member if the first three agents agree.
     fn agreed_places(&self) -> Result<BTreeMap<String, String>, String> {
         let places = |at| self.ask(at, |agent| agent.places()).map_err(|it| it.to_string());
         let (first, second, third) = (places(0)?, places(1)?, places(2)?);
@@ -119,7 +119,7 @@ impl Hosts {
         self.agents[&at].log()
     }
 
-    /// Has an agent leave as an operator would, and waits for its end.
+    /// Sends SIGTERM to an agent and waits for it to exit.
     fn leave(&mut self, at: usize) {
         let agent = self.agents.get_mut(&at).expect("an agent");
         kill_process(Pid::from_child(&agent.process), Signal::TERM).expect("it runs");
@@ -131,8 +131,8 @@ impl Hosts {
     }
 }
 
-/// Cuts the member at machine `lost` of three off, starts another under its name on a fourth machine, and heals the
-/// network.
+/// Isolates member `lost` of three, starts a replacement with the same name on a fourth machine,
+/// and heals the partition.
 fn come_back_to_a_taken_name(lost: usize, seeds: &[usize]) {
     let mut hosts = Hosts::new(4);
     let names = ["m0", "m1", "m2"];
@@ -197,7 +197,7 @@ fn host_that_is_back_within_a_moment_has_its_name_and_its_children_again() {
     hosts.sees(0, &names);
     hosts.start_children(0, 30, &[0, 1, 2]);
     let before = eventually("all say the same", WITHIN, || hosts.agreed_places());
-    // Killed, as by the loss of its power.
+    // Dropping the agent kills it without a graceful leave.
     drop(hosts.agents.remove(&2));
     hosts.start(2, "m2", &[0, 1, 2]);
     eventually("each child is where it was", WITHIN, || match hosts.agreed_places() {

@@ -1,7 +1,7 @@
-//! A network namespace of the test's own: a machine as far as the network goes.
+//! Network namespaces that act as separate machines.
 //!
-//! It has no name. The process that holds it open ends when its standard input closes, so nothing is left behind by
-//! a test that panics or is killed.
+//! Each namespace is anonymous. The process that keeps it alive exits when its stdin closes, so a
+//! test that panics or is killed leaks nothing.
 
 use std::{
     ffi::OsStr,
@@ -19,26 +19,26 @@ use tempfile::TempDir;
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Starts a program that sees files of a folder in place of those of /etc with their names.
+/// Shell script that bind-mounts a directory's files over those in /etc, then runs a program.
 const WITH_FILES: &str = r#"
 for file in "$1"/*; do mount --bind "$file" "/etc/${file##*/}" || exit; done
 shift
 exec "$@"
 "#;
 
-/// A network namespace, and a thread in it that works for the test.
+/// A network namespace with a worker thread inside it.
 #[derive(Debug)]
 pub(crate) struct Namespace {
     holder: Child,
     jobs: mpsc::Sender<Job>,
-    /// Its own files of /etc, once there are any.
+    /// Overrides for files in /etc, created on first use.
     files: OnceLock<TempDir>,
 }
 
 impl Namespace {
-    /// One with nothing but its loopback, which is up.
+    /// Creates a namespace with only a loopback interface.
     pub(crate) fn new() -> Self {
-        // `cat` gives back what it is sent, which shows that the namespace is there, and ends with its input.
+        // An echo from `cat` confirms that the namespace exists. `cat` exits when its stdin closes.
         let mut holder = Command::new("unshare")
             .args(["--net", "cat"])
             .stdin(Stdio::piped())
@@ -57,12 +57,12 @@ impl Namespace {
         namespace
     }
 
-    /// The process that holds it: what other programs know it by.
+    /// Returns the PID by which tools such as `ip` identify this namespace.
     pub(crate) fn pid(&self) -> u32 {
         self.holder.id()
     }
 
-    /// Runs `work` in it, always on the same thread: sockets that it opens and programs that it starts belong to this
+    /// Runs `work` on the worker thread, so that its sockets and processes belong to this
     /// namespace.
     pub(crate) fn inside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let (answer, answered) = mpsc::sync_channel(1);
@@ -71,7 +71,7 @@ impl Namespace {
         answered.recv().expect("the work inside did not panic")
     }
 
-    /// Carries out commands of `ip`, all at once.
+    /// Runs a batch of `ip` commands in the namespace.
     pub(crate) fn ip<S: AsRef<str>>(&self, commands: impl IntoIterator<Item = S>) {
         let commands: Vec<_> = commands.into_iter().map(|it| it.as_ref().to_owned()).collect();
         let text = commands.join("\n") + "\n";
@@ -83,13 +83,13 @@ impl Namespace {
         succeeded(&output, &commands.join("; "));
     }
 
-    /// Gives programs that are started from now on a file of their own in place of one of /etc, as `hosts`.
+    /// Overrides a file in /etc, such as `hosts`, for programs started later.
     pub(crate) fn file(&self, name: &str, text: &str) {
         let folder = self.files.get_or_init(|| tempfile::tempdir().expect("a folder"));
         fs::write(folder.path().join(name), text).expect("a file");
     }
 
-    /// A program that sees the files of this machine, and is [`mortal`].
+    /// Returns a [`mortal`] command that sees this machine's /etc overrides.
     pub(crate) fn program(&self, program: &str) -> Command {
         let Some(files) = self.files.get() else { return mortal(program) };
         let mut command = mortal("unshare");
@@ -97,12 +97,12 @@ impl Namespace {
         command
     }
 
-    /// Starts a program in it. One that is [`mortal`] dies at the latest when this is dropped.
+    /// Spawns `program` in the namespace. A [`mortal`] command is killed when `self` is dropped.
     pub(crate) fn start(&self, mut program: Command) -> Child {
         self.inside(move || program.spawn().expect("the program starts"))
     }
 
-    /// A rule of `iptables`, as in `INPUT -p tcp -j REJECT`, until the guard is dropped.
+    /// Adds an iptables rule, such as `INPUT -p tcp -j REJECT`, until the guard is dropped.
     pub(crate) fn firewall(&self, rule: &str) -> Loss {
         let rule = rule.split_whitespace().map(str::to_owned).collect();
         let loss = Loss { jobs: self.jobs.clone(), rule };
@@ -110,15 +110,14 @@ impl Namespace {
         loss
     }
 
-    /// Loses whatever comes in from `peer` (only of `protocol`, if one is named), until the guard is dropped. The
-    /// sender notices nothing.
+    /// Silently drops packets from `peer`, optionally for one protocol, until the guard is dropped.
     pub(crate) fn lose_from(&self, peer: Ipv4Addr, protocol: Option<&str>) -> Loss {
         let protocol = protocol.map(|it| format!("-p {it}")).unwrap_or_default();
         self.firewall(&format!("INPUT -s {peer} {protocol} -j DROP"))
     }
 }
 
-/// Runs `work` on the thread that takes these jobs.
+/// Runs `work` on the worker thread behind `jobs` and returns the result.
 fn run<T: Send + 'static>(
     jobs: &mpsc::Sender<Job>,
     work: impl FnOnce() -> T + Send + 'static,
@@ -129,14 +128,15 @@ fn run<T: Send + 'static>(
     answered.recv().expect("the work inside did not panic")
 }
 
-/// A program that is killed when the thread that starts it ends, so also when this process is killed.
+/// Returns a command whose process is killed when the spawning thread exits, even if the test is
+/// killed.
 pub(crate) fn mortal(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(program);
     command
 }
 
-/// Gives the thread that lives in the namespace of `holder` its work, until the sender is dropped.
+/// Spawns a worker thread in `holder`'s namespace. It runs jobs until the sender is dropped.
 fn work_inside(holder: &Child) -> mpsc::Sender<Job> {
     let path = format!("/proc/{}/ns/net", holder.id());
     let namespace = File::open(&path).expect("the holder has a network namespace");
@@ -159,7 +159,7 @@ impl Drop for Namespace {
     }
 }
 
-/// A rule of a firewall; it ends when this is dropped.
+/// A guard that removes a firewall rule on drop.
 #[derive(Debug)]
 #[must_use = "the rule ends when this is dropped"]
 pub(crate) struct Loss {

@@ -1,4 +1,5 @@
-//! Divisions of a cluster of real processes: Horde's netsplit, again and again, and links that fail in part.
+//! Tests real processes under repeated partitions (Horde's netsplit scenario) and partial link
+//! failures.
 
 use std::{thread, time::Duration};
 
@@ -6,15 +7,16 @@ use pogo_test_support::{by_tier, record_latency};
 
 use crate::{cluster::Cluster, lan::Lan, spans::now, wait::throughout};
 
-/// `preset=local`.
+/// Failure detection window of `preset=local`.
 const DETECTION: Duration = Duration::from_secs(1);
-/// R8: what a superseded instance may last after a division, beyond detection; its own shutdown takes no time.
+/// Time beyond failure detection that a duplicate may run after a partition heals (R8). These
+/// children stop instantly.
 const SETTLING: Duration = Duration::from_secs(1);
-/// Over libp2p a dial that was begun before the division ended may have to be given up first.
+/// Extra time for a libp2p dial that began during the partition to time out.
 #[cfg(feature = "libp2p")]
 const DIAL: Duration = Duration::from_millis(1100);
 
-/// Divides the cluster `rounds` times; another part of it is cut off each time.
+/// Partitions and heals the cluster `rounds` times, isolating a different minority each time.
 fn divide_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize, rounds: usize) {
     let members = cluster.all().len();
     let all = cluster.all();
@@ -53,7 +55,7 @@ fn divide_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize, ro
     println!("  one instance of each was left after {}", spread(heals));
 }
 
-/// The figures of a distribution.
+/// Formats the minimum, median, 90th percentile and maximum of `times`.
 fn spread(mut times: Vec<Duration>) -> String {
     times.sort_unstable();
     let at = |part: usize| times[(times.len() - 1) * part / 100].as_millis();
@@ -62,7 +64,7 @@ fn spread(mut times: Vec<Duration>) -> String {
 
 #[test]
 fn one_of_three_is_cut_off_repeatedly_and_each_time_the_same_instances_survive() {
-    // A member that hears nobody is slow to call the others dead, so clusters share the time.
+    // An isolated member is slow to declare its peers failed, so run the clusters in parallel.
     thread::scope(|scope| {
         for _ in 0..by_tier(1, 4) {
             scope.spawn(|| divide_and_heal(Cluster::new(3, 30), DETECTION, 1, by_tier(3, 5)));
@@ -110,8 +112,8 @@ fn cut_of_any_length_around_detection_loses_nothing() {
     }
 }
 
-/// That for several detection windows every member sees every other and no child is touched, though each of `machines` loses what the other
-/// sends to it.
+/// Drops packets for each `(to, from)` pair for several detection windows. Asserts that no member
+/// is declared failed and no child restarts.
 fn nobody_is_missed(machines: &[(usize, usize)], protocol: Option<&str>) {
     let mut cluster = Cluster::new(3, 30);
     let (all, before) = (cluster.all(), cluster.settled());

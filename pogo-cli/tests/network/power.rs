@@ -1,5 +1,5 @@
-//! Stops of a whole cluster: all agents are killed at once while others write, and with `data` what
-//! was accepted is there after the next start.
+//! Kills all agents at once during writes. With `data=DIR`, acknowledged changes must survive the
+//! restart.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,18 +30,18 @@ use crate::{
 
 const AGENTS: u16 = 3;
 
-/// What was asked of a child last, as far as the answer came.
+/// A child's expected state, based on the last request for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Started,
     Terminated,
-    /// Whoever asked was cut short: either is right.
+    /// The request was not acknowledged, so either state is valid.
     Open,
 }
 
 type Fates = BTreeMap<String, Fate>;
 
-/// Numbers from a seed (`SplitMix64`).
+/// A seeded random number generator (`SplitMix64`).
 struct Dice(u64);
 
 impl Dice {
@@ -105,7 +105,7 @@ fn write(mut dice: Dice, name: &str, accepted: &AtomicU32) -> Fates {
     fates
 }
 
-/// Kills all agents at once when so many changes were accepted.
+/// Runs concurrent writers and kills all agents after a random number of acknowledged changes.
 fn kill_while_writing(machine: &Namespace, agents: &[Agent], stop: u64) -> Fates {
     let pids: Vec<u32> = agents.iter().map(|agent| agent.process.id()).collect();
     machine.inside(move || {
@@ -128,8 +128,7 @@ fn kill_while_writing(machine: &Namespace, agents: &[Agent], stop: u64) -> Fates
     })
 }
 
-/// Puts after the last write of an agent what a write may leave behind that was cut short: a part of
-/// a frame, garbage, both, or nothing.
+/// Simulates a torn write by appending a partial frame, garbage, both or nothing to `file`.
 fn tear(file: &Path, dice: &mut Dice) {
     let history = fs::read(file).expect("the records");
     let frames = history.windows(4).rposition(|it| it == [0xf5, b'p', b'g', 0x1e]);
@@ -142,7 +141,7 @@ fn tear(file: &Path, dice: &mut Dice) {
     file.write_all(&torn).expect("room");
 }
 
-/// Whether every agent lists exactly the children that are to run.
+/// Checks that every agent lists all members and acknowledged children. Returns the listed IDs.
 fn is_back(machine: &Namespace, fates: &Fates) -> Result<BTreeSet<String>, String> {
     let lists = machine.inside(|| {
         (0..AGENTS).map(|at| (interface(at).members(), interface(at).places())).collect::<Vec<_>>()
@@ -207,7 +206,7 @@ fn all_killed_at_once_lose_nothing_that_was_accepted_and_revive_nothing() {
     );
 }
 
-/// The disk is a small one of the agent's own. It is full, and later has room again.
+/// Fills a small private tmpfs that holds the agent's data, then frees the space.
 #[test]
 fn full_disk_ends_nothing_and_gets_all_records_once_it_has_room() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -1,10 +1,10 @@
-//! The processes of this machine, as it lists them.
+//! Helpers for finding and signalling local processes.
 
 use std::fs;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Every process below these.
+/// Returns the PIDs of all descendants of `roots`.
 pub(crate) fn below(tops: &[u32]) -> Vec<u32> {
     let parents: Vec<(u32, u32)> = fs::read_dir("/proc")
         .expect("a list of processes")
@@ -24,11 +24,11 @@ pub(crate) fn below(tops: &[u32]) -> Vec<u32> {
     found.split_off(tops.len())
 }
 
-/// Sends a signal to each of them.
+/// Sends `signal` to each process.
 pub(crate) fn send(signal: Signal, processes: &[u32]) {
     for process in processes {
         let process = Pid::from_raw(i32::try_from(*process).expect("a process id"));
-        // It may have ended meanwhile.
+        // The process may already have exited.
         let _ = kill_process(process.expect("a process id"), signal);
     }
 }

@@ -1,4 +1,4 @@
-//! The commands of the manual, pasted as they stand into a fresh shell.
+//! Runs the manual's commands verbatim in a fresh shell.
 
 use std::{
     fs,
@@ -9,12 +9,12 @@ use std::{
 
 use crate::namespace::Namespace;
 
-/// The blocks of commands below a heading of a page, which is named by its path in the project.
+/// Returns the shell code blocks under `heading`. `page` is relative to the workspace root.
 pub(crate) fn blocks(page: &str, heading: &str) -> Vec<String> {
     code(page, heading, "sh")
 }
 
-/// The same for blocks of any language.
+/// Returns the code blocks in `language` under `heading`.
 fn code(page: &str, heading: &str, language: &str) -> Vec<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(page);
     let page = fs::read_to_string(path).expect("the page");
@@ -25,11 +25,11 @@ fn code(page: &str, heading: &str, language: &str) -> Vec<String> {
     blocks.map(str::to_owned).collect()
 }
 
-/// What puts the program in the path, as the section on services has it.
+/// The manual's command for adding `pogo` to `PATH`.
 const IN_PATH: &str = "export PATH=\"$PWD/target/release:$PATH\"\n";
 
-/// A shell as somebody has it who has just logged in and built the program in `folder`, where it begins; `program` is the
-/// shell to be.
+/// Configures the shell `program` to run `commands` in a clean environment, as if `pogo` had just
+/// been built in `dir`.
 pub(crate) fn fresh_shell(mut program: Command, folder: &Path, commands: &str) -> Command {
     let built = folder.join("target/release");
     if !built.exists() {
@@ -43,8 +43,8 @@ pub(crate) fn fresh_shell(mut program: Command, folder: &Path, commands: &str) -
     program
 }
 
-/// Does these commands on a machine of their own, and returns what they said. Whatever fails, the agent that they
-/// begin first ends with its shell.
+/// Runs `commands` in a new namespace and returns their stdout. The first background job, the
+/// agent, is killed when the shell exits.
 fn said(folder: &Path, commands: &str) -> String {
     let commands = format!("trap 'kill -9 %1 2>/dev/null || :' EXIT\n{commands}wait %1\n");
     let machine = Namespace::new();

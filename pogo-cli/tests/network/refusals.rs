@@ -1,4 +1,5 @@
-//! Refused and forgotten connections: a process that lives is nobody's death, and one that was killed is at once.
+//! Tests refused and blackholed connections. A live member must not be declared failed, and a
+//! killed one must be detected immediately.
 
 use std::{
     collections::BTreeSet,
@@ -24,11 +25,12 @@ use crate::{
     wait::{eventually, throughout},
 };
 
-/// `preset=local`.
+/// Failure detection window of `preset=local`.
 const DETECTION: Duration = Duration::from_secs(1);
 const PORT: u16 = 7946;
 
-/// That under these rules of machine 1 every member sees every other and no child is touched, and that new ones start.
+/// Applies firewall rules to machine 1. Asserts that no member fails, no child moves, and new
+/// children start.
 fn nobody_dies(rules: &[&str]) {
     let mut cluster = Cluster::new(3, 30);
     let (all, before) = (cluster.all(), cluster.settled());
@@ -63,7 +65,7 @@ fn member_that_refuses_streams_and_datagrams_of_one_other_is_not_held_to_be_dead
     ]);
 }
 
-/// The connections of this thread's machine with `peer`: the ports here and there.
+/// Returns the local and remote ports of this namespace's gossip connections to `peer`.
 fn connections(peer: Ipv4Addr) -> BTreeSet<(u16, u16)> {
     let table = fs::read_to_string("/proc/thread-self/net/tcp").expect("the connections");
     let end = |text: &str| {
@@ -157,7 +159,7 @@ fn member_whose_address_changes_is_reached_at_the_new_one_and_keeps_its_children
     eventually("the members see each other again", WITHIN, all_see_all);
 }
 
-/// Agents on machines of their own, of which the last may have something in front.
+/// Three agents on separate machines. The last one can be behind a proxy.
 struct Trio {
     agents: Vec<Agent>,
     lan: Lan,
@@ -167,7 +169,8 @@ struct Trio {
 }
 
 impl Trio {
-    /// The last one is reached by the port `front`; it waits for the others, so that all links go that way.
+    /// Starts the agents. The last one advertises port `front` and has no seeds, so all its
+    /// connections use that port.
     fn new(lan: Lan, front: u16, preset: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let key = folder.path().join("pogo.key");
@@ -214,7 +217,8 @@ impl Trio {
     }
 }
 
-/// With `preset=lan` a silent member is suspected for three seconds before it is dead, which leaves a busy machine room.
+/// With `preset=lan`, detection by timeout takes three seconds. That distinguishes it from
+/// immediate detection even on a busy machine.
 #[test]
 fn killed_member_is_noticed_at_once() {
     let mut trio = Trio::new(Lan::new(3), PORT, "lan");
@@ -225,7 +229,7 @@ fn killed_member_is_noticed_at_once() {
     record_latency("failover after a kill", took, Duration::from_secs(3));
 }
 
-/// A counter of the system of this thread's machine.
+/// Reads a kernel SNMP counter of the current network namespace.
 fn counted(protocol: &str, name: &str) -> u64 {
     let table = fs::read_to_string("/proc/thread-self/net/snmp").expect("the counters");
     let mut rows = table.lines().filter(|it| it.starts_with(protocol)).map(str::split_whitespace);
@@ -234,7 +238,8 @@ fn counted(protocol: &str, name: &str) -> u64 {
     value.parse().expect("a number")
 }
 
-/// A machine refuses only a few datagrams in a row, and the next death there is proven by one of those.
+/// ICMP port-unreachable replies are rate limited. Redials must not use up the replies needed to
+/// detect the next crash on that host.
 #[test]
 fn seed_and_member_that_are_down_are_dialled_without_a_datagram() {
     let mut trio = Trio::new(Lan::new(3), PORT, "local");
@@ -252,7 +257,7 @@ fn seed_and_member_that_are_down_are_dialled_without_a_datagram() {
     });
 }
 
-/// Something in front of an agent that passes on streams, and no datagrams.
+/// A proxy in front of an agent that forwards TCP but not UDP.
 struct Proxy {
     at: SocketAddr,
     closes: Arc<AtomicBool>,
@@ -261,7 +266,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    /// To be called inside the machine.
+    /// Starts forwarding from `at` to `to`. Call this inside the machine's namespace.
     fn open(at: SocketAddr, to: SocketAddr) -> Self {
         let listener = TcpListener::bind(at).expect("a free port");
         let (closes, streams) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::default()));
@@ -278,7 +283,7 @@ impl Proxy {
         Self { at, closes, streams, door }
     }
 
-    /// Nobody listens there from now on, and all that it passed on ends. To be called inside the machine.
+    /// Closes the listener and all connections. Call this inside the machine's namespace.
     fn close(self) {
         self.closes.store(true, Ordering::SeqCst);
         drop(TcpStream::connect(self.at));
@@ -286,7 +291,7 @@ impl Proxy {
         let streams = self.streams.lock().expect("no panic");
         assert!(!streams.is_empty(), "nobody came this way");
         for stream in streams.iter() {
-            // It may have ended by itself.
+            // The connection may already be closed.
             drop(stream.shutdown(Shutdown::Both));
         }
     }

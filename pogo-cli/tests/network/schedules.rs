@@ -1,4 +1,5 @@
-//! A program that is due every second, on agents that are killed over and over: each due time is run once.
+//! Runs a program scheduled every second while agents are killed. No scheduled run may execute
+//! twice.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
@@ -49,12 +50,12 @@ fn each_due_time_is_run_once_however_many_agents_die() {
         counts.len(),
         missing.len()
     );
-    // A round that was cut off is not run again: nobody knows how far it came.
+    // An interrupted run is not retried, because its progress is unknown.
     assert!(missing.len() <= kills, "{missing:?}");
     assert!(missing.windows(2).all(|pair| pair[1] > pair[0] + 1), "one at a time: {missing:?}");
 }
 
-/// How often each due time was run, in seconds since 1970.
+/// Counts the runs for each scheduled time, keyed by Unix seconds.
 fn counts(rounds: &str) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();
     for due in rounds.lines() {

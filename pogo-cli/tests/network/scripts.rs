@@ -1,8 +1,8 @@
-//! Hundreds of scripts, each with processes of its own, on agents that are killed over and over: never two of
-//! one script at once, none missing, nothing left.
+//! Runs many scripts with subprocesses while agents are killed. No script may be duplicated, go
+//! missing or leak processes.
 //!
-//! A script and all that it starts hold one lock. So a successor that finds it taken has found something alive
-//! of the run before.
+//! A script and its subprocesses share a file lock. If a new run finds it locked, part of the
+//! previous run is still alive.
 
 use std::{
     collections::BTreeMap,
@@ -26,16 +26,16 @@ use crate::{
 
 pub(crate) const AGENTS: u16 = 3;
 const BETWEEN_KILLS: Duration = Duration::from_secs(3);
-/// So many kills do not wait until the scripts of the one before run again. A member that dies while a child starts is held
-/// against the child, and the third such death would have it quarantined (R11).
+/// Number of initial kills without waiting for recovery. A third crash during a child's startup
+/// would quarantine the child (R11).
 const IN_A_ROW: u32 = 2;
-/// For how many seconds a child counts as one that starts, and a bit.
+/// Seconds during which a crash is attributed to a newly started child, plus a margin.
 const FRESH: f64 = 1.2;
-/// What a manager of services waits before it kills.
+/// Grace period between SIGTERM and SIGKILL, as under a service manager.
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Writes what it does to its log, with the time in seconds since the machine began.
+/// A script that logs its life cycle with timestamps in seconds since boot.
 const SCRIPT: &str = r#"
 exec 2> /dev/null
 tell() { read now rest < /proc/uptime; echo "$now $$ $*" >> "$LOG"; }
@@ -47,7 +47,7 @@ sleep 600 &
 while :; do sleep 10 & wait $!; tell alive; done
 "#;
 
-/// Three agents on one machine that allow the shell.
+/// Three agents on one machine, configured to allow `/bin/sh` children.
 pub(crate) struct Cluster {
     machine: Namespace,
     folder: PathBuf,
@@ -115,7 +115,7 @@ impl Cluster {
         });
     }
 
-    /// That each script runs, and began a while ago: its last run lives, and an agent lists it.
+    /// Checks that every script is listed, alive and past its startup window.
     fn all_run(&self) -> Result<(), String> {
         let places = self.ask(0, |it| it.places()).map_err(|error| error.to_string())?;
         if places.len() != script_count() {
@@ -133,7 +133,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// No script has found anything of its former run alive.
+    /// Checks that no script overlapped with its previous run.
     fn none_twice(&self) -> Result<(), Vec<String>> {
         let logs = (0..script_count())
             .map(|script| fs::read_to_string(self.log(script)).unwrap_or_default());
@@ -142,7 +142,7 @@ impl Cluster {
     }
 }
 
-/// Seconds since the machine began.
+/// Returns the seconds since boot.
 fn uptime() -> f64 {
     let text = fs::read_to_string("/proc/uptime").expect("the time");
     text.split(' ').next().and_then(|it| it.parse().ok()).expect("seconds")
@@ -153,7 +153,8 @@ fn is_alive(process: &str) -> bool {
 }
 
 impl Cluster {
-    /// Stops everything as a manager of services does: all processes are told at once, and killed after a while.
+    /// Stops all processes like a service manager: SIGTERM first, then SIGKILL after a grace
+    /// period.
     fn stop(&mut self) {
         let agents: Vec<_> = self.agents.values().map(|agent| agent.process.id()).collect();
         let all = [agents.clone(), below(&agents)].concat();
@@ -172,10 +173,10 @@ impl Cluster {
     }
 }
 
-/// Who has a file of this folder open, as the system lists it.
+/// Returns the `stat` lines of processes that have a file open in `dir`.
 fn holders(folder: &Path) -> Vec<String> {
     let holds = |process: &PathBuf| {
-        // One that has gone meanwhile has none.
+        // Skip processes that have exited in the meantime.
         let files = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
         files.filter_map(|it| fs::read_link(it.path()).ok()).any(|it| it.starts_with(folder))
     };
@@ -187,8 +188,9 @@ fn holders(folder: &Path) -> Vec<String> {
 #[test]
 fn scripts_of_killed_agents_run_once_each_and_nothing_of_them_is_left() {
     let folder = tempfile::tempdir().expect("a folder");
-    // Hundreds of programs that begin at once keep an agent from its processor. One that is held to be dead for
-    // that has its children run twice, as in any division; a killed one is noticed at once with every preset.
+    // Starting hundreds of programs can starve an agent of CPU. The `lan` preset avoids a false
+    // failure detection, which would duplicate children. Kills are detected immediately with any
+    // preset.
     let mut cluster = Cluster::new(folder.path(), "lan");
     cluster.meet();
     let spec = |script| {

@@ -1,5 +1,4 @@
-//! Which runs of which children there were, and when: as the children themselves wrote it down, on the one monotonic
-//! clock of this machine.
+//! Reads the start and end times that children record for their runs on the host's monotonic clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,17 +11,17 @@ use std::{
 use rustix::time::{ClockId, clock_gettime};
 use serde::Deserialize;
 
-/// The time on the clock of the spans.
+/// Returns the current time on the monotonic clock that spans use.
 pub(crate) fn now() -> Duration {
     let now = clock_gettime(ClockId::Monotonic);
     let part = |number: i64| u64::try_from(number).expect("a time after the start of this machine");
     Duration::from_secs(part(now.tv_sec)) + Duration::from_nanos(part(now.tv_nsec))
 }
 
-/// A run of a child: the member, and its number there.
+/// Identifies a run by member index and that member's run number.
 pub(crate) type Run = (usize, u64);
 
-/// What the members of a cluster wrote down.
+/// The start and end times of all runs in a cluster.
 #[derive(Debug)]
 pub(crate) struct Spans {
     files: Vec<(PathBuf, u64)>,
@@ -51,20 +50,20 @@ enum Edge {
 }
 
 impl Spans {
-    /// Those that the members write to `files`, one each.
+    /// Creates a reader for `files`, one per member.
     pub(crate) fn of(files: impl IntoIterator<Item = PathBuf>) -> Self {
         let files = files.into_iter().map(|path| (path, 0)).collect();
         Self { files, runs: BTreeMap::new() }
     }
 
-    /// Takes in what was written since the last time.
+    /// Reads the lines appended since the last call.
     pub(crate) fn read(&mut self) {
         for (member, (path, read)) in self.files.iter_mut().enumerate() {
             let Ok(mut file) = File::open(path) else { continue };
             file.seek(SeekFrom::Start(*read)).expect("a place in the file");
             let mut text = String::new();
             file.read_to_string(&mut text).expect("spans are text");
-            // What follows the last line end is a line under way.
+            // Leave an incomplete last line for the next call.
             let (lines, _) = text.rsplit_once('\n').unwrap_or_default();
             *read += if lines.is_empty() { 0 } else { lines.len() as u64 + 1 };
             for line in lines.lines() {
@@ -85,7 +84,7 @@ impl Spans {
         }
     }
 
-    /// The runs under way on these members, by child.
+    /// Returns the active runs on `members`, grouped by child.
     pub(crate) fn open(&self, members: &[usize]) -> BTreeMap<&str, Vec<Run>> {
         let open = |runs: &BTreeMap<Run, Span>| -> Vec<Run> {
             let open = runs.iter().filter(|(_, span)| span.ended.is_none()).map(|(run, _)| *run);
@@ -94,7 +93,7 @@ impl Spans {
         self.runs.iter().map(|(child, runs)| (child.as_str(), open(runs))).collect()
     }
 
-    /// The one run of each of `children` on these members; an error says where there is another number of them.
+    /// Returns each child's active run on `members`. Fails if a child has none or several.
     pub(crate) fn one_of_each(
         &self,
         children: &BTreeSet<String>,
@@ -116,13 +115,13 @@ impl Spans {
         }
     }
 
-    /// When a run began or ended last.
+    /// Returns the time of the latest start or end of a run.
     pub(crate) fn last_change(&self) -> Duration {
         let spans = self.runs.values().flat_map(BTreeMap::values);
         spans.map(|span| span.ended.unwrap_or(span.began)).max().unwrap_or_default()
     }
 
-    /// What happened since, in the order of time.
+    /// Describes all starts and ends since `since` in chronological order.
     pub(crate) fn since(&self, since: Duration) -> Vec<String> {
         let edges = |(child, (member, _), span): (&String, Run, &Span)| {
             let edge = |at: Duration, what| (at, format!("{child} {what} on {member}"));
@@ -138,7 +137,7 @@ impl Spans {
         edges.into_iter().map(|(at, what)| format!("+{} ms {what}", ms(at))).collect()
     }
 
-    /// The children that at some time since `since` did not run on any of these members, though they had before.
+    /// Returns the previously started children that had no active run at some time after `since`.
     pub(crate) fn lost(&self, since: Duration) -> BTreeSet<&str> {
         let lost = |runs: &BTreeMap<Run, Span>| {
             let mut spans: Vec<_> = runs.values().collect();
@@ -155,7 +154,7 @@ impl Spans {
         all.map(|(child, _)| child.as_str()).collect()
     }
 
-    /// The children of which two runs were under way at once on these members between two times.
+    /// Returns the children with overlapping runs on `members` between `since` and `until`.
     pub(crate) fn doubled(
         &self,
         members: &[usize],
@@ -185,7 +184,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// Spans of the child `a`: (member, begin, end).
+    /// Builds spans for child `a` from `(member, start, end)` tuples.
     fn spans(runs: &[(usize, u64, Option<u64>)]) -> Spans {
         let mut spans = Spans::of([]);
         for (number, (member, began, ended)) in (0..).zip(runs) {

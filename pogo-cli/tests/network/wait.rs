@@ -1,4 +1,4 @@
-//! Waiting for a condition, never for a time.
+//! Polling helpers that replace fixed sleeps.
 
 use std::{
     fmt::Debug,
@@ -6,10 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two looks.
+/// Polling interval.
 const TICK: Duration = Duration::from_millis(10);
 
-/// Looks until there is an answer; fails with what was seen last.
+/// Polls until the closure returns `Ok`. Panics with the last error on timeout.
 pub(crate) fn eventually<T, S: Debug>(
     what: &str,
     within: Duration,
@@ -30,7 +30,7 @@ pub(crate) fn eventually<T, S: Debug>(
     }
 }
 
-/// Looks for as long as `lasts`; fails as soon as a look does.
+/// Polls for `duration` and panics on the first error.
 pub(crate) fn throughout<S: Debug>(
     what: &str,
     lasts: Duration,

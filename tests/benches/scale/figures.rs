@@ -1,6 +1,6 @@
-//! Figures by name and number of children, as a table or as JSON.
+//! Prints benchmark results as a table or as JSON.
 
-/// One table.
+/// A results table with one row per metric and one column per child count.
 pub(crate) struct Figures {
     layer: &'static str,
     json: bool,
@@ -18,7 +18,7 @@ impl Figures {
         Self { layer, json, rows: Vec::new() }
     }
 
-    /// Takes a figure of a run with this many children.
+    /// Records a measurement for the given child count.
     pub(crate) fn add(
         &mut self,
         children: usize,

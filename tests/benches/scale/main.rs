@@ -1,9 +1,11 @@
-//! How the core scales with the number of children: what a change costs at 1,000, 10,000 and 100,000.
+//! Measures the cost per change with 1,000, 10,000 and 100,000 children.
 //!
-//! `cargo bench -p pogo-tests --bench scale`, with `-- --json` for one object a line, with `--pure` or `--real` for one
-//! of the two tables, and with other numbers of children where some are given. The first table is of nodes
-//! alone in virtual time, the second of supervisors with real tasks on `memory://`. `--wide` shows another in their
-//! place: one node among 1,000 members.
+//! Run `cargo bench -p pogo-tests --bench scale -- [OPTIONS] [CHILD_COUNTS]`:
+//!
+//! * `--pure`: measure only node state machines in virtual time.
+//! * `--real`: measure only supervisors with real tasks on `memory://`.
+//! * `--wide`: measure one node among 1,000 members instead.
+//! * `--json`: print one JSON object per line.
 #![expect(clippy::print_stdout, reason = "a table is what it is for")]
 
 mod figures;
@@ -13,7 +15,7 @@ mod wide;
 
 use self::figures::Figures;
 
-/// What is wrong with a run of the benchmark.
+/// An error that ends the benchmark.
 type Fault = Box<dyn std::error::Error>;
 
 const SIZES: [usize; 3] = [1_000, 10_000, 100_000];

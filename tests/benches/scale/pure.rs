@@ -1,4 +1,4 @@
-//! Three nodes over the pure hub: what each kind of change costs all of them together.
+//! Measures the total CPU cost of each kind of change for three nodes on the in-memory backend.
 
 use std::time::Duration;
 
@@ -7,9 +7,9 @@ use pogo_tests::cluster::{Cluster, Work, child, processor_time, spec};
 
 use crate::{Fault, figures::Figures};
 
-/// Children of one request.
+/// Number of children per start request.
 const BATCH: usize = 1_000;
-/// Changes of which the middle one is shown.
+/// Number of samples for each median.
 const SAMPLES: usize = 201;
 
 /// Measures a cluster of `children` children.
@@ -101,7 +101,7 @@ fn members(cluster: &mut Cluster, children: usize, figures: &mut Figures) -> Res
     Ok(())
 }
 
-/// The middle one in nanoseconds: another program's turn in between spoils few of them.
+/// Returns the median CPU time in nanoseconds. The median is robust against scheduling noise.
 fn middle(work: &mut [Work]) -> f64 {
     work.sort_unstable_by_key(|it| it.busy);
     work.get(work.len() / 2).map_or(0.0, |it| per(it.busy, 1))
@@ -123,7 +123,7 @@ pub(crate) fn count(changes: usize) -> f64 {
     changes as f64
 }
 
-/// Memory of this process in bytes; 0 where the system does not say.
+/// Returns the resident memory of this process in bytes, or 0 if unavailable.
 pub(crate) fn resident() -> f64 {
     let pages = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     let pages: Option<f64> = pages.split_whitespace().nth(1).and_then(|it| it.parse().ok());

@@ -24,7 +24,7 @@ use crate::{
 };
 
 const SCOPE: &str = "bench";
-/// How long anything may take.
+/// Timeout for each benchmark step.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// How long the idle cluster is watched.
 const IDLE: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ struct Member {
     running: Arc<AtomicUsize>,
 }
 
-/// Counts a child as long as its run is there.
+/// A guard that counts a child as running until it is dropped.
 struct Run(Arc<AtomicUsize>);
 
 impl Run {
@@ -91,7 +91,7 @@ pub(crate) async fn run(children: usize, figures: &mut Figures) -> Result<(), Fa
     let share = per(used, 1) / per(IDLE, 1) * 100.0 / 3.0;
     figures.add(children, "idle", "% of a core/member", share);
 
-    // To the others an eviction is a crash; what is left of the member then ends.
+    // Other members see an eviction as a crash. The evicted supervisor is then shut down.
     let Some(lost) = members.pop() else { return Ok(()) };
     let began = Instant::now();
     faults.evict(&MemberName::new("c")?);
@@ -169,7 +169,7 @@ fn millis(began: Instant) -> f64 {
     began.elapsed().as_secs_f64() * 1e3
 }
 
-/// The processor time that this process has had; none where the system does not say.
+/// Returns the CPU time used by this process, or zero on unsupported platforms.
 #[cfg(unix)]
 fn processor_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);

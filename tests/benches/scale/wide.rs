@@ -1,4 +1,4 @@
-//! One node among a thousand members that are only told of, and run what placement gives them.
+//! Measures one real node that receives synthetic events from 1,000 other members.
 
 use std::{hint::black_box, sync::Arc, time::Duration};
 
@@ -22,15 +22,15 @@ use crate::{
 };
 
 const MEMBERS: u32 = 1_000;
-/// Children of one request.
+/// Number of children per start request.
 const BATCH: usize = 1_000;
-/// Members that come and go, of which the middle one is shown.
+/// Number of joins and failures sampled for each median.
 const SAMPLES: u32 = 11;
 const NOW: Now = Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_000) };
 
 /// Measures a node that knows `children` children.
 pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
-    // It offers no kind, so all children are others'.
+    // The node registers no kinds, so all children are placed on other members.
     let me = member(0)?.id;
     let boot = me.boot;
     let mut node = Node::new(Config::default(), boot, 1, NOW);
@@ -42,7 +42,8 @@ pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
     }
     tell(&mut node, Event::Synced);
 
-    // What no member can do without. It stays, so that the node does not get its room.
+    // Measure the minimum data that any member needs. Keep it allocated so that the node cannot
+    // reuse the memory.
     let (before, mut specs) = (resident(), Vec::with_capacity(children));
     for number in 0..children {
         let (spec, version) = (Arc::new(spec(number)?), Version::of(1, boot, None));
@@ -92,7 +93,7 @@ fn member(number: u32) -> Result<MemberInfo, Fault> {
     Ok(MemberInfo { id, status: MemberStatus::Active, metadata: Arc::new(metadata) })
 }
 
-/// The owner of a child says that it runs it.
+/// Delivers a report from a child's owner that the child is running.
 fn report(node: &mut Node, number: usize) -> Result<(), Fault> {
     let id = child(number)?;
     let owner = node.inspect().owner(&id).ok_or("no owner")?.clone();
@@ -106,14 +107,14 @@ fn report(node: &mut Node, number: usize) -> Result<(), Fault> {
     if runs { Ok(()) } else { Err("a report was not taken".into()) }
 }
 
-/// What an event costs, with all that follows from it.
+/// Delivers an event and returns the CPU time spent, including follow-up requests.
 fn tell(node: &mut Node, event: Event) -> Duration {
     let began = processor_time();
     feed(node, Input::Membership(event));
     processor_time().saturating_sub(began)
 }
 
-/// Its backend takes everything, and keeps nothing.
+/// Passes `input` to the node and acknowledges all its backend requests without storing anything.
 fn feed(node: &mut Node, input: Input) {
     node.handle(NOW, input);
     while let Some(output) = node.poll_output() {

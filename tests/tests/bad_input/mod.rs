@@ -1,4 +1,4 @@
-//! Bad input: each is refused with the error that says what is wrong with it, and nothing changes.
+//! Tests that invalid input is rejected with a specific error and has no side effects.
 
 mod starting;
 
@@ -17,7 +17,7 @@ use crate::cluster::{
     steady, steady_with,
 };
 
-/// Two members with one running child, and all that an observer of either could notice.
+/// Two members with one running child, plus their event streams and initial state.
 struct Calm {
     members: [Supervisor; 2],
     events: [Events; 2],
@@ -55,8 +55,8 @@ impl Calm {
         &self.members[0]
     }
 
-    /// Checks that no member shows any trace of what was asked for since the last check. A child
-    /// that is then started is the fence: whatever came before it has been told before it.
+    /// Asserts that no member has changed since the last check. Starts a child as a barrier: any
+    /// earlier event must arrive before that child's events.
     async fn unchanged(&mut self) {
         let fence = steady(&format!("fence{}", self.fences));
         self.fences += 1;
@@ -88,7 +88,7 @@ impl Calm {
         }
     }
 
-    /// Asks each member, as they may know different things, and expects the same refusal.
+    /// Asserts that every member rejects `spec`, since their local state may differ.
     async fn refuses<R: Debug>(
         &mut self,
         spec: &ChildSpec,
@@ -127,7 +127,7 @@ fn spec_error(refusal: StartChildError) -> Result<SpecError, StartChildError> {
     }
 }
 
-/// What every text id refuses.
+/// Checks the validation rules that all string IDs share.
 fn texts_are_checked<T: Debug + PartialEq>(
     what: &'static str,
     max: usize,
@@ -136,7 +136,7 @@ fn texts_are_checked<T: Debug + PartialEq>(
     assert_eq!(new(String::new()), Err(IdError::Empty { what }));
     let len = max + 1;
     assert_eq!(new("x".repeat(len)), Err(IdError::TooLong { what, len, max }));
-    // Bytes count, not characters.
+    // The limit is in bytes, not characters.
     assert_eq!(new("ü".repeat(max)), Err(IdError::TooLong { what, len: 2 * max, max }));
     assert_eq!(new("a\u{7}b".to_owned()), Err(IdError::ControlCharacter { what, at: 1 }));
     assert_eq!(new("a\nb".to_owned()), Err(IdError::ControlCharacter { what, at: 1 }));
@@ -161,7 +161,7 @@ fn texts_of_every_id_are_checked_where_they_enter() {
 async fn oversized_args_and_labels_are_refused_and_change_nothing() {
     let mut calm = Calm::new("oversized").await;
     let id: ChildId = "big".parse().expect("an id");
-    // Two quotes belong to the text.
+    // The JSON encoding adds two quotes.
     let text = |bytes: usize| Args::new(&"x".repeat(bytes - 2)).expect("args");
     let big =
         |bytes| ChildSpec::of_kind(id.clone(), "nobody".parse().expect("a kind"), text(bytes));
@@ -207,7 +207,7 @@ async fn oversized_args_and_labels_are_refused_and_change_nothing() {
         .await;
     }
 
-    // The largest that is allowed is no bad input.
+    // A spec exactly at the limits is accepted.
     let largest =
         (0..16).fold(big(max), |spec, n| spec.label(format!("{n:0>128}"), "x".repeat(128)));
     accepted(calm.member(), [largest.clone()]).await;
@@ -267,7 +267,7 @@ async fn batch_refuses_what_is_wrong_in_it_alone_or_all_together() {
     assert!(matches!(third, Err(StartChildError::Spec(SpecError::Id(_)))), "{third:?}");
     calm.unchanged().await;
 
-    // One that only the cluster can refuse takes the others with it as well.
+    // A conflict with an existing child also rejects the whole batch.
     let outcomes =
         calm.member().start_children([steady("x"), steady_with("present", 9)], Batch::AllOrNothing);
     let [first, second] = outcomes.await.try_into().expect("one for each");

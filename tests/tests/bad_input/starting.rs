@@ -1,4 +1,4 @@
-//! Settings with which a supervisor does not start, and leaves no trace of having tried.
+//! Tests that invalid settings prevent a supervisor from starting and have no side effects.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::cluster::{
     Cluster, WITHIN, accepted, eventually, listen, members_of, next, started, steady,
 };
 
-/// A start that is refused, with what the error says.
+/// Asserts that the start fails permanently. Returns the error and its message.
 async fn not_started(builder: Builder) -> (StartError, String) {
     let started = timeout(WITHIN, builder.start()).await.expect("an answer in time");
     let error = started.expect_err("a refusal");
@@ -64,7 +64,7 @@ async fn settings_that_make_no_sense_are_refused_and_nobody_joins() {
     refuses_texts(&cluster).await;
     refuses_values(&cluster).await;
 
-    // None of them was ever a member, and no child of theirs was put.
+    // None of the rejected supervisors joined or stored a child.
     let b = cluster.member("b").await;
     let joined = next(&mut events, |event| match event {
         Event::Member(member) => Some(member.id.name),
@@ -150,7 +150,7 @@ async fn name_of_a_live_member_is_refused_and_free_again_once_it_left() {
     assert_eq!(taken, name);
     assert!(text.contains("memory"), "{text}");
     assert_eq!(picture(&a).await, before);
-    // By URL members of one process need no names of their own: the second gets a suffix.
+    // With a `memory://` URL, a duplicate name gets a suffix instead of an error.
     let second = cluster.member("a").await;
     let name_of = |members: Vec<MemberView>| {
         members.into_iter().find(|member| member.is_me).expect("itself").id.name
@@ -179,7 +179,7 @@ async fn strict_is_refused_where_the_backend_has_no_claims() {
     let (error, _) = not_started(willing).await;
     assert!(too_weak(&error), "{error:?}");
 
-    // And for a single child of a scope that is otherwise Available.
+    // A single strict child is also rejected if the scope's default is `Available`.
     let a = started(without()).await;
     let before = picture(&a).await;
     let mut events = listen(&a).await;

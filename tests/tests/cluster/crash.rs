@@ -1,8 +1,8 @@
-//! A crash, for a member that shares its process with the others.
+//! Simulates the crash of an in-process member.
 //!
-//! The line stands in the one seam between a member and its cluster. Once it is cut nothing of the
-//! member gets out; what was its session is dropped, which the others see as a crash and not as a
-//! leave; and its supervisor, which cannot come back, is then free to end.
+//! A wrapper sits between the member and its backend. Cutting it blocks all requests and drops the
+//! session without a leave, which other members see as a crash. The supervisor cannot rejoin and
+//! can then be shut down.
 
 use std::{
     future::{Future, pending},
@@ -25,7 +25,7 @@ use pogo_core::{
 };
 use tokio::sync::{mpsc, watch};
 
-/// A member's way to its backend.
+/// A member's backend connection, which a test can cut.
 #[derive(Debug)]
 pub(crate) struct Line {
     backend: Arc<dyn Membership>,
@@ -33,11 +33,11 @@ pub(crate) struct Line {
     is_cut: watch::Sender<bool>,
 }
 
-/// What Pogo is given for a backend.
+/// A `Membership` implementation that forwards through a [`Line`].
 #[derive(Debug, Clone)]
 pub(crate) struct Through(pub(crate) Arc<Line>);
 
-/// The parts of a session that answer.
+/// The request handles of a backend session.
 #[derive(Debug, Clone)]
 pub(crate) struct Held {
     presence: Arc<dyn Presence>,
@@ -50,8 +50,8 @@ impl Line {
         Arc::new(Self { backend, held: Mutex::default(), is_cut: watch::Sender::new(false) })
     }
 
-    /// From here on nothing gets out; dropping what is returned, after the member's children are
-    /// gone, and cutting the line is what the others see as its crash.
+    /// Blocks further requests and returns the session handles. To complete the crash, stop the
+    /// member's children, drop the handles and call `cut`.
     pub(crate) fn freeze(&self) -> Option<Held> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -110,7 +110,7 @@ impl Membership for Through {
 
 type Feed = Pin<Box<dyn stream::Stream<Item = Event> + Send>>;
 
-/// The events until the line is cut; then the backend's own feed is dropped with the rest.
+/// Forwards events until the connection is cut, then drops the backend's stream.
 fn feed(events: Feed, line: &Line) -> Feed {
     Box::pin(stream::unfold((events, Box::pin(line.until_cut())), |(mut events, mut cut)| async {
         tokio::select! {

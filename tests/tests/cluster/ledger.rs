@@ -1,7 +1,7 @@
-//! What the children themselves say of their runs, on the one clock of this process.
+//! Records every run of every child, as ground truth independent of the members' listings.
 //!
-//! A listing is a member's opinion; the ledger is what happened. A run stands in it from the moment
-//! its code begins until its future is dropped, whatever ended it.
+//! A run lasts from the start of its code until its future is dropped. All times come from one
+//! clock.
 
 use std::{
     collections::BTreeMap,
@@ -22,12 +22,12 @@ pub(crate) struct Run {
     pub(crate) token: Option<FencingToken>,
     pub(crate) began: Instant,
     pub(crate) ended: Option<Instant>,
-    /// Why it was told to stop, where it was.
+    /// The stop reason, if a stop was requested.
     pub(crate) told: Option<StopReason>,
     orders: mpsc::UnboundedSender<Order>,
 }
 
-/// Failures print many of them: as little as tells what happened, with times that can be compared.
+/// Uses a compact format with relative times, because failures print many runs.
 impl fmt::Debug for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         static ZERO: OnceLock<Instant> = OnceLock::new();
@@ -49,7 +49,7 @@ impl fmt::Debug for Run {
     }
 }
 
-/// What a test tells a run to do.
+/// A command from the test to a running child.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Order {
     /// Return `Ok`.
@@ -60,11 +60,11 @@ pub(crate) enum Order {
     Panic,
 }
 
-/// Every run of one cluster, in the order of their begin; a cheap clone.
+/// All runs of a cluster in start order. Clones share the same data.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ledger(Arc<Mutex<Vec<Run>>>);
 
-/// An open entry; dropping it ends the run.
+/// A guard that records the end of a run on drop.
 #[derive(Debug)]
 pub(crate) struct Span {
     ledger: Ledger,
@@ -73,7 +73,7 @@ pub(crate) struct Span {
 }
 
 impl Ledger {
-    /// Begins an entry.
+    /// Records the start of a run.
     pub(crate) fn open<S>(&self, cx: &ChildContext<S>, args: u32) -> Span {
         let (sender, orders) = mpsc::unbounded_channel();
         let mut runs = self.lock();
@@ -92,17 +92,17 @@ impl Ledger {
         Span { ledger: self.clone(), at, orders }
     }
 
-    /// Every run so far.
+    /// Returns all runs so far.
     pub(crate) fn all(&self) -> Vec<Run> {
         self.lock().clone()
     }
 
-    /// The runs of one child.
+    /// Returns the runs of one child.
     pub(crate) fn of(&self, id: &ChildId) -> Vec<Run> {
         self.lock().iter().filter(|run| run.id == *id).cloned().collect()
     }
 
-    /// The one run of a child that is alive, with nothing else of it alive.
+    /// Returns the child's active run if there is exactly one, or all its runs as the error.
     pub(crate) fn only(&self, id: &ChildId) -> Result<Run, Vec<Run>> {
         let runs = self.of(id);
         let mut live = runs.iter().filter(|run| run.ended.is_none());
@@ -112,7 +112,7 @@ impl Ledger {
         }
     }
 
-    /// Who runs what, each id as often as it runs.
+    /// Returns the child and member of every active run, sorted.
     pub(crate) fn live(&self) -> Vec<(ChildId, MemberName)> {
         let live = self.lock();
         let live = live.iter().filter(|run| run.ended.is_none());
@@ -121,20 +121,20 @@ impl Ledger {
         live
     }
 
-    /// The run that answers at an address, as a client of the child would find it.
+    /// Returns the active run whose endpoint is `address`.
     pub(crate) fn call(&self, address: &str) -> Option<Run> {
         let at: usize = address.strip_prefix("ledger://")?.parse().ok()?;
         self.lock().get(at).filter(|run| run.ended.is_none()).cloned()
     }
 
-    /// Gives every live run of a child an order.
+    /// Sends a command to every active run of a child.
     pub(crate) fn order(&self, id: &ChildId, order: Order) {
         for run in self.of(id).iter().filter(|run| run.ended.is_none()) {
             run.orders.send(order).expect("a live run takes orders");
         }
     }
 
-    /// The runs of each child, in the order of their begin.
+    /// Returns each child's runs in start order.
     pub(crate) fn by_child(&self) -> BTreeMap<ChildId, Vec<Run>> {
         let mut children = BTreeMap::<_, Vec<_>>::new();
         for run in self.all() {
@@ -143,7 +143,7 @@ impl Ledger {
         children
     }
 
-    /// Fails where two runs of one child were alive at once.
+    /// Asserts that no two runs of the same child overlapped.
     pub(crate) fn assert_no_overlap(&self) {
         self.assert_no_overlap_where(|_| true);
     }
@@ -158,7 +158,7 @@ impl Ledger {
         }
     }
 
-    /// The longest time that a child was without a run between two runs that began after `since`.
+    /// Returns the longest downtime of any child before a run that started after `since`.
     pub(crate) fn longest_gap(&self, since: Instant) -> Duration {
         let pairs = self.by_child().into_values().flat_map(|runs| {
             let gaps = runs.windows(2).filter(|pair| pair[1].began > since);
@@ -175,19 +175,19 @@ impl Ledger {
 }
 
 impl Span {
-    /// Where the run answers.
+    /// Returns the endpoint address that identifies this run.
     pub(crate) fn address(&self) -> String {
         format!("ledger://{}", self.at)
     }
 
-    /// Notes that the run was told to stop.
+    /// Records that the run was asked to stop.
     pub(crate) fn told(&self, reason: StopReason) {
         if let Some(run) = self.ledger.lock().get_mut(self.at) {
             run.told = Some(reason);
         }
     }
 
-    /// The next order.
+    /// Waits for the next command from the test.
     pub(crate) async fn order(&mut self) -> Order {
         self.orders.recv().await.expect("the ledger keeps the sender")
     }

@@ -1,5 +1,4 @@
-//! Several supervisors of one process, on `memory://` or on gossip over loopback, driven through the
-//! public API alone.
+//! An in-process test cluster on `memory://` or loopback gossip that uses only the public API.
 
 mod crash;
 mod ledger;
@@ -42,7 +41,7 @@ pub(crate) use self::{
 /// The scope of every cluster here.
 const SCOPE: &str = "tests";
 
-/// A cluster of its own for one test, and the ledger of its children.
+/// An isolated cluster for one test, with a record of its children's runs.
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     name: String,
@@ -52,12 +51,12 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// A cluster on `memory://` that nobody has used before.
+    /// Creates an empty cluster on `memory://`.
     pub(crate) fn new(test: &str) -> Self {
         Self::on(On::Memory, test)
     }
 
-    /// A cluster that nobody has used before.
+    /// Creates an empty cluster on the given backend.
     pub(crate) fn on(on: On, test: &str) -> Self {
         static USED: AtomicUsize = AtomicUsize::new(0);
         let name = format!("{test}-{}", USED.fetch_add(1, Ordering::Relaxed));
@@ -69,13 +68,13 @@ impl Cluster {
         Self { sync_interval: Some(Duration::from_secs(3600)), ..self }
     }
 
-    /// A cluster whose [`mortal`](Self::mortal) members are on a backend of its own, with other
-    /// promises than that behind the URL.
+    /// Creates a cluster on a private in-memory backend with custom capabilities. Members reach it
+    /// through [`Self::mortal`] or [`Self::directly`], not by URL.
     pub(crate) fn with_config(test: &str, config: HubConfig) -> Self {
         Self { place: Place::Memory(MemoryBackend::with_config(config)), ..Self::new(test) }
     }
 
-    /// Points a member at this cluster's backend itself, past the URL.
+    /// Configures `builder` with this cluster's backend object instead of a URL.
     pub(crate) fn directly(&self, builder: Builder) -> Builder {
         builder.cluster(&self.name).membership(self.place.membership())
     }
@@ -84,7 +83,7 @@ impl Cluster {
         format!("memory://{}", self.name)
     }
 
-    /// Ends a member's session against its will.
+    /// Forcibly ends a member's session.
     pub(crate) fn evict(&self, member: &str) {
         let cluster = self.name.parse().expect("a cluster name");
         let Place::Memory(backend) = &self.place else { panic!("gossip evicts nobody") };
@@ -92,7 +91,7 @@ impl Cluster {
         faults.evict(&member.parse().expect("a name"));
     }
 
-    /// A member's settings: it offers [`Steady`].
+    /// Returns a supervisor builder with the [`Steady`] kind registered.
     pub(crate) fn builder(&self, member: &str) -> Builder {
         let builder =
             Supervisor::builder(SCOPE).name(member).kind(Steady { ledger: self.ledger.clone() });
@@ -102,17 +101,17 @@ impl Cluster {
         };
         match &self.place {
             Place::Memory(_) => builder.backend(self.url()),
-            // Seeds that are gone for good are not waited for as long as an operator would.
+            // Use a short timeout, because some seeds may have left permanently.
             Place::Gossip(_) => self.directly(builder).join_timeout(Duration::from_secs(2)),
         }
     }
 
-    /// A member with default settings that takes part.
+    /// Starts a member with default settings and waits until it is ready.
     pub(crate) async fn member(&self, name: &str) -> Supervisor {
         started(self.builder(name)).await
     }
 
-    /// Members that start at once; returns when each sees them all.
+    /// Starts members concurrently and waits until they see each other.
     pub(crate) async fn members<const N: usize>(&self, names: [&str; N]) -> [Supervisor; N] {
         let members = join_all(names.map(|name| self.member(name))).await;
         let members: [Supervisor; N] = members.try_into().expect("one for each name");
@@ -120,7 +119,7 @@ impl Cluster {
         members
     }
 
-    /// A member that can be killed; its children have a runtime of their own.
+    /// Starts a member that can be killed. Its children run on a dedicated runtime.
     pub(crate) async fn mortal(&self, name: &str) -> Mortal {
         self.mortal_of(self.builder(name)).await
     }
@@ -138,7 +137,7 @@ impl Cluster {
         Mortal { supervisor, line, runtime: Some(runtime) }
     }
 
-    /// Mortal members that start at once; returns when each sees them all.
+    /// Starts killable members concurrently and waits until they see each other.
     pub(crate) async fn mortals<const N: usize>(&self, names: [&str; N]) -> [Mortal; N] {
         let members = join_all(names.map(|name| self.mortal(name))).await;
         let members: [Mortal; N] = members.try_into().expect("one for each name");
@@ -146,8 +145,8 @@ impl Cluster {
         members
     }
 
-    /// Waits until every member lists exactly `ids`, all running, and the children agree: each runs
-    /// once, where it is listed.
+    /// Waits until every member lists exactly `ids` as running, and the ledger confirms that each
+    /// runs once on the listed member.
     pub(crate) async fn settled(&self, members: &[&Supervisor], ids: &[ChildId]) {
         let wanted: BTreeSet<_> = ids.iter().cloned().collect();
         eventually("every child runs once and every member lists that", async || {
@@ -187,7 +186,7 @@ pub(crate) struct Mortal {
 }
 
 impl Mortal {
-    /// Ends it, by its death or by its shutdown.
+    /// Kills the member if `dies` is true, and shuts it down gracefully otherwise.
     pub(crate) async fn goes(self, dies: bool) {
         if dies {
             self.kill().await;
@@ -196,11 +195,11 @@ impl Mortal {
         }
     }
 
-    /// Ends it as `kill -9` would: its children are gone, nobody is told, nothing is released.
+    /// Simulates `kill -9`: drops the children without notifying peers or releasing claims.
     pub(crate) async fn kill(mut self) {
         let session = self.line.freeze();
         if let Some(runtime) = self.runtime.take() {
-            // Waiting for threads to end would block this one.
+            // Shutting down a runtime blocks, so it must not run on an async worker.
             spawn_blocking(move || runtime.shutdown_timeout(WITHIN)).await.expect("its end");
         }
         drop(session);
@@ -225,7 +224,7 @@ impl Drop for Mortal {
     }
 }
 
-/// The child of most tests: runs until it is told otherwise, by its supervisor or by the test.
+/// The default test child. It runs until its supervisor or the test stops it.
 #[derive(Debug)]
 pub(crate) struct Steady {
     ledger: Ledger,
@@ -253,7 +252,7 @@ impl Child for Steady {
     }
 }
 
-/// A child of kind [`Steady`]; its id is `steady/<name>`.
+/// Returns a [`Steady`] spec with the ID `steady/<name>`.
 pub(crate) fn steady(name: &str) -> ChildSpec {
     steady_with(name, 0)
 }
@@ -262,14 +261,14 @@ pub(crate) fn steady_with(name: &str, args: u32) -> ChildSpec {
     ChildSpec::new::<Steady>(name, &args).expect("a spec")
 }
 
-/// `count` children of kind [`Steady`], and their ids.
+/// Returns `count` [`Steady`] specs and their IDs.
 pub(crate) fn steadies(prefix: &str, count: usize) -> (Vec<ChildSpec>, Vec<ChildId>) {
     let specs: Vec<_> = (0..count).map(|n| steady(&format!("{prefix}{n}"))).collect();
     let ids = specs.iter().map(|spec| spec.id.clone()).collect();
     (specs, ids)
 }
 
-/// The member of `members` that placement gives a child to.
+/// Returns the member that placement chooses for `id`.
 pub(crate) fn owner_among<'a>(id: &ChildId, members: &[&'a str]) -> &'a str {
     let names: Vec<MemberName> = members.iter().map(|name| name.parse().expect("name")).collect();
     let candidates: Vec<_> = names.iter().map(|name| Candidate::new(name, 1)).collect();
@@ -277,20 +276,20 @@ pub(crate) fn owner_among<'a>(id: &ChildId, members: &[&'a str]) -> &'a str {
     members.iter().find(|name| **name == owner.as_str()).expect("one of them")
 }
 
-/// Steady children that `member` owns among `members`.
+/// Returns `count` specs that placement assigns to `member`.
 pub(crate) fn owned_by(member: &str, members: &[&str], count: usize) -> Vec<ChildSpec> {
     let all = (0..).map(|n| steady(&format!("c{n}")));
     all.filter(|spec| owner_among(&spec.id, members) == member).take(count).collect()
 }
 
-/// Starts a member and waits until it takes part.
+/// Starts a member and waits until it is ready.
 pub(crate) async fn started(builder: Builder) -> Supervisor {
     let supervisor = builder.start().await.expect("a start");
     timeout(WITHIN, supervisor.ready()).await.expect("ready in time").expect("ready");
     supervisor
 }
 
-/// Waits until each of `members` sees as many as there are.
+/// Waits until all `members` see each other.
 pub(crate) async fn all_meet(members: &[Supervisor]) {
     for member in members {
         eventually("the members see each other", async || {
@@ -305,7 +304,7 @@ pub(crate) async fn members_of(member: &Supervisor) -> Vec<MemberView> {
     member.members().await.expect("the members")
 }
 
-/// Asks for children that were never asked for before.
+/// Starts new children and asserts that each is accepted.
 pub(crate) async fn accepted(member: &Supervisor, specs: impl IntoIterator<Item = ChildSpec>) {
     for started in member.start_children(specs, pogo::Batch::EachAlone).await {
         assert_eq!(started.expect("a start"), Started::Accepted);
@@ -317,18 +316,18 @@ pub(crate) async fn running(member: &Supervisor, id: &ChildId) -> ChildInfo {
     member.wait_running(id, WITHIN).await.expect("it runs")
 }
 
-/// The member that runs a child by now.
+/// Waits until a child is running and returns its member.
 pub(crate) async fn holder(member: &Supervisor, id: &ChildId) -> MemberName {
     running(member, id).await.member.expect("a running child has a member")
 }
 
-/// A child of another kind, without arguments.
+/// Returns a spec of the given kind without arguments.
 pub(crate) fn of_kind(kind: &str, id: &str) -> ChildSpec {
     let args = Args::new(&()).expect("args");
     ChildSpec::of_kind(id.parse().expect("an id"), kind.parse().expect("a kind"), args)
 }
 
-/// A child as a member sees it by now.
+/// Returns `member`'s current view of a child.
 pub(crate) async fn seen(member: &Supervisor, id: &ChildId) -> Option<ChildInfo> {
     member.lookup(id).await.expect("an answer")
 }

@@ -1,4 +1,4 @@
-//! What the members of a cluster share: the process, or gossip over real sockets on loopback.
+//! Backends for test clusters: in-memory, or gossip over loopback sockets.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -17,7 +17,7 @@ pub(crate) enum On {
     Gossip,
 }
 
-/// Makes a test of each of the functions on every backend: `memory::NAME` and `gossip::NAME`.
+/// Generates the tests `memory::NAME` and `gossip::NAME` for each function.
 macro_rules! on_every_backend {
     ($($name:ident,)*) => {
         mod memory {
@@ -44,7 +44,7 @@ pub(crate) use on_every_backend;
 #[derive(Debug, Clone)]
 pub(super) enum Place {
     Memory(MemoryBackend),
-    /// The addresses of its members so far.
+    /// Gossip, with the addresses of the members that have joined so far.
     Gossip(Arc<Mutex<Vec<String>>>),
 }
 
@@ -56,7 +56,7 @@ impl Place {
         }
     }
 
-    /// A backend for one more member.
+    /// Returns a backend for a new member.
     pub(super) fn membership(&self) -> Arc<dyn Membership> {
         match self {
             Self::Memory(backend) => Arc::new(backend.clone()),
@@ -69,7 +69,7 @@ impl Place {
     }
 }
 
-/// Gossip on an address of its own, chosen when the member joins; those before it are its seeds.
+/// A gossip backend that picks a free port on join and uses earlier members as seeds.
 #[derive(Debug)]
 struct Loopback {
     addresses: Arc<Mutex<Vec<String>>>,
@@ -77,7 +77,7 @@ struct Loopback {
 }
 
 impl Loopback {
-    /// Takes an address that is free now, and names the seeds.
+    /// Picks a free address and returns it with the comma-separated seeds.
     fn choose(&self) -> (String, String) {
         let address = free_address().expect("a free port").to_string();
         let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);

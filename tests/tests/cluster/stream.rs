@@ -5,7 +5,7 @@ use tokio::time::timeout;
 
 use super::WITHIN;
 
-/// A stream that tells of everything from now on.
+/// Subscribes to a member's events and skips the initial snapshot.
 pub(crate) async fn listen(member: &Supervisor) -> Events {
     let mut events = member.events();
     let first = timeout(WITHIN, events.next()).await.expect("a snapshot in time");
@@ -13,7 +13,7 @@ pub(crate) async fn listen(member: &Supervisor) -> Events {
     events
 }
 
-/// The next event of interest.
+/// Waits for the first event for which the closure returns `Some`.
 pub(crate) async fn next<T>(events: &mut Events, mut look: impl FnMut(Event) -> Option<T>) -> T {
     let found = timeout(WITHIN, async {
         loop {

@@ -1,4 +1,4 @@
-//! Waiting for a condition, never for a time.
+//! Polling helpers that replace fixed sleeps.
 
 use std::{
     fmt::Debug,
@@ -7,10 +7,10 @@ use std::{
 
 use tokio::time::interval;
 
-/// How long anything may take on a busy machine; a test that works needs a small part of it.
+/// Timeout for any wait, chosen generously for busy machines.
 pub(crate) const WITHIN: Duration = Duration::from_secs(20);
 
-/// Looks until there is an answer; fails with what was seen last.
+/// Polls until the closure returns `Ok`. Panics with the last error on timeout.
 pub(crate) async fn eventually<T, S: Debug>(
     what: &str,
     mut look: impl AsyncFnMut() -> Result<T, S>,

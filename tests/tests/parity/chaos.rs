@@ -1,4 +1,4 @@
-//! T8 at full size: members and children come and go, and in the end all is exactly right.
+//! The full-size chaos test (T8): the cluster must converge after heavy member and child churn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::cluster::{
     Cluster, Mortal, On, WITHIN, eventually, members_of, running, steady, steady_with,
 };
 
-/// What the cluster is to look like, and whom to ask.
+/// The live members and the children that should be running.
 struct Chaos {
     cluster: Cluster,
     members: BTreeMap<usize, Mortal>,
@@ -24,7 +24,7 @@ impl Chaos {
         self.members.extend(joined);
     }
 
-    /// Asks for children, each through another member.
+    /// Starts children, spreading the requests over all members.
     async fn start(&mut self, numbers: std::ops::Range<usize>) {
         let specs: Vec<ChildSpec> =
             numbers.map(|n| steady_with(&format!("c{n:03}"), u32::try_from(n).unwrap())).collect();
@@ -38,9 +38,9 @@ impl Chaos {
         self.wanted.extend(specs.into_iter().map(|spec| spec.id));
     }
 
-    /// Terminates every `nth` of the wanted children, `count` in all, each through another member.
+    /// Terminates `count` children, spreading the requests over all members.
     async fn terminate(&mut self, count: usize) {
-        // From both ends inwards, so that old and new ones go.
+        // Pick from both ends, so that both old and new children are terminated.
         let (old, new) = (self.wanted.iter().step_by(2), self.wanted.iter().skip(1).step_by(2));
         let ids: Vec<_> = old.chain(new.rev()).take(count).cloned().collect();
         let askers = self.members.values().cycle();
@@ -53,7 +53,7 @@ impl Chaos {
         }
     }
 
-    /// Takes members out: every other one crashes, the rest shut down.
+    /// Removes members from the set and returns them for the caller to stop.
     fn take(&mut self, numbers: std::ops::Range<usize>) -> Vec<Mortal> {
         numbers.map(|n| self.members.remove(&n).expect("a member")).collect()
     }
@@ -73,7 +73,7 @@ pub(super) async fn t08_chaos_ends_with_every_wanted_child_running_once_and_noth
     let mut chaos = Chaos { cluster, members: BTreeMap::new(), wanted: BTreeSet::new() };
     chaos.join(0..10).await;
     chaos.start(0..60).await;
-    // The next changes come while the five are going.
+    // The following changes overlap with the departure of five members.
     let stopping = tokio::spawn(stop(chaos.take(0..5)));
     chaos.terminate(45).await;
     chaos.start(60..120).await;
@@ -100,8 +100,8 @@ pub(super) async fn t08_chaos_ends_with_every_wanted_child_running_once_and_noth
         assert_eq!(id.as_str(), format!("steady/c{:03}", run.args), "with its own arguments");
     }
 
-    // Nothing is left over that would still start or stop something: by the time that a child asked
-    // for now runs, whatever was queued before it has been done.
+    // Check that no stale start or stop is pending. Once a new child is running, all earlier work
+    // has been processed.
     chaos.cluster.settled(&members, &wanted).await;
     let runs = chaos.cluster.ledger.all().len();
     let last = steady("last");

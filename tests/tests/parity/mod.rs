@@ -1,6 +1,6 @@
-//! What Pogo 0.3.1 promises by its own tests, held here by name: T1 to T11.
+//! Checks the eleven behaviours (T1 to T11) that the test suite of Elixir's Pogo 0.3.1 covers.
 //!
-//! The simulator runs T8 under many seeds; here each runs once on real threads and a real clock.
+//! These tests use real threads and real time. The simulator also runs T8 with many seeds.
 
 mod chaos;
 
@@ -162,7 +162,7 @@ async fn t05_child_of_a_member_that_stops_or_dies_runs_on_exactly_one_survivor(o
 async fn t06_initial_children_listed_by_three_members_each_run_once_and_spread(on: On) {
     let cluster = Cluster::on(on, "t06");
     let names = ["a", "b", "c"];
-    // As plain data and as a typed child: both forms of a spec.
+    // Cover both JSON and typed specs.
     let specs: Vec<ChildSpec> = names
         .iter()
         .enumerate()

@@ -1,4 +1,4 @@
-//! Who gets in, and what those are told who do not: each message says what to do, and none holds a password.
+//! Tests etcd authentication and TLS. Errors must give a remedy and never contain a password.
 
 use std::sync::Arc;
 
@@ -21,12 +21,12 @@ fn process(config: EtcdConfig) -> Arc<EtcdMembership> {
     Arc::new(EtcdMembership::new(config))
 }
 
-/// Why this does not get in.
+/// Attempts to join and returns the error.
 async fn refused(config: EtcdConfig) -> MembershipError {
     refusal(&EtcdMembership::new(config)).await
 }
 
-/// The reason of a denial.
+/// Returns the reason of a `Denied` error, and panics on any other error.
 fn denial(error: MembershipError) -> String {
     match error {
         MembershipError::Denied { reason, .. } => reason,
@@ -34,7 +34,7 @@ fn denial(error: MembershipError) -> String {
     }
 }
 
-/// The reason why it may work later, as when a server is set right.
+/// Returns the reason of an `Unavailable` error, and panics on any other error.
 fn absence(error: MembershipError) -> String {
     match error {
         MembershipError::Unavailable { reason, .. } => reason,
@@ -91,7 +91,7 @@ async fn login_that_a_restart_made_invalid_is_renewed() {
     let two = process(config(&two.endpoints()));
     let members =
         [Member::join(&one, "login", "one").await, Member::join(&two, "login", "two").await];
-    // Simple tokens are in the server's memory alone.
+    // etcd keeps simple auth tokens only in memory, so a restart invalidates them.
     server.kill().await;
     server.start_again().await;
     all_recover(&members).await;
@@ -111,7 +111,7 @@ async fn rights_that_were_taken_away_are_missed_until_they_come_back() {
     all_recover(&members).await;
 }
 
-/// A server with TLS; `mutual` if it asks for certificates.
+/// Starts a TLS server, which requires client certificates if `mutual` is true.
 async fn encrypted(authority: &Authority, mutual: bool) -> Arc<EtcdServer> {
     let tls = Some(authority.server(mutual));
     EtcdServer::start_with(Settings { tls, ..Settings::default() }).await

@@ -1,5 +1,5 @@
-//! What the servers of all tests stand on: a runtime that outlives each test's own, and programs that are asked and
-//! answer in time.
+//! Shared support for server fixtures: a long-lived runtime and helpers that run commands with a
+//! timeout.
 
 use std::{
     env, panic,
@@ -15,10 +15,10 @@ use tokio::{
     time::timeout,
 };
 
-/// Nothing that a test asks of a program takes this long.
+/// Timeout for any fixture operation.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
-/// Proxies, and whatever speaks to servers, run here: a test's runtime has one thread and ends with the test.
+/// Returns the runtime for proxies and server commands, which outlives each test's own runtime.
 pub(crate) fn bed() -> &'static Runtime {
     static BED: LazyLock<Runtime> = LazyLock::new(|| {
         let mut builder = Builder::new_multi_thread();
@@ -27,7 +27,8 @@ pub(crate) fn bed() -> &'static Runtime {
     &BED
 }
 
-/// Does this on the bed, so that the test's own thread stays free for its members.
+/// Runs `work` on the shared runtime with a timeout, leaving the test's thread free for its
+/// members.
 pub(crate) async fn on_bed<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
     match bed().spawn(timeout(ANSWER_WITHIN, work)).await {
         Ok(Ok(done)) => done,
@@ -36,7 +37,7 @@ pub(crate) async fn on_bed<T: Send + 'static>(work: impl Future<Output = T> + Se
     }
 }
 
-/// Where cargo has put a program: beside the folder of this test.
+/// Returns the path of a binary in Cargo's target directory.
 pub(crate) fn program(name: &str) -> PathBuf {
     let mut path = env::current_exe().expect("the test has a path");
     path.pop();
@@ -46,12 +47,12 @@ pub(crate) fn program(name: &str) -> PathBuf {
     path
 }
 
-/// Seconds since 1970.
+/// Returns the Unix time in seconds.
 pub(crate) fn seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("a time after 1970").as_secs()
 }
 
-/// What a program prints, without the last line end; an error holds what it complains of.
+/// Runs `command` and returns its trimmed stdout, or an error that includes its stderr.
 pub(crate) async fn output(command: Command) -> Result<String, String> {
     let program = format!("{:?}", command.as_std());
     on_bed(async move {

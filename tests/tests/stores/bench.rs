@@ -1,6 +1,4 @@
-//! `pogo bench` over stores: agents as real processes, killed with -9, and a ledger of who ran what.
-//!
-//! Nothing here is about speed.
+//! Runs `pogo bench` on etcd and Redis with real agent processes. Checks correctness, not speed.
 
 use pogo_test_support::by_tier;
 use serde_json::Value;
@@ -12,7 +10,7 @@ use crate::{
     redis::RedisServer,
 };
 
-/// A trial in which no child was lost or ran twice.
+/// Runs one trial, asserts that no child was lost or duplicated, and returns the results.
 async fn trial(url: &str, scenario: &str, children: u32) -> Value {
     let children = children.to_string();
     let mut command = Command::new(program("pogo"));

@@ -1,4 +1,4 @@
-//! What members are told that lag behind, or that wait for what they wrote themselves.
+//! Tests members whose etcd watch lags behind, or that wait to observe their own writes.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -17,12 +17,12 @@ use crate::{
     wait::eventually,
 };
 
-/// More than etcd sends at a time to a watcher that catches up: 1,000 revisions.
+/// Number of records to write. etcd sends a lagging watcher at most 1,000 revisions per response.
 const RECORDS: usize = 3_500;
 const BYTES: usize = 1_000;
-/// One such response and a part of the next.
+/// Size in bytes of about one and a half full watch responses.
 const ONE_AND_A_HALF: u64 = 1_500_000;
-/// Longer than a member is away.
+/// A lease TTL that outlasts the disconnection.
 const LONG: Duration = Duration::from_secs(60);
 
 /// Writes these records, each in a transaction of its own.
@@ -52,7 +52,7 @@ async fn has_all(member: &Member) {
     .await;
 }
 
-/// A member that writes, and one that may be away for long, with the way that is its alone.
+/// Returns a writer, a member with a long lease, and that member's private route.
 async fn pair(server: &EtcdServer, cluster: &str) -> (Member, Member, Route) {
     let one = Member::join(&process(&[server.endpoint()]), cluster, "one").await;
     let route = server.route().await;
@@ -77,13 +77,13 @@ async fn member_that_is_cut_off_again_while_it_catches_up_misses_nothing() {
     assert_eq!(away.told().resets, [false], "one snapshot, at the join");
 }
 
-/// Some servers leave out what was compacted before a slow watcher had it, and say nothing.
+/// Some etcd versions silently skip events that were compacted before a slow watcher received them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_that_lags_behind_a_compaction_misses_nothing() {
     let server = EtcdServer::start().await;
     let (one, slow, route) = pair(&server, "lags").await;
 
-    // Nothing is closed, so the server goes on sending until all that holds bytes between them is full.
+    // The connection stays open, so the server keeps sending until all buffers are full.
     route.cut_off();
     write(&one, 0..RECORDS - 100).await;
     server.compact().await;

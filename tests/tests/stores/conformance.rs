@@ -1,4 +1,4 @@
-//! The suite that every backend passes, over real etcd.
+//! Runs the backend conformance suite against real etcd.
 
 use std::{
     collections::BTreeSet,
@@ -100,7 +100,7 @@ impl Server for EtcdServer {
         self.kill().await;
     }
 
-    /// A server that starts again gives every lease its full time.
+    /// Restarts etcd, which resets every lease to its full TTL.
     async fn begin_again(&self) {
         self.start_again().await;
     }
@@ -117,7 +117,7 @@ impl Server for EtcdServer {
         self.restore().await;
     }
 
-    /// It is compacted away.
+    /// Discards the changes by compacting the history.
     async fn lose_news(self: Arc<Self>, _: ClusterName, routes: Vec<Arc<Route>>) {
         let before = self.revision().await;
         drop(tokio::spawn(on_bed(async move {

@@ -1,5 +1,6 @@
-//! Members are killed, drained and cut off from their store, and their children are asked all the while:
-//! what was acknowledged is counted once, every error is of its kind, and no call hangs.
+//! Calls children while members are killed, drained and disconnected from the store. Each
+//! acknowledged call must count exactly once, errors must be of an expected kind, and no call may
+//! hang.
 
 use std::{fs, time::Duration};
 
@@ -16,18 +17,18 @@ use crate::{
     wait::{eventually, throughout},
 };
 
-/// Those that ask, and live on.
+/// Number of members that make calls. They are never killed.
 const ASKERS: usize = 3;
-/// Those that are killed and drained.
+/// Indices of the members that are killed and drained.
 const MORTALS: [usize; 2] = [3, 4];
 const MEMBERS: usize = 6;
-/// Children that a death follows within a second on their start are held to have caused it.
+/// Pause between faults. A crash within a second of a child's start counts toward its quarantine.
 const CALM: Duration = Duration::from_millis(2500);
 
 struct Cluster {
     scheme: &'static str,
     members: Vec<Process>,
-    /// The way of each to the store.
+    /// Each member's route to the store.
     routes: Vec<Route>,
     reports: TempDir,
 }
@@ -43,7 +44,7 @@ impl Cluster {
         Process::start("counting_member", &[&[url.as_str(), &name, "strict"][..], asks].concat())
     }
 
-    /// Nothing happens for a while but that those who ask go on.
+    /// Asserts that the calling members keep running for `duration`.
     async fn askers_live(&mut self, lasts: Duration) {
         let askers = &mut self.members[..ASKERS];
         throughout("those who ask live", lasts, || {
@@ -90,7 +91,7 @@ async fn count_calls_under_faults(scheme: &'static str, routes: Vec<Route>) {
             .await;
             cluster.askers_live(CALM).await;
         }
-        // One that asks, and one that does not.
+        // Alternate between isolating a non-calling and a calling member.
         let cut_off = [5, 2][round % 2];
         cluster.routes[cut_off].cut_off();
         cluster.askers_live(TTL * 2).await;

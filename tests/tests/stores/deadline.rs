@@ -1,5 +1,6 @@
-//! Strict children that block their thread past their deadline (R16): the process ends itself where that was
-//! chosen, and otherwise the child is shown as stuck and nothing begins beside it.
+//! Tests strict children that block their thread past the fencing deadline (R16). With
+//! `abort_past_deadline`, the process aborts. Otherwise the child is reported as stuck and its
+//! member starts no second instance.
 
 use std::{
     os::unix::process::ExitStatusExt,
@@ -25,7 +26,8 @@ use crate::{
 
 const NAMES: [&str; 2] = ["ash", "birch"];
 
-/// Ash is a process whose strict child blocks its thread, behind a way of its own; birch is here.
+/// Two members: `ash`, a subprocess with a blocking child and a private route, and `birch`, which
+/// runs in the test process.
 struct Pair {
     ash: Process,
     route: Route,
@@ -54,13 +56,13 @@ impl Pair {
         Self { ash, route, birch, child, token: token(&line), ledger }
     }
 
-    /// The process of ash ends, and not because somebody told it to.
+    /// Asserts that the `ash` process aborts itself.
     async fn ends_itself(&mut self) {
         let end = until_ended(&mut self.ash).await;
         assert_eq!(end.signal(), Some(Signal::ABORT.as_raw()), "{end}");
     }
 
-    /// The child runs at birch, with a higher token, and began after it had acted last at ash.
+    /// Asserts that `birch` starts the child with a higher token, after its last action on `ash`.
     async fn is_taken_over(&self) {
         let run = eventually("it runs at birch", WITHIN, || async {
             self.ledger.of(&self.child).pop().ok_or("it does not")
@@ -83,7 +85,8 @@ async fn until_ended(process: &mut Process) -> ExitStatus {
     .await
 }
 
-/// When the child acted last, by the clock of the machine. Its last line may be cut off.
+/// Returns the monotonic time of the child's last action. Uses the maximum because the last line
+/// may be truncated.
 fn last_act(process: &Process) -> Duration {
     let read = |line: &str| line.strip_prefix("acts at ")?.parse().ok();
     let acts = process.since(None).into_iter().rev().filter_map(|(_, line)| read(&line));
@@ -109,7 +112,7 @@ async fn process_over_a_frozen_store_ends_itself_while_its_child_blocks() {
     pair.is_taken_over().await;
 }
 
-/// It was stuck before there was a deadline to be past, and was looked at no more.
+/// The deadline must still be enforced for a child that is already marked as stuck.
 #[tokio::test]
 async fn process_ends_itself_also_where_its_child_was_stuck_long_before_its_deadline() {
     let server = EtcdServer::start().await;
@@ -129,7 +132,7 @@ async fn process_ends_itself_also_where_its_child_was_stuck_long_before_its_dead
     pair.is_taken_over().await;
 }
 
-/// Its supervisor was gone, and with it whoever looked at the deadline.
+/// The deadline must still be enforced after the supervisor has shut down.
 #[tokio::test]
 async fn process_ends_itself_also_where_its_member_was_shut_down_and_its_child_blocks_on() {
     let server = EtcdServer::start().await;
@@ -143,7 +146,7 @@ async fn process_ends_itself_also_where_its_member_was_shut_down_and_its_child_b
     pair.is_taken_over().await;
 }
 
-/// A member whose strict child blocks its thread until the sender is dropped, at its first run.
+/// Returns a builder whose strict child blocks its thread until the returned sender is dropped.
 fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mpsc::Sender<()>) {
     let (let_go, held) = mpsc::channel::<()>();
     let held = Arc::new(Mutex::new(held));
@@ -163,7 +166,8 @@ fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mp
     (builder, let_go)
 }
 
-/// Cuts a member off from the store: it says that, tells its child to stop, and shows it as stuck.
+/// Disconnects a member from the store. Asserts that it reports the outage, asks its child to stop,
+/// and lists the child as stuck.
 async fn is_stuck_once_cut_off(ash: &Supervisor, route: &Route, child: &ChildId) {
     let mut events = listen(ash).await;
     route.cut_off();
@@ -200,7 +204,7 @@ async fn blocked_child_is_stuck_past_its_deadline_and_nothing_begins_beside_it_o
 
     is_stuck_once_cut_off(&ash, &route, &child).await;
 
-    // Its claim passes on when the lease is over, and the store is told to whom.
+    // After the lease expires, `birch` acquires the claim.
     let is_there = |status: &Status, member: Option<&MemberName>| {
         *status == Status::Running && member.is_some_and(|name| name.as_str() == "birch")
     };
@@ -218,7 +222,7 @@ async fn blocked_child_is_stuck_past_its_deadline_and_nothing_begins_beside_it_o
     let phase = eventually("birch knows of the one that is stuck", WITHIN, explained).await;
     assert!(phase.contains("tuck"), "{phase}");
 
-    // Where birch goes, the one that is stuck stands in the way.
+    // After `birch` leaves, the stuck instance prevents a new start on `ash`.
     birch.shutdown().await;
     eventually("ash is alone", WITHIN, || async {
         let members = ash.members().await.expect("the members");

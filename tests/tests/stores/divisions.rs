@@ -1,4 +1,5 @@
-//! Servers that are cut off from each other, and not from their clients. This takes containers.
+//! Tests etcd servers that are partitioned from each other but reachable by clients. Requires
+//! containers.
 
 use pogo_core::membership::DownReason;
 

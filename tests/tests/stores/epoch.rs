@@ -1,4 +1,4 @@
-//! The epoch of tokens where nobody knows it (R18).
+//! Tests a store whose fencing token epoch is unknown (R18).
 
 use std::sync::Arc;
 

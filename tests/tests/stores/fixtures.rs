@@ -1,4 +1,4 @@
-//! The servers that the other tests stand on do what these tests rest on.
+//! Verifies the server and proxy fixtures that the other tests rely on.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{
     wait::eventually,
 };
 
-/// An answer that does not come within this does not come.
+/// How long to wait before concluding that no response will arrive.
 const SILENCE: Duration = Duration::from_millis(200);
 const WITHIN: Duration = Duration::from_secs(10);
 
@@ -195,7 +195,7 @@ async fn servers_that_are_killed_and_started_all_at_once_have_what_they_had() {
     assert_eq!(cluster.leader().await.get("a").await, "1");
 }
 
-/// A server that sends back what it gets.
+/// Starts a TCP echo server.
 async fn echo() -> Target {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let target = Target::default();

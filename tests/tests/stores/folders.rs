@@ -1,5 +1,5 @@
-//! Folders for what servers and examples store. They are in memory where there is room: dozens of processes that sync
-//! to one disk hold each other up for longer than a lease lasts.
+//! Temporary data directories, on tmpfs if it has enough space. On a shared disk, fsyncs from
+//! dozens of processes can stall for longer than a lease TTL.
 
 use std::{
     env, fs,
@@ -11,12 +11,13 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-/// The file with the id of a process that must not outlive its folder.
+/// Name of the PID file of the server that uses a directory.
 pub(crate) const PID: &str = "pid";
-/// What the names of folders begin with; the run's process id follows.
+/// Prefix of directory names. The test process's PID follows it.
 const PREFIX: &str = "pogo-stores-";
 const MEMORY: &str = "/dev/shm";
-/// Each server of etcd sets 128 MB aside for its log, and again whenever it is wiped.
+/// Free space required to use tmpfs. Each etcd server preallocates 128 MB for its log, and again
+/// after each wipe.
 const ROOM_BYTES: u64 = 6 << 30;
 
 static PARENT: LazyLock<PathBuf> = LazyLock::new(|| {
@@ -27,13 +28,14 @@ static PARENT: LazyLock<PathBuf> = LazyLock::new(|| {
     if room >= ROOM_BYTES { memory } else { disk }
 });
 
-/// An empty one, which goes when this is dropped.
+/// Creates an empty directory that is removed on drop.
 pub(crate) fn folder() -> TempDir {
     let prefix = format!("{PREFIX}{}-", process::id());
     tempfile::Builder::new().prefix(&prefix).tempdir_in(&*PARENT).expect("a folder")
 }
 
-/// Removes what runs left behind that were killed, and only that: the run is over, and the process is its server.
+/// Removes the directories of test processes that no longer exist, and kills the servers that still
+/// use them.
 fn remove_old(parent: &Path) {
     let is_running = |pid: &str| Path::new("/proc").join(pid).exists();
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {

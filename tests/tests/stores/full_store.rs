@@ -1,4 +1,4 @@
-//! A store that is full: it takes no writes, and still renews leases.
+//! Tests a full etcd store, which rejects writes but still renews leases.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! A leader whose disk hangs: it goes on answering what needs no write, as renewals do, while another leads.
+//! Tests an etcd leader with a hung disk. It keeps acknowledging lease renewals after a new leader
+//! is elected.
 //!
-//! Once it wakes up it ends the leases that it saw no renewals for, before etcd 3.4.31 and 3.5.13 healthy ones, too.
+//! When it recovers, it revokes leases whose renewals it missed. Before etcd 3.4.31 and 3.5.13,
+//! that includes healthy leases.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use crate::{
 };
 
 const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
-/// Leases last their whole time once more when another server leads, and then there is an end to settle.
+/// Recovery timeout. A leader change restarts all lease TTLs, and failover follows their expiry.
 const RECOVERED_WITHIN: Duration = Duration::from_secs(45);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,7 +27,7 @@ async fn strict_child_runs_once_while_its_member_is_served_by_a_leader_whose_dis
     let (name, table) = ("hung-disk", Table::default());
     let leader = cluster.leader().await;
     let route = cluster.route().await;
-    // Only the way to the leader is open while ash looks for one.
+    // Block the other servers so that `ash` connects to the leader.
     let others = (0..cluster.servers().len()).filter(|at| *at != cluster.position(&leader));
     let others: Vec<usize> = others.collect();
     for other in &others {
@@ -69,13 +71,14 @@ async fn strict_child_runs_once_while_its_member_is_served_by_a_leader_whose_dis
     }
 }
 
-/// The member asks for nothing else, so that only the proof of its renewals can show it.
+/// The member makes no other requests, so only the read that verifies each renewal can detect the
+/// fault.
 #[tokio::test]
 async fn renewals_by_a_leader_whose_disk_hangs_do_not_count() {
     let server = EtcdServer::start().await;
     let member = Member::join(&process(&[server.endpoint()]), "unproved", "ash").await;
     server.hang_disk().await;
-    // As long as nobody writes it waits for nothing.
+    // The server blocks only when it syncs, so trigger a write.
     timeout(TTL, server.put("another/application", "1")).await.expect_err("nothing is written");
     eventually("its deadline passes", WITHIN, || async {
         let deadline = member.presence.lease_deadline().expect("it has a lease");

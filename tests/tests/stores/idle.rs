@@ -1,6 +1,6 @@
-//! A calm cluster asks nothing of its store but that its leases go on, however many children it runs.
+//! Checks that an idle cluster only renews its leases, regardless of the child count.
 //!
-//! What the store was asked is what it counted itself: messages, and no times.
+//! The test uses etcd's own message counters.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use crate::{
 
 const MEMBERS: u32 = 3;
 const CHILDREN: usize = 2_000;
-/// So many renewals make a look: each member renews several times.
+/// Renewals per sampling window, enough for several from each member.
 const LOOK: u64 = 24;
-/// Several slow passes over all children are made during one look.
+/// Reconciliation interval, short enough for several passes per sampling window.
 const SLOW_PASS: Duration = Duration::from_millis(500);
-/// 2,000 children start in a build without optimisation, beside other tests.
+/// Timeout for starting 2,000 children in a debug build on a busy machine.
 const STARTED_WITHIN: Duration = Duration::from_secs(60);
 const CALM_WITHIN: Duration = Duration::from_secs(60);
 
@@ -51,7 +51,7 @@ fn specs() -> Vec<ChildSpec> {
     (0..CHILDREN).map(|it| ChildSpec::of_kind(id(it), kind.clone(), args.clone())).collect()
 }
 
-/// Waits until every member sees all others take part, and lists so many children, all running.
+/// Waits until every member sees all members as active and lists `children` running children.
 async fn settles(members: &[Supervisor], children: usize) {
     for member in members {
         eventually("every member sees everything", STARTED_WITHIN, || async {
@@ -66,15 +66,15 @@ async fn settles(members: &[Supervisor], children: usize) {
     }
 }
 
-/// Whether the store was asked for more than renewals, and one read after each that proves it. One of each member may
-/// be under way.
+/// Returns whether etcd received more than renewals and one verifying read per renewal. Allows one
+/// in-flight read per member.
 fn is_more(now: &Messages, before: &Messages) -> bool {
     let renewals = now.renewals - before.renewals;
     now.others - before.others > renewals + u64::from(MEMBERS)
 }
 
-/// Waits for a look in which the store is asked for nothing but renewals, and for those no more often
-/// than members renew.
+/// Waits for a sampling window with only renewals, and asserts that they do not exceed the expected
+/// rate.
 async fn is_calm(server: &EtcdServer, children: usize) {
     let deadline = Instant::now() + CALM_WITHIN;
     loop {
@@ -87,14 +87,14 @@ async fn is_calm(server: &EtcdServer, children: usize) {
         })
         .await;
         if !is_more(&after, &before) {
-            // One more at each end of the look.
+            // Allow one extra renewal at each end of the window.
             let due = begun.elapsed().as_secs_f64() / (TTL / 4).as_secs_f64() + 2.0;
             let renewed = u32::try_from(after.renewals - before.renewals).expect("few");
             let renewed = f64::from(renewed) / f64::from(MEMBERS);
             assert!(renewed <= due, "{children} children: {renewed} renewals, {due} were due");
             return;
         }
-        // What follows a start may still be under way; it has an end.
+        // Requests caused by the starts may still be in progress, so retry until the deadline.
         assert!(
             Instant::now() < deadline,
             "{children} children: the store is asked for more than renewals again and again: {after:?} after {before:?}"

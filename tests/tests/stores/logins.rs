@@ -1,4 +1,4 @@
-//! Logins that end again and again, as signed tokens do by themselves.
+//! Tests etcd auth tokens (JWTs) that expire repeatedly.
 
 use std::{
     sync::{Arc, Mutex},
@@ -19,9 +19,10 @@ use crate::{
 };
 
 const LOGIN_LASTS: Duration = Duration::from_secs(3);
-/// Long enough for the server to check a password within a request, and over more than once in this test.
+/// Lease TTL: long enough for a password check within a request, and short enough to elapse twice
+/// during the test.
 const TTL: Duration = Duration::from_secs(6);
-/// Between two starts of children.
+/// Interval between child starts.
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! Single answers that are lost on the way.
+//! Tests lease renewals that receive no response.
 
 use pogo::{Builder, ChildId};
 use pogo_test_support::by_tier;
@@ -30,13 +30,13 @@ async fn renewal_that_gets_no_answer_from_redis_stops_no_strict_child() {
     children_run_on(ash, &route, &table).await;
 }
 
-/// The connections of a member fall silent again and again.
+/// Repeatedly blackholes a member's connections and asserts that its children keep running.
 async fn children_run_on(ash: Builder, route: &Route, table: &Table) {
     let ash = started(ash).await;
     let ids: [ChildId; 3] = owned_by("ash", &["ash"]);
     accepted(&ash, &ids).await;
     eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
-    // At another moment between two renewals each time.
+    // Each iteration hits a different point in the renewal cycle.
     for _ in 0..by_tier(3, 5) {
         route.forget_connections();
         throughout("all run on", TTL * 2, || table.runs_on(&ids)).await;

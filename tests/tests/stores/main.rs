@@ -1,6 +1,6 @@
-//! Pogo over real stores: servers in containers, and what happens to them.
+//! Tests Pogo against real etcd and Redis servers, with fault injection.
 //!
-//! Apart from the other tests because of what it takes: `scripts/test.sh --help` says what that is.
+//! This is a separate test binary because it has extra prerequisites. See `scripts/test.sh --help`.
 #![cfg(target_os = "linux")]
 #![expect(
     clippy::wildcard_enum_match_arm,

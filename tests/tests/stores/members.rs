@@ -1,4 +1,4 @@
-//! Members of a cluster, directly over the seam, and what each of them was told.
+//! Test members that use the `Membership` trait directly and record the events that they receive.
 
 use std::{
     collections::BTreeMap,
@@ -27,23 +27,23 @@ use crate::{
     wait::{eventually, throughout},
 };
 
-/// The shortest lease that holds on a machine that is busy with other tests.
+/// The shortest lease TTL that is reliable on a busy test machine.
 pub(crate) const TTL: Duration = Duration::from_secs(3);
-/// Nothing that works takes this long.
+/// Default timeout for waits.
 pub(crate) const WITHIN: Duration = Duration::from_secs(15);
 
-/// A store behind these addresses, as every test uses it.
+/// Returns the default test configuration for etcd at `endpoints`.
 pub(crate) fn config(endpoints: &[String]) -> EtcdConfig {
     let config = EtcdConfig::new(endpoints).expect("endpoints");
     config.ttl(TTL).expect("a lease time").new_store()
 }
 
-/// A process over a store behind these addresses.
+/// Creates an independent etcd backend, as a separate process would.
 pub(crate) fn process(endpoints: &[String]) -> Arc<EtcdMembership> {
     Arc::new(EtcdMembership::new(config(endpoints)))
 }
 
-/// One stay in the cluster; dropping it is a crash.
+/// One membership session. Dropping it simulates a crash.
 pub(crate) struct Member {
     pub(crate) me: MemberId,
     pub(crate) presence: Arc<dyn Presence>,
@@ -51,22 +51,22 @@ pub(crate) struct Member {
     pub(crate) claims: Option<Arc<dyn Claims>>,
     told: Arc<Mutex<Told>>,
     reading: AbortHandle,
-    /// Its way to the store, where that is its own.
+    /// The member's private route to the store, if it has one.
     pub(crate) route: Option<Route>,
     store: Arc<dyn Membership>,
     joining: Join,
 }
 
-/// What a member was told.
+/// State accumulated from a member's backend events.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Told {
     pub(crate) up: BTreeMap<MemberName, BootId>,
     pub(crate) down: Vec<(MemberName, DownReason)>,
-    /// Members that a snapshot no longer named.
+    /// Members that were missing from a later snapshot.
     pub(crate) vanished: Vec<BootId>,
     pub(crate) shared: BTreeMap<Key, Record>,
     pub(crate) health: Option<Health>,
-    /// Every time that it was degraded, why.
+    /// The reason of each `Degraded` health event.
     pub(crate) reasons: Vec<String>,
     /// For each `Reset`, whether the store was rolled back.
     pub(crate) resets: Vec<bool>,
@@ -88,7 +88,7 @@ impl Told {
         self.synced == self.resets.len() && !self.evicted && !self.ended
     }
 
-    /// Nobody was ever lost.
+    /// Describes any lost member or ended session. Returns `None` if there was none.
     pub(crate) fn lost(&self) -> Option<String> {
         let lost = !self.down.is_empty() || !self.vanished.is_empty() || self.evicted || self.ended;
         lost.then(|| {
@@ -130,7 +130,7 @@ impl Told {
 }
 
 impl Member {
-    /// Joins over a store, and takes part.
+    /// Joins the cluster and becomes active.
     pub(crate) async fn join(store: &Arc<impl Membership>, cluster: &str, name: &str) -> Self {
         let store = Arc::clone(store) as Arc<dyn Membership>;
         Self::join_with(&store, joining(cluster, name)).await
@@ -145,12 +145,12 @@ impl Member {
         member
     }
 
-    /// Several over a way of its own each; all see each other.
+    /// Joins one etcd member per route and waits until they see each other.
     pub(crate) async fn several<const N: usize>(cluster: &str, routes: [Route; N]) -> [Self; N] {
         Self::several_over(process, cluster, routes).await
     }
 
-    /// The same over a store of another kind.
+    /// Like `several`, with backends created by `process`.
     pub(crate) async fn several_over<const N: usize, M: Membership>(
         process: impl Fn(&[String]) -> Arc<M>,
         cluster: &str,
@@ -169,10 +169,10 @@ impl Member {
         members.try_into().unwrap_or_else(|_| panic!("the test has lost count"))
     }
 
-    /// The same process in the cluster again, if its stay has ended.
+    /// Waits for the store to recover, and rejoins if the member was evicted.
     pub(crate) async fn back(mut self) -> Self {
         self.sees("that the store is back", |told| told.evicted || told.is_healthy()).await;
-        // A lease that has run out ends a moment after the store is back.
+        // Eviction for an expired lease can arrive shortly after the store recovers.
         let evicted = self.sees("its end", |told| told.evicted);
         if timeout(TTL, evicted).await.is_err() {
             return self;
@@ -206,7 +206,7 @@ impl Member {
         self.told.lock().expect("no panic under this lock").clone()
     }
 
-    /// Waits until it was told so.
+    /// Waits until the observed state satisfies the predicate.
     pub(crate) async fn sees(&self, what: &str, is_so: impl Fn(&Told) -> bool) {
         self.sees_within(WITHIN, what, is_so).await;
     }
@@ -225,12 +225,12 @@ impl Member {
         .await;
     }
 
-    /// The time in which its lease's deadline is given.
+    /// Returns the current time on the clock that the lease deadline uses.
     pub(crate) fn now(&self) -> Timestamp {
         self.joining.clock.now().mono
     }
 
-    /// Writes a shared record, however often it has to ask.
+    /// Writes a shared record, retrying until it is applied.
     pub(crate) async fn writes(&self, key: &str, value: &str) {
         let put = self.record(key, value);
         let what = format!("{} writes {key}", self.me.name);
@@ -253,7 +253,7 @@ impl Member {
         Put { key: Key::new(key), record, expect: Expect::Newer }
     }
 
-    /// Publishes an owned record, however often it has to ask.
+    /// Publishes an owned record, retrying until it succeeds.
     pub(crate) async fn publishes(&self, key: &str, value: &[u8]) {
         let update = OwnedUpdate { key: Key::new(key), value: Some(value.to_vec().into()) };
         let publish = || self.presence.publish(vec![update.clone()]);
@@ -276,7 +276,7 @@ impl fmt::Debug for Member {
     }
 }
 
-/// All of them are told that the store is away, and each time why.
+/// Waits until every member reports degraded health with a reason.
 pub(crate) async fn all_are_degraded(members: &[Member]) {
     for member in members {
         member.sees("that the store is away", Told::is_degraded).await;
@@ -285,7 +285,7 @@ pub(crate) async fn all_are_degraded(members: &[Member]) {
     }
 }
 
-/// All of them work again, and for a lease time and more nobody is lost.
+/// Waits until all members work again, then asserts that none is lost for 1.5 lease TTLs.
 pub(crate) async fn all_recover(members: &[Member]) {
     for member in members {
         member.sees("that the store is back", |told| !told.is_degraded() && told.is_whole()).await;
@@ -294,7 +294,7 @@ pub(crate) async fn all_recover(members: &[Member]) {
     nobody_is_lost(members, TTL + TTL / 2).await;
 }
 
-/// What one writes the others read.
+/// Asserts that every member can write and sees the others' writes.
 pub(crate) async fn all_work(members: &[Member]) {
     let keys: Vec<_> = members.iter().map(|member| format!("after/{}", member.me.name)).collect();
     for (member, key) in members.iter().zip(&keys) {
@@ -307,7 +307,7 @@ pub(crate) async fn all_work(members: &[Member]) {
     }
 }
 
-/// For as long as this, nobody is told that anybody is down.
+/// Asserts for `duration` that no member observes a lost member or session.
 pub(crate) async fn nobody_is_lost(members: &[Member], lasts: Duration) {
     throughout("nobody is lost", lasts, || {
         for member in members {
@@ -320,7 +320,7 @@ pub(crate) async fn nobody_is_lost(members: &[Member], lasts: Duration) {
     .await;
 }
 
-/// Asks once to join, and returns why that did not work.
+/// Attempts to join once and returns the expected error.
 pub(crate) async fn refusal(backend: &dyn Membership) -> MembershipError {
     let joined = timeout(WITHIN, backend.join(joining("refused", "intruder"))).await;
     match joined.expect("an answer in time") {
@@ -334,7 +334,7 @@ pub(crate) fn joining(cluster: &str, name: &str) -> Join {
         cluster: ClusterName::new(cluster).expect("a name"),
         scope: Scope::new("test").expect("a name"),
         name: NameChoice::Exactly(MemberName::new(name).expect("a name")),
-        // The standard library's hashers are the randomness at hand.
+        // `RandomState` provides randomness without another dependency.
         boot: BootId::from_random(u128::from(RandomState::new().hash_one(name))),
         metadata: MemberMetadata::default(),
         within: WITHIN / 2,

@@ -1,4 +1,4 @@
-//! A store that is wiped while the URL of its members still says that it is new.
+//! Tests a store that is wiped while its members' URLs still contain `new=yes`.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,7 +17,7 @@ const NAMES: [&str; 2] = ["ash", "birch"];
 const BACK_WITHIN: Duration = Duration::from_secs(45);
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Sets the store up as one that was new a day ago.
+/// Sets the epoch as if the store had been created a day ago.
 async fn begin_yesterday(server: &EtcdServer, cluster: &str) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("a clock that is set");
     let yesterday =
@@ -37,7 +37,7 @@ async fn tokens_go_on_growing_where_a_fresh_process_is_first_in_a_store_wiped_af
     let route = server.route().await;
     let ash = started(writing(&route.endpoints(), cluster, "ash", &table)).await;
     let [child] = owned_by("ash", &NAMES);
-    // The revision of its claim is above those that the store begins again with.
+    // Advance the revision, so that the claim's revision exceeds those of the wiped store.
     for round in 0..100 {
         server.put("another/application", &round.to_string()).await;
     }
@@ -49,7 +49,7 @@ async fn tokens_go_on_growing_where_a_fresh_process_is_first_in_a_store_wiped_af
 
     route.cut_off();
     server.wipe().await;
-    // Each stands for a process: it knows nothing of what ash saw.
+    // `birch` has its own backend instance, so it knows nothing about the store before the wipe.
     let birch = started(writing(&[server.endpoint()], cluster, "birch", &table)).await;
     birch.start_child(spec(child)).await.expect("it is accepted");
     let latter = eventually("it runs at birch", BACK_WITHIN, || async {
@@ -59,7 +59,8 @@ async fn tokens_go_on_growing_where_a_fresh_process_is_first_in_a_store_wiped_af
     let latter = latter.await.token;
     assert!(latter > former, "{latter:?} after {former:?}");
 
-    // Where the store is called new nobody waits for ash: its token is what keeps it from writing.
+    // With `new=yes`, `birch` does not wait for the old lease. Only the fencing token stops `ash`
+    // from writing.
     route.break_connections();
     route.reconnect();
     all_meet(&[&ash, &birch]).await;

@@ -1,4 +1,4 @@
-//! What members are told when the servers of etcd fail under them.
+//! Tests how members handle etcd server failures.
 
 use std::sync::Arc;
 
@@ -16,19 +16,19 @@ use crate::{
     wait::{eventually, throughout},
 };
 
-/// Three members, each with a way of its own to all servers.
+/// Joins three members, each with a private route to all servers.
 async fn three_members(cluster: &EtcdCluster, name: &str) -> [Member; 3] {
     let routes = [cluster.route().await, cluster.route().await, cluster.route().await];
     Member::several(name, routes).await
 }
 
-/// Three members over one server.
+/// Joins three members through a single server.
 async fn three_over(server: &EtcdServer, name: &str) -> [Member; 3] {
     let routes = [server.route().await, server.route().await, server.route().await];
     Member::several(name, routes).await
 }
 
-/// A claim of its own for each, asked for until it is held.
+/// Acquires one claim per member, retrying until each is held.
 async fn claims(members: &[Member]) -> Vec<ClaimOutcome> {
     let mut held = Vec::new();
     for member in members {
@@ -62,7 +62,8 @@ async fn leader_that_is_killed_takes_no_member_and_no_claim_with_it() {
     all_recover(&members).await;
 }
 
-/// Longer than any lease: etcd ends them all when it wakes up, and then every member has to join again.
+/// Pauses the servers for longer than the TTL. etcd expires all leases on resuming, so every member
+/// must rejoin.
 async fn frozen_for_long(servers: &[Arc<EtcdServer>], members: Vec<Member>) {
     for server in servers {
         server.pause().await;
@@ -94,7 +95,8 @@ async fn long_pause_of_the_only_server_degrades_all_members_and_all_come_back() 
     frozen_for_long(&[server], members.into()).await;
 }
 
-/// Their leases have all run out when the server wakes. Who is back first sees nobody, and waits (R22).
+/// All leases expire during the pause. The first member to rejoin must wait for the others instead
+/// of taking their children (R22).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn children_do_not_move_in_a_mass_after_a_pause_that_ended_all_leases() {
     let server = EtcdServer::start().await;
@@ -193,7 +195,7 @@ async fn dead_endpoint_in_the_list_is_passed_over() {
 async fn silent_endpoint_in_the_list_is_passed_over() {
     let cluster = EtcdCluster::start().await;
     let members = three_members(&cluster, "silent").await;
-    // Takes connections, and says nothing.
+    // A paused server accepts connections but never responds.
     let [first, ..] = cluster.servers() else { panic!("three servers") };
     first.pause().await;
     nobody_is_lost(&members, TTL).await;
@@ -209,7 +211,7 @@ async fn way_that_falls_silent_is_left_for_the_next_in_the_list_wherever_it_stan
     let route = server.routes(3).await;
     let member = Member::join(&process(&route.endpoints()), "silent", "one").await;
     let members = [member];
-    // In this order it is on each of them when that falls silent, or was before, wherever it began.
+    // This order exercises failover from each endpoint, whichever one the member started on.
     for at in [2, 0, 1] {
         route.set_held(at, true);
         nobody_is_lost(&members, TTL * 2).await;

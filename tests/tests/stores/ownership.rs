@@ -1,5 +1,5 @@
-//! Claims in etcd and the instances that rest on them (R25): what operators delete, and children whose
-//! exclusivity changes while they run.
+//! Tests etcd claims that are deleted externally, and children whose exclusivity changes while they
+//! run (R25).
 
 use std::num::NonZeroU32;
 
@@ -48,7 +48,7 @@ async fn runs_above(
     token
 }
 
-/// Waits until the child runs without a token wherever one looks.
+/// Waits until every member lists the child as running without a fencing token.
 async fn runs_unclaimed(members: &[&Supervisor], id: &ChildId) {
     for member in members {
         let is_so = |status: &Status, token: Option<FencingToken>| {
@@ -93,7 +93,7 @@ async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_
     claimed(&server, cluster, &[&child]).await;
 }
 
-/// That it was deleted was compacted away before its holder could hear of it.
+/// The delete event is compacted before the holder can receive it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claim_that_is_deleted_while_its_holder_is_away_stops_the_child_when_it_is_back() {
     let server = EtcdServer::start().await;
@@ -116,7 +116,7 @@ async fn claim_that_is_deleted_while_its_holder_is_away_stops_the_child_when_it_
     claimed(&server, cluster, &[&child]).await;
 }
 
-/// A cluster in available mode, where each child says for itself how exclusive it is.
+/// The scope defaults to available mode, and individual children override it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_starts() {
     let server = EtcdServer::start().await;
@@ -146,7 +146,7 @@ async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_s
     }
     claimed(&server, cluster, &[&strict]).await;
 
-    // There and back, twice: each token is above the last.
+    // Switch to strict mode and back twice. The token must increase.
     let mut token = None;
     for _ in 0..2 {
         let spec = || spec(&changing);
@@ -173,7 +173,7 @@ async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_s
     claimed(&server, cluster, &[]).await;
 }
 
-/// It moves between members and modes at once: whoever held its claim gives it back.
+/// The claim must be released even if the child changes member and mode at the same time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn claim_of_a_child_that_changes_its_mode_while_its_member_leaves_is_given_back() {
     let server = EtcdServer::start().await;

@@ -1,8 +1,8 @@
-//! Random plans of outages, each from a seed.
+//! Runs seeded random sequences of faults against three etcd servers and members with strict
+//! children.
 //!
-//! Three servers and a few members with strict children go through one fault after the other, which is undone after a
-//! while. After each, every child that was accepted runs once, and the table takes what it writes.
-//! `POGO_OUTAGE_SEEDS=0..100` runs a hundred of them.
+//! After each fault heals, every accepted child must run exactly once and write successfully. Set
+//! `POGO_OUTAGE_SEEDS=0..100` to run 100 sequences.
 
 use std::{env, ops::Range, sync::Arc, time::Duration};
 
@@ -25,10 +25,10 @@ const FAULTS: usize = 4;
 const CHILDREN: usize = 50;
 const NAMES: [&str; 5] = ["ash", "birch", "cedar", "elm", "fir"];
 const QUOTA: u64 = 16 << 20;
-/// After a fault, until everything runs once again: leases run out, members join again, and each waits for the others.
+/// Recovery timeout after a fault. It covers lease expiry, rejoining and waiting for other members.
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Numbers that follow from a seed (`SplitMix64`).
+/// A seeded random number generator (`SplitMix64`).
 struct Draw(u64);
 
 impl Draw {
@@ -49,20 +49,20 @@ impl Draw {
     }
 }
 
-/// What happens, and is undone after `lasts`.
+/// A fault that is injected and later healed.
 #[derive(Debug, Clone, Copy)]
 enum Fault {
     /// The leader's disk hangs.
     Hung,
     /// The leader is killed.
     Killed,
-    /// So many servers stand still.
+    /// This many servers are paused.
     Paused(usize),
     /// A member is cut off from all servers.
     Cut(usize),
     /// No server takes writes, and a member loses its connections.
     Full(usize),
-    /// The servers are put back to the plan's begin.
+    /// The servers are restored from the snapshot taken during setup.
     Restored(Restored),
 }
 
@@ -81,7 +81,7 @@ impl Fault {
 
 struct Plan {
     cluster: EtcdCluster,
-    /// It has taken the snapshot.
+    /// The server that took the snapshot.
     source: Arc<EtcdServer>,
     members: Vec<Supervisor>,
     routes: Vec<Route>,
@@ -123,7 +123,7 @@ impl Plan {
         self.accepted.extend_from_slice(ids);
     }
 
-    /// One child more, by any member, in the middle of a fault: it counts where it is accepted.
+    /// Tries to start a child during a fault, and tracks it if the start is acknowledged.
     async fn tries_to_start(&mut self, by: usize, number: usize) {
         let id = ChildId::new(format!("during-{number}")).expect("an id");
         if self.members[by].start_child(spec(&id)).await.is_ok() {
@@ -139,7 +139,7 @@ impl Plan {
         self.cluster.ready().await;
     }
 
-    /// Returns the server that it struck, or the leader.
+    /// Injects `fault`. Returns the affected server, or else the leader.
     async fn begins(&self, fault: Fault, leader: Arc<EtcdServer>) -> Arc<EtcdServer> {
         match fault {
             Fault::Hung => return self.cluster.hang_leader().await,
@@ -186,7 +186,7 @@ impl Plan {
         .await;
     }
 
-    /// Every child that was accepted runs once, and every member is well and lists it.
+    /// Waits until all members are healthy and every accepted child is listed and runs once.
     async fn settles(&self, after: &str) {
         let begun = Instant::now();
         eventually(&format!("all is well after {after}"), SETTLED_WITHIN, || async {
@@ -232,7 +232,7 @@ fn seeds() -> Range<u64> {
     range.unwrap_or_else(|| panic!("{SEEDS} is {chosen:?}: say FROM..TO"))
 }
 
-/// One after the other: each is a load of its own.
+/// Runs the seeds sequentially to limit machine load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_accepted_child_runs_once_after_each_fault_of_a_random_plan() {
     for seed in seeds() {

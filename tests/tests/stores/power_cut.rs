@@ -1,4 +1,4 @@
-//! Members and servers that all die at once, and are started again all at once.
+//! Kills and restarts all members and etcd servers at once.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use crate::{
 };
 
 const MEMBERS: usize = 12;
-/// A dozen processes begin at once, and the leases of their former lives run out first.
+/// Timeout for twelve processes to rejoin after their old leases expire.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
 
-/// What stands in the store for each member.
+/// Key prefix of the member records in etcd.
 const PRESENCES: &str = "/pogo/power-cut/v1/singleton/m/";
 
 struct Members {
@@ -39,7 +39,7 @@ impl Members {
         self.running = (0..MEMBERS).map(start).collect();
     }
 
-    /// None has ended, and all are in the cluster.
+    /// Waits until all members have joined, and asserts that none has exited.
     async fn all_take_part(&mut self, server: &EtcdServer) {
         let running = std::sync::Mutex::new(&mut self.running);
         eventually("all take part", BACK_WITHIN, || async {

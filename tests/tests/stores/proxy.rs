@@ -1,5 +1,5 @@
-//! TCP proxies in the test process. One stands before each server, so that its address stays when the server's port
-//! changes; a member that is to be cut off gets proxies of its own.
+//! In-process TCP proxies for fault injection. Each server has one to keep its address stable
+//! across restarts. A member gets private proxies if a test needs to disconnect it.
 
 use std::{
     io::ErrorKind,
@@ -21,10 +21,10 @@ use tokio::{
 
 use crate::bed::{bed, on_bed};
 
-/// How often a slow way lets a share of bytes pass.
+/// Interval at which the rate limiter refills.
 const BEAT: Duration = Duration::from_millis(10);
 
-/// Where a server is by now; nowhere while it is down.
+/// A server's current address, or `None` while it is down.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Target(Arc<Mutex<Option<SocketAddr>>>);
 
@@ -38,7 +38,7 @@ impl Target {
     }
 }
 
-/// One port before one server.
+/// A TCP proxy in front of one server.
 #[derive(Debug)]
 pub(crate) struct Proxy {
     address: SocketAddr,
@@ -47,14 +47,15 @@ pub(crate) struct Proxy {
     accepting: AbortHandle,
 }
 
-/// How many bytes still come from the server before the connection that they come over is closed, once.
+/// Remaining bytes from the server before one connection is closed. The budget is unlimited
+/// afterwards.
 #[derive(Debug, Clone)]
 struct Allowed(Arc<AtomicU64>);
 
 impl Allowed {
     const ALL: u64 = u64::MAX;
 
-    /// Whether so many more may pass.
+    /// Consumes `count` bytes and returns whether they fit in the budget.
     fn take(&self, count: usize) -> bool {
         let count = u64::try_from(count).expect("it is small");
         let rest = |left: u64| match left {
@@ -66,18 +67,18 @@ impl Allowed {
     }
 }
 
-/// What becomes of bytes, in both directions.
+/// The proxy's current fault settings, which apply in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Gate {
-    /// They wait here; nothing is closed, and new connections are accepted and wait too.
+    /// Stalls all traffic. Connections stay open, and new ones are accepted.
     is_held: bool,
-    /// New connections belong to this round.
+    /// The generation assigned to new connections.
     round: u64,
-    /// Connections of an earlier round are closed.
+    /// Connections older than this generation are closed.
     closed_before: u64,
-    /// The bytes of connections of an earlier round wait for ever.
+    /// Connections older than this generation stall forever.
     silent_before: u64,
-    /// How many bytes a connection lets pass in a second, in each direction.
+    /// Limit in bytes per second for each connection and direction.
     pace: Option<usize>,
 }
 
@@ -108,17 +109,17 @@ impl Proxy {
         self.address
     }
 
-    /// Holds what passes, silently; or lets it go on from where it was.
+    /// Stalls or resumes traffic without losing data.
     pub(crate) fn set_held(&self, is_held: bool) {
         self.gate.send_modify(|gate| gate.is_held = is_held);
     }
 
-    /// Closes a connection once so many bytes more have come from the server.
+    /// Closes a connection after `bytes` more bytes from the server.
     pub(crate) fn break_after(&self, bytes: u64) {
         self.allowed.0.store(bytes, Ordering::Release);
     }
 
-    /// Closes all connections that there are.
+    /// Closes all current connections.
     pub(crate) fn break_connections(&self) {
         self.gate.send_modify(|gate| {
             gate.round += 1;
@@ -126,8 +127,8 @@ impl Proxy {
         });
     }
 
-    /// As a device on the way that has forgotten them: nothing passes any more on the connections that there are, and
-    /// nothing is closed. New ones work.
+    /// Stalls current connections forever, like a firewall that lost its state. New connections
+    /// work.
     pub(crate) fn forget_connections(&self) {
         self.gate.send_modify(|gate| {
             gate.round += 1;
@@ -135,7 +136,7 @@ impl Proxy {
         });
     }
 
-    /// Makes it slow: so many bytes pass in a second.
+    /// Limits each connection to `bytes` per second.
     pub(crate) fn set_pace(&self, bytes: usize) {
         self.gate.send_modify(|gate| gate.pace = Some(bytes));
     }
@@ -160,7 +161,7 @@ async fn accept(
         let is_broken = gates.subscribe();
         let (target, allowed) = (target.clone(), allowed.clone());
         bed().spawn(async move {
-            // What was held does not pass any more once the connection is broken.
+            // Check for closure first, so that stalled data is discarded instead of delivered.
             tokio::select! {
                 biased;
                 () = broken(is_broken, round) => {}
@@ -185,14 +186,14 @@ async fn connect(
     if !opens(&mut gate, round).await {
         return;
     }
-    // Closed at once where there is no server, which is what a client sees of one that has just died.
+    // If the server is down, close immediately, as a crashed server would.
     let Some(address) = target.address() else { return };
     let Ok(server) = TcpStream::connect(address).await else { return };
-    // Latency of its own is the last thing that this should add.
+    // Disable Nagle's algorithm so that the proxy adds no delay.
     drop((client.set_nodelay(true), server.set_nodelay(true)));
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
-    // One direction that breaks takes the other with it; one that ends does not.
+    // An error closes both directions. EOF closes only one.
     drop(tokio::try_join!(
         pump(from_client, to_server, gate.clone(), round, None),
         pump(from_server, to_client, gate, round, Some(allowed))
@@ -237,7 +238,7 @@ async fn pump(
     }
 }
 
-/// The way of one member to all servers, through proxies of its own.
+/// One member's private proxies to all servers.
 #[derive(Debug)]
 pub(crate) struct Route(Vec<Proxy>);
 
@@ -250,37 +251,37 @@ impl Route {
         Self(proxies)
     }
 
-    /// As the member is told them.
+    /// Returns the proxy addresses for the member's configuration.
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.0.iter().map(|proxy| proxy.address().to_string()).collect()
     }
 
-    /// Holds what passes on one of the ways, silently; or lets it go on.
+    /// Stalls or resumes traffic to endpoint `at`.
     pub(crate) fn set_held(&self, at: usize, is_held: bool) {
         self.0[at].set_held(is_held);
     }
 
-    /// Nothing passes any more, in either direction, and nothing is closed.
+    /// Stalls all traffic without closing connections.
     pub(crate) fn cut_off(&self) {
         self.0.iter().for_each(|proxy| proxy.set_held(true));
     }
 
-    /// Ends that.
+    /// Resumes traffic after `cut_off`.
     pub(crate) fn reconnect(&self) {
         self.0.iter().for_each(|proxy| proxy.set_held(false));
     }
 
-    /// Closes one connection to each server once so many bytes more have come from there.
+    /// Closes one connection to each server after `bytes` more bytes from that server.
     pub(crate) fn break_after(&self, bytes: u64) {
         self.0.iter().for_each(|proxy| proxy.break_after(bytes));
     }
 
-    /// Nothing passes any more on the connections that there are, and nothing is closed. New ones work.
+    /// Stalls current connections forever without closing them. New connections work.
     pub(crate) fn forget_connections(&self) {
         self.0.iter().for_each(Proxy::forget_connections);
     }
 
-    /// So many bytes pass in a second.
+    /// Limits each connection to `bytes` per second.
     pub(crate) fn set_pace(&self, bytes: usize) {
         self.0.iter().for_each(|proxy| proxy.set_pace(bytes));
     }

@@ -1,4 +1,4 @@
-//! Restored stores that nothing tells from their former life but what they lack.
+//! Tests etcd restores that the cluster ID or the revision does not reveal.
 
 use std::time::Duration;
 
@@ -13,10 +13,10 @@ use crate::{
 };
 
 const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
-/// Members join again, and wait for one lease time.
+/// Timeout for members to rejoin and wait out one lease TTL.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
 
-/// Whether each member lists all of these.
+/// Checks that every member lists all of `ids`.
 async fn all_list(members: &[&Supervisor], ids: &[ChildId]) -> Result<(), String> {
     for member in members {
         for id in ids {
@@ -28,8 +28,8 @@ async fn all_list(members: &[&Supervisor], ids: &[ChildId]) -> Result<(), String
     Ok(())
 }
 
-/// Three servers are restored from what they had before some children were accepted: those are put back by who knows
-/// them.
+/// Restores a snapshot that predates some children. Asserts that the members write those children
+/// back.
 async fn children_outlive(restored: Restored) {
     let cluster = EtcdCluster::start().await;
     let (name, table) = ("restored", Table::default());

@@ -1,4 +1,4 @@
-//! A store with much in it, at the end of a slow way.
+//! Tests joining a large store over a slow network link.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{
 const RECORDS: usize = 200;
 const BYTES: usize = 1 << 20;
 const BYTES_PER_SECOND: usize = 20_000_000;
-/// The bytes alone take ten seconds.
+/// Join timeout. The transfer alone takes ten seconds.
 const JOINS_WITHIN: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,4 +1,4 @@
-//! Supervisors over etcd in the test's own process, and what their children did.
+//! In-process supervisors on etcd, with a record of their children's runs.
 
 use std::{
     fmt::Debug,
@@ -19,12 +19,12 @@ use crate::{
     wait::eventually,
 };
 
-/// The scope of all of them.
+/// The scope of all test supervisors.
 pub(crate) const SCOPE: &str = "test";
-/// The kind of all their children.
+/// The kind of all test children.
 pub(crate) const KIND: &str = "blocker";
 
-/// One run of a child, in the words of the child; times are those of [`monotonic`].
+/// One run, as recorded by the child. Times come from [`monotonic`].
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
     pub(crate) id: ChildId,
@@ -32,15 +32,15 @@ pub(crate) struct Run {
     pub(crate) token: Option<FencingToken>,
     pub(crate) began: Duration,
     pub(crate) ended: Option<Duration>,
-    /// Why it was told to stop, where it was.
+    /// The stop reason, if a stop was requested.
     pub(crate) told: Option<StopReason>,
 }
 
-/// Every run, in the order of their begin; a cheap clone.
+/// All runs in start order. Clones share the same data.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ledger(Arc<Mutex<Vec<Run>>>);
 
-/// An open entry; dropping it ends the run.
+/// A guard that records the end of a run on drop.
 pub(crate) struct Span(Ledger, usize);
 
 impl Ledger {
@@ -65,14 +65,14 @@ impl Ledger {
         self.runs().into_iter().filter(|run| run.id == *id).collect()
     }
 
-    /// Whether each child has exactly one run that has not ended; if not, those that have not.
+    /// Checks that each child has exactly one active run. The error holds all active runs.
     pub(crate) fn runs_each_once(&self, ids: &[ChildId]) -> Result<(), Vec<Run>> {
         let live: Vec<Run> = self.runs().into_iter().filter(|run| run.ended.is_none()).collect();
         let once = |id: &ChildId| live.iter().filter(|run| run.id == *id).count() == 1;
         if ids.iter().all(once) { Ok(()) } else { Err(live) }
     }
 
-    /// No run of the child began before the one before it had ended.
+    /// Asserts that no two runs of the child overlapped.
     pub(crate) fn assert_one_after_the_other(&self, id: &ChildId) {
         let runs = self.of(id);
         for pair in runs.windows(2) {
@@ -96,14 +96,14 @@ impl Drop for Span {
     }
 }
 
-/// The machine's clock, which a process shares with those that it starts.
+/// Reads the host's monotonic clock, which is comparable across processes.
 pub(crate) fn monotonic() -> Duration {
     let now = clock_gettime(ClockId::Monotonic);
     let [seconds, nanos] = [now.tv_sec, now.tv_nsec].map(|it| u64::try_from(it).expect("a time"));
     Duration::from_secs(seconds) + Duration::from_nanos(nanos)
 }
 
-/// A member over these servers; its children run until they are told to stop.
+/// Returns a supervisor builder whose children run until they are asked to stop.
 pub(crate) fn member(endpoints: &[String], cluster: &str, name: &str, ledger: &Ledger) -> Builder {
     let ledger = ledger.clone();
     bare(endpoints, cluster, name).kind_fn(KIND, move |(): (), cx: ChildContext| {
@@ -116,26 +116,26 @@ pub(crate) fn member(endpoints: &[String], cluster: &str, name: &str, ledger: &L
     })
 }
 
-/// A member over these servers that has no kind yet.
+/// Returns a supervisor builder with no child kinds registered.
 pub(crate) fn bare(endpoints: &[String], cluster: &str, name: &str) -> Builder {
     Supervisor::builder(SCOPE).cluster(cluster).name(name).membership(process(endpoints))
 }
 
-/// Starts a member and waits until it takes part.
+/// Starts a member and waits until it is ready.
 pub(crate) async fn started(builder: Builder) -> Supervisor {
     let member = builder.start().await.expect("a start");
     timeout(WITHIN, member.ready()).await.expect("ready in time").expect("ready");
     member
 }
 
-/// Has a member accept these children.
+/// Starts children through the member `by` and asserts that each is accepted.
 pub(crate) async fn accepted(by: &Supervisor, ids: &[ChildId]) {
     for id in ids {
         by.start_child(spec(id)).await.expect("it is accepted");
     }
 }
 
-/// Waits until each sees all.
+/// Waits until all `members` see each other.
 pub(crate) async fn all_meet(members: &[&Supervisor]) {
     for member in members {
         eventually("the members see each other", WITHIN, || async {
@@ -151,7 +151,7 @@ pub(crate) fn spec(id: &ChildId) -> ChildSpec {
     ChildSpec::of_kind(id.clone(), kind, Args::new(&()).expect("JSON"))
 }
 
-/// The first children that placement gives to one of `members`.
+/// Returns the first `N` child IDs that placement assigns to `member`.
 pub(crate) fn owned_by<const N: usize>(member: &str, members: &[&str]) -> [ChildId; N] {
     let names: Vec<_> =
         members.iter().map(|name| MemberName::new(*name).expect("a name")).collect();
@@ -163,7 +163,7 @@ pub(crate) fn owned_by<const N: usize>(member: &str, members: &[&str]) -> [Child
     [(); N].map(|()| ChildId::new(ids.next().expect("endless")).expect("an id"))
 }
 
-/// Waits until a member shows the child so.
+/// Waits until `member`'s view of the child satisfies the predicate.
 pub(crate) async fn shows(
     member: &Supervisor,
     id: &ChildId,
@@ -177,12 +177,12 @@ pub(crate) async fn shows(
     .await
 }
 
-/// The events of a member from now on.
+/// Subscribes to a member's events and skips the initial snapshot.
 pub(crate) async fn listen(member: &Supervisor) -> Events {
     snapshot(member).await.1
 }
 
-/// How the store serves a member, as that says.
+/// Returns the backend health that `member` reports.
 pub(crate) async fn health(member: &Supervisor) -> Health {
     snapshot(member).await.0.health
 }
@@ -194,7 +194,7 @@ async fn snapshot(member: &Supervisor) -> (Snapshot, Events) {
     (snapshot, events)
 }
 
-/// The next event that is looked for; fails where none comes in time.
+/// Waits for the first event for which the closure returns `Some`. Panics on timeout.
 pub(crate) async fn next<T: Debug>(
     events: &mut Events,
     what: &str,

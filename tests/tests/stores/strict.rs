@@ -1,4 +1,5 @@
-//! Strict mode from end to end: real processes over a real etcd, and a real resource that checks tokens.
+//! Tests strict mode end to end, with real processes, etcd, and a database that checks fencing
+//! tokens.
 
 use std::{
     io::{BufRead, BufReader},
@@ -18,17 +19,17 @@ use crate::{
 
 const TTL: Duration = Duration::from_secs(2);
 const WITHIN: Duration = Duration::from_secs(30);
-/// How far apart a line is written and read, on a machine that is busy with dozens of processes.
+/// Allowed delay between a process printing a line and the test reading it.
 const SLACK: Duration = Duration::from_millis(100);
-/// For how long one writes before it is frozen: what started before the other joined may move first.
+/// How long a member must write before it is paused, so that initial rebalancing has finished.
 const SETTLED: Duration = Duration::from_millis(1_500);
-/// How often a child may be about to move as its writer is frozen: members that meet late on a busy machine still settle.
+/// Maximum number of attempts. An attempt is inconclusive if the child was about to move.
 const TRIES: usize = 5;
 
 /// A line that a process printed, and when it was read.
 pub(crate) type Line = (Instant, String);
 
-/// A process of an example, and what it printed.
+/// A running example program and its captured stdout.
 pub(crate) struct Process {
     child: Child,
     lines: Arc<Mutex<Vec<Line>>>,
@@ -60,7 +61,7 @@ impl Process {
         self.lines.lock().expect("no panic under this lock")
     }
 
-    /// What it printed after that, oldest first.
+    /// Returns the lines read after `then`, oldest first, or all lines for `None`.
     pub(crate) fn since(&self, then: Option<Instant>) -> Vec<Line> {
         let lines = self.lines();
         let is_after = |at: Instant| then.is_none_or(|then| at > then);
@@ -71,12 +72,12 @@ impl Process {
         self.lines().iter().rfind(|(_, line)| line.contains(part)).cloned()
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status if the process has exited.
     pub(crate) fn end(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("it can be asked")
     }
 
-    /// Since when it has written with the token of its last entry, and when it wrote that.
+    /// Returns the times of the last and first writes with the most recent token.
     fn writes(&self) -> Option<(Instant, Instant)> {
         let (last, line) = self.last("wrote entry")?;
         let same = |it: &str| it.contains("wrote entry") && token(it) == token(&line);
@@ -87,7 +88,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may already have exited.
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -104,7 +105,7 @@ fn valid_for(line: &str) -> Duration {
     Duration::from_millis(millis.unwrap_or_else(|| panic!("no time: {line}")))
 }
 
-/// Two members of a cluster.
+/// Starts two member processes and waits until both have joined.
 async fn members(url: &str, database: &str) -> [Process; 2] {
     let members =
         ["ash", "birch"].map(|name| Process::start("strict_singleton", &[url, name, database]));
@@ -117,7 +118,7 @@ async fn members(url: &str, database: &str) -> [Process; 2] {
     members
 }
 
-/// The member that has written for a while, and the other.
+/// Waits for a stable writer. Returns it and the other member.
 async fn writer_and_other([ash, birch]: &[Process; 2]) -> (&Process, &Process) {
     let is_ash = eventually("one writes, and has for a while", WITHIN, || async {
         let (ash, birch) = (ash.writes(), birch.writes());
@@ -128,8 +129,8 @@ async fn writer_and_other([ash, birch]: &[Process; 2]) -> (&Process, &Process) {
     if is_ash { (ash, birch) } else { (birch, ash) }
 }
 
-/// Freezes the member that writes for three lease times, and lets it go on. Returns how much later
-/// than its deadline another ran.
+/// Pauses the writer for three lease TTLs, then resumes it. Returns how long after its deadline the
+/// other member took over.
 async fn freeze(endpoint: String, cluster: String) -> Duration {
     let folder = folder();
     let database = folder.path().join("ledger.db").display().to_string();
@@ -197,7 +198,7 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     Some(late.unwrap_or_else(|| panic!("another ran {:?} before the deadline", deadline - taken)))
 }
 
-/// In batches side by side (R16, R18).
+/// Checks self-fencing (R16) and fencing tokens (R18) in batches of parallel clusters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn frozen_writer_is_refused_and_dropped_when_it_wakes() {
     let server = EtcdServer::start().await;
@@ -219,7 +220,7 @@ async fn frozen_writer_is_refused_and_dropped_when_it_wakes() {
     );
 }
 
-/// One program, and nothing but its URL says what its members know each other by.
+/// The same binary must work on every backend, selected only by URL.
 #[tokio::test]
 async fn service_monitor_runs_over_every_backend_by_its_url_alone() {
     let (server, other) = (EtcdServer::start().await, RedisServer::start().await);

@@ -1,7 +1,7 @@
-//! The suite that every backend passes, over real servers of any kind.
+//! A conformance suite harness for any real store server.
 //!
-//! All clusters share one server, each under its own name, but for cases that do harm to the server: those get one of
-//! their own. It runs while anybody uses it.
+//! Cases share one server under separate cluster names, and it stops with its last user. Cases that
+//! disrupt the server get a dedicated one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,34 +20,34 @@ use tokio::sync::OnceCell;
 
 use crate::{etcd::Authority, proxy::Route};
 
-/// Tests of other servers run beside a case, and take the processors at times.
+/// Extra time allowed because concurrent tests compete for CPU.
 pub(crate) const SLACK: Duration = Duration::from_secs(3);
 
 /// What kind of server a cluster needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The one that all share.
+    /// The server shared by all non-disruptive cases.
     Shared,
     Own,
-    /// One that lets in users alone.
+    /// A dedicated server that requires authentication.
     WithLogin,
     Encrypted,
 }
 
-/// A program that keeps what members share, and what its operators and accidents do to it.
+/// Administration and fault injection for a store server.
 #[async_trait]
 pub(crate) trait Server: Send + Sync + Sized + 'static {
     type Backend: Membership;
 
-    /// The one that all share; it goes with its last user.
+    /// Returns the slot for the shared server, which stops when its last user drops it.
     fn shared() -> &'static tokio::sync::Mutex<Weak<Self>>;
 
     async fn start_for(kind: Kind, authority: &Authority) -> Arc<Self>;
 
-    /// What every backend over such a server promises.
+    /// Returns the capabilities expected of a backend on this server.
     fn promises() -> Capabilities;
 
-    /// A process behind these addresses.
+    /// Creates an independent backend for `endpoints`.
     async fn process(
         kind: Kind,
         authority: &Authority,
@@ -67,23 +67,24 @@ pub(crate) trait Server: Send + Sync + Sized + 'static {
 
     async fn put_copy_back(&self);
 
-    /// What happens from here on until something was written is gone before the member behind these ways hears of it.
+    /// Waits in the background for new writes, discards their change history, and reconnects
+    /// `routes`.
     async fn lose_news(self: Arc<Self>, cluster: ClusterName, routes: Vec<Arc<Route>>);
 
-    /// A process whose password is wrong.
+    /// Returns a backend with a wrong password.
     async fn intruder(&self) -> Arc<dyn Membership>;
 
-    /// What members' reports take there.
+    /// Returns the storage used by members' status reports, in bytes.
     async fn reported_bytes(&self, cluster: &ClusterName) -> u64;
 }
 
-/// A process that joins, or did.
+/// The backend and route of one simulated process.
 struct Joined<B> {
     route: Arc<Route>,
     backend: Arc<B>,
 }
 
-/// A cluster's name in a server.
+/// One named test cluster on a store server.
 pub(crate) struct Store<S: Server> {
     name: ClusterName,
     kind: Kind,
@@ -92,7 +93,7 @@ pub(crate) struct Store<S: Server> {
     processes: Mutex<BTreeMap<Process, Joined<S::Backend>>>,
 }
 
-/// What can be done to such servers.
+/// Returns the supported fault-injection capabilities.
 pub(crate) fn means() -> BTreeSet<Means> {
     [
         Means::CutOff,
@@ -109,7 +110,7 @@ pub(crate) fn means() -> BTreeSet<Means> {
 }
 
 impl Kind {
-    /// That of the case on whose thread this is called: a test's thread has its name.
+    /// Returns the kind that the current case needs. The thread name identifies the case.
     fn of_this_case() -> Self {
         let thread = thread::current();
         let name = thread.name().and_then(|name| name.rsplit("::").next());
@@ -128,7 +129,7 @@ impl Kind {
 }
 
 impl<S: Server> Store<S> {
-    /// For the case on whose thread this is called.
+    /// Creates a cluster for the case that is running on this thread.
     pub(crate) fn of_this_case(name: &ClusterName) -> Self {
         Self::new(name, Kind::of_this_case())
     }
@@ -159,7 +160,7 @@ impl<S: Server> Store<S> {
         Arc::clone(self.server.get_or_init(make).await)
     }
 
-    /// The ways of all processes that were or are this member.
+    /// Returns the routes of all past and present processes with this member name.
     fn routes(&self, member: &MemberName) -> Vec<Arc<Route>> {
         let processes = self.processes.lock().expect("no panic under this lock");
         let theirs = processes.iter().filter(|(process, _)| process.member == *member);

@@ -1,13 +1,13 @@
-//! Waiting for a condition, never for a time.
+//! Polling helpers that replace fixed sleeps.
 
 use std::{fmt::Debug, time::Duration};
 
 use tokio::time::{Instant, interval};
 
-/// Between two looks.
+/// Polling interval.
 const TICK: Duration = Duration::from_millis(20);
 
-/// Looks until there is an answer; fails with what was seen last.
+/// Polls until the closure returns `Ok`. Panics with the last error on timeout.
 pub(crate) async fn eventually<T, S: Debug, F: Future<Output = Result<T, S>>>(
     what: &str,
     within: Duration,
@@ -27,7 +27,7 @@ pub(crate) async fn eventually<T, S: Debug, F: Future<Output = Result<T, S>>>(
     }
 }
 
-/// Looks for as long as `lasts`; fails as soon as a look does.
+/// Polls for `duration` and panics on the first error.
 pub(crate) async fn throughout<S: Debug>(
     what: &str,
     lasts: Duration,

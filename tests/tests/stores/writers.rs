@@ -1,6 +1,6 @@
-//! Strict children that write all the time to a database that refuses old tokens, and what each of their runs saw.
+//! Strict children that write continuously to a database that rejects stale fencing tokens.
 //!
-//! A run that loses its ownership goes on for all the time that it was promised.
+//! A run that loses ownership deliberately keeps writing until its fencing deadline.
 
 use std::{
     collections::BTreeMap,
@@ -14,13 +14,13 @@ use tokio::time::interval;
 
 use crate::society::{KIND, bare, monotonic};
 
-/// Between two writes of a child.
+/// Interval between a child's writes.
 const BEAT: Duration = Duration::from_millis(50);
-/// Changes nothing where somebody with a higher token has written.
+/// An upsert that has no effect if the stored token is higher.
 const WRITE: &str = "INSERT INTO written VALUES (?1, ?2, 1)
     ON CONFLICT (child) DO UPDATE SET token = excluded.token, times = times + 1 WHERE token <= excluded.token";
 
-/// One run; times are those of [`monotonic`].
+/// One run of a writer. Times come from [`monotonic`].
 #[derive(Debug, Clone)]
 pub(crate) struct Run {
     id: ChildId,
@@ -28,24 +28,24 @@ pub(crate) struct Run {
     pub(crate) token: Option<FencingToken>,
     pub(crate) began: Duration,
     pub(crate) ended: Option<Duration>,
-    /// Why it was told to stop, where it was.
+    /// The stop reason, if a stop was requested.
     pub(crate) told: Option<StopReason>,
-    /// Until when it may go on, as it was told last.
+    /// The latest fencing deadline that the run observed.
     promised: Duration,
-    /// When the table took its last write.
+    /// Time of the run's last accepted write.
     wrote: Option<Duration>,
 }
 
 #[derive(Debug)]
 struct Rows {
     runs: Vec<Run>,
-    /// One row for each child, with the token of who wrote last. The database takes no write with a lower one.
+    /// Holds one row per child with the last writer's token, and rejects lower tokens.
     database: Connection,
-    /// Two runs of one child at once.
+    /// Pairs of overlapping runs of the same child.
     overlaps: Vec<[Run; 2]>,
 }
 
-/// What children write to, a cheap clone.
+/// The fenced database and the record of all runs. Clones share the same data.
 #[derive(Debug, Clone)]
 pub(crate) struct Table(Arc<Mutex<Rows>>);
 
@@ -60,7 +60,7 @@ impl Default for Table {
     }
 }
 
-/// An open run; dropping it ends that.
+/// A guard that records the end of a run on drop.
 struct Writer(Table, usize);
 
 impl Table {
@@ -88,7 +88,8 @@ impl Table {
         rows.runs.iter().filter(|run| run.id == *id).cloned().collect()
     }
 
-    /// Whether each child has one run, and the table takes what that writes; if not, what there is of the others.
+    /// Checks that each child has one active run with a recently accepted write. The error lists
+    /// the other children.
     pub(crate) fn takes_writes_of(&self, ids: &[ChildId]) -> Result<(), Vec<(ChildId, Vec<Run>)>> {
         let now = monotonic();
         let is_writing = |run: &Run| run.wrote.is_some_and(|wrote| now < wrote + BEAT * 10);
@@ -102,7 +103,7 @@ impl Table {
         if missing.is_empty() { Ok(()) } else { Err(missing) }
     }
 
-    /// Whether each child is still in its first run, and was not told to stop.
+    /// Checks that each child is still in its first run and was not asked to stop.
     pub(crate) fn runs_on(&self, ids: &[ChildId]) -> Result<(), Vec<Run>> {
         for id in ids {
             let runs = self.of(id);
@@ -113,14 +114,14 @@ impl Table {
         Ok(())
     }
 
-    /// No child ever ran twice at once, and the tokens of its runs only grew.
+    /// Asserts that no runs overlapped and that fencing tokens increased.
     pub(crate) fn assert_strict(&self) {
         let overlaps = self.0.lock().expect("no panic under this lock").overlaps.clone();
         assert!(overlaps.is_empty(), "two at once: {overlaps:#?}");
         self.assert_tokens_grow();
     }
 
-    /// Whoever began later has the higher token, so that nobody before it can write any more.
+    /// Asserts that each run of a child has a higher token than the previous one.
     pub(crate) fn assert_tokens_grow(&self) {
         let runs = self.0.lock().expect("no panic under this lock").runs.clone();
         let mut last: BTreeMap<&ChildId, &Run> = BTreeMap::new();
@@ -131,11 +132,11 @@ impl Table {
         }
     }
 
-    /// No run was promised time in which another member already had its child.
+    /// Asserts that no other member started the child before the previous run's fencing deadline.
     pub(crate) fn assert_promises_kept(&self, id: &ChildId) {
         for pair in self.of(id).windows(2) {
             let [former, latter] = pair else { continue };
-            // Whoever stops for another reason gives the rest of its time away.
+            // A run that stops for another reason releases its claim early.
             let is_lost = matches!(former.told, None | Some(StopReason::OwnershipLost));
             let is_kept = former.promised <= latter.began;
             assert!(is_kept || !is_lost || former.member == latter.member, "{pair:#?}");
@@ -144,7 +145,7 @@ impl Table {
 }
 
 impl Writer {
-    /// Writes once, and notes until when it may.
+    /// Writes once and records the current fencing deadline.
     fn write(&self, cx: &ChildContext) {
         let mut rows = self.0.0.lock().expect("no panic under this lock");
         let Rows { runs, database, .. } = &mut *rows;
@@ -169,12 +170,12 @@ impl Drop for Writer {
     }
 }
 
-/// A member over these servers whose children write.
+/// Returns a supervisor builder for etcd with the writer kind registered.
 pub(crate) fn writing(endpoints: &[String], cluster: &str, name: &str, table: &Table) -> Builder {
     with_writers(bare(endpoints, cluster, name), table)
 }
 
-/// A member whose children write.
+/// Enables strict mode and registers the writer kind on `member`.
 pub(crate) fn with_writers(member: Builder, table: &Table) -> Builder {
     let table = table.clone();
     let member = member.exclusivity(Exclusivity::Strict);

@@ -1,4 +1,4 @@
-//! How members find each other on the networks that people have.
+//! Tests member discovery with common IPv4, IPv6 and DNS configurations.
 
 mod name_server;
 
@@ -21,19 +21,19 @@ use crate::{
     wait::eventually,
 };
 
-/// A resolver gives a silent name server 5 s, before each look-up.
+/// Timeout for discovery. An unresponsive DNS server delays each lookup by 5 s.
 const WITHIN: Duration = Duration::from_secs(40);
 
-/// Machines on one network, and agents on them.
+/// Machines on one network and the agents that run on them.
 struct Hosts {
     agents: Vec<Agent>,
     lan: Lan,
-    /// Goes last: it has the key and the logs.
+    /// Holds the key and the logs, so it must be dropped last.
     folder: TempDir,
 }
 
 impl Hosts {
-    /// Machines with a copy of one key.
+    /// Creates machines that share one cluster key.
     fn new(count: usize) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let mut keygen = Command::new(env!("CARGO_BIN_EXE_pogo"));
@@ -46,7 +46,7 @@ impl Hosts {
         self.folder.path().join("pogo.key")
     }
 
-    /// Starts the agent of the next machine, with a URL that names the key as the manual does.
+    /// Starts an agent on the next machine. Replaces `pogo.key` in `url` with the key's full path.
     fn start(&mut self, url: &str) {
         let at = self.agents.len();
         let url = url.replace("pogo.key", &self.key().display().to_string());
@@ -54,17 +54,17 @@ impl Hosts {
         self.agents.push(Agent::start(machine, &name(at), &url, [""; 0], &base));
     }
 
-    /// Pastes commands, of which the last is an agent, into a shell on the next machine.
+    /// Runs shell commands on the next machine. The last command must start an agent.
     fn paste(&mut self, commands: &str) {
         let at = self.agents.len();
         let (machine, base) = (self.lan.machine(at), self.folder.path().join(name(at)));
-        // So that the agent is what ends with the test.
+        // Use `exec` so that the cleanup kills the agent and not just its shell.
         let commands = commands.replace("pogo agent", "exec pogo agent");
         let shell = readme::fresh_shell(machine.program("bash"), self.folder.path(), &commands);
         self.agents.push(Agent::run(machine, shell, &base));
     }
 
-    /// Waits until a member sees so many, itself included.
+    /// Waits until member `at` sees `count` members, including itself.
     fn sees(&self, at: usize, count: usize) {
         eventually("it sees so many", WITHIN, || {
             let seen = ask(self.lan.machine(at), |agent| agent.members());
@@ -73,7 +73,7 @@ impl Hosts {
         });
     }
 
-    /// Waits until every member sees all.
+    /// Waits until all members see each other.
     fn meet(&self) {
         let wanted: BTreeSet<_> = (0..self.agents.len()).map(name).collect();
         eventually("all see each other", WITHIN, || {
@@ -99,7 +99,7 @@ fn commands_of_the_manual_form_a_cluster_over_ipv4() {
     fs::remove_file(hosts.key()).expect("the commands make one");
     for block in readme::blocks("docs/gossip.md", "## On several machines") {
         hosts.paste(&block);
-        // The next one's key is a copy of what the first commands make.
+        // The next machine needs the key that the first block generates.
         hosts.meet();
     }
     let chosen = format!("addr={}:7946", Lan::address(0));
@@ -147,8 +147,8 @@ fn member_without_seeds_is_reached_by_the_interface_of_the_default_route() {
     assert!(hosts.agents[0].log().contains("addr=10.88.0.1:7946"));
 }
 
-/// Debian writes `127.0.1.1 NAME` into /etc/hosts: three members that had each other's names as seeds, their own among
-/// them, told the others to reach them there.
+/// Debian writes `127.0.1.1 NAME` to /etc/hosts. A member whose own hostname is a seed must not
+/// advertise that loopback address.
 #[test]
 fn members_whose_own_names_stand_for_loopback_find_each_other() {
     let mut hosts = Hosts::new(3);
@@ -163,13 +163,14 @@ fn members_whose_own_names_stand_for_loopback_find_each_other() {
     hosts.meet();
 }
 
-/// As a service without a head, or replicas of Compose: the name stands for all who run, and for one who does not.
+/// Mimics a headless service or Compose replicas: one DNS name resolves to all running members and
+/// one stale address.
 #[test]
 fn replicas_with_one_name_as_their_only_seed_form_one_cluster() {
     let mut hosts = Hosts::new(5);
     let server = NameServer::start(hosts.lan.machine(0), Lan::address(0));
     let silent = Lan::address(4);
-    // It takes questions and answers none.
+    // This socket receives DNS queries and never responds.
     let _silent = hosts.lan.machine(4).inside(move || UdpSocket::bind((silent, 53)).expect("free"));
     let nobody = Lan::address(200);
     for at in 0..5 {
@@ -183,7 +184,7 @@ fn replicas_with_one_name_as_their_only_seed_form_one_cluster() {
     hosts.meet();
 }
 
-/// Each finds only itself at first, and is a cluster of one until the name server knows of the others.
+/// Each member forms its own cluster until DNS also returns the other members.
 #[test]
 fn members_that_appear_late_under_their_name_find_each_other() {
     let mut hosts = Hosts::new(3);

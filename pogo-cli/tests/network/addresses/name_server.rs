@@ -1,4 +1,4 @@
-//! A name server of the test's own: one name, which stands for whatever the test says.
+//! A minimal DNS server that resolves every name to a configurable list of addresses.
 
 use std::{
     net::{Ipv4Addr, UdpSocket},
@@ -8,16 +8,16 @@ use std::{
 
 use crate::namespace::Namespace;
 
-/// What a question has before its name.
+/// Length of a DNS message header in bytes.
 const HEADER: usize = 12;
 const TYPE_A: u16 = 1;
 
-/// Answers for as long as the test runs.
+/// A DNS server that runs until the test process exits.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NameServer(Arc<Mutex<Vec<Ipv4Addr>>>);
 
 impl NameServer {
-    /// Begins to answer on a machine; the name stands for nobody yet.
+    /// Starts the server on `machine` with an empty address list.
     pub(super) fn start(machine: &Namespace, address: Ipv4Addr) -> Self {
         let socket = machine.inside(move || UdpSocket::bind((address, 53)).expect("a free port"));
         let server = Self::default();
@@ -26,26 +26,26 @@ impl NameServer {
             let mut question = [0; 512];
             while let Ok((length, from)) = socket.recv_from(&mut question) {
                 let answer = answering.answer(&question[..length]);
-                // Who asked may have gone.
+                // Ignore send errors: the client may have exited.
                 drop(answer.map(|answer| socket.send_to(&answer, from)));
             }
         });
         server
     }
 
-    /// From now on the name stands for these.
+    /// Sets the addresses that later queries resolve to.
     pub(super) fn set(&self, addresses: impl IntoIterator<Item = Ipv4Addr>) {
         *self.0.lock().expect("it does not panic") = addresses.into_iter().collect();
     }
 
-    /// RFC 1035, section 4. Every name is the one that it knows.
+    /// Builds a DNS response (RFC 1035, section 4), regardless of the queried name.
     fn answer(&self, question: &[u8]) -> Option<Vec<u8>> {
         let labels = question.get(HEADER..)?;
         let end = HEADER + labels.iter().position(|byte| *byte == 0)? + 1;
         let kind = u16::from_be_bytes([*question.get(end)?, *question.get(end + 1)?]);
         let addresses = self.0.lock().expect("it does not panic").clone();
         let given = if kind == TYPE_A { &addresses[..] } else { &[] };
-        // That there is no such name is said for all types alike.
+        // NXDOMAIN applies to all record types.
         let flags: u16 = if addresses.is_empty() { 0x8583 } else { 0x8580 };
         let mut answer = question.get(..2)?.to_vec();
         for number in [flags, 1, u16::try_from(given.len()).ok()?, 0, 0] {
@@ -53,7 +53,7 @@ impl NameServer {
         }
         answer.extend(question.get(HEADER..end + 4)?);
         for address in given {
-            // The name of the question, type A, class IN, to be asked again at once, four bytes.
+            // Pointer to the queried name, type A, class IN, TTL 0, data length 4.
             answer.extend([0xc0, 0x0c, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
             answer.extend(address.octets());
         }

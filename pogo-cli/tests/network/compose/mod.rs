@@ -1,4 +1,4 @@
-//! The clusters of docker/docker-compose.yml and docker/scale.yml, as their users run them.
+//! Tests the clusters defined in docker/docker-compose.yml and docker/scale.yml.
 
 mod project;
 
@@ -11,7 +11,7 @@ use self::project::{Project, docker};
 use crate::{readme, wait::eventually};
 
 const SERVICES: [&str; 3] = ["pogo-1", "pogo-2", "pogo-3"];
-/// How long a change may take to be seen, detection included.
+/// Timeout for a change to become visible, including failure detection.
 const WITHIN: Duration = Duration::from_secs(60);
 
 fn three_services() -> Project {
@@ -40,7 +40,7 @@ fn meet(project: &Project, services: &[&str]) {
     });
 }
 
-/// Waits until all `children` run, and these services say the same of where.
+/// Waits until all children are running and `services` agree on their placement.
 fn settled(project: &Project, services: &[&str], children: usize) -> BTreeMap<String, String> {
     eventually("all children run and every member lists that", WITHIN, || {
         let mut all = Vec::new();
@@ -124,7 +124,7 @@ fn commands_of_the_manual_run_a_cluster_and_leave_nothing() {
     let seen = project.paste(three);
     let listed: Vec<_> = seen.lines().filter(|line| line.starts_with("hello ")).collect();
     assert!(listed.len() >= 2, "{seen}");
-    // It follows the one before, in the same folder.
+    // The second block continues in the directory that the first one entered.
     project.paste(&format!("cd docker\n{replicas}"));
     assert_eq!(project.remains(), "");
 }

@@ -1,4 +1,4 @@
-//! A project of docker-compose that is this test's alone and goes with it.
+//! A Docker Compose project that belongs to one test and is removed on drop.
 
 use std::{
     collections::BTreeMap,
@@ -14,25 +14,25 @@ use tempfile::TempDir;
 
 use crate::http::Interface;
 
-/// Says on everything that a test makes when that was, in seconds.
+/// Docker label that holds a resource's creation time in Unix seconds.
 const LABEL: &str = "pogo.test.started";
-/// What is older than this was left behind by a test that was killed.
+/// Age after which a resource is considered a leftover of a killed test.
 const OLD_SECONDS: u64 = 3600;
 
-/// Containers and a network under a name that nothing else has.
+/// Containers and a network under a unique project name.
 #[derive(Debug)]
 pub(super) struct Project {
     name: String,
-    /// What it runs, in the folder `docker`.
+    /// Name of the Compose file in the `docker` directory.
     file: &'static str,
     settings: BTreeMap<String, String>,
     folder: TempDir,
 }
 
 impl Project {
-    /// The services of a file with their image, key and token; nothing of it runs yet.
+    /// Prepares the image, key and token for a Compose file without starting its services.
     pub(super) fn new(file: &'static str, services: &[&str]) -> Self {
-        // One at a time: whoever comes first builds the image.
+        // Serialize the preparation so that only the first test builds the image.
         static MADE: Mutex<u32> = Mutex::new(0);
         let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
         *made += 1;
@@ -48,12 +48,12 @@ impl Project {
         Self { name, file, settings, folder }
     }
 
-    /// The tag of the image.
+    /// Returns the image tag.
     pub(super) fn image(&self) -> String {
         self.settings["POGO_IMAGE"].clone()
     }
 
-    /// Pastes commands into a terminal, in the folder of the sources; returns what is seen there.
+    /// Runs commands in a pseudo-terminal at the workspace root and returns the output.
     pub(super) fn paste(&self, commands: &str) -> String {
         let files = format!("{}:{}", self.file, self.folder.path().join("labels.yml").display());
         let mut terminal = Command::new("script");
@@ -68,7 +68,7 @@ impl Project {
         said(self.compose().args(["up", "-d"]));
     }
 
-    /// Starts so many replicas of a service.
+    /// Scales `service` to `replicas` containers.
     pub(super) fn scale(&self, service: &str, replicas: usize) {
         said(self.compose().args(["up", "-d", "--scale", &format!("{service}={replicas}")]));
     }
@@ -83,26 +83,26 @@ impl Project {
         said(self.compose().args(["down", "--volumes"]));
     }
 
-    /// The ids of containers and networks that are left.
+    /// Returns the IDs of the project's remaining containers and networks.
     pub(super) fn remains(&self) -> String {
         let label = format!("label=com.docker.compose.project={}", self.name);
         let containers = docker(&["ps", "--all", "--quiet", "--filter", &label]);
         containers + &docker(&["network", "ls", "--quiet", "--filter", &label])
     }
 
-    /// The id of a service's container, running or not; of several, one on each line.
+    /// Returns the IDs of a service's running and stopped containers, one per line.
     pub(super) fn container(&self, service: &str) -> String {
         let project = format!("label=com.docker.compose.project={}", self.name);
         let service = format!("label=com.docker.compose.service={service}");
         docker(&["ps", "--all", "--quiet", "--filter", &project, "--filter", &service])
     }
 
-    /// The HTTP interface of a service by now: its port is another one after each start.
+    /// Returns an API client for `service`. The port changes on every restart.
     pub(super) fn interface(&self, service: &str) -> Result<Interface, String> {
         self.interface_of(&self.container(service))
     }
 
-    /// The HTTP interface of a container, likewise.
+    /// Returns an API client for the currently published port of `container`.
     pub(super) fn interface_of(&self, container: &str) -> Result<Interface, String> {
         let port = output(Command::new("docker").args(["port", container, "7900/tcp"]))?;
         let address = port.lines().next().unwrap_or_default();
@@ -125,10 +125,10 @@ impl Project {
         command
     }
 
-    /// Gives a command the project's settings.
+    /// Adds the project's environment variables to `command`.
     fn set<'a>(&self, command: &'a mut Command) -> &'a mut Command {
         command.envs(&self.settings);
-        // Any port that is free.
+        // Port 0 lets Docker choose a free port.
         command.envs((1..=3).map(|at| (format!("POGO_PORT_{at}"), "0")))
     }
 }
@@ -148,12 +148,12 @@ impl Drop for Project {
     }
 }
 
-/// Runs docker, and returns what it says.
+/// Runs `docker` and returns its stdout.
 pub(super) fn docker(args: &[&str]) -> String {
     said(Command::new("docker").args(args))
 }
 
-/// Marks what the file of the project makes.
+/// Returns a Compose override file that labels all resources with their creation time.
 fn labels(started: u64, services: &[&str]) -> String {
     let label = format!("labels: {{ {LABEL}: \"{started}\" }}");
     let services = services.iter().map(|service| format!("  {service}: {{ {label} }}\n"));
@@ -161,7 +161,7 @@ fn labels(started: u64, services: &[&str]) -> String {
     format!("services:\n{services}networks:\n  pogo: {{ {label} }}\n")
 }
 
-/// Removes what earlier tests left behind, and only that.
+/// Removes stale containers and networks that earlier tests created.
 fn remove_old(now: u64) {
     let format = format!("{{{{.ID}}}} {{{{.Label \"{LABEL}\"}}}}");
     let filter = format!("label={LABEL}");
@@ -188,7 +188,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_path_buf()
 }
 
-/// What a program prints, without the last line end; an error holds what it complains of.
+/// Runs `command` and returns its trimmed stdout, or an error that includes its stderr.
 fn output(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| format!("{command:?}: {error}"))?;
     if output.status.success() {

@@ -1,13 +1,13 @@
-//! A local network of machines that a test can divide.
+//! A virtual LAN that tests can partition.
 //!
-//! Each machine is a namespace; one more holds the switch. A division puts the ports of the switch on different
-//! bridges: packets between them vanish without a word, as behind a cable that was pulled, and at once.
+//! Each machine is a network namespace, and another namespace holds the switch. A partition moves
+//! switch ports to different bridges, which immediately and silently drops packets between them.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use crate::namespace::Namespace;
 
-/// Some machines on one network.
+/// Machines connected to one switch.
 #[derive(Debug)]
 pub(crate) struct Lan {
     switch: Namespace,
@@ -15,13 +15,13 @@ pub(crate) struct Lan {
 }
 
 impl Lan {
-    /// `count` machines that all reach each other.
+    /// Creates `count` fully connected machines.
     pub(crate) fn new(count: usize) -> Self {
         let lan = Self {
             switch: Namespace::new(),
             machines: (0..count).map(|_| Namespace::new()).collect(),
         };
-        // As many bridges as there can be sides.
+        // Create one bridge for each possible side of a partition.
         lan.switch.ip((0..count).flat_map(|at| {
             [format!("link add side{at} type bridge"), format!("link set side{at} up")]
         }));
@@ -33,7 +33,7 @@ impl Lan {
             ]);
             machine.ip([
                 format!("address add {}/24 dev eth0", Self::address(at)),
-                // Nobody else has it, so nobody is asked.
+                // The address is unique, so skip duplicate address detection.
                 format!("address add {}/64 dev eth0 nodad", Self::address_v6(at)),
                 "link set eth0 up".to_owned(),
             ]);
@@ -41,23 +41,24 @@ impl Lan {
         lan
     }
 
-    /// The address of a machine, as docs/gossip.md has it; the same in every network, as they do not touch.
+    /// Returns a machine's IPv4 address, matching docs/gossip.md. LANs are isolated, so they reuse
+    /// the same addresses.
     pub(crate) fn address(machine: usize) -> Ipv4Addr {
         Ipv4Addr::new(10, 0, 0, u8::try_from(machine + 1).expect("a small network"))
     }
 
-    /// Its IPv6 address, likewise.
+    /// Returns a machine's IPv6 address.
     pub(crate) fn address_v6(machine: usize) -> Ipv6Addr {
         let last = u16::try_from(machine + 1).expect("a small network");
         Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, last)
     }
 
-    /// A machine.
+    /// Returns the namespace of machine `at`.
     pub(crate) fn machine(&self, at: usize) -> &Namespace {
         &self.machines[at]
     }
 
-    /// Divides the network: machines reach only those of their own side.
+    /// Partitions the network so that machines reach only their own side.
     pub(crate) fn divide(&self, sides: &[&[usize]]) {
         let port = |side, at: &usize| format!("link set port{at} master side{side}");
         let side =
@@ -65,7 +66,7 @@ impl Lan {
         self.switch.ip(sides.iter().copied().enumerate().flat_map(side));
     }
 
-    /// All machines reach each other again.
+    /// Restores full connectivity.
     pub(crate) fn heal(&self) {
         let all: Vec<_> = (0..self.machines.len()).collect();
         self.divide(&[&all]);

@@ -1,4 +1,5 @@
-//! That a cut is a cut: without this, a test of a division that did not happen would pass.
+//! Verifies that injected network faults take effect. Otherwise partition tests could pass
+//! vacuously.
 
 use std::{
     io::{self, Read, Write},
@@ -11,10 +12,10 @@ use std::{
 use super::*;
 use crate::{namespace::mortal, wait::eventually};
 
-/// Long beside the time that a packet takes here, which is some microseconds.
+/// Time after which a packet counts as dropped. Delivery normally takes microseconds.
 const SILENCE: Duration = Duration::from_millis(200);
 
-/// A socket on each machine, all with one port.
+/// Binds a UDP socket to the same port on each machine.
 fn sockets(lan: &Lan) -> Vec<UdpSocket> {
     let open = |at| {
         lan.machine(at).inside(move || {
@@ -26,7 +27,7 @@ fn sockets(lan: &Lan) -> Vec<UdpSocket> {
     (0..lan.machines.len()).map(open).collect()
 }
 
-/// Whether a datagram gets from one machine to another.
+/// Returns whether a datagram from machine `from` reaches machine `to`.
 fn arrives(sockets: &[UdpSocket], from: usize, to: usize) -> bool {
     static SENT: AtomicU64 = AtomicU64::new(0);
     let number = SENT.fetch_add(1, Ordering::Relaxed).to_be_bytes();
@@ -35,7 +36,7 @@ fn arrives(sockets: &[UdpSocket], from: usize, to: usize) -> bool {
     loop {
         match sockets[to].recv_from(&mut got) {
             Ok(_) if got == number => return true,
-            // A datagram of an earlier look that was late.
+            // Skip a late datagram from an earlier probe.
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
             Err(error) => panic!("receiving: {error}"),
@@ -43,10 +44,10 @@ fn arrives(sockets: &[UdpSocket], from: usize, to: usize) -> bool {
     }
 }
 
-/// Fails unless datagrams get these ways, from one machine to another, and no other ways.
+/// Asserts that datagrams are delivered for exactly the given `(from, to)` pairs.
 fn check(sockets: &[UdpSocket], ways: &[(usize, usize)]) {
     for (from, to) in ways {
-        // A switch takes a moment until it sees that something was plugged in.
+        // A bridge needs a moment to start forwarding on a new port.
         eventually("a datagram arrives", Duration::from_secs(10), || {
             if arrives(sockets, *from, *to) { Ok(()) } else { Err((from, to)) }
         });

@@ -1,4 +1,4 @@
-//! The cases of the conformance suite that cut members off: each member has a machine of its own.
+//! Runs the conformance cases that isolate members, with one network namespace per member.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,20 +18,20 @@ use tokio::{runtime::Builder, task::spawn_blocking};
 
 use crate::lan::Lan;
 
-/// Machines of one network: more than members of any of these cases.
+/// Number of machines, which exceeds the member count of every case.
 const MACHINES: usize = 6;
 
 #[derive(Debug)]
 struct Machines;
 
-/// Processes that find each other by the first of them.
+/// A cluster whose members bootstrap from those that were created earlier.
 struct Processes {
     lan: Arc<Lan>,
     members: Mutex<Vec<(Process, Libp2pMembership)>>,
     cut: Mutex<BTreeSet<usize>>,
 }
 
-/// A member whose sockets are those of its machine.
+/// A backend that opens its sockets in its machine's namespace.
 #[derive(Debug)]
 struct Member {
     lan: Arc<Lan>,
@@ -55,7 +55,7 @@ impl Membership for Member {
 
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         let (lan, machine, backend) = (Arc::clone(&self.lan), self.machine, self.backend.clone());
-        // The thread of a backend is where the one is that starts it.
+        // The backend's thread inherits the namespace of the thread that spawns it.
         let joining = spawn_blocking(move || {
             lan.machine(machine).inside(move || {
                 let runtime = Builder::new_current_thread().enable_all().build().unwrap();

@@ -1,4 +1,4 @@
-//! Members on libp2p, on networks that people have.
+//! Tests the libp2p backend on a LAN and behind NAT.
 
 mod conformance;
 mod nat;
@@ -38,7 +38,7 @@ fn two_machines_on_one_network_find_each_other_with_no_other_setting() {
     for at in 0..2 {
         sees(lan.machine(at), &["one", "two"]);
     }
-    // Those of another cluster are found as well, and keep nobody from beginning.
+    // mDNS also discovers peers of other clusters. They must not block cluster formation.
     let _other = start(2, "other", "&cluster=other");
     sees(lan.machine(2), &["other"]);
     sees(lan.machine(0), &["one", "two"]);

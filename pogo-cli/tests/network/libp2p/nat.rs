@@ -1,5 +1,4 @@
-//! Members at home: each behind a router that gives all of its machines one address, and takes nothing that
-//! was not asked for.
+//! Tests members behind NAT routers that drop unsolicited inbound traffic.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +18,7 @@ use crate::{
     wait::{eventually, throughout},
 };
 
-/// A relay that everybody reaches, and two homes.
+/// A publicly reachable relay and two home networks behind NAT.
 struct Internet {
     relay: Namespace,
     homes: [Home; 2],
@@ -35,7 +34,7 @@ struct Home {
 const RELAY: &str = "203.0.113.1";
 
 impl Internet {
-    /// `masquerade` says how the routers choose the ports that others see.
+    /// Creates the networks. `masquerade` holds iptables options that control NAT port mapping.
     fn new(masquerade: &str) -> Self {
         let (exchange, relay) = (Namespace::new(), Namespace::new());
         exchange.ip(["link add exchange type bridge", "link set exchange up"]);
@@ -45,7 +44,7 @@ impl Internet {
     }
 }
 
-/// Gives a machine an address at the exchange.
+/// Connects `machine` to the public bridge and assigns it `address`.
 fn plug(exchange: &Namespace, machine: &Namespace, port: &str, address: &str) {
     let pid = machine.pid();
     exchange.ip([
@@ -75,7 +74,7 @@ impl Home {
     }
 }
 
-/// An agent at the relay, and one in each home.
+/// One agent on the relay and one in each home network.
 struct Members {
     agents: Vec<Agent>,
     spans: Spans,
@@ -150,7 +149,7 @@ fn members_behind_two_routers_find_a_direct_way_and_outlive_their_relay() {
         let found = |agent: &Agent| agent.log().contains("hole punching succeeded");
         if members.agents.iter().any(found) { Ok(()) } else { Err("none is found") }
     });
-    // Both have let go of the way through the relay by then.
+    // Allow time for both peers to close their relayed connection.
     throughout("all see each other", Duration::from_secs(4), || {
         let seen = ask(members.machine(1), |agent| agent.members());
         let seen = seen.map_err(|error| error.to_string())?;
@@ -173,7 +172,7 @@ fn members_behind_two_routers_find_a_direct_way_and_outlive_their_relay() {
 
 #[test]
 fn members_whose_routers_let_no_direct_way_through_work_together_over_the_relay() {
-    // Another port for each connection: what others see of one is of no use for the next.
+    // A random external port for each connection defeats hole punching.
     let mut members = Members::new(Internet::new("--random-fully"));
     let children = start_children(members.machine(2));
     members.run_on(&children, &[0, 1, 2]);

@@ -1,4 +1,4 @@
-//! Certificates that are made for one test.
+//! Generates certificates and signing keys for tests.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use rcgen::{
 
 use super::{ServerTls, Settings};
 
-/// Who signs certificates.
+/// A certificate authority (CA).
 #[derive(Debug)]
 pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate, in PEM.
+    /// The CA certificate in PEM format.
     pub(crate) pem: String,
 }
 
@@ -35,12 +35,12 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), pem }
     }
 
-    /// For the server at the near end, and for who shows it.
+    /// Issues a localhost certificate that is valid for both servers and clients.
     pub(crate) fn issue(&self, name: &str) -> Identity {
         let hosts = ["127.0.0.1".to_owned(), "localhost".to_owned()];
         let mut params = CertificateParams::new(hosts).expect("hosts");
         params.distinguished_name.push(DnType::CommonName, name);
-        // etcd is a client of itself, too.
+        // etcd also connects to itself as a client.
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let key = KeyPair::generate().expect("a key");
@@ -48,7 +48,7 @@ impl Authority {
         Identity { cert, key: key.serialize_pem() }
     }
 
-    /// For a server; it takes any client, or, where it is `mutual`, those that this signed for.
+    /// Returns server TLS settings. If `mutual` is true, clients need a certificate from this CA.
     pub(crate) fn server(&self, mutual: bool) -> ServerTls {
         ServerTls {
             identity: self.issue("etcd"),
@@ -59,15 +59,15 @@ impl Authority {
     }
 }
 
-/// What the servers of one cluster sign logins with, and know them by.
+/// The key pair with which an etcd cluster signs and verifies JWT auth tokens.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LoginKeys(Option<(String, String)>);
 
 impl LoginKeys {
-    /// None where logins are not signed.
+    /// Generates a key pair if `settings` enables JWT tokens.
     pub(super) fn new(settings: &Settings) -> Self {
         Self(settings.login_lasts.map(|_| {
-            // etcd reads no other key in the form that this writes.
+            // RSA is the only key type that etcd can read in rcgen's output format.
             let key = KeyPair::generate_for(&PKCS_RSA_SHA256).expect("a key");
             (key.public_key_pem(), key.serialize_pem())
         }))
@@ -81,7 +81,7 @@ impl LoginKeys {
         files.map(|(name, pem)| (name.to_owned(), pem.clone().into_bytes())).collect()
     }
 
-    /// As etcd's `--auth-token` wants it.
+    /// Returns the value for etcd's `--auth-token` option.
     pub(super) fn setting(lasts: Duration, path: impl Fn(&str) -> String) -> String {
         let (public, private, ttl) = (path("login.pub"), path("login.key"), lasts.as_secs());
         format!("jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl={ttl}s")

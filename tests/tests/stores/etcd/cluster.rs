@@ -1,4 +1,4 @@
-//! Three servers that are one cluster.
+//! A three-server etcd cluster fixture.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,22 +12,22 @@ use super::{
 };
 use crate::{bed::bed, machine::machines, proxy::Route, wait::eventually};
 
-/// An election, on a machine that is busy.
+/// Timeout for a leader election on a busy machine.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);
 
-/// Three servers; each keeps its port.
+/// Three etcd servers whose addresses stay stable across restarts.
 #[derive(Debug)]
 pub(crate) struct EtcdCluster {
     servers: Vec<Arc<EtcdServer>>,
 }
 
 impl EtcdCluster {
-    /// Three that are ready.
+    /// Starts a cluster and waits until it is ready.
     pub(crate) async fn start() -> Self {
         Self::start_with(Settings::default()).await
     }
 
-    /// Three that are ready and set up like this.
+    /// Starts a cluster with `settings` and waits until it is ready.
     pub(crate) async fn start_with(settings: Settings) -> Self {
         let keys = LoginKeys::new(&settings);
         let machines = machines(&ETCD, 3).await;
@@ -42,7 +42,7 @@ impl EtcdCluster {
             let server = EtcdServer::on(machine, name, peers, settings, keys).await;
             servers.push(Arc::new(server));
         }
-        // None is ready before two are there.
+        // Launch all servers first: none becomes ready without a quorum.
         join_all(servers.iter().map(|server| server.launch())).await;
         join_all(servers.iter().map(|server| server.ready())).await;
         Self { servers }
@@ -52,22 +52,22 @@ impl EtcdCluster {
         &self.servers
     }
 
-    /// Where clients find all of them.
+    /// Returns the client addresses of all servers.
     pub(crate) fn endpoints(&self) -> Vec<String> {
         self.servers.iter().map(|server| server.endpoint()).collect()
     }
 
-    /// A way to all of them that is one member's alone.
+    /// Creates a private route to all servers for one member.
     pub(crate) async fn route(&self) -> Route {
         Route::to(self.servers.iter().map(|server| &server.targets.client)).await
     }
 
-    /// As when the power fails.
+    /// Kills all servers at once, as in a power failure.
     pub(crate) async fn kill(&self) {
         join_all(self.servers.iter().map(|server| server.kill())).await;
     }
 
-    /// Starts all of them at once, without waiting for anything.
+    /// Starts all servers without waiting for readiness.
     pub(crate) async fn launch(&self) {
         join_all(self.servers.iter().map(|server| server.launch())).await;
     }
@@ -76,21 +76,21 @@ impl EtcdCluster {
         join_all(self.servers.iter().map(|server| server.ready())).await;
     }
 
-    /// Restores all of them from the snapshot that `source`, one of them, has taken.
+    /// Restores all servers from the snapshot that `source` took.
     pub(crate) async fn restore_as(&self, source: &EtcdServer, restored: Restored) {
         restore(&borrowed(&self.servers), source, restored).await;
     }
 
-    /// Deletes what filled them, and gives the room back.
+    /// Deletes the filler data and reclaims its space.
     pub(crate) async fn make_room(&self) {
         make_room(&borrowed(&self.servers)).await;
     }
 
-    /// The disk of the leader hangs; waits until another one leads.
+    /// Hangs the leader's disk, waits for a new leader, and returns the old one.
     pub(crate) async fn hang_leader(&self) -> Arc<EtcdServer> {
         let hung = self.leader().await;
         hung.hang_disk().await;
-        // As long as nobody writes it waits for nothing, and leads on.
+        // The leader blocks only when it syncs, so trigger a write.
         let others = self.servers.iter().filter(|server| !Arc::ptr_eq(server, &hung));
         for address in others.map(|server| server.operators_address()) {
             bed().spawn(burst(address, 1, 1));
@@ -99,7 +99,8 @@ impl EtcdCluster {
         hung
     }
 
-    /// The one that leads. One whose disk hangs may still say that it does.
+    /// Waits for a leader and returns it. Skips servers with a hung disk, which may still claim to
+    /// lead.
     pub(crate) async fn leader(&self) -> Arc<EtcdServer> {
         eventually("one server leads", LEADER_WITHIN, || async {
             let mut found = Vec::new();
@@ -115,13 +116,13 @@ impl EtcdCluster {
         .await
     }
 
-    /// Where in a way to all servers this one stands.
+    /// Returns the index of `server` in this cluster's routes.
     pub(crate) fn position(&self, server: &EtcdServer) -> usize {
         let is_it = |it: &Arc<EtcdServer>| std::ptr::eq(it.as_ref(), server);
         self.servers.iter().position(is_it).expect("it is one of them")
     }
 
-    /// Those that do not lead.
+    /// Returns all servers except the leader.
     pub(crate) async fn followers(&self) -> Vec<Arc<EtcdServer>> {
         let leader = self.leader().await;
         let others = self.servers.iter().filter(|server| !Arc::ptr_eq(server, &leader));

@@ -1,4 +1,4 @@
-//! What an operator does with etcdctl.
+//! Administrative operations through `etcdctl`.
 
 use std::{
     collections::BTreeSet,
@@ -9,20 +9,20 @@ use serde_json::Value;
 
 use super::EtcdServer;
 
-/// May read and write what Pogo does, and nothing else.
+/// A user with read and write access to Pogo's key prefix only.
 pub(crate) const USER: &str = "pogo";
-/// Is a user without rights.
+/// A user without permissions.
 pub(crate) const STRANGER: &str = "stranger";
-/// The password of both.
+/// The password of both test users.
 pub(crate) const PASSWORD: &str = "correct-horse";
 const ROOT_PASSWORD: &str = "battery-staple";
 
-/// Whether the operator has to log in.
+/// Whether authentication is enabled, so that `etcdctl` needs credentials.
 #[derive(Debug, Default)]
 pub(super) struct Login(AtomicBool);
 
 impl EtcdServer {
-    /// Runs etcdctl beside the server.
+    /// Runs `etcdctl` on the server's machine.
     pub(crate) async fn etcdctl(&self, words: &[&str]) -> Result<String, String> {
         let port = self.machine.binds().client;
         let port = port.rsplit_once(':').map_or("", |(_, port)| port);
@@ -60,20 +60,20 @@ impl EtcdServer {
         self.does(&["del", key]).await;
     }
 
-    /// The keys that begin with `prefix`.
+    /// Returns the keys that start with `prefix`.
     pub(crate) async fn keys(&self, prefix: &str) -> Vec<String> {
         let keys = self.does(&["get", "--prefix", "--keys-only", prefix]).await;
         keys.lines().filter(|key| !key.is_empty()).map(str::to_owned).collect()
     }
 
-    /// The leases that there are.
+    /// Returns the IDs of all leases.
     pub(crate) async fn leases(&self) -> BTreeSet<String> {
         let list = self.does(&["lease", "list"]).await;
-        // After their number.
+        // The first line holds the lease count.
         list.lines().skip(1).map(str::to_owned).collect()
     }
 
-    /// Which cluster it says that it is.
+    /// Returns the etcd cluster ID.
     pub(crate) async fn cluster_id(&self) -> u64 {
         let answer = self.json(&["get", "no-such-key"]).await;
         answer["header"]["cluster_id"].as_u64().expect("an id")
@@ -84,12 +84,12 @@ impl EtcdServer {
         answer["header"]["revision"].as_u64().expect("a revision")
     }
 
-    /// Forgets what was before the newest revision.
+    /// Compacts the history up to the current revision.
     pub(crate) async fn compact(&self) {
         self.does(&["compact", &self.revision().await.to_string()]).await;
     }
 
-    /// How many bytes of keys and values there are under `prefix`, of those whose key `counts`.
+    /// Returns the total size of keys and values under `prefix` for keys that satisfy `counts`.
     pub(crate) async fn stored_bytes(&self, prefix: &str, counts: impl Fn(&str) -> bool) -> u64 {
         let answer = self.json(&["get", "--prefix", prefix]).await;
         let entries = answer["kvs"].as_array().map_or(&[][..], Vec::as_slice);
@@ -99,7 +99,7 @@ impl EtcdServer {
         sizes.map(|(key, value)| (key.len() + value.len()) as u64).sum()
     }
 
-    /// From now on only users get in: the operator, [`USER`], and [`STRANGER`].
+    /// Creates the users `root`, [`USER`] and [`STRANGER`], and enables authentication.
     pub(crate) async fn enable_login(&self) {
         for words in [
             ["user", "add", &format!("root:{ROOT_PASSWORD}")].as_slice(),
@@ -116,14 +116,14 @@ impl EtcdServer {
         self.login.0.store(true, Ordering::Relaxed);
     }
 
-    /// Takes the rights of [`USER`] away, or gives them back.
+    /// Grants or revokes the permissions of [`USER`].
     pub(crate) async fn set_rights(&self, granted: bool) {
         let verb = if granted { "grant-role" } else { "revoke-role" };
         self.does(&["user", verb, USER, USER]).await;
     }
 }
 
-/// The bytes of base64.
+/// Decodes base64.
 fn decoded(text: &str) -> Vec<u8> {
     let digit = |c: u8| match c {
         b'A'..=b'Z' => Some(c - b'A'),

@@ -1,6 +1,6 @@
-//! A server's disk that hangs: whatever the server waits for to be safely on it never is.
+//! Simulates a hung disk by delaying a server's fsync calls with `strace`.
 //!
-//! `strace` holds the server's calls to sync. This touches one process, and ends with `strace`, however that ends.
+//! The fault affects one process and ends when `strace` exits for any reason.
 
 use std::{
     fs,
@@ -16,16 +16,16 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::wait::eventually;
 
 const HELD: &str = "fsync,fdatasync";
-/// No call is held for longer, whatever becomes of the test.
+/// Maximum delay per call, in case the test never releases the server.
 const HELD_SECONDS: u64 = 120;
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// The disk hangs for as long as this lives.
+/// A guard that blocks a server's fsync calls until it is dropped.
 #[derive(Debug)]
 pub(super) struct HungDisk(Child);
 
 impl HungDisk {
-    /// The disk of the process with this id.
+    /// Blocks the fsync calls of the process with this PID.
     pub(super) async fn of(process: u32) -> Self {
         let inject = format!("inject={HELD}:delay_enter={}", HELD_SECONDS * 1_000_000);
         let trace = format!("trace={HELD}");
@@ -53,14 +53,14 @@ impl HungDisk {
 
 impl Drop for HungDisk {
     fn drop(&mut self) {
-        // Told to end, it lets go of each thread in its turn, and what it held goes on.
+        // On SIGTERM, `strace` detaches from each thread and the delayed calls resume.
         let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
         drop(self.0.wait());
     }
 }
 
-/// The files of its log, which alone are held: a server that hangs on its database answers no renewals either, and so
-/// misleads nobody.
+/// Returns the server's write-ahead log files. Only these are blocked: blocking the database too
+/// would stop the stale lease renewals that the tests need.
 fn logs(process: u32) -> Vec<PathBuf> {
     let open = fs::read_dir(format!("/proc/{process}/fd")).expect("in a container it takes root");
     let files = open.flatten().filter_map(|it| fs::read_link(it.path()).ok());
@@ -69,7 +69,7 @@ fn logs(process: u32) -> Vec<PathBuf> {
     logs
 }
 
-/// Each thread has a tracer.
+/// Checks that `strace` is attached to every thread.
 fn is_held(process: u32) -> Result<(), String> {
     let tasks = fs::read_dir(format!("/proc/{process}/task")).map_err(|error| error.to_string())?;
     for task in tasks.flatten() {

@@ -1,4 +1,5 @@
-//! etcd's HTTP side, for what its programs do not do: many writes at once, and requests with a login that has ended.
+//! Uses etcd's HTTP gateway for bulk writes and requests with expired tokens, which `etcdctl`
+//! cannot make.
 
 use std::net::SocketAddr;
 
@@ -11,14 +12,14 @@ use tokio::{
 use super::{EtcdServer, PASSWORD, USER};
 use crate::bed::on_bed;
 
-/// The key that all of them write: nobody else's.
+/// The key reserved for filler writes.
 pub(super) const KEY: &str = "filler";
-/// The same in base64, as this side of etcd wants it.
+/// `KEY` in base64, as the gateway requires.
 const KEY_BASE64: &str = "ZmlsbGVy";
-/// Each has one write under way.
+/// Number of connections that write concurrently.
 const CONNECTIONS: usize = 32;
 
-/// Writes so many times a value of about so many bytes. Returns how many of them the server took.
+/// Writes a value of about `bytes` bytes `writes` times. Returns the number of accepted writes.
 pub(super) async fn burst(server: SocketAddr, writes: usize, bytes: usize) -> usize {
     // Four letters of base64 are three bytes.
     let value = "AAAA".repeat(bytes.div_ceil(3));
@@ -28,9 +29,9 @@ pub(super) async fn burst(server: SocketAddr, writes: usize, bytes: usize) -> us
     join_all(taken).await.into_iter().map(Result::unwrap_or_default).sum()
 }
 
-/// A request, as it is sent.
+/// Formats an HTTP POST request.
 fn request(path: &str, login: Option<&str>, is_last: bool, body: &str) -> String {
-    // An empty one is refused, also where nobody is asked for any.
+    // etcd rejects an empty `Authorization` header even if authentication is disabled.
     let login = login.map(|it| format!("Authorization: {it}\r\n")).unwrap_or_default();
     let connection = if is_last { "close" } else { "keep-alive" };
     let length = body.len();
@@ -41,7 +42,7 @@ fn request(path: &str, login: Option<&str>, is_last: bool, body: &str) -> String
 }
 
 impl EtcdServer {
-    /// What one request brings, with its head.
+    /// Sends a POST request and returns the raw response, including headers.
     async fn post(&self, path: &str, login: Option<&str>, body: &str) -> String {
         let (server, request) = (self.operators_address(), request(path, login, true, body));
         let answer: std::io::Result<Vec<u8>> = on_bed(async move {
@@ -55,7 +56,7 @@ impl EtcdServer {
         String::from_utf8_lossy(&answer.expect("an answer")).into_owned()
     }
 
-    /// The login that [`USER`] is given.
+    /// Authenticates as [`USER`] and returns the auth token.
     pub(crate) async fn log_in(&self) -> String {
         let body = format!(r#"{{"name":"{USER}","password":"{PASSWORD}"}}"#);
         let answer = self.post("/v3/auth/authenticate", None, &body).await;
@@ -63,7 +64,7 @@ impl EtcdServer {
         token.unwrap_or_else(|| panic!("no login: {answer}")).to_owned()
     }
 
-    /// Whether a request with this login is served; if not, the answer.
+    /// Checks that the server accepts the auth token `login`. The error holds the response.
     pub(crate) async fn serves(&self, login: &str) -> Result<(), String> {
         // `/pogo/` in base64.
         let answer = self.post("/v3/kv/range", Some(login), r#"{"key":"L3BvZ28v"}"#).await;

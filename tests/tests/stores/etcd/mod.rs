@@ -1,7 +1,7 @@
-//! Real servers of etcd, alone or three together, and what operators and accidents do to them.
+//! Fixtures for real etcd servers, with administration and fault injection.
 //!
-//! They run in containers, or, with `POGO_ETCD=process`, as processes of this machine. What maintains them is etcd's own
-//! `etcdctl`, so that nothing here rests on the code under test.
+//! Servers run in containers, or as local processes with `POGO_ETCD=process`. They are managed
+//! through `etcdctl`, so the fixtures do not depend on the code under test.
 
 mod certificates;
 mod cluster;
@@ -48,73 +48,74 @@ pub(crate) static ETCD: Engine = Engine {
     settings: "etcd.json",
     ports: Ports { client: 2379, metrics: 2381, peer: 2380 },
 };
-/// A server that does not answer within this is broken, or the machine is.
+/// Timeout for a server to become healthy.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// What clusters are told apart by, besides their addresses.
+/// The initial cluster token. etcd derives the cluster ID from it and the peer addresses.
 const TOKEN: &str = "pogo-stores";
 
-/// How a server is set up, where that is not as by default.
+/// Optional server settings.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settings {
-    /// The largest request that it takes, in bytes.
+    /// Maximum request size in bytes.
     pub(crate) max_request_bytes: Option<u32>,
-    /// It speaks TLS alone.
+    /// If set, the server accepts only TLS clients.
     pub(crate) tls: Option<ServerTls>,
-    /// What its data may take on its disk; it takes no writes once that is reached.
+    /// Storage quota in bytes. The server rejects writes once it is reached.
     pub(crate) quota_bytes: Option<u64>,
-    /// Logins are signed tokens (JWT), and end so soon after they were given.
+    /// If set, auth tokens are JWTs with this lifetime.
     pub(crate) login_lasts: Option<Duration>,
 }
 
-/// What a server shows, and what it asks for.
+/// A server's TLS certificates and client authentication settings.
 #[derive(Debug, Clone)]
 pub(crate) struct ServerTls {
     pub(crate) identity: Identity,
-    /// Who signs for its clients; they need no certificate where there is nobody.
+    /// CA for client certificates, or `None` if clients need no certificate.
     pub(crate) client_authority: Option<String>,
-    /// With what etcdctl comes.
+    /// Client certificate for `etcdctl`.
     pub(crate) operator: Identity,
-    /// Who signed for the server.
+    /// CA that signed the server certificate.
     pub(crate) authority: String,
 }
 
-/// What a server's clients have sent it.
+/// Counts of the gRPC messages that a server has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Messages {
     /// Renewals of leases.
     pub(crate) renewals: u64,
-    /// Whatever else.
+    /// All messages other than lease renewals.
     pub(crate) others: u64,
 }
 
-/// One server, its data, and the port that it keeps for as long as this lives.
+/// An etcd server whose client address stays stable across restarts.
 #[derive(Debug)]
 pub(crate) struct EtcdServer {
     name: String,
-    /// Dropped before the machine: a server that is killed while it is held never ends, nor does what holds it.
+    /// Must be dropped before `machine`. Killing a server that `strace` is delaying hangs both
+    /// processes.
     hung: Mutex<Option<HungDisk>>,
     machine: Box<dyn Machine>,
     settings: Settings,
     login_keys: LoginKeys,
-    /// All servers of its cluster, as etcd wants to have them.
+    /// The value of etcd's `initial-cluster` setting.
     peers: String,
     targets: Targets,
     front: Proxy,
     metrics: Proxy,
-    /// Which folder its data are in: a wiped server begins another.
+    /// Number of the current data directory. A wipe or restore increments it.
     data: AtomicU32,
-    /// Which of these the cluster has its id from.
+    /// Number of the data directory whose token determines the cluster ID.
     id_from: AtomicU32,
     login: Login,
 }
 
 impl EtcdServer {
-    /// One that is ready.
+    /// Starts a server and waits until it is ready.
     pub(crate) async fn start() -> Arc<Self> {
         Self::start_with(Settings::default()).await
     }
 
-    /// One that is ready and set up like this.
+    /// Starts a server with `settings` and waits until it is ready.
     pub(crate) async fn start_with(settings: Settings) -> Arc<Self> {
         let machine = machines(&ETCD, 1).await.pop().expect("one");
         let peers = format!("etcd=http://{}", machine.binds().peer_outside);
@@ -124,7 +125,7 @@ impl EtcdServer {
         Arc::new(server)
     }
 
-    /// One that does not run yet.
+    /// Creates a server on `machine` without starting it.
     async fn on(
         machine: Box<dyn Machine>,
         name: String,
@@ -149,34 +150,34 @@ impl EtcdServer {
         }
     }
 
-    /// Where clients find it, also after it was killed and started again.
+    /// Returns the client address, which stays stable across restarts.
     pub(crate) fn endpoint(&self) -> String {
         self.front.address().to_string()
     }
 
-    /// A way to it that is one member's alone.
+    /// Creates a private route to the server for one member.
     pub(crate) async fn route(&self) -> Route {
         Route::to([&self.targets.client]).await
     }
 
-    /// Several ways to it that are one member's alone.
+    /// Creates a private route with `count` endpoints that all lead to this server.
     pub(crate) async fn routes(&self, count: usize) -> Route {
         Route::to(std::iter::repeat_n(&self.targets.client, count)).await
     }
 
-    /// Starts it with the data that it has, and waits until it has a leader and answers.
+    /// Starts the server with its existing data and waits until it is healthy.
     pub(crate) async fn start_again(&self) {
         self.launch().await;
         self.ready().await;
     }
 
-    /// As `start_again`, without waiting for anything.
+    /// Starts the server without waiting for readiness.
     pub(crate) async fn launch(&self) {
         self.launch_closed().await;
         self.open();
     }
 
-    /// Starts it for operators alone: no client reaches it before it is opened.
+    /// Starts the server for administration only. Clients cannot connect until `open` is called.
     async fn launch_closed(&self) {
         let reached = self.machine.start(&self.files()).await;
         self.targets.set_closed(reached);
@@ -194,7 +195,7 @@ impl EtcdServer {
         let deadline = Instant::now() + READY_WITHIN;
         eventually("etcd is ready", READY_WITHIN, || async {
             let health = self.health().await;
-            // Its log says more than that it did not answer.
+            // On timeout, the server log is more useful than the health check error.
             if health.is_err() && Instant::now() > deadline {
                 return Err(self.machine.log().await);
             }
@@ -203,16 +204,16 @@ impl EtcdServer {
         .await;
     }
 
-    /// As `kill -9`.
+    /// Kills the server with SIGKILL.
     pub(crate) async fn kill(&self) {
         self.release_disk();
         self.machine.kill().await;
         self.targets.clear();
-        // One that forwards ports may keep its clients' connections.
+        // A port forwarder may keep client connections open, so close them explicitly.
         self.front.break_connections();
     }
 
-    /// Freezes it, with all its connections.
+    /// Suspends the server without closing its connections.
     pub(crate) async fn pause(&self) {
         self.machine.set_paused(true).await;
     }
@@ -221,7 +222,7 @@ impl EtcdServer {
         self.machine.set_paused(false).await;
     }
 
-    /// Its disk hangs: it goes on, and waits as soon as it writes.
+    /// Blocks the server's fsync calls, so that it stalls on its next write.
     pub(crate) async fn hang_disk(&self) {
         let hung = HungDisk::of(self.machine.process().await).await;
         *self.hung.lock().expect("no panic under this lock") = Some(hung);
@@ -231,17 +232,17 @@ impl EtcdServer {
         self.hung.lock().expect("no panic under this lock").is_some()
     }
 
-    /// Ends that.
+    /// Undoes `hang_disk`.
     pub(crate) fn release_disk(&self) {
         drop(self.hung.lock().expect("no panic under this lock").take());
     }
 
-    /// Cuts it off from the other servers, not from its clients; or ends that.
+    /// Partitions the server from its peers, or heals the partition. Clients can still connect.
     pub(crate) async fn set_divided(&self, is_divided: bool) {
         self.machine.set_divided(is_divided).await;
     }
 
-    /// Its data are deleted, and it starts with none.
+    /// Restarts the server with an empty data directory.
     pub(crate) async fn wipe(&self) {
         self.kill().await;
         self.data.fetch_add(1, Ordering::Relaxed);
@@ -254,7 +255,7 @@ impl EtcdServer {
         Ok(metrics.lines().any(|line| line == "etcd_server_is_leader 1"))
     }
 
-    /// What its clients have sent it since it started.
+    /// Returns the numbers of messages received since the server started.
     pub(crate) async fn messages(&self) -> Result<Messages, String> {
         let metrics = self.http("/metrics").await?;
         let mut messages = Messages { renewals: 0, others: 0 };
@@ -268,7 +269,7 @@ impl EtcdServer {
         Ok(messages)
     }
 
-    /// Whether it answers and knows a leader.
+    /// Returns whether the server responds and has a leader.
     pub(crate) async fn answers(&self) -> bool {
         self.health().await.is_ok()
     }
@@ -278,7 +279,7 @@ impl EtcdServer {
         if health.contains(r#""health":"true""#) { Ok(()) } else { Err(health) }
     }
 
-    /// The answer of its side for operators, which is plain and asks for no login.
+    /// Fetches `path` from the metrics port, which uses neither TLS nor authentication.
     async fn http(&self, path: &str) -> Result<String, String> {
         let address = self.metrics.address();
         let path = path.to_owned();
@@ -321,7 +322,7 @@ impl EtcdServer {
         if self.settings.tls.is_some() { "https" } else { "http" }
     }
 
-    /// As etcd's `--config-file` wants it.
+    /// Returns the contents of etcd's configuration file.
     fn config(&self) -> Value {
         let binds = self.machine.binds();
         let clients = format!("{}://{}", self.scheme(), binds.client);
@@ -337,7 +338,7 @@ impl EtcdServer {
             "initial-cluster-token": TOKEN,
             "initial-cluster-state": "new",
             "enable-grpc-gateway": true,
-            // The least: with its default each login keeps a processor busy for a tenth of a second.
+            // Use the minimum: at the default cost, each login takes 100 ms of CPU time.
             "bcrypt-cost": 4,
             "logger": "zap",
             "log-outputs": ["stderr"],

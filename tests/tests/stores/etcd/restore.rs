@@ -1,4 +1,4 @@
-//! Snapshots, and the ways in which operators put them in the place of what there is.
+//! Takes etcd snapshots and restores them in several ways.
 
 use std::sync::{Arc, atomic::Ordering};
 
@@ -6,40 +6,40 @@ use futures_util::future::join_all;
 
 use super::{EtcdServer, TOKEN, gateway::burst};
 
-/// The file of a snapshot, beside its server.
+/// Name of the snapshot file in the server's directory.
 const SNAPSHOT: &str = "snapshot";
-/// By how much a revision that was raised is above any that was seen.
+/// How far a bumped revision exceeds the last revision before the restore.
 const ABOVE: u64 = 1_000;
 
-/// What tells a restored store from the one that was backed up, besides what it lacks.
+/// Restore options that affect whether clients can detect the restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Restored {
-    /// It has the token and the addresses that it had, and so its id.
+    /// Reuses the cluster token and addresses, which preserves the cluster ID.
     pub(crate) keeps_id: bool,
-    /// Its revision is above any that was seen, and everything below is compacted away.
+    /// Bumps the revision above all earlier ones and compacts the history.
     pub(crate) is_raised: bool,
 }
 
 impl Restored {
-    /// As etcd's manual says: it is another cluster then, with an old revision.
+    /// A new cluster ID and the snapshot's revision, as etcd's manual recommends.
     pub(crate) const ADVISED: Self = Self { keeps_id: false, is_raised: false };
-    /// With all settings as they were.
+    /// The same cluster ID and the snapshot's revision.
     pub(crate) const ALIKE: Self = Self { keeps_id: true, is_raised: false };
-    /// As the manual says for stores that somebody watches.
+    /// A new cluster ID and a bumped revision, as recommended for stores with watchers.
     pub(crate) const RAISED: Self = Self { keeps_id: false, is_raised: true };
-    /// Neither its id nor its revision tells that anything was lost.
+    /// The same cluster ID and a bumped revision, so that neither reveals the data loss.
     pub(crate) const UNNOTICED: Self = Self { keeps_id: true, is_raised: true };
     pub(crate) const ALL: [Self; 4] = [Self::ADVISED, Self::ALIKE, Self::RAISED, Self::UNNOTICED];
 }
 
 impl EtcdServer {
-    /// Takes a snapshot of all that it has; another takes its place.
+    /// Takes a snapshot, replacing any earlier one.
     pub(crate) async fn back_up(&self) {
         let snapshot = self.machine.path(SNAPSHOT);
         self.does(&["snapshot", "save", &snapshot]).await;
     }
 
-    /// Puts the snapshot in the place of what it has now, as etcd's manual says: it is another cluster then.
+    /// Restores the snapshot under a new cluster ID.
     pub(crate) async fn restore(&self) {
         self.restore_as(Restored::ADVISED).await;
     }
@@ -48,7 +48,7 @@ impl EtcdServer {
         restore(&[self], self, restored).await;
     }
 
-    /// Makes a folder of data out of the snapshot, beside what it has now.
+    /// Restores the snapshot into a new data directory.
     async fn unpack(&self, data: u32, token: &str) {
         let peer = format!("http://{}", self.machine.binds().peer_outside);
         let snapshot = self.machine.path(SNAPSHOT);
@@ -97,7 +97,7 @@ pub(super) async fn restore(servers: &[&EtcdServer], source: &EtcdServer, restor
     }
 }
 
-/// Puts the snapshot of `source` beside each of the others.
+/// Copies `source`'s snapshot to the other servers.
 fn hand_out(servers: &[&EtcdServer], source: &EtcdServer) {
     let others: Vec<_> = servers.iter().filter(|server| !std::ptr::eq(**server, source)).collect();
     if others.is_empty() {
@@ -110,8 +110,8 @@ fn hand_out(servers: &[&EtcdServer], source: &EtcdServer) {
 }
 
 impl EtcdServer {
-    /// What `etcdutl snapshot restore --bump-revision N --mark-compacted` does, which etcd has only since 3.5: here by
-    /// as many writes as it takes, before any client can reach the server.
+    /// Emulates `etcdutl snapshot restore --bump-revision N --mark-compacted`, which needs etcd
+    /// 3.5, with filler writes before clients can connect.
     async fn raise_above(&self, seen: u64) {
         let missing = (seen + ABOVE).saturating_sub(self.revision().await);
         let writes = usize::try_from(missing).expect("it is small");
@@ -122,7 +122,7 @@ impl EtcdServer {
     }
 }
 
-/// As references, for what takes servers however they are held.
+/// Borrows each server from its `Arc`.
 pub(super) fn borrowed(servers: &[Arc<EtcdServer>]) -> Vec<&EtcdServer> {
     servers.iter().map(Arc::as_ref).collect()
 }

@@ -1,4 +1,4 @@
-//! A store that is full, and an operator who makes room in it.
+//! Exhausts etcd's storage quota and reclaims the space.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use super::{
 };
 use crate::wait::eventually;
 
-/// Of one write, below what a server takes at a time.
+/// Bytes per filler write, below the server's request size limit.
 const CHUNK: usize = 500_000;
-/// A store without anything takes less than this.
+/// Upper bound on the size of an empty database.
 const EMPTY_BYTES: u64 = 4 << 20;
 const WITHIN: Duration = Duration::from_secs(30);
 
 impl EtcdServer {
-    /// Writes until it takes no more. Only with a small `quota_bytes`.
+    /// Writes until the server raises its NOSPACE alarm. Requires a small `quota_bytes`.
     pub(crate) async fn fill(&self) {
         assert!(self.settings.quota_bytes.is_some(), "it would take gigabytes");
         eventually("the store is full", WITHIN, || async {
@@ -28,19 +28,19 @@ impl EtcdServer {
         .await;
     }
 
-    /// How many bytes its data take on its disk.
+    /// Returns the database size in bytes.
     async fn bytes(&self) -> u64 {
         let status = self.json(&["endpoint", "status"]).await;
         status[0]["Status"]["dbSize"].as_u64().expect("a size")
     }
 }
 
-/// Deletes what filled them, and gives the room back, as etcd's manual says.
+/// Deletes the filler data, compacts, defragments and clears the alarm.
 pub(super) async fn make_room(servers: &[&EtcdServer]) {
     let Some(first) = servers.first() else { return };
     first.delete(KEY).await;
     first.compact().await;
-    // Each forgets in its own time, and gives back only what it has forgotten.
+    // Compaction is asynchronous, so repeat the defragmentation until the database shrinks.
     join_all(servers.iter().map(|server| {
         eventually("there is room", WITHIN, || async {
             server.does(&["defrag"]).await;

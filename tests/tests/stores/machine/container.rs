@@ -28,19 +28,19 @@ use crate::{
     folders::folder,
 };
 
-/// Says on everything that this run makes which run that was, and when.
+/// Docker label that identifies the test run that created a resource.
 const RUN_LABEL: &str = "pogo.stores.run";
 const STARTED_LABEL: &str = "pogo.stores.started";
-/// What is older than this was left behind by a run that was killed.
+/// Age after which a resource is considered a leftover of a killed test run.
 const OLD_SECONDS: u64 = 3600;
-/// Where the files are. The server makes its data folders there.
+/// Mount point of the server's configuration and data inside the container.
 const FOLDER: &str = "/pogo";
-/// How long removing a container may hold up the end of a test.
+/// Timeout for removing a container at the end of a test.
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
-/// How often a container is told to pause that does not.
+/// Maximum number of retries for pausing a container.
 const TRIES: u32 = 20;
 
-/// This run of the tests.
+/// Unique ID of this test run.
 static RUN: LazyLock<String> = LazyLock::new(|| format!("{}-{}", seconds(), process::id()));
 static NUMBER: AtomicU32 = AtomicU32::new(1);
 
@@ -60,7 +60,7 @@ pub(super) struct Container {
 }
 
 impl Container {
-    /// Containers that reach each other by name.
+    /// Prepares `count` containers that can reach each other by name.
     pub(super) async fn several(engine: &'static Engine, count: usize) -> Vec<Self> {
         let image = image(engine).await;
         let network = if count > 1 { Some(Arc::new(Network::make().await)) } else { None };
@@ -84,7 +84,7 @@ impl Container {
         let mut request = GenericImage::new(name, tag)
             .with_container_name(&self.name)
             .with_mount(Mount::bind_mount(self.folder.path().display().to_string(), FOLDER))
-            // What it leaves there is this user's to read and remove.
+            // Run as the current user so that the test can read and remove the server's files.
             .with_user(format!("{}:{}", getuid().as_raw(), getgid().as_raw()))
             .with_cmd(self.engine.command(self.path(self.engine.settings)))
             .with_label(RUN_LABEL, RUN.as_str())
@@ -109,7 +109,7 @@ impl Container {
         let made = Arc::new(made.unwrap_or_else(|error| panic!("no container: {error}")));
         *self.made.lock().expect("no panic under this lock") = Some(Arc::clone(&made));
         if self.network.is_some() {
-            // Its clients come by a network of their own, which stays when it is cut off from its peers.
+            // Clients use a separate network, which stays connected during a partition.
             said(["network", "connect", "bridge", &self.name]).await;
         }
         made
@@ -162,7 +162,7 @@ impl Machine for Container {
 
     async fn kill(&self) {
         said(["kill", "--signal", "KILL", &self.name]).await;
-        // The answer comes before the end.
+        // `docker kill` returns before the container has exited.
         said(["wait", &self.name]).await;
     }
 
@@ -179,8 +179,8 @@ impl Machine for Container {
                 let done =
                     if is_paused { container.pause().await } else { container.unpause().await };
                 match done {
-                    // With control groups of the first version runc gives up on a group in which
-                    // processes begin while it freezes them, and lets all of it run on.
+                    // With cgroup v1, runc can fail to freeze a group in which processes are
+                    // starting.
                     Err(error)
                         if tries < TRIES && error.to_string().contains("unable to freeze") =>
                     {
@@ -215,7 +215,8 @@ impl Drop for Container {
     fn drop(&mut self) {
         let made = self.made.get_mut().map(Option::take);
         let Ok(Some(container)) = made else { return };
-        // It is removed before the test ends, by a thread that may wait for that.
+        // Remove the container on the shared runtime, and wait so that it is gone before the test
+        // ends.
         let (done, is_done) = mpsc::channel();
         bed().spawn(async move {
             drop(container);
@@ -225,7 +226,7 @@ impl Drop for Container {
     }
 }
 
-/// A network for peers alone; it goes with the last container in it.
+/// A Docker network for peer traffic. It is removed with its last container.
 #[derive(Debug)]
 struct Network(String);
 
@@ -247,7 +248,7 @@ impl Drop for Network {
     }
 }
 
-/// The image that scripts/stores.sh finds or makes: it is asked once in a run.
+/// Returns the image named in the environment, or else the cached result of scripts/stores.sh.
 async fn image(engine: &Engine) -> String {
     static IMAGES: OnceCell<String> = OnceCell::const_new();
     let variable = format!("{}_IMAGE", engine.name.to_uppercase());
@@ -266,7 +267,7 @@ async fn image(engine: &Engine) -> String {
     image.unwrap_or_else(|| panic!("no {variable} in {images:?}")).to_owned()
 }
 
-/// Removes what earlier runs left behind, and only that.
+/// Removes stale containers and networks that earlier test runs created.
 async fn remove_old() {
     let format = format!("{{{{.ID}}}} {{{{.Label \"{STARTED_LABEL}\"}}}}");
     let filter = format!("label={STARTED_LABEL}");

@@ -1,4 +1,4 @@
-//! Where a server runs: in a container, or as a process of this machine.
+//! Runs a server in a container or as a local process.
 
 mod container;
 mod process;
@@ -10,21 +10,22 @@ use async_trait::async_trait;
 use self::{container::Container, process::LocalProcess};
 use crate::proxy::Target;
 
-/// A program that serves, and how it is started.
+/// Describes how to start a server program.
 #[derive(Debug)]
 pub(crate) struct Engine {
-    /// Its name for people. `POGO_NAME` says where it runs, and `NAME_IMAGE` names its image.
+    /// Server name. `POGO_<NAME>` selects container or process, and `<NAME>_IMAGE` selects the
+    /// image.
     pub(crate) name: &'static str,
-    /// What starts it: words before the file that tells it everything, and after that.
+    /// The program and the arguments that precede the configuration file.
     pub(crate) command: &'static [&'static str],
     pub(crate) last_words: &'static [&'static str],
-    /// The name of that file.
+    /// Name of the configuration file.
     pub(crate) settings: &'static str,
-    /// Inside a container.
+    /// Ports used inside a container.
     pub(crate) ports: Ports,
 }
 
-/// Where a server is asked in a container.
+/// The ports that a server listens on in a container.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Ports {
     pub(crate) client: u16,
@@ -33,14 +34,14 @@ pub(crate) struct Ports {
 }
 
 impl Engine {
-    /// The whole command.
+    /// Returns the full command line for the configuration file `settings`.
     fn command(&self, settings: String) -> Vec<String> {
         let words = self.command.iter().map(|word| (*word).to_owned());
         let last = self.last_words.iter().map(|word| (*word).to_owned());
         words.chain([settings]).chain(last).collect()
     }
 
-    /// Whether it runs as a process, because the user says so; where he says nothing of this one, as etcd does.
+    /// Returns whether `POGO_<NAME>`, or else `POGO_ETCD`, selects a local process.
     fn is_process(&self) -> bool {
         let variable = format!("POGO_{}", self.name.to_uppercase());
         let said = env::var(&variable).or_else(|_| env::var("POGO_ETCD"));
@@ -52,51 +53,51 @@ impl Engine {
     }
 }
 
-/// What one server runs on. It keeps its files, also those of a server that was killed.
+/// A container or local process that hosts one server. Its files survive server restarts.
 #[async_trait]
 pub(crate) trait Machine: Debug + Send + Sync {
-    /// The addresses that the server binds, and the one under which its peers find it.
+    /// Returns the server's listen addresses and advertised peer address.
     fn binds(&self) -> Binds;
 
-    /// A file of this name, as the server sees it.
+    /// Returns the path of `file` as the server sees it.
     fn path(&self, file: &str) -> String;
 
-    /// Where its files are, as this test sees them.
+    /// Returns the server's directory as the test sees it.
     fn folder(&self) -> &Path;
 
-    /// What is in a file of this name.
+    /// Reads a file from the server's directory.
     fn read(&self, file: &str) -> Vec<u8> {
         fs::read(self.folder().join(file)).expect("the file is there")
     }
 
-    /// Puts a file of this name beside it.
+    /// Writes a file to the server's directory.
     fn write(&self, file: &str, content: &[u8]) {
         fs::write(self.folder().join(file), content).expect("a file");
     }
 
-    /// Writes its files, and starts it. Only while it does not run.
+    /// Writes `files` and starts the server, which must not be running.
     async fn start(&self, files: &[(String, Vec<u8>)]) -> Reached;
 
-    /// Kills it, without a chance to say good-bye.
+    /// Kills the server with SIGKILL.
     async fn kill(&self);
 
-    /// The id that this machine's system gives its process.
+    /// Returns the server's PID on the host.
     async fn process(&self) -> u32;
 
-    /// Freezes it, or lets it go on.
+    /// Suspends or resumes the server.
     async fn set_paused(&self, is_paused: bool);
 
-    /// Runs a program beside the server, with its files.
+    /// Runs a command on the server's machine and returns its stdout.
     async fn run(&self, words: &[String]) -> Result<String, String>;
 
-    /// What the server has said.
+    /// Returns the server's log.
     async fn log(&self) -> String;
 
-    /// Cuts it off from its peers and not from its clients, or ends that.
+    /// Partitions the server from its peers, or heals the partition. Clients can still connect.
     async fn set_divided(&self, is_divided: bool);
 }
 
-/// Addresses as host and port.
+/// A server's listen and advertised addresses, as `host:port`.
 #[derive(Debug, Clone)]
 pub(crate) struct Binds {
     pub(crate) client: String,
@@ -105,14 +106,14 @@ pub(crate) struct Binds {
     pub(crate) peer_outside: String,
 }
 
-/// Where this test reaches a server that runs.
+/// The addresses at which the test can reach a running server.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Reached {
     pub(crate) client: SocketAddr,
     pub(crate) metrics: SocketAddr,
 }
 
-/// A machine for each of `count` servers, which reach each other.
+/// Creates `count` machines that can reach each other.
 pub(crate) async fn machines(engine: &'static Engine, count: usize) -> Vec<Box<dyn Machine>> {
     if engine.is_process() {
         let boxed = |machine| Box::new(machine) as Box<dyn Machine>;
@@ -122,18 +123,18 @@ pub(crate) async fn machines(engine: &'static Engine, count: usize) -> Vec<Box<d
     Container::several(engine, count).await.into_iter().map(boxed).collect()
 }
 
-/// The targets of proxies, which follow a server that starts again.
+/// A server's current addresses for proxies, updated on each restart.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Targets {
-    /// Where clients are led; nowhere while the server is closed to them.
+    /// Address for clients, unset while the server is closed to them.
     pub(crate) client: Target,
-    /// The same for operators, for as long as it runs.
+    /// Address for administration, set whenever the server is running.
     pub(crate) operators: Target,
     pub(crate) metrics: Target,
 }
 
 impl Targets {
-    /// It runs, and only operators reach it.
+    /// Makes a started server reachable for administration only.
     pub(crate) fn set_closed(&self, reached: Reached) {
         self.operators.set(Some(reached.client));
         self.metrics.set(Some(reached.metrics));
@@ -143,7 +144,7 @@ impl Targets {
         self.client.set(self.operators.address());
     }
 
-    /// It does not run.
+    /// Clears all addresses after the server has stopped.
     pub(crate) fn clear(&self) {
         for target in [&self.client, &self.operators, &self.metrics] {
             target.set(None);

@@ -1,4 +1,4 @@
-//! Servers as processes of this machine, for who has no Docker.
+//! Runs servers as local processes, for hosts without Docker.
 
 use std::{
     fs,
@@ -20,7 +20,7 @@ use crate::{
     folders::{PID, folder},
 };
 
-/// One process and its folder; both go with it.
+/// A server process and its directory. Both are cleaned up on drop.
 #[derive(Debug)]
 pub(super) struct LocalProcess {
     engine: &'static Engine,

@@ -1,4 +1,5 @@
-//! Who gets in, and what those are told who do not: each message says what to do, and none holds a password.
+//! Tests Redis authentication, TLS and server checks. Errors must give a remedy and never contain a
+//! password.
 
 use pogo_conformance::free_address;
 use pogo_membership_redis::{RedisConfig, RedisMembership, Servers, Tls};
@@ -9,7 +10,7 @@ use crate::{
     members::{Member, refusal},
 };
 
-/// What a member needs, as docs/redis.md has it.
+/// The manual page that contains the required ACL rules.
 const RIGHTS: &str = include_str!("../../../../docs/redis.md");
 
 async fn refused(config: RedisConfig) -> String {
@@ -19,11 +20,11 @@ async fn refused(config: RedisConfig) -> String {
     error.to_string()
 }
 
-/// A server with a user that may do so much.
+/// Starts a server with a user that has the ACL rules `rights`.
 async fn with_user(rights: &str) -> std::sync::Arc<RedisServer> {
     let lines = vec![
         format!("user {USER} on \">{PASSWORD}\" {rights}"),
-        // Its operator comes without a name.
+        // The fixture administers the server as the default user.
         "user default on nopass ~* &* +@all".to_owned(),
     ];
     RedisServer::start_with(Settings { lines, ..Settings::default() }).await
@@ -88,7 +89,7 @@ async fn replica_and_node_of_a_cluster_are_told_from_a_primary() {
     replica.does(&["replicaof", &host, &port]).await;
     let text = refused(config(&[replica.endpoint()])).await;
     assert!(text.contains("replica") && text.contains("redis+sentinel://"), "{text}");
-    // Of several whoever takes changes serves.
+    // Given several endpoints, the backend picks the one that accepts writes.
     let both = process(&[replica.endpoint(), primary.endpoint()]);
     Member::join(&both, "both", "one").await;
 }

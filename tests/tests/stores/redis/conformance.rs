@@ -1,4 +1,4 @@
-//! The suite that every backend passes, over real Redis.
+//! Runs the backend conformance suite against real Redis.
 
 use std::{
     collections::BTreeSet,
@@ -60,7 +60,7 @@ impl Server for RedisServer {
         let settings = match kind {
             Kind::Shared | Kind::Own => Settings::default(),
             Kind::WithLogin => {
-                // Its operator stays who comes without a name.
+                // The default user stays enabled for administration.
                 let lines = vec![format!("user {USER} on \">{PASSWORD}\" ~{{pogo:* +@all")];
                 Settings { lines, ..Settings::default() }
             }
@@ -72,7 +72,8 @@ impl Server for RedisServer {
         Self::start_with(settings).await
     }
 
-    /// All servers here keep what they have acknowledged, which a backend learns when it joins.
+    /// Expects disk durability: these servers fsync every write, which the backend detects on
+    /// joining.
     fn promises() -> Capabilities {
         let none = ["127.0.0.1:1".to_owned()];
         let mut promises = RedisMembership::new(config(&none)).capabilities();
@@ -124,7 +125,7 @@ impl Server for RedisServer {
         self.restore().await;
     }
 
-    /// It is cut off the log.
+    /// Discards the changes by trimming the change log.
     async fn lose_news(self: Arc<Self>, cluster: ClusterName, routes: Vec<Arc<Route>>) {
         let logs = self.keys(&format!("{{pogo:{cluster}}}*:log")).await;
         let log = logs.first().expect("a log").clone();

@@ -1,4 +1,4 @@
-//! What members are told when a server of Redis fails under them.
+//! Tests how members handle Redis server failures.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{
     wait::eventually,
 };
 
-/// Members, each with a way of its own to the server.
+/// Joins `N` members, each with a private route to the server.
 async fn members<const N: usize>(server: &RedisServer, name: &str) -> [Member; N] {
     let mut routes = Vec::new();
     for _ in 0..N {
@@ -27,7 +27,7 @@ async fn members<const N: usize>(server: &RedisServer, name: &str) -> [Member; N
     Member::several_over(process, name, routes).await
 }
 
-/// The token of a claim, asked for until it is held.
+/// Acquires a claim with retries and returns its fencing token.
 pub(super) async fn claim(member: &Member, key: &str) -> u64 {
     let claims = member.claims.as_ref().expect("it has claims");
     eventually("a claim is held", WITHIN, || async {
@@ -42,7 +42,7 @@ pub(super) async fn claim(member: &Member, key: &str) -> u64 {
     .await
 }
 
-/// Whoever lost its stay is back, and all see each other and work.
+/// Rejoins evicted members and waits until all see each other and can write.
 pub(super) async fn all_come_back<const N: usize>(members: [Member; N]) -> Vec<Member> {
     let members = join_all(members.into_iter().map(Member::back)).await;
     for member in &members {
@@ -77,7 +77,8 @@ async fn server_that_is_killed_and_kept_its_data_ends_no_stay() {
     assert_eq!(claim(&members[0], "one").await, token);
 }
 
-/// Once by a restart without what it had, once while all are connected.
+/// Loses data twice: by a restart without persistence, and by `FLUSHALL` while members are
+/// connected.
 #[tokio::test]
 async fn members_put_back_what_a_server_has_forgotten() {
     let settings = Settings { forgets: true, ..Settings::default() };
@@ -136,7 +137,7 @@ async fn log_that_is_cut_under_its_readers_costs_no_news() {
     all_recover(&members).await;
 }
 
-/// Nothing but the number of the next entry shows that there were others.
+/// Only the sequence number of the next entry reveals the gap.
 #[tokio::test]
 async fn log_that_is_cut_and_goes_on_costs_no_news() {
     let server = RedisServer::start().await;
@@ -144,7 +145,7 @@ async fn log_that_is_cut_and_goes_on_costs_no_news() {
     let [log] = &server.keys("*:log").await[..] else { panic!("one log") };
     let route = reader.route.as_ref().expect("its own");
     route.cut_off();
-    // The first answers the question for news that the server holds already.
+    // The first write completes the reader's pending blocking read.
     let keys = ["asked for", "cut", "kept"];
     for key in keys {
         writer.writes(key, "value").await;
@@ -155,7 +156,7 @@ async fn log_that_is_cut_and_goes_on_costs_no_news() {
     reader.sees("all that was written", |told| keys.iter().all(|key| knows(told, key))).await;
 }
 
-/// As far as scripts see it, the server's clock is what they read it to be last.
+/// Simulates a clock jump by changing the last server time that the Lua scripts stored.
 #[tokio::test]
 async fn clock_of_the_server_that_steps_ends_no_stay() {
     let server = RedisServer::start().await;
@@ -166,7 +167,7 @@ async fn clock_of_the_server_that_steps_ends_no_stay() {
         nobody_is_lost(&members, TTL * 2).await;
     }
     all_recover(&members).await;
-    // And leases end again when they should.
+    // Leases still expire on time afterwards.
     let [dies, lives, _] = members;
     let name = dies.me.name.clone();
     drop(dies);
@@ -174,7 +175,8 @@ async fn clock_of_the_server_that_steps_ends_no_stay() {
     lives.sees_within(TTL * 2, "its end", |told| told.down.contains(&down)).await;
 }
 
-/// Redis looks for keys that have run out at random, so that many of others would hide those of members.
+/// Redis expires keys by random sampling, so many unrelated keys would delay expiry based on key
+/// TTLs.
 #[tokio::test]
 async fn keys_of_other_programs_do_not_delay_the_end_of_a_lease() {
     let server = RedisServer::start().await;
@@ -194,7 +196,7 @@ async fn keys_of_other_programs_do_not_delay_the_end_of_a_lease() {
     drop(other);
 }
 
-/// As large as any that a member writes, so that the log is cut by bytes, not by entries.
+/// Uses maximum-size records, so that the log reaches its byte limit before its entry limit.
 #[tokio::test]
 async fn log_takes_a_bounded_part_of_the_memory() {
     let server = RedisServer::start().await;
@@ -211,7 +213,7 @@ async fn log_takes_a_bounded_part_of_the_memory() {
     all_recover(&members).await;
 }
 
-/// What the server took more than 20 ms for, as its log has it: commands by name, scripts by their sum.
+/// Extracts read command names and script hashes from `SLOWLOG` output.
 fn slow_calls(log: &str) -> BTreeSet<String> {
     let is_script = |line: &&str| line.len() == 40 && line.bytes().all(|it| it.is_ascii_hexdigit());
     let is_read = |line: &&str| ["HGETALL", "HSCAN", "HMGET", "XRANGE", "XREAD"].contains(line);
@@ -219,8 +221,8 @@ fn slow_calls(log: &str) -> BTreeSet<String> {
     calls.map(ToOwned::to_owned).collect()
 }
 
-/// A server does one thing at a time. What the machine does besides may hold up any call at times, and not the same one
-/// each time.
+/// Redis is single-threaded, so a slow call blocks all clients. Machine load can slow any call, so
+/// the test fails only if the same call is slow in every round.
 #[tokio::test]
 async fn no_call_of_a_member_with_ten_thousand_children_holds_up_the_server() {
     const CHILDREN: usize = 10_000;
@@ -256,7 +258,8 @@ async fn no_call_of_a_member_with_ten_thousand_children_holds_up_the_server() {
     panic!("calls of more than 20 ms in each of {ROUNDS} rounds: {always:?}");
 }
 
-/// A calm member writes nothing for days: what tells that a server has forgotten must not go meanwhile.
+/// An idle member may write nothing for days. The keys used to detect data loss must not expire in
+/// that time.
 #[tokio::test]
 async fn nothing_of_a_calm_member_runs_out_and_all_of_a_dead_cluster_does() {
     let server = RedisServer::start().await;

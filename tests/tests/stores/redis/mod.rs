@@ -1,6 +1,6 @@
-//! Real servers of Redis, and what operators and accidents do to them.
+//! Fixtures for real Redis servers, with administration and fault injection.
 //!
-//! What maintains them is `redis-cli`, so that nothing here rests on the code under test.
+//! Servers are managed through `redis-cli`, so the fixtures do not depend on the code under test.
 
 mod access;
 mod conformance;
@@ -28,7 +28,8 @@ use crate::{
     wait::eventually,
 };
 
-/// Official images start a server that they know by name as a user of their own, who may not write beside its settings.
+/// Starts Redis through `sh`. Otherwise the official image switches to a user that cannot write to
+/// the data directory.
 const COMMAND: &[&str] = &["sh", "-c", "exec redis-server \"$0\" \"$@\""];
 static REDIS: Engine = Engine {
     name: "redis",
@@ -38,31 +39,31 @@ static REDIS: Engine = Engine {
     ports: Ports { client: 6379, metrics: 6380, peer: 6381 },
 };
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// Whom servers with a login let in.
+/// User name for servers with authentication.
 pub(crate) const USER: &str = "member";
 pub(crate) const PASSWORD: &str = "a password";
 
-/// How a server is set up, where that is not as by default.
+/// Optional server settings.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settings {
-    /// It keeps nothing on its disk.
+    /// Disables persistence.
     pub(crate) forgets: bool,
-    /// It speaks TLS alone, and asks for a certificate: what it shows, and who signs for it and its clients.
+    /// If set, requires mutual TLS with this server identity and CA certificate.
     pub(crate) tls: Option<(Identity, String)>,
-    /// More lines of its settings.
+    /// Extra lines for `redis.conf`.
     pub(crate) lines: Vec<String>,
 }
 
-/// One server, its data, and the port that it keeps for as long as this lives.
+/// A Redis server whose client address stays stable across restarts.
 #[derive(Debug)]
 pub(crate) struct RedisServer {
     machine: Box<dyn Machine>,
     settings: Settings,
     targets: Targets,
     front: Proxy,
-    /// Which files its data are in: a wiped server begins others.
+    /// Suffix of the current data files. A wipe or restore increments it.
     data: AtomicU32,
-    /// It starts from a backup.
+    /// Whether the next start loads a backup.
     is_restored: AtomicBool,
 }
 
@@ -85,17 +86,17 @@ impl RedisServer {
         Arc::new(server)
     }
 
-    /// Where clients find it, also after it was killed and started again.
+    /// Returns the client address, which stays stable across restarts.
     pub(crate) fn endpoint(&self) -> String {
         self.front.address().to_string()
     }
 
-    /// A way to it that is one member's alone.
+    /// Creates a private route to the server for one member.
     pub(crate) async fn route(&self) -> Route {
         Route::to([&self.targets.client]).await
     }
 
-    /// Starts it with the data that it has, and waits until it answers.
+    /// Starts the server with its existing data and waits until it responds.
     pub(crate) async fn start_again(&self) {
         let mut files = vec![(REDIS.settings.to_owned(), self.config().into_bytes())];
         if let Some((identity, authority)) = &self.settings.tls {
@@ -114,39 +115,39 @@ impl RedisServer {
         })
         .await;
         if self.is_restored.swap(false, Ordering::Relaxed) {
-            // What was loaded is written to the log of changes then.
+            // Enabling the append-only file writes the restored data to it.
             self.does(&["config", "set", "appendonly", "yes"]).await;
         }
         self.targets.open();
     }
 
-    /// As `kill -9`.
+    /// Kills the server with SIGKILL.
     pub(crate) async fn kill(&self) {
         self.machine.kill().await;
         self.targets.clear();
         self.front.break_connections();
     }
 
-    /// Freezes it, with all its connections, or lets it go on.
+    /// Suspends or resumes the server without closing its connections.
     pub(crate) async fn set_paused(&self, is_paused: bool) {
         self.machine.set_paused(is_paused).await;
     }
 
-    /// Its data are gone, and it starts with none.
+    /// Restarts the server without its data.
     pub(crate) async fn wipe(&self) {
         self.kill().await;
         self.data.fetch_add(1, Ordering::Relaxed);
         self.start_again().await;
     }
 
-    /// Takes a copy of all that it has; another takes its place.
+    /// Takes an RDB backup, replacing any earlier one.
     pub(crate) async fn back_up(&self) {
         self.does(&["save"]).await;
         let copy = self.machine.read(&self.dump());
         self.machine.write("backup.rdb", &copy);
     }
 
-    /// Starts it with the copy in the place of what it has.
+    /// Restarts the server from the backup.
     pub(crate) async fn restore(&self) {
         let copy = self.machine.read("backup.rdb");
         self.kill().await;
@@ -160,7 +161,7 @@ impl RedisServer {
         format!("dump-{}.rdb", self.data.load(Ordering::Relaxed))
     }
 
-    /// Asks it something as its operator.
+    /// Runs a command through `redis-cli`.
     pub(crate) async fn asks(&self, words: &[&str]) -> Result<String, String> {
         let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
         let port = address.port().to_string();
@@ -173,7 +174,7 @@ impl RedisServer {
         command.extend(words);
         let command: Vec<String> = command.into_iter().map(ToOwned::to_owned).collect();
         let answer = self.machine.run(&command).await?;
-        // Its client ends well whatever the server says.
+        // `redis-cli` exits with 0 even if the server returns an error.
         let refuses = ["ERR ", "(error)", "NOAUTH", "NOPERM", "OOM ", "MISCONF"];
         if refuses.iter().any(|it| answer.starts_with(it)) { Err(answer) } else { Ok(answer) }
     }
@@ -182,18 +183,18 @@ impl RedisServer {
         self.asks(words).await.unwrap_or_else(|error| panic!("{words:?}: {error}"))
     }
 
-    /// How many entries a log has.
+    /// Returns the number of entries in the stream `log`.
     pub(crate) async fn length(&self, log: &str) -> u64 {
         self.does(&["xlen", log]).await.parse().expect("a number")
     }
 
-    /// The keys that match.
+    /// Returns the keys that match `pattern`.
     pub(crate) async fn keys(&self, pattern: &str) -> Vec<String> {
         let keys = self.does(&["--scan", "--pattern", pattern]).await;
         keys.lines().map(ToOwned::to_owned).collect()
     }
 
-    /// A node that is a cluster by itself says so after a moment.
+    /// Waits until this Redis Cluster node reports `cluster_state:ok`.
     pub(crate) async fn serves_cluster(&self) {
         eventually("the cluster is whole", READY_WITHIN, || async {
             let info = self.does(&["cluster", "info"]).await;
@@ -209,7 +210,7 @@ impl RedisServer {
         self.serves_cluster().await;
     }
 
-    /// Where other servers, and whoever they send there, reach it.
+    /// Returns the host and port that other servers and redirected clients use.
     pub(crate) async fn place(&self) -> [String; 2] {
         let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
         let host = if address.ip().is_unspecified() {
@@ -251,13 +252,13 @@ impl RedisServer {
     }
 }
 
-/// Settings of a member for a server behind these addresses, as every test uses it.
+/// Returns the default test configuration for Redis at `endpoints`.
 pub(crate) fn config(endpoints: &[String]) -> RedisConfig {
     let config = RedisConfig::new(endpoints, Servers::Plain).expect("addresses");
     config.ttl(TTL).expect("a lease time").new_store()
 }
 
-/// A process over a server behind these addresses.
+/// Creates an independent Redis backend, as a separate process would.
 pub(crate) fn process(endpoints: &[String]) -> Arc<RedisMembership> {
     Arc::new(RedisMembership::new(config(endpoints)))
 }

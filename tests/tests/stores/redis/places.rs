@@ -1,4 +1,4 @@
-//! The same outages wherever a server stands: behind TLS, in a Redis Cluster, under a sentinel.
+//! Tests outages with TLS, Redis Cluster and Sentinel.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::{
     members::{Member, TTL, all_are_degraded, all_recover, nobody_is_lost},
 };
 
-/// Three members, each with a way of its own.
+/// Joins three members, each with a private route.
 async fn three(
     server: &RedisServer,
     cluster: &str,
@@ -25,7 +25,8 @@ async fn three(
     Member::several_over(process, cluster, routes).await
 }
 
-/// It is frozen for longer than a lease lasts, then killed.
+/// Pauses the server for longer than the TTL, then kills and restarts it. Members must recover each
+/// time.
 async fn is_away_twice(server: &RedisServer, members: &[Member]) {
     server.set_paused(true).await;
     all_are_degraded(members).await;
@@ -38,7 +39,7 @@ async fn is_away_twice(server: &RedisServer, members: &[Member]) {
     all_recover(members).await;
 }
 
-/// The same, and then it is emptied.
+/// Checks recovery from a pause, a crash and `FLUSHALL`.
 async fn fails_in_three_ways(server: &RedisServer, members: [Member; 3]) {
     let token = claim(&members[0], "one").await;
     is_away_twice(server, &members).await;
@@ -76,7 +77,7 @@ async fn node_of_a_cluster_fails_as_any_other() {
     fails_in_three_ways(&server, members).await;
 }
 
-/// The former primary wakes up as a replica, and takes over when its successor stands still.
+/// The old primary resumes as a replica and is promoted again when its successor is paused.
 #[tokio::test]
 async fn members_follow_a_primary_there_and_back() {
     let (first, second) = (RedisServer::start().await, RedisServer::start().await);

@@ -1,4 +1,4 @@
-//! A primary, its replica, and a sentinel that puts one in the place of the other.
+//! Tests Redis Sentinel failover from a primary to its replica.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -21,9 +21,9 @@ static SENTINEL: Engine = Engine {
     settings: "sentinel.conf",
     ports: Ports { client: 26379, metrics: 26380, peer: 26381 },
 };
-/// What it calls the primary.
+/// The name under which Sentinel monitors the primary.
 const MASTER: &str = "main";
-/// Until it has noticed that a primary is dead, or is back, and has done something about it.
+/// Timeout for Sentinel to react to a failed or recovered primary.
 const FAILOVER: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
@@ -57,7 +57,7 @@ impl Sentinel {
         Arc::new(RedisMembership::new(config.new_store()))
     }
 
-    /// The primary tells it of its replicas every ten seconds.
+    /// Waits until Sentinel discovers the replica. It polls the primary every ten seconds.
     pub(super) async fn knows_replica_of(&self, primary: &RedisServer) {
         eventually("the sentinel knows the replica", FAILOVER, || async {
             let [host, port] = primary.place().await;
@@ -69,7 +69,7 @@ impl Sentinel {
         .await;
     }
 
-    /// Its primary is dead, and this one takes its place.
+    /// Waits until `replica` is promoted to primary.
     pub(super) async fn puts_in_place(&self, replica: &RedisServer) {
         eventually("the replica takes over", FAILOVER, || async {
             let role = replica.does(&["role"]).await;
@@ -96,7 +96,7 @@ pub(super) async fn is_in_step(replica: &RedisServer) {
     .await;
 }
 
-/// What it had acknowledged last is on no other server when the primary dies.
+/// The primary crashes before its last acknowledged write is replicated.
 #[tokio::test]
 async fn what_a_failover_loses_is_put_back_by_members() {
     let (primary, replica) = (RedisServer::start().await, RedisServer::start().await);
@@ -114,7 +114,7 @@ async fn what_a_failover_loses_is_put_back_by_members() {
     let before = claim(&members[0], "one").await;
     sentinel.knows_replica_of(&primary).await;
     replica.set_paused(true).await;
-    // Nothing waits for it in its socket either.
+    // Close the replication link so that the write is not buffered in the replica's socket.
     primary.does(&["client", "kill", "type", "replica"]).await;
     members[0].writes("last", "word").await;
     let last = Key::new("last");
@@ -131,6 +131,6 @@ async fn what_a_failover_loses_is_put_back_by_members() {
     all_work(&members).await;
     let after = claim(&members[0], "one").await;
     assert!(after > before, "{after} after {before}");
-    // To put it back is the supervisor's: it is told to.
+    // The backend only reports the rollback. Restoring the records is the supervisor's job.
     assert!(members.iter().all(|it| it.told().resets == [true]), "{members:?}");
 }
