@@ -5,7 +5,7 @@
 //!
 //! With the optional arguments, it starts 100 counters and calls them until the file `stop` appears
 //! in the directory. It then writes a report there and verifies the counters against all members'
-//! reports. It prints `takes part`, `has begun to ask` and `counted:` with the totals, or exits
+//! reports. It prints `takes part`, `has begun to call_counters` and `counted:` with the totals, or exits
 //! with an error.
 #![expect(clippy::print_stdout, reason = "the test reads what it prints")]
 
@@ -32,12 +32,12 @@ const COUNTERS: u64 = 100;
 /// Shutdown grace period of a counter. In quorum mode it also delays the successor.
 const GRACE: Shutdown = Shutdown::Grace(Duration::from_millis(500));
 /// Call timeout, longer than a failover.
-const PATIENCE: Duration = Duration::from_secs(8);
+const TIMEOUT: Duration = Duration::from_secs(8);
 /// How far a call may overrun its timeout on a busy machine.
 const SLACK: Duration = Duration::from_secs(2);
 /// Number of concurrent caller tasks per member.
 const CALLERS: u64 = 4;
-const EACH: Duration = Duration::from_millis(15);
+const CALL_INTERVAL: Duration = Duration::from_millis(15);
 /// Timeout for waiting on other members.
 const WITHIN: Duration = Duration::from_secs(60);
 
@@ -81,7 +81,7 @@ struct Count {
     /// Number of acknowledged calls.
     done: u64,
     /// Number of failed calls that may have been applied.
-    unsure: u64,
+    uncertain: u64,
 }
 
 /// Outcomes of all calls made by one member.
@@ -104,7 +104,7 @@ impl Report {
             Err(error) => error,
         };
         if error.may_have_run() {
-            count.unsure += 1;
+            count.uncertain += 1;
         }
         let name = if let CallError::Timeout { may_have_run, .. } = error {
             if may_have_run { "late" } else { "unread" }
@@ -121,10 +121,10 @@ impl Report {
     }
 
     fn add(&mut self, other: Self) {
-        for (id, Count { done, unsure }) in other.counts {
+        for (id, Count { done, uncertain }) in other.counts {
             let sum = self.counts.entry(id).or_default();
             sum.done += done;
-            sum.unsure += unsure;
+            sum.uncertain += uncertain;
         }
         for (name, count) in other.errors {
             *self.errors.entry(name).or_default() += count;
@@ -135,20 +135,20 @@ impl Report {
     fn to_json(&self) -> Value {
         let counts = self.counts.iter();
         let counts: Vec<_> =
-            counts.map(|(id, it)| json!([id.as_str(), it.done, it.unsure])).collect();
+            counts.map(|(id, it)| json!([id.as_str(), it.done, it.uncertain])).collect();
         json!({ "counts": counts, "errors": self.errors, "longest_ms": self.longest.as_millis() })
     }
 }
 
 /// Calls the children round-robin until `stop_file` exists.
-async fn ask(
+async fn call_counters(
     member: Supervisor,
     ids: Arc<Vec<ChildId>>,
     first: usize,
     stop_file: PathBuf,
 ) -> Result<Report, Failure> {
     let mut report = Report::default();
-    let mut pace = interval(EACH);
+    let mut pace = interval(CALL_INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for id in ids.iter().cycle().skip(first) {
         pace.tick().await;
@@ -156,9 +156,9 @@ async fn ask(
         if stop_file.exists() {
             break;
         }
-        let outcome = member.call::<Counter>(id, &1).within(PATIENCE).await;
+        let outcome = member.call::<Counter>(id, &1).within(TIMEOUT).await;
         let took = began.elapsed();
-        if took > PATIENCE + SLACK {
+        if took > TIMEOUT + SLACK {
             return Err(format!("{id}: a call took {took:?} and ended as {outcome:?}").into());
         }
         report.longest = report.longest.max(took);
@@ -171,7 +171,7 @@ async fn ask(
     Ok(report)
 }
 
-async fn ask_all(member: &Supervisor, stop_file: &Path) -> Result<Report, Failure> {
+async fn run_callers(member: &Supervisor, stop_file: &Path) -> Result<Report, Failure> {
     let spec = |n| Ok::<_, Failure>(ChildSpec::new::<Counter>(n, &())?.shutdown(GRACE));
     let specs = (0..COUNTERS).map(spec).collect::<Result<Vec<_>, _>>()?;
     let ids: Arc<Vec<_>> = Arc::new(specs.iter().map(|spec| spec.id.clone()).collect());
@@ -185,7 +185,7 @@ async fn ask_all(member: &Supervisor, stop_file: &Path) -> Result<Report, Failur
     let mut callers = JoinSet::new();
     for caller in 0..CALLERS {
         let first = usize::try_from(caller * COUNTERS / CALLERS)?;
-        callers.spawn(ask(member.clone(), Arc::clone(&ids), first, stop_file.to_owned()));
+        callers.spawn(call_counters(member.clone(), Arc::clone(&ids), first, stop_file.to_owned()));
     }
     let mut all = Report::default();
     while let Some(report) = callers.join_next().await {
@@ -195,22 +195,22 @@ async fn ask_all(member: &Supervisor, stop_file: &Path) -> Result<Report, Failur
 }
 
 /// Waits for the reports of all calling members and returns them.
-async fn reports(folder: &Path, askers: usize) -> Result<Vec<Value>, Failure> {
-    let mut look = interval(Duration::from_millis(50));
+async fn reports(dir: &Path, clients: usize) -> Result<Vec<Value>, Failure> {
+    let mut poll = interval(Duration::from_millis(50));
     let until = Instant::now() + WITHIN;
     loop {
-        look.tick().await;
+        poll.tick().await;
         let files: Result<Vec<PathBuf>, _> =
-            fs::read_dir(folder)?.map(|file| file.map(|it| it.path())).collect();
+            fs::read_dir(dir)?.map(|file| file.map(|it| it.path())).collect();
         let files = files?.into_iter().filter(|it| it.extension().is_some_and(|it| it == "report"));
         let reports: Result<Vec<_>, Failure> =
             files.map(|file| Ok(serde_json::from_slice(&fs::read(file)?)?)).collect();
         let reports = reports?;
-        if reports.len() == askers {
+        if reports.len() == clients {
             return Ok(reports);
         }
         if Instant::now() > until {
-            return Err(format!("{} of {askers} members have asked", reports.len()).into());
+            return Err(format!("{} of {clients} members have asked", reports.len()).into());
         }
     }
 }
@@ -219,7 +219,7 @@ async fn reports(folder: &Path, askers: usize) -> Result<Vec<Value>, Failure> {
 async fn sum(member: &Supervisor, id: &ChildId) -> Result<u64, Failure> {
     let until = Instant::now() + WITHIN;
     loop {
-        match member.call::<Counter>(id, &0).within(PATIENCE).await {
+        match member.call::<Counter>(id, &0).within(TIMEOUT).await {
             Ok(sum) => return Ok(sum),
             Err(error) if error.is_retryable() && Instant::now() < until => {}
             Err(error) => return Err(format!("{error}: {:?}", member.lookup(id).await?).into()),
@@ -228,36 +228,36 @@ async fn sum(member: &Supervisor, id: &ChildId) -> Result<u64, Failure> {
 }
 
 /// Checks each counter's value against the reported calls and returns a summary.
-async fn judge(member: &Supervisor, reports: &[Value]) -> Result<String, Failure> {
-    let mut told: BTreeMap<String, Count> = BTreeMap::new();
+async fn verify_counts(member: &Supervisor, reports: &[Value]) -> Result<String, Failure> {
+    let mut reported: BTreeMap<String, Count> = BTreeMap::new();
     for counts in reports.iter().filter_map(|report| report["counts"].as_array()) {
         for count in counts {
             let id = count[0].as_str().ok_or("no id")?;
-            let sum = told.entry(id.to_owned()).or_default();
+            let sum = reported.entry(id.to_owned()).or_default();
             sum.done += count[1].as_u64().ok_or("no number")?;
-            sum.unsure += count[2].as_u64().ok_or("no number")?;
+            sum.uncertain += count[2].as_u64().ok_or("no number")?;
         }
     }
-    if told.len() as u64 != COUNTERS {
-        return Err(format!("only {} children were asked", told.len()).into());
+    if reported.len() as u64 != COUNTERS {
+        return Err(format!("only {} children were asked", reported.len()).into());
     }
     let mut all = Count::default();
-    for (id, Count { done, unsure }) in told {
+    for (id, Count { done, uncertain }) in reported {
         let id = ChildId::new(id)?;
         let sum = sum(member, &id).await?;
-        if !(done..=done + unsure).contains(&sum) {
-            let most = done + unsure;
+        if !(done..=done + uncertain).contains(&sum) {
+            let most = done + uncertain;
             return Err(format!("{id} has {sum}, and {done} to {most} were told").into());
         }
         all.done += done;
-        all.unsure += unsure;
+        all.uncertain += uncertain;
     }
     let errors: Vec<_> = reports.iter().map(|it| it["errors"].to_string()).collect();
     let longest = reports.iter().filter_map(|it| it["longest_ms"].as_u64()).max();
     Ok(format!(
         "counted: {} calls, {} more may have been; errors {}; the longest took {} ms",
         all.done,
-        all.unsure,
+        all.uncertain,
         errors.join(" "),
         longest.unwrap_or_default()
     ))
@@ -277,15 +277,15 @@ async fn main() -> Result<(), Failure> {
     let member = member.exclusivity(exclusivity).accept_best_effort_claims().start().await?;
     member.ready().await?;
     println!("takes part");
-    if let [folder, askers] = asks {
-        let folder = Path::new(folder);
-        let report = ask_all(&member, &folder.join("stop")).await?;
+    if let [dir, clients] = asks {
+        let dir = Path::new(dir);
+        let report = run_callers(&member, &dir.join("stop")).await?;
         // Write and rename, so that readers never see a partial report.
-        let draft = folder.join(name);
+        let draft = dir.join(name);
         fs::write(&draft, report.to_json().to_string())?;
         fs::rename(&draft, draft.with_extension("report"))?;
-        let reports = reports(folder, askers.parse()?).await?;
-        println!("{}", judge(&member, &reports).await?);
+        let reports = reports(dir, clients.parse()?).await?;
+        println!("{}", verify_counts(&member, &reports).await?);
     }
     #[cfg(unix)]
     {

@@ -20,7 +20,7 @@ use crate::cluster::{
 };
 
 /// Period in which a crash is attributed to a newly started child, plus a margin.
-const FRESH: Duration = Duration::from_millis(1200);
+const STARTUP_WINDOW: Duration = Duration::from_millis(1200);
 
 /// A counter that replies after its new value is checkpointed.
 struct Counter;
@@ -57,7 +57,7 @@ struct Count {
     /// Number of acknowledged calls.
     done: u64,
     /// Number of failed calls that may have been applied.
-    unsure: u64,
+    uncertain: u64,
     /// Counter value in the latest reply.
     last: u64,
 }
@@ -78,7 +78,7 @@ async fn ask(member: Supervisor, ids: Arc<Vec<ChildId>>, is_over: Arc<AtomicBool
                 assert!(sum > last, "{id} went back from {last} to {sum}");
                 count.done += 1;
             }
-            Err(error) if error.may_have_run() => count.unsure += 1,
+            Err(error) if error.may_have_run() => count.uncertain += 1,
             Err(CallError::Stopped(_)) => break,
             Err(error) => panic!("{error}"),
         }
@@ -89,20 +89,20 @@ async fn ask(member: Supervisor, ids: Arc<Vec<ChildId>>, is_over: Arc<AtomicBool
 async fn acknowledged_calls_are_counted_once_while_members_die_and_leave(on: On) {
     let cluster = Cluster::on(on, "calls");
     let member = |name: &str| -> Builder { cluster.builder(name).kind(Counter) };
-    let asker = crate::cluster::started(member("asker")).await;
+    let client = crate::cluster::started(member("asker")).await;
     let specs: Vec<_> = (0..12).map(|n| ChildSpec::new::<Counter>(n, &()).unwrap()).collect();
     let ids: Arc<Vec<_>> = Arc::new(specs.iter().map(|spec| spec.id.clone()).collect());
-    accepted(&asker, specs).await;
+    accepted(&client, specs).await;
     for id in ids.iter() {
-        running(&asker, id).await;
+        running(&client, id).await;
     }
     let is_over = Arc::new(AtomicBool::new(false));
-    let mut askers = JoinSet::new();
+    let mut clients = JoinSet::new();
     for _ in 0..8 {
-        askers.spawn(ask(asker.clone(), Arc::clone(&ids), Arc::clone(&is_over)));
+        clients.spawn(ask(client.clone(), Arc::clone(&ids), Arc::clone(&is_over)));
     }
     for round in 0..6 {
-        let newcomer = cluster.mortal_of(member(&format!("m{round}"))).await;
+        let newcomer = cluster.killable_with(member(&format!("m{round}"))).await;
         eventually("the newcomer has children", async || {
             let own = newcomer.which_children(pogo::Listing::Local).await.unwrap();
             if own.is_empty() { Err(own) } else { Ok(()) }
@@ -112,31 +112,31 @@ async fn acknowledged_calls_are_counted_once_while_members_die_and_leave(on: On)
         let since = Instant::now();
         eventually("they count as started", async || {
             let passed = since.elapsed();
-            if passed > FRESH { Ok(()) } else { Err(passed) }
+            if passed > STARTUP_WINDOW { Ok(()) } else { Err(passed) }
         })
         .await;
-        newcomer.goes(round % 2 == 0).await;
+        newcomer.kill_or_shut_down(round % 2 == 0).await;
         eventually("it is gone", async || {
-            let members = members_of(&asker).await;
+            let members = members_of(&client).await;
             if members.len() == 1 { Ok(()) } else { Err(members) }
         })
         .await;
     }
     is_over.store(true, Ordering::Relaxed);
     let mut all = Counts::new();
-    while let Some(counts) = askers.join_next().await {
+    while let Some(counts) = clients.join_next().await {
         for (id, count) in counts.expect("no call is of a wrong kind") {
             let sum = all.entry(id).or_default();
             sum.done += count.done;
-            sum.unsure += count.unsure;
+            sum.uncertain += count.uncertain;
         }
     }
-    for (id, Count { done, unsure, .. }) in &all {
-        let sum = asker.call::<Counter>(id, &0).within(WITHIN).await.expect("it runs");
+    for (id, Count { done, uncertain, .. }) in &all {
+        let sum = client.call::<Counter>(id, &0).within(WITHIN).await.expect("it runs");
         assert!(
-            (*done..=done + unsure).contains(&sum),
+            (*done..=done + uncertain).contains(&sum),
             "{id} has {sum}, and {done} to {} were told",
-            done + unsure
+            done + uncertain
         );
     }
     let done: u64 = all.values().map(|count| count.done).sum();

@@ -10,9 +10,9 @@ use pogo_test_support::record_latency;
 use tokio::time::timeout;
 
 use crate::cluster::{
-    Cluster, On, Order, WITHIN, accepted, all_meet, eventually, holder, listen, members_of, next,
-    of_kind, on_every_backend, owned_by, owner_among, running, seen, started, steadies, steady,
-    steady_with,
+    Cluster, On, Order, WITHIN, accepted, eventually, holder, listen, members_of, next, of_kind,
+    on_every_backend, owned_by, owner_among, running, seen, started, steady, steady_specs,
+    steady_with, wait_for_members,
 };
 
 on_every_backend! {
@@ -50,7 +50,7 @@ async fn d1_terminate_then_start_of_one_id_ends_running(on: On) {
 async fn d2_same_id_with_other_args_is_a_conflict_and_never_runs_with_them(on: On) {
     let cluster = Cluster::on(on, "d2");
     let names = ["a", "b", "c"];
-    let mut members = Vec::from(cluster.mortals(names).await);
+    let mut members = Vec::from(cluster.killable_members(names).await);
     let spec = steady_with("x", 1);
     accepted(&members[0], [spec.clone()]).await;
     for member in &members {
@@ -88,9 +88,9 @@ async fn end_is_final(on: On, test: &str, restart: Restart, order: Order, dies: 
     let names = ["a", "b"];
     // Reconcile often, because the periodic sync is what restarted the child in Elixir's Pogo.
     let builder = |name| cluster.builder(name).sync_interval(Duration::from_millis(50));
-    let a = cluster.mortal_of(builder("a")).await;
-    let b = cluster.mortal_of(builder("b")).await;
-    all_meet(&[Supervisor::clone(&a), Supervisor::clone(&b)]).await;
+    let a = cluster.killable_with(builder("a")).await;
+    let b = cluster.killable_with(builder("b")).await;
+    wait_for_members(&[Supervisor::clone(&a), Supervisor::clone(&b)]).await;
     let own = owned_by("a", &names, 2);
     let (ends, sibling) = (own[0].clone().restart(restart), own[1].clone());
     accepted(&b, [ends.clone(), sibling.clone()]).await;
@@ -107,7 +107,7 @@ async fn end_is_final(on: On, test: &str, restart: Restart, order: Order, dies: 
     for member in [&a, &b] {
         member.wait_gone(&ends.id, WITHIN).await.expect("listed no more");
     }
-    a.goes(dies).await;
+    a.kill_or_shut_down(dies).await;
     stays_ended(&cluster, &b, ends, &sibling.id).await;
 }
 
@@ -149,7 +149,7 @@ async fn d5_child_that_crashes_in_a_loop_harms_no_sibling(on: On) {
         .kind_fn("crasher", |(): (), _cx: ChildContext| async move { panic!("again") });
     let a = started(builder).await;
     let me = members_of(&a).await.remove(0).id;
-    let (specs, ids) = steadies("c", 10);
+    let (specs, ids) = steady_specs("c", 10);
     accepted(&a, specs).await;
     cluster.settled(&[&a], &ids).await;
 
@@ -188,7 +188,7 @@ async fn d6_failing_start_backs_off_and_ends_in_quarantine_that_every_member_sho
         cluster.builder(name).kind_fn("broken", kind).restart_intensity(3, Duration::from_secs(60))
     };
     let (a, b) = tokio::join!(started(builder("a")), started(builder("b")));
-    all_meet(&[a.clone(), b.clone()]).await;
+    wait_for_members(&[a.clone(), b.clone()]).await;
     let mut events = [listen(&a).await, listen(&b).await];
     let broken = of_kind("broken", "broken");
     accepted(&a, [broken.clone()]).await;
@@ -237,13 +237,13 @@ async fn d6_failing_start_backs_off_and_ends_in_quarantine_that_every_member_sho
 async fn d7_planned_moves_never_overlap(on: On) {
     let cluster = Cluster::on(on, "d7");
     let [a, b] = cluster.members(["a", "b"]).await;
-    let (specs, ids) = steadies("c", 96);
+    let (specs, ids) = steady_specs("c", 96);
     accepted(&a, specs).await;
     cluster.settled(&[&a, &b], &ids).await;
     assert_eq!(cluster.ledger.all().len(), 96);
 
     let c = cluster.member("c").await;
-    all_meet(&[a.clone(), b.clone(), c.clone()]).await;
+    wait_for_members(&[a.clone(), b.clone(), c.clone()]).await;
     let share = share(&ids, "c", &["a", "b", "c"]);
     eventually("the joiner has its share", async || {
         let live = cluster.ledger.live();
@@ -268,7 +268,7 @@ fn share(ids: &[ChildId], member: &str, members: &[&str]) -> usize {
 async fn d8_drain_hands_every_child_over_and_loses_none(on: On) {
     let cluster = Cluster::on(on, "d8").without_periodic_sync();
     let [a, b, c] = cluster.members(["a", "b", "c"]).await;
-    let (specs, ids) = steadies("c", 96);
+    let (specs, ids) = steady_specs("c", 96);
     accepted(&a, specs).await;
     cluster.settled(&[&a, &b, &c], &ids).await;
     let live = cluster.ledger.live();
@@ -296,10 +296,10 @@ async fn d8_drain_hands_every_child_over_and_loses_none(on: On) {
 async fn d8_children_of_a_member_that_shuts_down_run_elsewhere_at_once(on: On) {
     let cluster = Cluster::on(on, "d8-shutdown").without_periodic_sync();
     let [a, b] = cluster.members(["a", "b"]).await;
-    let (specs, ids) = steadies("c", 96);
+    let (specs, ids) = steady_specs("c", 96);
     accepted(&b, specs).await;
     cluster.settled(&[&a, &b], &ids).await;
-    let mut told = listen(&b).await;
+    let mut events = listen(&b).await;
     let begun = Instant::now();
     b.shutdown().await;
     cluster.settled(&[&a], &ids).await;
@@ -309,7 +309,7 @@ async fn d8_children_of_a_member_that_shuts_down_run_elsewhere_at_once(on: On) {
     cluster.ledger.assert_no_overlap();
     // Each child was stopped gracefully, not aborted.
     let mut exits = 0;
-    while let Ok(Some(item)) = timeout(WITHIN, told.next()).await {
+    while let Ok(Some(item)) = timeout(WITHIN, events.next()).await {
         if let EventItem::Event(Event::RunExited { reason, .. }) = item {
             assert_eq!(reason, ExitReason::Normal);
             exits += 1;
@@ -323,14 +323,14 @@ async fn d8_joins_in_quick_succession_leave_no_child_waiting(on: On) {
     for _ in 0..5 {
         let cluster = Cluster::on(on, "d8-joins").without_periodic_sync();
         let a = cluster.member("a").await;
-        let (specs, ids) = steadies("c", 96);
+        let (specs, ids) = steady_specs("c", 96);
         accepted(&a, specs).await;
         cluster.settled(&[&a], &ids).await;
         let begun = Instant::now();
         let b = cluster.member("b").await;
         let c = cluster.member("c").await;
         let d = cluster.member("d").await;
-        all_meet(&[a.clone(), b.clone(), c.clone(), d.clone()]).await;
+        wait_for_members(&[a.clone(), b.clone(), c.clone(), d.clone()]).await;
         for name in ["b", "c", "d"] {
             let due = share(&ids, name, &["a", "b", "c", "d"]);
             eventually("each joiner has its share", async || {

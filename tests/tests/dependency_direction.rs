@@ -73,7 +73,7 @@ fn allowed(package: &Package) -> BTreeSet<&'static str> {
 }
 
 #[test]
-fn every_arrow_between_crates_points_down() {
+fn crates_depend_only_on_lower_layers() {
     let metadata = workspace();
     let members: BTreeMap<&str, &Package> = metadata
         .workspace_packages()
@@ -101,7 +101,7 @@ fn every_arrow_between_crates_points_down() {
 }
 
 #[test]
-fn the_layer_table_itself_has_no_upward_arrow() {
+fn layer_table_allows_no_upward_dependency() {
     let rank = |name: &str| LAYERS.iter().position(|(layer, _)| *layer == name).expect("a layer");
     for (name, groups) in LAYERS {
         for target in groups.iter().flat_map(|group| group.iter()) {

@@ -14,19 +14,19 @@ use pogo::{
 };
 
 use crate::cluster::{
-    Cluster, Ledger, WITHIN, accepted, all_meet, eventually, listen, members_of, next, owner_among,
-    running, seen, started, steadies, steady,
+    Cluster, Ledger, WITHIN, accepted, eventually, listen, members_of, next, owner_among, running,
+    seen, started, steady, steady_specs, wait_for_members,
 };
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// A child that misbehaves in the way that its argument selects.
-struct Rogue {
+struct Faulty {
     ledger: Ledger,
     gate: Gate,
 }
 
-impl Child for Rogue {
+impl Child for Faulty {
     const KIND: &'static str = "rogue";
     type Args = String;
     type State = ();
@@ -74,7 +74,7 @@ impl Gate {
 }
 
 /// Three members with 100 healthy children, to which a test adds a faulty child.
-struct Society {
+struct Fixture {
     cluster: Cluster,
     gate: Gate,
     members: [Supervisor; 3],
@@ -83,25 +83,25 @@ struct Society {
     identities: Vec<MemberId>,
 }
 
-impl Drop for Society {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.gate.open();
     }
 }
 
-impl Society {
+impl Fixture {
     async fn new(test: &str) -> Self {
         let cluster = Cluster::new(test);
         let gate = Gate::default();
         let members = join_all(NAMES.map(|name| {
-            let rogue = Rogue { ledger: cluster.ledger.clone(), gate: gate.clone() };
-            let builder = cluster.builder(name).kind(rogue);
+            let faulty = Faulty { ledger: cluster.ledger.clone(), gate: gate.clone() };
+            let builder = cluster.builder(name).kind(faulty);
             let builder = builder.restart_intensity(2, Duration::from_secs(60));
             started(builder.start_timeout(Duration::from_millis(500)))
         }));
         let members: [Supervisor; 3] = members.await.try_into().expect("three");
-        all_meet(&members).await;
-        let (specs, ids) = steadies("c", 100);
+        wait_for_members(&members).await;
+        let (specs, ids) = steady_specs("c", 100);
         accepted(&members[0], specs).await;
         let [a, b, c] = &members;
         cluster.settled(&[a, b, c], &ids).await;
@@ -112,7 +112,7 @@ impl Society {
 
     /// Starts the faulty child. Returns its spec and its owner's index.
     async fn add(&self, does: &str) -> (ChildSpec, usize) {
-        let spec = ChildSpec::new::<Rogue>("r", &does.to_owned()).expect("a spec");
+        let spec = ChildSpec::new::<Faulty>("r", &does.to_owned()).expect("a spec");
         let spec = spec.shutdown(Shutdown::Grace(Duration::from_millis(300)));
         let owner = owner_among(&spec.id, &NAMES);
         accepted(&self.members[0], [spec.clone()]).await;
@@ -182,13 +182,13 @@ impl Society {
 
 /// Checks that a repeatedly failing child backs off and is then quarantined with `reason`.
 async fn keeps_ending(does: &str, reason: ExitReason) {
-    let mut society = Society::new(does).await;
-    let (rogue, owner) = society.add(does).await;
+    let mut fixture = Fixture::new(does).await;
+    let (faulty, owner) = fixture.add(does).await;
     let why = reason.to_string();
     let mut backed_off = false;
     let observer = (owner + 1) % 3;
-    let last = next(&mut society.streams[observer], |event| match event {
-        Event::Child(ChildInfo { id, status, .. }) if id == rogue.id => match status {
+    let last = next(&mut fixture.streams[observer], |event| match event {
+        Event::Child(ChildInfo { id, status, .. }) if id == faulty.id => match status {
             Status::Backoff { last } => {
                 assert_eq!(last, why);
                 backed_off = true;
@@ -203,13 +203,13 @@ async fn keeps_ending(does: &str, reason: ExitReason) {
     assert!(backed_off, "it was first tried again");
     assert_eq!(last, why);
     for _ in 0..3 {
-        assert_eq!(society.exit(owner).await, reason);
+        assert_eq!(fixture.exit(owner).await, reason);
     }
-    society.all_show(&rogue.id, "quarantine", |it| matches!(it, Status::Quarantined { .. })).await;
-    assert_eq!(society.cluster.ledger.of(&rogue.id).len(), 3, "one start and two restarts");
-    society.unharmed().await;
-    society.terminate(&rogue.id, owner).await;
-    society.gone(&rogue.id).await;
+    fixture.all_show(&faulty.id, "quarantine", |it| matches!(it, Status::Quarantined { .. })).await;
+    assert_eq!(fixture.cluster.ledger.of(&faulty.id).len(), 3, "one start and two restarts");
+    fixture.unharmed().await;
+    fixture.terminate(&faulty.id, owner).await;
+    fixture.gone(&faulty.id).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -224,90 +224,90 @@ async fn panicking_child_backs_off_into_quarantine_and_harms_no_sibling() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_that_hangs_in_its_start_is_aborted_and_quarantined_and_harms_no_sibling() {
-    let mut society = Society::new("hangs").await;
-    let (rogue, owner) = society.add("hangs").await;
-    society.all_show(&rogue.id, "its start", |it| *it == Status::Starting).await;
+    let mut fixture = Fixture::new("hangs").await;
+    let (faulty, owner) = fixture.add("hangs").await;
+    fixture.all_show(&faulty.id, "its start", |it| *it == Status::Starting).await;
     for _ in 0..3 {
-        let told = next(&mut society.streams[owner], |event| match event {
+        let stop_reason = next(&mut fixture.streams[owner], |event| match event {
             Event::RunStopping { reason, .. } => Some(reason),
             _ => None,
         })
         .await;
-        assert_eq!(told, StopReason::Restarted);
-        assert_eq!(society.exit(owner).await, ExitReason::Aborted);
+        assert_eq!(stop_reason, StopReason::Restarted);
+        assert_eq!(fixture.exit(owner).await, ExitReason::Aborted);
     }
     let last = ExitReason::StartTimeout.to_string();
     let quarantined = Status::Quarantined { last };
-    society.all_show(&rogue.id, "quarantine", |it| *it == quarantined).await;
-    society.unharmed().await;
+    fixture.all_show(&faulty.id, "quarantine", |it| *it == quarantined).await;
+    fixture.unharmed().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_that_ignores_its_stop_is_aborted_after_its_grace_and_harms_no_sibling() {
-    let mut society = Society::new("ignores").await;
-    let (rogue, owner) = society.add("ignores").await;
-    society.all_show(&rogue.id, "it runs", |it| *it == Status::Running).await;
-    society.terminate(&rogue.id, owner).await;
-    let told = next(&mut society.streams[owner], |event| match event {
+    let mut fixture = Fixture::new("ignores").await;
+    let (faulty, owner) = fixture.add("ignores").await;
+    fixture.all_show(&faulty.id, "it runs", |it| *it == Status::Running).await;
+    fixture.terminate(&faulty.id, owner).await;
+    let stop_reason = next(&mut fixture.streams[owner], |event| match event {
         Event::RunStopping { reason, .. } => Some(reason),
         _ => None,
     })
     .await;
-    assert_eq!(told, StopReason::Terminated);
-    assert_eq!(society.exit(owner).await, ExitReason::Aborted);
-    society.gone(&rogue.id).await;
-    let run = society.cluster.ledger.of(&rogue.id).remove(0);
+    assert_eq!(stop_reason, StopReason::Terminated);
+    assert_eq!(fixture.exit(owner).await, ExitReason::Aborted);
+    fixture.gone(&faulty.id).await;
+    let run = fixture.cluster.ledger.of(&faulty.id).remove(0);
     assert!(run.ended.is_some(), "its code is gone too");
-    society.unharmed().await;
+    fixture.unharmed().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn child_that_blocks_its_thread_is_shown_as_stuck_and_harms_no_sibling() {
-    let mut society = Society::new("blocks").await;
-    let (rogue, owner) = society.add("blocks").await;
-    society.all_show(&rogue.id, "it runs", |it| *it == Status::Running).await;
-    assert!(society.members[owner].restart_child(&rogue.id).await.expect("taken"));
-    society.all_show(&rogue.id, "it is stuck", |it| *it == Status::Stuck).await;
-    society.unharmed().await;
-    assert_eq!(society.cluster.ledger.of(&rogue.id).len(), 1, "no second one beside it");
+    let mut fixture = Fixture::new("blocks").await;
+    let (faulty, owner) = fixture.add("blocks").await;
+    fixture.all_show(&faulty.id, "it runs", |it| *it == Status::Running).await;
+    assert!(fixture.members[owner].restart_child(&faulty.id).await.expect("taken"));
+    fixture.all_show(&faulty.id, "it is stuck", |it| *it == Status::Stuck).await;
+    fixture.unharmed().await;
+    assert_eq!(fixture.cluster.ledger.of(&faulty.id).len(), 1, "no second one beside it");
 
-    society.terminate(&rogue.id, owner).await;
-    society.gate.open();
-    assert_eq!(society.exit(owner).await, ExitReason::Aborted);
-    society.gone(&rogue.id).await;
+    fixture.terminate(&faulty.id, owner).await;
+    fixture.gate.open();
+    assert_eq!(fixture.exit(owner).await, ExitReason::Aborted);
+    fixture.gone(&faulty.id).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn child_that_blocks_its_thread_in_its_start_is_shown_as_stuck_and_harms_no_sibling() {
-    let mut society = Society::new("blocks-in-start").await;
-    let (rogue, owner) = society.add("blocks in start").await;
-    society.all_show(&rogue.id, "it is stuck", |it| *it == Status::Stuck).await;
-    society.unharmed().await;
-    society.gate.open();
-    assert_eq!(society.exit(owner).await, ExitReason::Aborted);
+    let mut fixture = Fixture::new("blocks-in-start").await;
+    let (faulty, owner) = fixture.add("blocks in start").await;
+    fixture.all_show(&faulty.id, "it is stuck", |it| *it == Status::Stuck).await;
+    fixture.unharmed().await;
+    fixture.gate.open();
+    assert_eq!(fixture.exit(owner).await, ExitReason::Aborted);
     let last = ExitReason::StartTimeout.to_string();
-    society.all_show(&rogue.id, "it is tried again", |it| *it != Status::Stuck).await;
+    fixture.all_show(&faulty.id, "it is tried again", |it| *it != Status::Stuck).await;
     let quarantined = Status::Quarantined { last };
-    society.all_show(&rogue.id, "quarantine", |it| *it == quarantined).await;
+    fixture.all_show(&faulty.id, "quarantine", |it| *it == quarantined).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn args_that_a_member_cannot_decode_fail_the_child_there_and_harm_no_sibling() {
     // The requesting member does not register the kind, so it cannot validate the arguments.
     let cluster = Cluster::new("undecodable");
-    let asker = cluster.member("asker").await;
-    let rogue = Rogue { ledger: cluster.ledger.clone(), gate: Gate::default() };
-    let builder = cluster.builder("host").kind(rogue);
+    let client = cluster.member("asker").await;
+    let faulty = Faulty { ledger: cluster.ledger.clone(), gate: Gate::default() };
+    let builder = cluster.builder("host").kind(faulty);
     let host = started(builder.restart_intensity(1, Duration::from_secs(60))).await;
-    all_meet(&[asker.clone(), host.clone()]).await;
+    wait_for_members(&[client.clone(), host.clone()]).await;
     let spec = ChildSpec::of_kind(
         "odd".parse().expect("an id"),
         "rogue".parse().expect("a kind"),
         Args::new(&7).expect("args"),
     );
     let sibling = steady("sibling");
-    accepted(&asker, [sibling.clone(), spec.clone()]).await;
-    for member in [&asker, &host] {
+    accepted(&client, [sibling.clone(), spec.clone()]).await;
+    for member in [&client, &host] {
         eventually("quarantine that says why", async || {
             let child = seen(member, &spec.id).await;
             match child.as_ref().map(|it| &it.status) {
@@ -317,6 +317,6 @@ async fn args_that_a_member_cannot_decode_fail_the_child_there_and_harm_no_sibli
         })
         .await;
     }
-    assert_eq!(running(&asker, &sibling.id).await.restarts, 0);
+    assert_eq!(running(&client, &sibling.id).await.restarts, 0);
     assert_eq!(cluster.ledger.of(&sibling.id).len(), 1);
 }

@@ -27,7 +27,7 @@ fn cluster_of(children: usize) -> Cluster {
     cluster
 }
 
-fn middle(mut work: Vec<Work>) -> Work {
+fn median(mut work: Vec<Work>) -> Work {
     work.sort_unstable_by_key(|it| it.busy);
     work[work.len() / 2]
 }
@@ -41,21 +41,21 @@ fn start_of_one(cluster: &mut Cluster, children: usize) -> Work {
     let start = |n| cluster.measure(|it| drop(it.start(vec![spec(n).unwrap()])));
     let work = (children..children + SAMPLES).map(start).collect();
     assert_eq!(cluster.runs(), children + SAMPLES);
-    middle(work)
+    median(work)
 }
 
 fn terminate_of_one(cluster: &mut Cluster, children: usize) -> Work {
     let terminate = |n| cluster.measure(|it| drop(it.ask(Request::Terminate(child(n).unwrap()))));
     let work = (children..children + SAMPLES).map(terminate).collect();
     assert_eq!(cluster.runs(), children);
-    middle(work)
+    median(work)
 }
 
 fn failure_of_one(cluster: &mut Cluster, children: usize) -> Work {
     let fail = |n| cluster.measure(|it| it.fail(&child(n * (children / SAMPLES)).unwrap()));
     let work = (0..SAMPLES).map(fail).collect();
     assert_eq!(cluster.runs(), children);
-    middle(work)
+    median(work)
 }
 
 /// Removes the last member and returns the CPU time per moved child.
@@ -85,7 +85,7 @@ fn a_change_costs_the_same_among_many_children_as_among_few() {
 }
 
 #[test]
-fn an_idle_cluster_wakes_for_its_slow_pass_alone_and_says_nothing() {
+fn idle_cluster_wakes_only_for_periodic_sync_and_emits_nothing() {
     let mut cluster = cluster_of(FEW);
     let work = cluster.measure(|it| it.advance(Duration::from_secs(60)));
     assert_eq!((work.inputs, work.outputs), (3 * 60 / 5, 0));

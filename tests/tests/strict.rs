@@ -9,8 +9,8 @@ use pogo::{
 use pogo_core::memory::HubConfig;
 
 use crate::cluster::{
-    Cluster, Order, accepted, all_meet, eventually, listen, members_of, next, owned_by, running,
-    started, steadies,
+    Cluster, Order, accepted, eventually, listen, members_of, next, owned_by, running, started,
+    steady_specs, wait_for_members,
 };
 
 fn strict(cluster: &Cluster, name: &str) -> Builder {
@@ -49,8 +49,8 @@ fn tokens(cluster: &Cluster, ids: &[ChildId]) -> Vec<FencingToken> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
     let cluster = Cluster::new("strict");
-    let a = cluster.mortal_of(strict(&cluster, "a")).await;
-    let (specs, ids) = steadies("c", 30);
+    let a = cluster.killable_with(strict(&cluster, "a")).await;
+    let (specs, ids) = steady_specs("c", 30);
     accepted(&a, specs).await;
     cluster.settled(&[&a], &ids).await;
     assert_listed_with_its_token(&a, &cluster, &ids).await;
@@ -71,9 +71,9 @@ async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
     cluster.settled(&[&a], &ids).await;
 
     // Children move to new members.
-    let b = cluster.mortal_of(strict(&cluster, "b")).await;
-    let c = cluster.mortal_of(strict(&cluster, "c")).await;
-    all_meet(&[Supervisor::clone(&a), Supervisor::clone(&b), Supervisor::clone(&c)]).await;
+    let b = cluster.killable_with(strict(&cluster, "b")).await;
+    let c = cluster.killable_with(strict(&cluster, "c")).await;
+    wait_for_members(&[Supervisor::clone(&a), Supervisor::clone(&b), Supervisor::clone(&c)]).await;
     eventually("everybody has a share", async || {
         let live = cluster.ledger.live();
         let share = |name| live.iter().filter(|(_, at)| at.as_str() == name).count();
@@ -91,7 +91,7 @@ async fn every_start_carries_a_token_and_every_new_holder_a_higher_one() {
     cluster.settled(&[&c], &ids).await;
     let before = tokens(&cluster, &ids);
     c.kill().await;
-    let again = cluster.mortal_of(strict(&cluster, "c")).await;
+    let again = cluster.killable_with(strict(&cluster, "c")).await;
     cluster.settled(&[&again], &ids).await;
     let after = tokens(&cluster, &ids);
     assert!(before.iter().zip(&after).all(|(before, after)| before < after), "a new start is new");
@@ -109,7 +109,7 @@ async fn strict_children_of_an_evicted_member_stop_before_it_joins_again() {
     let available = owned_by("a", &names, 11).remove(10).exclusivity(Exclusivity::Available);
     let a = started(cluster.directly(strict(&cluster, "a"))).await;
     let b = started(cluster.directly(strict(&cluster, "b"))).await;
-    all_meet(&[a.clone(), b.clone()]).await;
+    wait_for_members(&[a.clone(), b.clone()]).await;
     let all: Vec<ChildSpec> = strict_ones.iter().chain([&available]).cloned().collect();
     let all_ids: Vec<_> = all.iter().map(|spec| spec.id.clone()).collect();
     accepted(&b, all).await;
@@ -128,13 +128,13 @@ async fn strict_children_of_an_evicted_member_stop_before_it_joins_again() {
     assert_eq!(back.0.boot, before.boot, "the same process");
     for id in &ids {
         let first = cluster.ledger.of(id).remove(0);
-        assert_eq!(first.told, Some(StopReason::OwnershipLost), "{id}");
+        assert_eq!(first.stop_reason, Some(StopReason::OwnershipLost), "{id}");
         assert!(first.ended.is_some_and(|ended| ended <= back.1), "it ended before: {first:?}");
     }
     cluster.settled(&[&a, &b], &all_ids).await;
     // The non-strict child was never interrupted and outlives any duplicate.
     let run = cluster.ledger.of(&available.id).remove(0);
-    assert_eq!((run.ended, run.told), (None, None));
+    assert_eq!((run.ended, run.stop_reason), (None, None));
     cluster.ledger.assert_no_overlap_where(|id| ids.contains(id));
     for id in &ids {
         let tokens: Vec<_> = cluster.ledger.of(id).iter().map(|run| run.token).collect();
@@ -147,7 +147,7 @@ async fn strict_children_of_an_evicted_member_stop_before_it_joins_again() {
 async fn one_strict_child_of_an_available_scope_is_claimed_alone() {
     let cluster = Cluster::new("one-strict");
     let [a, b] = cluster.members(["a", "b"]).await;
-    let (mut specs, ids) = steadies("c", 2);
+    let (mut specs, ids) = steady_specs("c", 2);
     let strict_one = specs.remove(0).exclusivity(Exclusivity::Strict);
     accepted(&a, [strict_one.clone(), specs.remove(0)]).await;
     cluster.settled(&[&a, &b], &ids).await;

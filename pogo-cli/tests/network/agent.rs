@@ -9,7 +9,7 @@ use std::{
     thread,
 };
 
-use crate::{http::Interface, namespace::Namespace};
+use crate::{http::ApiClient, namespace::Namespace};
 
 /// A running `pogo agent`; it is killed when this is dropped.
 #[derive(Debug)]
@@ -61,8 +61,8 @@ impl Drop for Agent {
 /// Queries the agent on `machine` through that machine's loopback interface.
 pub(crate) fn ask<T: Send + 'static>(
     machine: &Namespace,
-    question: impl FnOnce(Interface) -> T + Send + 'static,
+    query: impl FnOnce(ApiClient) -> T + Send + 'static,
 ) -> T {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 7900));
-    machine.inside(move || question(Interface { address, token: None }))
+    machine.inside(move || query(ApiClient { address, token: None }))
 }

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::{
     agent::{Agent, ask},
-    http::Interface,
+    http::ApiClient,
     lan::Lan,
     spans::{Run, Spans},
     wait::eventually,
@@ -43,17 +43,17 @@ impl Cluster {
 
     /// Like `new`, for any peer-to-peer backend. `parameter` is the URL parameter for the key file.
     pub(crate) fn over(scheme: &str, parameter: &str, count: usize, children: usize) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let key = folder.path().join("pogo.key");
+        let dir = tempfile::tempdir().expect("a directory");
+        let key = dir.path().join("pogo.key");
         fs::write(&key, "5e".repeat(32)).expect("a key");
         let lan = Lan::new(count);
-        let file = |at| folder.path().join(format!("{at}.spans"));
+        let file = |at| dir.path().join(format!("{at}.spans"));
         let spans = Spans::of((0..count).map(file));
         let key = (parameter, key.as_path());
         let agents = (0..count).map(|at| start(&lan, at, scheme, key, &file(at))).collect();
         let children = (0..children).map(|at| format!("idle/{at:03}")).collect();
-        let mut cluster = Self { agents, lan, spans, children, _folder: folder };
-        cluster.all_meet();
+        let mut cluster = Self { agents, lan, spans, children, _folder: dir };
+        cluster.wait_for_members();
         cluster.start_children();
         cluster
     }
@@ -63,7 +63,7 @@ impl Cluster {
     }
 
     /// Waits until every member sees every other.
-    pub(crate) fn all_meet(&self) {
+    pub(crate) fn wait_for_members(&self) {
         let all = self.all();
         eventually("the members see each other", WITHIN, || self.each_sees(&all));
     }
@@ -109,13 +109,13 @@ impl Cluster {
 
     /// Checks that member `at` lists exactly `runs`, all as running.
     fn lists(&self, at: usize, runs: &BTreeMap<String, Run>) -> Result<(), String> {
-        let places = self.at(at, |agent| agent.places());
-        let places = places.map_err(|error| format!("{}: {error}", name(at)))?;
+        let placements = self.at(at, |agent| agent.placements());
+        let placements = placements.map_err(|error| format!("{}: {error}", name(at)))?;
         let wanted = runs.iter().map(|(child, (member, _))| (child.clone(), name(*member)));
-        if places == wanted.collect() {
+        if placements == wanted.collect() {
             Ok(())
         } else {
-            Err(format!("{} lists {places:?}", name(at)))
+            Err(format!("{} lists {placements:?}", name(at)))
         }
     }
 
@@ -123,9 +123,9 @@ impl Cluster {
     fn at<T: Send + 'static>(
         &self,
         at: usize,
-        question: impl FnOnce(Interface) -> T + Send + 'static,
+        query: impl FnOnce(ApiClient) -> T + Send + 'static,
     ) -> T {
-        ask(self.lan.machine(at), question)
+        ask(self.lan.machine(at), query)
     }
 }
 

@@ -20,16 +20,16 @@ use crate::{
 };
 
 /// Number of members that make calls. They are never killed.
-const ASKERS: usize = 3;
+const CALLING_MEMBERS: usize = 3;
 /// Indices of the members that are killed and drained.
-const MORTALS: [usize; 2] = [3, 4];
+const VICTIMS: [usize; 2] = [3, 4];
 const MEMBERS: usize = 6;
 /// Quorum size: a majority that remains available with one member down.
 const QUORUM: &str = "4";
 /// Pause between faults. A crash within a second of a child's start counts toward its quarantine.
-const CALM: Duration = Duration::from_millis(2500);
+const SETTLE_TIME: Duration = Duration::from_millis(2500);
 /// Partition duration, longer than the detection window of `preset=local`.
-const CUT: Duration = Duration::from_secs(3);
+const PARTITION_TIME: Duration = Duration::from_secs(3);
 
 /// A process of `counting_member`, which is killed when this is dropped.
 #[derive(Debug)]
@@ -40,15 +40,15 @@ struct Member {
 }
 
 impl Member {
-    fn said(&self) -> String {
+    fn output(&self) -> String {
         fs::read_to_string(&self.out).unwrap_or_default()
     }
 
     /// Waits until the output contains `what`.
-    fn says(&self, what: &str, within: Duration) {
+    fn wait_for_output(&self, what: &str, within: Duration) {
         eventually(&format!("a member prints {what:?}"), within, || {
-            let said = self.said();
-            if said.contains(what) { Ok(()) } else { Err(said) }
+            let output = self.output();
+            if output.contains(what) { Ok(()) } else { Err(output) }
         });
     }
 
@@ -56,7 +56,7 @@ impl Member {
         kill_process(Pid::from_child(&self.process), signal).expect("the process is there");
     }
 
-    fn ends(&mut self) {
+    fn wait_for_exit(&mut self) {
         eventually("the process ends", WITHIN, || {
             self.process.try_wait().expect("it can be asked").ok_or("it lives")
         });
@@ -68,7 +68,7 @@ impl Drop for Member {
         drop(self.process.kill());
         drop(self.process.wait());
         if thread::panicking() {
-            println!("{}:\n{}", self.out.display(), self.said());
+            println!("{}:\n{}", self.out.display(), self.output());
         }
     }
 }
@@ -78,15 +78,15 @@ struct Cluster {
     members: Vec<Member>,
     lan: Lan,
     backend: fn(usize, &Path) -> String,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Cluster {
     fn over(backend: fn(usize, &Path) -> String) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::write(folder.path().join("key"), "5e".repeat(32)).expect("a key");
-        fs::create_dir(folder.path().join("reports")).expect("a folder");
-        let mut cluster = Self { members: Vec::new(), lan: Lan::new(MEMBERS), backend, folder };
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("key"), "5e".repeat(32)).expect("a key");
+        fs::create_dir(dir.path().join("reports")).expect("a directory");
+        let mut cluster = Self { members: Vec::new(), lan: Lan::new(MEMBERS), backend, dir };
         for at in 0..MEMBERS {
             let member = cluster.start(at);
             cluster.members.push(member);
@@ -95,21 +95,17 @@ impl Cluster {
     }
 
     fn start(&self, at: usize) -> Member {
-        let folder = self.folder.path();
+        let dir = self.dir.path();
         let built =
             Path::new(env!("CARGO_BIN_EXE_pogo")).with_file_name("examples/counting_member");
         assert!(built.exists(), "{}: `scripts/test.sh network` builds it first", built.display());
         let machine = self.lan.machine(at);
         let mut program = machine.program(built.to_str().expect("a path in UTF-8"));
-        program.args([
-            (self.backend)(at, &folder.join("key")),
-            format!("m{at}"),
-            QUORUM.to_owned(),
-        ]);
-        if at < ASKERS {
-            program.arg(folder.join("reports")).arg(ASKERS.to_string());
+        program.args([(self.backend)(at, &dir.join("key")), format!("m{at}"), QUORUM.to_owned()]);
+        if at < CALLING_MEMBERS {
+            program.arg(dir.join("reports")).arg(CALLING_MEMBERS.to_string());
         }
-        let out = folder.join(format!("{at}.out"));
+        let out = dir.join(format!("{at}.out"));
         let file = File::options().create(true).append(true).open(&out).expect("a file");
         let also = file.try_clone().expect("the same file");
         program.stdin(Stdio::null()).stdout(file).stderr(also);
@@ -117,20 +113,20 @@ impl Cluster {
     }
 
     /// Asserts that the calling members keep running for `duration`.
-    fn askers_live(&mut self, lasts: Duration) {
-        let askers = &mut self.members[..ASKERS];
-        throughout("those who ask live", lasts, || {
-            askers.iter_mut().try_for_each(|it| match it.process.try_wait() {
+    fn assert_callers_survive(&mut self, duration: Duration) {
+        let clients = &mut self.members[..CALLING_MEMBERS];
+        throughout("the calling members stay alive", duration, || {
+            clients.iter_mut().try_for_each(|it| match it.process.try_wait() {
                 Ok(None) => Ok(()),
-                ended => Err(format!("{ended:?}: {}", it.said())),
+                ended => Err(format!("{ended:?}: {}", it.output())),
             })
         });
     }
 
     fn cut_off(&mut self, one: usize) {
         let others: Vec<_> = (0..MEMBERS).filter(|at| *at != one).collect();
-        self.lan.divide(&[&others, &[one]]);
-        self.askers_live(CUT);
+        self.lan.partition(&[&others, &[one]]);
+        self.assert_callers_survive(PARTITION_TIME);
         self.lan.heal();
     }
 }
@@ -142,32 +138,32 @@ fn seeds() -> String {
 
 fn count_calls_under_faults(backend: fn(usize, &Path) -> String) {
     let mut cluster = Cluster::over(backend);
-    for asker in &cluster.members[..ASKERS] {
-        asker.says("has begun to ask", Duration::from_secs(60));
+    for client in &cluster.members[..CALLING_MEMBERS] {
+        client.wait_for_output("has begun to ask", Duration::from_secs(60));
     }
     let rounds = by_tier(2, 4);
     for round in 0..rounds {
-        for (mortal, signal) in MORTALS.into_iter().zip([Signal::KILL, Signal::TERM]) {
-            cluster.members[mortal].signal(signal);
-            cluster.members[mortal].ends();
-            cluster.askers_live(CUT);
-            let before = cluster.members[mortal].said().lines().count();
-            cluster.members[mortal] = cluster.start(mortal);
+        for (victim, signal) in VICTIMS.into_iter().zip([Signal::KILL, Signal::TERM]) {
+            cluster.members[victim].signal(signal);
+            cluster.members[victim].wait_for_exit();
+            cluster.assert_callers_survive(PARTITION_TIME);
+            let before = cluster.members[victim].output().lines().count();
+            cluster.members[victim] = cluster.start(victim);
             eventually("it takes part again", WITHIN, || {
-                let said = cluster.members[mortal].said();
-                if said.lines().count() > before { Ok(()) } else { Err(said) }
+                let output = cluster.members[victim].output();
+                if output.lines().count() > before { Ok(()) } else { Err(output) }
             });
-            cluster.askers_live(CALM);
+            cluster.assert_callers_survive(SETTLE_TIME);
         }
         // Alternate between isolating a non-calling and a calling member.
         cluster.cut_off([5, 2][round % 2]);
-        cluster.askers_live(CALM);
+        cluster.assert_callers_survive(SETTLE_TIME);
     }
-    fs::write(cluster.folder.path().join("reports/stop"), "").expect("the stop file");
-    for asker in &cluster.members[..ASKERS] {
-        asker.says("counted:", WITHIN);
+    fs::write(cluster.dir.path().join("reports/stop"), "").expect("the stop file");
+    for client in &cluster.members[..CALLING_MEMBERS] {
+        client.wait_for_output("counted:", WITHIN);
     }
-    println!("{rounds} rounds: {}", cluster.members[0].said().lines().last().unwrap_or_default());
+    println!("{rounds} rounds: {}", cluster.members[0].output().lines().last().unwrap_or_default());
 }
 
 #[test]

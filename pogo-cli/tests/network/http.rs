@@ -10,16 +10,16 @@ use std::{
 use serde_json::{Value, json};
 
 /// Connect and read timeout.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A client for one agent's HTTP API.
 #[derive(Debug, Clone)]
-pub(crate) struct Interface {
+pub(crate) struct ApiClient {
     pub(crate) address: SocketAddr,
     pub(crate) token: Option<String>,
 }
 
-impl Interface {
+impl ApiClient {
     /// Returns the names of the members that the agent sees.
     pub(crate) fn members(&self) -> io::Result<BTreeSet<String>> {
         let members = self.ask("GET", "/v1/members", &Value::Null)?;
@@ -27,7 +27,7 @@ impl Interface {
     }
 
     /// Returns each child's member, keyed by child ID. Fails if a child is not running.
-    pub(crate) fn places(&self) -> io::Result<BTreeMap<String, String>> {
+    pub(crate) fn placements(&self) -> io::Result<BTreeMap<String, String>> {
         let children = self.ask("GET", "/v1/children", &Value::Null)?;
         if let Some(other) = each(&children).find(|child| child["status"]["state"] != "running") {
             return Err(io::Error::other(format!("not running: {other}")));
@@ -55,8 +55,8 @@ impl Interface {
     }
 
     fn exchange(&self, method: &str, path: &str, body: &str) -> io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&self.address, PATIENCE)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        let mut stream = TcpStream::connect_timeout(&self.address, TIMEOUT)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         let token = self.token.as_ref();
         let token = token.map(|it| format!("Authorization: Bearer {it}\r\n")).unwrap_or_default();
         let request = format!(

@@ -12,11 +12,11 @@ mod cluster;
 #[cfg(test)]
 mod compose;
 #[cfg(test)]
+mod container_init;
+#[cfg(test)]
 mod counters;
 #[cfg(test)]
-mod first_process;
-#[cfg(test)]
-mod held_up;
+mod delayed_demo;
 #[cfg(test)]
 mod http;
 #[cfg(test)]
@@ -25,17 +25,17 @@ mod lan;
 #[cfg(test)]
 mod libp2p;
 #[cfg(test)]
+mod manual_commands;
+#[cfg(test)]
 mod names;
 #[cfg(test)]
 mod namespace;
 #[cfg(test)]
 mod netsplit;
 #[cfg(test)]
-mod power;
+mod power_failure;
 #[cfg(test)]
 mod processes;
-#[cfg(test)]
-mod readme;
 #[cfg(test)]
 mod refusals;
 #[cfg(test)]

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::{
     agent::{Agent, ask},
     cluster::WITHIN,
-    http::Interface,
+    http::ApiClient,
     lan::Lan,
     spans::{Spans, now},
     wait::{eventually, throughout},
@@ -37,30 +37,30 @@ struct Hosts {
     lan: Lan,
     spans: Spans,
     children: BTreeSet<String>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Hosts {
     fn new(count: usize) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::write(folder.path().join("pogo.key"), "5e".repeat(32)).expect("a key");
-        let spans = Spans::of((0..count).map(|at| folder.path().join(format!("{at}.spans"))));
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("pogo.key"), "5e".repeat(32)).expect("a key");
+        let spans = Spans::of((0..count).map(|at| dir.path().join(format!("{at}.spans"))));
         let (agents, lan) = (BTreeMap::new(), Lan::new(count));
-        Self { agents, lan, spans, children: BTreeSet::new(), folder }
+        Self { agents, lan, spans, children: BTreeSet::new(), dir }
     }
 
     /// Starts an agent at a machine.
     fn start(&mut self, at: usize, name: &str, seeds: &[usize]) {
         let seeds: Vec<_> =
             seeds.iter().map(|at| format!("{}:{PORT}", Lan::address(*at))).collect();
-        let key = self.folder.path().join("pogo.key");
+        let key = self.dir.path().join("pogo.key");
         let backend = format!(
             "gossip://{}:{PORT}?seeds={}&key={}&preset=local",
             Lan::address(at),
             seeds.join(","),
             key.display()
         );
-        let base = self.folder.path().join(at.to_string());
+        let base = self.dir.path().join(at.to_string());
         let spans = base.with_extension("spans");
         let args = [OsStr::new("--spans"), spans.as_os_str()];
         let agent = Agent::start(self.lan.machine(at), name, &backend, args, &base);
@@ -70,9 +70,9 @@ impl Hosts {
     fn ask<T: Send + 'static>(
         &self,
         at: usize,
-        question: impl FnOnce(Interface) -> T + Send + 'static,
+        query: impl FnOnce(ApiClient) -> T + Send + 'static,
     ) -> T {
-        ask(self.lan.machine(at), question)
+        ask(self.lan.machine(at), query)
     }
 
     /// Waits until the agent at a machine sees exactly these names.
@@ -107,9 +107,9 @@ impl Hosts {
     }
 
     /// Returns each child's member if the first three agents agree.
-    fn agreed_places(&self) -> Result<BTreeMap<String, String>, String> {
-        let places = |at| self.ask(at, |agent| agent.places()).map_err(|it| it.to_string());
-        let (first, second, third) = (places(0)?, places(1)?, places(2)?);
+    fn agreed_placements(&self) -> Result<BTreeMap<String, String>, String> {
+        let placements = |at| self.ask(at, |agent| agent.placements()).map_err(|it| it.to_string());
+        let (first, second, third) = (placements(0)?, placements(1)?, placements(2)?);
         let all_run = self.children.iter().all(|child| first.contains_key(child));
         let agreed = first == second && first == third && all_run;
         if agreed { Ok(first) } else { Err(format!("{first:?} {second:?} {third:?}")) }
@@ -144,7 +144,7 @@ fn come_back_to_a_taken_name(lost: usize, seeds: &[usize]) {
     let others: Vec<usize> = (0..4).filter(|at| *at != lost).collect();
     let stayed: Vec<usize> = (0..3).filter(|at| *at != lost).collect();
 
-    hosts.lan.divide(&[&others, &[lost]]);
+    hosts.lan.partition(&[&others, &[lost]]);
     hosts.run_on(&stayed);
     hosts.run_on(&[lost]);
     hosts.start(3, names[lost], &stayed);
@@ -183,12 +183,12 @@ fn lost_host_whose_name_was_given_away_runs_nothing_until_the_name_is_free() {
 }
 
 #[test]
-fn lost_host_that_was_the_only_seed_gives_way_to_the_new_bearer_of_its_name_too() {
+fn replaced_seed_yields_its_name_after_the_partition_heals() {
     come_back_to_a_taken_name(0, &[0]);
 }
 
 #[test]
-fn host_that_is_back_within_a_moment_has_its_name_and_its_children_again() {
+fn restarted_host_regains_its_name_and_children() {
     let mut hosts = Hosts::new(3);
     let names = ["m0", "m1", "m2"];
     for (at, name) in names.iter().enumerate() {
@@ -196,12 +196,12 @@ fn host_that_is_back_within_a_moment_has_its_name_and_its_children_again() {
     }
     hosts.sees(0, &names);
     hosts.start_children(0, 30, &[0, 1, 2]);
-    let before = eventually("all say the same", WITHIN, || hosts.agreed_places());
+    let before = eventually("all say the same", WITHIN, || hosts.agreed_placements());
     // Dropping the agent kills it without a graceful leave.
     drop(hosts.agents.remove(&2));
     hosts.start(2, "m2", &[0, 1, 2]);
-    eventually("each child is where it was", WITHIN, || match hosts.agreed_places() {
-        Ok(places) if places == before => Ok(()),
+    eventually("each child is where it was", WITHIN, || match hosts.agreed_placements() {
+        Ok(placements) if placements == before => Ok(()),
         other => Err(format!("{other:?}")),
     });
     for at in 0..3 {
@@ -210,7 +210,7 @@ fn host_that_is_back_within_a_moment_has_its_name_and_its_children_again() {
 }
 
 #[test]
-fn last_member_to_leave_says_how_many_children_are_forgotten() {
+fn last_member_to_leave_logs_how_many_children_are_lost() {
     let mut hosts = Hosts::new(2);
     hosts.start(0, "m0", &[0]);
     hosts.start(1, "m1", &[0]);

@@ -85,33 +85,33 @@ impl Namespace {
 
     /// Overrides a file in /etc, such as `hosts`, for programs started later.
     pub(crate) fn file(&self, name: &str, text: &str) {
-        let folder = self.files.get_or_init(|| tempfile::tempdir().expect("a folder"));
-        fs::write(folder.path().join(name), text).expect("a file");
+        let dir = self.files.get_or_init(|| tempfile::tempdir().expect("a directory"));
+        fs::write(dir.path().join(name), text).expect("a file");
     }
 
-    /// Returns a [`mortal`] command that sees this machine's /etc overrides.
+    /// Returns a [`kill_with_parent`] command that sees this machine's /etc overrides.
     pub(crate) fn program(&self, program: &str) -> Command {
-        let Some(files) = self.files.get() else { return mortal(program) };
-        let mut command = mortal("unshare");
+        let Some(files) = self.files.get() else { return kill_with_parent(program) };
+        let mut command = kill_with_parent("unshare");
         command.args(["--mount", "sh", "-c", WITH_FILES, "sh"]).arg(files.path()).arg(program);
         command
     }
 
-    /// Spawns `program` in the namespace. A [`mortal`] command is killed when `self` is dropped.
+    /// Spawns `program` in the namespace. A [`kill_with_parent`] command is killed when `self` is dropped.
     pub(crate) fn start(&self, mut program: Command) -> Child {
         self.inside(move || program.spawn().expect("the program starts"))
     }
 
     /// Adds an iptables rule, such as `INPUT -p tcp -j REJECT`, until the guard is dropped.
-    pub(crate) fn firewall(&self, rule: &str) -> Loss {
+    pub(crate) fn firewall(&self, rule: &str) -> FirewallRule {
         let rule = rule.split_whitespace().map(str::to_owned).collect();
-        let loss = Loss { jobs: self.jobs.clone(), rule };
+        let loss = FirewallRule { jobs: self.jobs.clone(), rule };
         loss.iptables("-A");
         loss
     }
 
     /// Silently drops packets from `peer`, optionally for one protocol, until the guard is dropped.
-    pub(crate) fn lose_from(&self, peer: Ipv4Addr, protocol: Option<&str>) -> Loss {
+    pub(crate) fn drop_packets_from(&self, peer: Ipv4Addr, protocol: Option<&str>) -> FirewallRule {
         let protocol = protocol.map(|it| format!("-p {it}")).unwrap_or_default();
         self.firewall(&format!("INPUT -s {peer} {protocol} -j DROP"))
     }
@@ -130,7 +130,7 @@ fn run<T: Send + 'static>(
 
 /// Returns a command whose process is killed when the spawning thread exits, even if the test is
 /// killed.
-pub(crate) fn mortal(program: impl AsRef<OsStr>) -> Command {
+pub(crate) fn kill_with_parent(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "--"]).arg(program);
     command
@@ -162,12 +162,12 @@ impl Drop for Namespace {
 /// A guard that removes a firewall rule on drop.
 #[derive(Debug)]
 #[must_use = "the rule ends when this is dropped"]
-pub(crate) struct Loss {
+pub(crate) struct FirewallRule {
     jobs: mpsc::Sender<Job>,
     rule: Vec<String>,
 }
 
-impl Loss {
+impl FirewallRule {
     fn iptables(&self, action: &str) {
         let mut args = vec!["--wait".to_owned(), action.to_owned()];
         args.extend(self.rule.iter().cloned());
@@ -177,7 +177,7 @@ impl Loss {
     }
 }
 
-impl Drop for Loss {
+impl Drop for FirewallRule {
     fn drop(&mut self) {
         if !thread::panicking() {
             self.iptables("-D");
@@ -192,6 +192,6 @@ fn command(program: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> 
 }
 
 fn succeeded(output: &Output, what: &str) {
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{what}: {said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{what}: {stderr}");
 }

@@ -17,7 +17,7 @@ const SETTLING: Duration = Duration::from_secs(1);
 const DIAL: Duration = Duration::from_millis(1100);
 
 /// Partitions and heals the cluster `rounds` times, isolating a different minority each time.
-fn divide_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize, rounds: usize) {
+fn partition_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize, rounds: usize) {
     let members = cluster.all().len();
     let all = cluster.all();
     let mut splits = Vec::new();
@@ -29,15 +29,15 @@ fn divide_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize, ro
         let (minority, majority) = turned.split_at(cut_off);
 
         let cut = now();
-        cluster.lan.divide(&[majority, minority]);
+        cluster.lan.partition(&[majority, minority]);
         for side in [majority, minority] {
             cluster.runs_all_on(side);
         }
         splits.push(cluster.spans.last_change().saturating_sub(cut));
         let healed = now();
         for side in [majority, minority] {
-            let doubled = cluster.spans.doubled(side, cut, healed);
-            assert!(doubled.is_empty(), "round {round}: twice on {side:?}: {doubled:?}");
+            let duplicated = cluster.spans.duplicated(side, cut, healed);
+            assert!(duplicated.is_empty(), "round {round}: twice on {side:?}: {duplicated:?}");
         }
 
         cluster.lan.heal();
@@ -48,7 +48,7 @@ fn divide_and_heal(mut cluster: Cluster, detection: Duration, cut_off: usize, ro
         assert_eq!(after, before, "round {round}: by placement the first instances survive");
         let lost = cluster.spans.lost(cut);
         assert!(lost.is_empty(), "round {round}: away for a time: {lost:?}");
-        cluster.all_meet();
+        cluster.wait_for_members();
     }
     println!("{members} members, {cut_off} cut off, {rounds} times");
     println!("  both sides ran all children after {}", spread(splits));
@@ -67,30 +67,35 @@ fn one_of_three_is_cut_off_repeatedly_and_each_time_the_same_instances_survive()
     // An isolated member is slow to declare its peers failed, so run the clusters in parallel.
     thread::scope(|scope| {
         for _ in 0..by_tier(1, 4) {
-            scope.spawn(|| divide_and_heal(Cluster::new(3, 30), DETECTION, 1, by_tier(3, 5)));
+            scope.spawn(|| partition_and_heal(Cluster::new(3, 30), DETECTION, 1, by_tier(3, 5)));
         }
     });
 }
 
 #[test]
 fn two_of_five_are_cut_off_repeatedly_and_each_time_the_same_instances_survive() {
-    divide_and_heal(Cluster::new(5, 30), DETECTION, 2, by_tier(5, 20));
+    partition_and_heal(Cluster::new(5, 30), DETECTION, 2, by_tier(5, 20));
 }
 
 #[cfg(feature = "libp2p")]
 #[test]
 fn one_of_three_on_libp2p_is_cut_off_repeatedly_and_each_time_the_same_instances_survive() {
     let cluster = Cluster::over("libp2p", "psk", 3, 30);
-    divide_and_heal(cluster, pogo::libp2p::Libp2pConfig::LOCAL.detection + DIAL, 1, by_tier(3, 10));
+    partition_and_heal(
+        cluster,
+        pogo::libp2p::Libp2pConfig::LOCAL.detection + DIAL,
+        1,
+        by_tier(3, 10),
+    );
 }
 
 #[test]
-fn cut_of_any_length_around_detection_loses_nothing() {
+fn partitions_near_the_detection_window_lose_no_children() {
     let mut cluster = Cluster::new(3, 30);
     for cut_for in [0, 100, 300, 600, 800, 900, 1000, 1100, 1200, 1500] {
         let before = cluster.settled();
         let cut = now();
-        cluster.lan.divide(&[&[0, 1], &[2]]);
+        cluster.lan.partition(&[&[0, 1], &[2]]);
         throughout("nothing is lost", Duration::from_millis(cut_for), || {
             cluster.spans.read();
             let lost = cluster.spans.lost(cut);
@@ -99,7 +104,7 @@ fn cut_of_any_length_around_detection_loses_nothing() {
         let healed = now();
         cluster.lan.heal();
         let after = cluster.settled();
-        cluster.all_meet();
+        cluster.wait_for_members();
         assert_eq!(after, before, "a cut of {cut_for} ms: the first instances survive");
         let lost = cluster.spans.lost(cut);
         assert!(lost.is_empty(), "a cut of {cut_for} ms: {lost:?}");
@@ -114,24 +119,29 @@ fn cut_of_any_length_around_detection_loses_nothing() {
 
 /// Drops packets for each `(to, from)` pair for several detection windows. Asserts that no member
 /// is declared failed and no child restarts.
-fn nobody_is_missed(machines: &[(usize, usize)], protocol: Option<&str>) {
+fn assert_packet_loss_causes_no_failover(machines: &[(usize, usize)], protocol: Option<&str>) {
     let mut cluster = Cluster::new(3, 30);
     let (all, before) = (cluster.all(), cluster.settled());
     let lose = |(to, from): &(usize, usize)| {
-        cluster.lan.machine(*to).lose_from(Lan::address(*from), protocol)
+        cluster.lan.machine(*to).drop_packets_from(Lan::address(*from), protocol)
     };
     let lossy: Vec<_> = machines.iter().map(lose).collect();
-    throughout("nobody is held to be dead", by_tier(5, 10) * DETECTION, || cluster.each_sees(&all));
+    throughout("no member is declared failed", by_tier(5, 10) * DETECTION, || {
+        cluster.each_sees(&all)
+    });
     assert_eq!(cluster.settled(), before);
     drop(lossy);
 }
 
 #[test]
 fn member_that_hears_another_only_through_a_third_does_not_declare_it_dead() {
-    nobody_is_missed(&[(0, 1)], None);
+    assert_packet_loss_causes_no_failover(&[(0, 1)], None);
 }
 
 #[test]
-fn members_on_a_network_that_carries_no_datagrams_see_each_other_over_streams() {
-    nobody_is_missed(&[(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)], Some("udp"));
+fn members_fall_back_to_tcp_if_udp_is_blocked() {
+    assert_packet_loss_causes_no_failover(
+        &[(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)],
+        Some("udp"),
+    );
 }

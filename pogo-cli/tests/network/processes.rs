@@ -5,7 +5,7 @@ use std::fs;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Returns the PIDs of all descendants of `roots`.
-pub(crate) fn below(tops: &[u32]) -> Vec<u32> {
+pub(crate) fn descendants(roots: &[u32]) -> Vec<u32> {
     let parents: Vec<(u32, u32)> = fs::read_dir("/proc")
         .expect("a list of processes")
         .filter_map(|entry| {
@@ -15,13 +15,13 @@ pub(crate) fn below(tops: &[u32]) -> Vec<u32> {
             Some((id, stat.rsplit_once(") ")?.1.split(' ').nth(1)?.parse().ok()?))
         })
         .collect();
-    let mut found = tops.to_vec();
+    let mut found = roots.to_vec();
     let mut next = 0;
     while let Some(top) = found.get(next).copied() {
         found.extend(parents.iter().filter(|(_, parent)| *parent == top).map(|(id, _)| *id));
         next += 1;
     }
-    found.split_off(tops.len())
+    found.split_off(roots.len())
 }
 
 /// Sends `signal` to each process.

@@ -31,12 +31,12 @@ const PORT: u16 = 7946;
 
 /// Applies firewall rules to machine 1. Asserts that no member fails, no child moves, and new
 /// children start.
-fn nobody_dies(rules: &[&str]) {
+fn assert_firewall_causes_no_failover(rules: &[&str]) {
     let mut cluster = Cluster::new(3, 30);
     let (all, before) = (cluster.all(), cluster.settled());
     let began = now();
     let rules: Vec<_> = rules.iter().map(|it| cluster.lan.machine(1).firewall(it)).collect();
-    throughout("nobody is held to be dead", by_tier(5, 15) * DETECTION, || {
+    throughout("no member is declared failed", by_tier(5, 15) * DETECTION, || {
         cluster.spans.read();
         let changes = cluster.spans.since(began);
         if changes.is_empty() { cluster.each_sees(&all) } else { Err(format!("{changes:?}")) }
@@ -53,13 +53,15 @@ fn nobody_dies(rules: &[&str]) {
 }
 
 #[test]
-fn member_that_resets_the_streams_of_one_other_is_not_held_to_be_dead() {
-    nobody_dies(&["INPUT -s 10.0.0.1 -p tcp -j REJECT --reject-with tcp-reset"]);
+fn member_that_rejects_tcp_from_one_peer_is_not_declared_failed() {
+    assert_firewall_causes_no_failover(&[
+        "INPUT -s 10.0.0.1 -p tcp -j REJECT --reject-with tcp-reset",
+    ]);
 }
 
 #[test]
-fn member_that_refuses_streams_and_datagrams_of_one_other_is_not_held_to_be_dead() {
-    nobody_dies(&[
+fn member_that_rejects_tcp_and_udp_from_one_peer_is_not_declared_failed() {
+    assert_firewall_causes_no_failover(&[
         "INPUT -s 10.0.0.1 -p tcp -j REJECT --reject-with tcp-reset",
         "INPUT -s 10.0.0.1 -p udp -j REJECT",
     ]);
@@ -82,7 +84,7 @@ fn connections(peer: Ipv4Addr) -> BTreeSet<(u16, u16)> {
 }
 
 #[test]
-fn connection_that_a_firewall_has_forgotten_is_made_anew_within_the_detection_window() {
+fn blackholed_connection_is_replaced_within_the_detection_window() {
     let mut cluster = Cluster::new(2, 10);
     let before = cluster.settled();
     let machine = cluster.lan.machine(0);
@@ -110,8 +112,8 @@ fn connection_that_a_firewall_has_forgotten_is_made_anew_within_the_detection_wi
 
 #[test]
 fn member_whose_address_changes_is_reached_at_the_new_one_and_keeps_its_children() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let key = folder.path().join("pogo.key");
+    let dir = tempfile::tempdir().expect("a directory");
+    let key = dir.path().join("pogo.key");
     fs::write(&key, "5e".repeat(32)).expect("a key");
     let lan = Lan::new(3);
     let backend = format!(
@@ -119,11 +121,11 @@ fn member_whose_address_changes_is_reached_at_the_new_one_and_keeps_its_children
         Lan::address(0),
         key.display()
     );
-    let file = |at| folder.path().join(format!("{at}.spans"));
+    let file = |at| dir.path().join(format!("{at}.spans"));
     let agents = (0..3).map(|at| {
         let (name, spans) = (format!("m{at}"), file(at));
         let args = [OsStr::new("--spans"), spans.as_os_str()];
-        Agent::start(lan.machine(at), &name, &backend, args, &folder.path().join(&name))
+        Agent::start(lan.machine(at), &name, &backend, args, &dir.path().join(&name))
     });
     let agents: Vec<_> = agents.collect();
     let mut spans = Spans::of((0..3).map(file));
@@ -160,7 +162,7 @@ fn member_whose_address_changes_is_reached_at_the_new_one_and_keeps_its_children
 }
 
 /// Three agents on separate machines. The last one can be behind a proxy.
-struct Trio {
+struct ThreeAgents {
     agents: Vec<Agent>,
     lan: Lan,
     spans: Spans,
@@ -168,14 +170,14 @@ struct Trio {
     _folder: TempDir,
 }
 
-impl Trio {
+impl ThreeAgents {
     /// Starts the agents. The last one advertises port `front` and has no seeds, so all its
     /// connections use that port.
     fn new(lan: Lan, front: u16, preset: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let key = folder.path().join("pogo.key");
+        let dir = tempfile::tempdir().expect("a directory");
+        let key = dir.path().join("pogo.key");
         fs::write(&key, "5e".repeat(32)).expect("a key");
-        let file = |at| folder.path().join(format!("{at}.spans"));
+        let file = |at| dir.path().join(format!("{at}.spans"));
         let agents = (0..3).map(|at| {
             let last = format!("{}:{front}", Lan::address(2));
             let way = if at == 2 { format!("advertise={last}") } else { format!("seeds={last}") };
@@ -184,11 +186,11 @@ impl Trio {
             let spans = file(at);
             let args = [OsStr::new("--spans"), spans.as_os_str()];
             let name = format!("m{at}");
-            Agent::start(lan.machine(at), &name, &backend, args, &folder.path().join(&name))
+            Agent::start(lan.machine(at), &name, &backend, args, &dir.path().join(&name))
         });
         let agents = agents.collect();
         let spans = Spans::of((0..3).map(file));
-        let mut trio = Self { agents, lan, spans, children: BTreeSet::new(), _folder: folder };
+        let mut trio = Self { agents, lan, spans, children: BTreeSet::new(), _folder: dir };
         eventually("the members see each other", WITHIN, || trio.all_see_all());
         trio.start("idle", 30);
         trio
@@ -221,7 +223,7 @@ impl Trio {
 /// immediate detection even on a busy machine.
 #[test]
 fn killed_member_is_noticed_at_once() {
-    let mut trio = Trio::new(Lan::new(3), PORT, "lan");
+    let mut trio = ThreeAgents::new(Lan::new(3), PORT, "lan");
     let killed = now();
     trio.agents[2].process.kill().expect("it runs");
     trio.runs_all_on(&[0, 1]);
@@ -242,7 +244,7 @@ fn counted(protocol: &str, name: &str) -> u64 {
 /// detect the next crash on that host.
 #[test]
 fn seed_and_member_that_are_down_are_dialled_without_a_datagram() {
-    let mut trio = Trio::new(Lan::new(3), PORT, "local");
+    let mut trio = ThreeAgents::new(Lan::new(3), PORT, "local");
     trio.agents[2].process.kill().expect("it runs");
     trio.runs_all_on(&[0, 1]);
     let machine = trio.lan.machine(2);
@@ -262,7 +264,7 @@ struct Proxy {
     at: SocketAddr,
     closes: Arc<AtomicBool>,
     streams: Arc<Mutex<Vec<TcpStream>>>,
-    door: thread::JoinHandle<()>,
+    accept_thread: thread::JoinHandle<()>,
 }
 
 impl Proxy {
@@ -271,23 +273,23 @@ impl Proxy {
         let listener = TcpListener::bind(at).expect("a free port");
         let (closes, streams) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::default()));
         let (ends, passing) = (Arc::clone(&closes), Arc::clone(&streams));
-        let door = thread::spawn(move || {
+        let accept_thread = thread::spawn(move || {
             for from in listener.incoming() {
                 if ends.load(Ordering::SeqCst) {
                     return;
                 }
                 // The agent may not listen yet.
-                drop(from.and_then(|from| pass_on(&from, &TcpStream::connect(to)?, &passing)));
+                drop(from.and_then(|from| forward(&from, &TcpStream::connect(to)?, &passing)));
             }
         });
-        Self { at, closes, streams, door }
+        Self { at, closes, streams, accept_thread }
     }
 
     /// Closes the listener and all connections. Call this inside the machine's namespace.
     fn close(self) {
         self.closes.store(true, Ordering::SeqCst);
         drop(TcpStream::connect(self.at));
-        self.door.join().expect("it ends");
+        self.accept_thread.join().expect("it ends");
         let streams = self.streams.lock().expect("no panic");
         assert!(!streams.is_empty(), "nobody came this way");
         for stream in streams.iter() {
@@ -297,7 +299,7 @@ impl Proxy {
     }
 }
 
-fn pass_on(one: &TcpStream, other: &TcpStream, passing: &Mutex<Vec<TcpStream>>) -> io::Result<()> {
+fn forward(one: &TcpStream, other: &TcpStream, passing: &Mutex<Vec<TcpStream>>) -> io::Result<()> {
     for (from, to) in [(one, other), (other, one)] {
         let (mut from, mut to) = (from.try_clone()?, to.try_clone()?);
         passing.lock().expect("no panic").push(from.try_clone()?);
@@ -310,16 +312,16 @@ fn pass_on(one: &TcpStream, other: &TcpStream, passing: &Mutex<Vec<TcpStream>>) 
 }
 
 #[test]
-fn member_behind_a_proxy_that_is_down_for_2_s_is_not_held_to_be_dead() {
+fn member_is_not_declared_failed_during_a_short_proxy_outage() {
     let (front, lan) = (8946, Lan::new(3));
     let at = |port| SocketAddr::from((Lan::address(2), port));
     let (before, behind) = (at(front), at(PORT));
     let proxy = lan.machine(2).inside(move || Proxy::open(before, behind));
-    let mut trio = Trio::new(lan, front, "local");
+    let mut trio = ThreeAgents::new(lan, front, "local");
 
     let began = now();
     trio.lan.machine(2).inside(move || proxy.close());
-    throughout("nobody is held to be dead", Duration::from_secs(2), || {
+    throughout("no member is declared failed", Duration::from_secs(2), || {
         trio.spans.read();
         let changes = trio.spans.since(began);
         if changes.is_empty() { trio.all_see_all() } else { Err(format!("{changes:?}")) }

@@ -16,10 +16,10 @@ const WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
 fn each_due_time_is_run_once_however_many_agents_die() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut cluster = Cluster::new(folder.path(), "local");
-    cluster.meet();
-    let log = folder.path().join("rounds");
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut cluster = Cluster::new(dir.path(), "local");
+    cluster.wait_for_members();
+    let log = dir.path().join("rounds");
     let env = json!({"LOG": log});
     let args = json!({"program": "/bin/sh", "args": ["-c", "echo $POGO_DUE >> $LOG"], "env": env,
         "schedule": "* * * * * *"});

@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 
 use crate::{
     agent::Agent,
-    http::Interface,
+    http::ApiClient,
     namespace::Namespace,
-    processes::{below, send},
+    processes::{descendants, send},
     wait::{eventually, throughout},
 };
 
@@ -30,7 +30,7 @@ const BETWEEN_KILLS: Duration = Duration::from_secs(3);
 /// would quarantine the child (R11).
 const IN_A_ROW: u32 = 2;
 /// Seconds during which a crash is attributed to a newly started child, plus a margin.
-const FRESH: f64 = 1.2;
+const STARTUP_WINDOW: f64 = 1.2;
 /// Grace period between SIGTERM and SIGKILL, as under a service manager.
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 const WITHIN: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ while :; do sleep 10 & wait $!; tell alive; done
 /// Three agents on one machine, configured to allow `/bin/sh` children.
 pub(crate) struct Cluster {
     machine: Namespace,
-    folder: PathBuf,
+    dir: PathBuf,
     preset: &'static str,
     pub(crate) agents: BTreeMap<u16, Agent>,
 }
@@ -59,16 +59,16 @@ fn script_count() -> usize {
     by_tier(60, 500)
 }
 
-fn interface(at: u16) -> Interface {
-    Interface { address: SocketAddr::from((Ipv4Addr::LOCALHOST, 7900 + at)), token: None }
+fn interface(at: u16) -> ApiClient {
+    ApiClient { address: SocketAddr::from((Ipv4Addr::LOCALHOST, 7900 + at)), token: None }
 }
 
 impl Cluster {
-    pub(crate) fn new(folder: &Path, preset: &'static str) -> Self {
-        fs::write(folder.join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n").expect("a file");
+    pub(crate) fn new(dir: &Path, preset: &'static str) -> Self {
+        fs::write(dir.join("pogo.toml"), "[command]\nallow = [\"/bin/sh\"]\n").expect("a file");
         let mut cluster = Self {
             machine: Namespace::new(),
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             preset,
             agents: BTreeMap::new(),
         };
@@ -85,27 +85,27 @@ impl Cluster {
             seeds.join(","),
             self.preset
         );
-        let config = self.folder.join("pogo.toml").display().to_string();
+        let config = self.dir.join("pogo.toml").display().to_string();
         let http = interface(at).address.to_string();
         let (name, args) = (format!("m{at}"), ["--config", &config, "--http", &http]);
-        let log = self.folder.join(&name);
+        let log = self.dir.join(&name);
         self.agents.insert(at, Agent::start(&self.machine, &name, &url, args, &log));
     }
 
     fn log(&self, script: usize) -> PathBuf {
-        self.folder.join(format!("{script}.log"))
+        self.dir.join(format!("{script}.log"))
     }
 
     pub(crate) fn ask<T: Send + 'static>(
         &self,
         at: u16,
-        ask: impl FnOnce(Interface) -> T + Send + 'static,
+        ask: impl FnOnce(ApiClient) -> T + Send + 'static,
     ) -> T {
         self.machine.inside(move || ask(interface(at)))
     }
 
     /// Waits until the agents see each other.
-    pub(crate) fn meet(&self) {
+    pub(crate) fn wait_for_members(&self) {
         eventually("the members see each other", WITHIN, || {
             let seen: Vec<_> = (0..AGENTS)
                 .map(|at| self.ask(at, |it| it.members()))
@@ -117,16 +117,16 @@ impl Cluster {
 
     /// Checks that every script is listed, alive and past its startup window.
     fn all_run(&self) -> Result<(), String> {
-        let places = self.ask(0, |it| it.places()).map_err(|error| error.to_string())?;
-        if places.len() != script_count() {
-            return Err(format!("{} are listed", places.len()));
+        let placements = self.ask(0, |it| it.placements()).map_err(|error| error.to_string())?;
+        if placements.len() != script_count() {
+            return Err(format!("{} are listed", placements.len()));
         }
         for script in 0..script_count() {
             let log = fs::read_to_string(self.log(script)).unwrap_or_default();
             let last = log.lines().rfind(|line| line.ends_with("begin")).unwrap_or_default();
             let mut words = last.split(' ');
             let began = words.next().and_then(|it| it.parse().ok()).unwrap_or(f64::MAX);
-            if uptime() < began + FRESH || !is_alive(words.next().unwrap_or("none")) {
+            if uptime() < began + STARTUP_WINDOW || !is_alive(words.next().unwrap_or("none")) {
                 return Err(format!("{script} does not run for long:\n{log}"));
             }
         }
@@ -157,14 +157,14 @@ impl Cluster {
     /// period.
     fn stop(&mut self) {
         let agents: Vec<_> = self.agents.values().map(|agent| agent.process.id()).collect();
-        let all = [agents.clone(), below(&agents)].concat();
+        let all = [agents.clone(), descendants(&agents)].concat();
         println!("{} processes are told to end", all.len());
         send(Signal::TERM, &all);
         let deadline = Instant::now() + STOPS_WITHIN;
         eventually("the agents end", 2 * STOPS_WITHIN, || {
             if Instant::now() > deadline {
                 println!("they are killed");
-                send(Signal::KILL, &[agents.clone(), below(&agents)].concat());
+                send(Signal::KILL, &[agents.clone(), descendants(&agents)].concat());
             }
             let ended = self.agents.values_mut().map(|agent| agent.process.try_wait());
             let ended: Vec<_> = ended.map(|it| it.expect("its state")).collect();
@@ -174,11 +174,11 @@ impl Cluster {
 }
 
 /// Returns the `stat` lines of processes that have a file open in `dir`.
-fn holders(folder: &Path) -> Vec<String> {
+fn holders(dir: &Path) -> Vec<String> {
     let holds = |process: &PathBuf| {
         // Skip processes that have exited in the meantime.
         let files = fs::read_dir(process.join("fd")).into_iter().flatten().flatten();
-        files.filter_map(|it| fs::read_link(it.path()).ok()).any(|it| it.starts_with(folder))
+        files.filter_map(|it| fs::read_link(it.path()).ok()).any(|it| it.starts_with(dir))
     };
     let stat = |process: PathBuf| fs::read_to_string(process.join("stat")).ok();
     let processes = fs::read_dir("/proc").expect("all processes").flatten();
@@ -187,12 +187,12 @@ fn holders(folder: &Path) -> Vec<String> {
 
 #[test]
 fn scripts_of_killed_agents_run_once_each_and_nothing_of_them_is_left() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     // Starting hundreds of programs can starve an agent of CPU. The `lan` preset avoids a false
     // failure detection, which would duplicate children. Kills are detected immediately with any
     // preset.
-    let mut cluster = Cluster::new(folder.path(), "lan");
-    cluster.meet();
+    let mut cluster = Cluster::new(dir.path(), "lan");
+    cluster.wait_for_members();
     let spec = |script| {
         let env = json!({"LOG": cluster.log(script)});
         let args = json!({"program": "/bin/sh", "args": ["-c", SCRIPT], "env": env});
@@ -224,7 +224,7 @@ fn scripts_of_killed_agents_run_once_each_and_nothing_of_them_is_left() {
     cluster.stop();
     println!("the agents ended {:?} after they were told", began.elapsed());
     eventually("nothing of the scripts is left", WITHIN, || {
-        let left = holders(folder.path());
+        let left = holders(dir.path());
         if left.is_empty() { Ok(()) } else { Err(left) }
     });
 }

@@ -155,13 +155,13 @@ impl Spans {
     }
 
     /// Returns the children with overlapping runs on `members` between `since` and `until`.
-    pub(crate) fn doubled(
+    pub(crate) fn duplicated(
         &self,
         members: &[usize],
         since: Duration,
         until: Duration,
     ) -> BTreeSet<&str> {
-        let doubled = |runs: &BTreeMap<Run, Span>| {
+        let duplicated = |runs: &BTreeMap<Run, Span>| {
             let here = runs.iter().filter(|((member, _), _)| members.contains(member));
             let cut = |span: &Span| {
                 (span.began.max(since), span.ended.unwrap_or(Duration::MAX).min(until))
@@ -171,7 +171,7 @@ impl Spans {
             spans.sort_unstable();
             spans.windows(2).any(|pair| pair[1].0 < pair[0].1)
         };
-        let all = self.runs.iter().filter(|(_, runs)| doubled(runs));
+        let all = self.runs.iter().filter(|(_, runs)| duplicated(runs));
         all.map(|(child, _)| child.as_str()).collect()
     }
 }
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn child_is_lost_where_nothing_runs_for_a_moment() {
+    fn gap_between_runs_counts_as_lost() {
         let a = BTreeSet::from(["a"]);
         assert_eq!(spans(&[(0, 1, Some(5)), (1, 6, None)]).lost(ms(2)), a);
         assert_eq!(spans(&[(0, 1, Some(5))]).lost(ms(2)), a, "it runs no more");
@@ -205,16 +205,19 @@ mod tests {
     }
 
     #[test]
-    fn child_is_doubled_where_two_run_on_the_same_side() {
+    fn overlapping_runs_on_one_side_count_as_duplicates() {
         let two = spans(&[(0, 1, None), (1, 10, Some(20))]);
-        assert_eq!(two.doubled(&[0, 1], ms(0), ms(100)), BTreeSet::from(["a"]));
-        assert!(two.doubled(&[0, 1], ms(20), ms(100)).is_empty(), "no more then");
-        assert!(two.doubled(&[0, 1], ms(0), ms(10)).is_empty(), "not yet then");
-        assert!(two.doubled(&[0, 2], ms(0), ms(100)).is_empty(), "the other is on the other side");
+        assert_eq!(two.duplicated(&[0, 1], ms(0), ms(100)), BTreeSet::from(["a"]));
+        assert!(two.duplicated(&[0, 1], ms(20), ms(100)).is_empty(), "no more then");
+        assert!(two.duplicated(&[0, 1], ms(0), ms(10)).is_empty(), "not yet then");
+        assert!(
+            two.duplicated(&[0, 2], ms(0), ms(100)).is_empty(),
+            "the other is on the other side"
+        );
     }
 
     #[test]
-    fn one_of_each_tells_none_from_many() {
+    fn one_of_each_rejects_missing_and_duplicate_runs() {
         let children = BTreeSet::from(["a".to_owned()]);
         let two = spans(&[(0, 1, None), (1, 10, None), (2, 1, Some(2))]);
         assert_eq!(two.one_of_each(&children, &[1, 2]).expect("one")["a"], (1, 1));

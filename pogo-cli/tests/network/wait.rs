@@ -13,16 +13,16 @@ const TICK: Duration = Duration::from_millis(10);
 pub(crate) fn eventually<T, S: Debug>(
     what: &str,
     within: Duration,
-    mut look: impl FnMut() -> Result<T, S>,
+    mut poll: impl FnMut() -> Result<T, S>,
 ) -> T {
     let deadline = Instant::now() + within;
     loop {
-        match look() {
+        match poll() {
             Ok(found) => return found,
             Err(state) => {
                 assert!(
                     Instant::now() < deadline,
-                    "not within {within:?}: {what}; last: {state:#?}"
+                    "timed out after {within:?} waiting until: {what}; last: {state:#?}"
                 );
             }
         }
@@ -33,13 +33,13 @@ pub(crate) fn eventually<T, S: Debug>(
 /// Polls for `duration` and panics on the first error.
 pub(crate) fn throughout<S: Debug>(
     what: &str,
-    lasts: Duration,
-    mut look: impl FnMut() -> Result<(), S>,
+    duration: Duration,
+    mut poll: impl FnMut() -> Result<(), S>,
 ) {
-    let end = Instant::now() + lasts;
+    let end = Instant::now() + duration;
     while Instant::now() < end {
-        if let Err(state) = look() {
-            panic!("it does not hold that {what}: {state:#?}");
+        if let Err(state) = poll() {
+            panic!("condition violated: {what}: {state:#?}");
         }
         thread::park_timeout(TICK);
     }

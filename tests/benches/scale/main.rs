@@ -8,19 +8,19 @@
 //! * `--json`: print one JSON object per line.
 #![expect(clippy::print_stdout, reason = "a table is what it is for")]
 
-mod figures;
+mod large_cluster;
 mod pure;
 mod real;
-mod wide;
+mod results;
 
-use self::figures::Figures;
+use self::results::Results;
 
 /// An error that ends the benchmark.
-type Fault = Box<dyn std::error::Error>;
+type BenchError = Box<dyn std::error::Error>;
 
 const SIZES: [usize; 3] = [1_000, 10_000, 100_000];
 
-fn main() -> Result<(), Fault> {
+fn main() -> Result<(), BenchError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let has = |flag: &str| arguments.iter().any(|it| it == flag);
     let json = has("--json");
@@ -28,21 +28,21 @@ fn main() -> Result<(), Fault> {
     let sizes: Vec<usize> = if only.is_empty() { SIZES.to_vec() } else { only };
 
     if has("--wide") {
-        let mut wide = Figures::new("wide", json);
+        let mut wide = Results::new("wide", json);
         for &children in &sizes {
-            wide::run(children, &mut wide)?;
+            large_cluster::run(children, &mut wide)?;
         }
         wide.show();
         return Ok(());
     }
 
-    let mut pure = Figures::new("pure", json);
+    let mut pure = Results::new("pure", json);
     for &children in sizes.iter().filter(|_| !has("--real")) {
         pure::run(children, &mut pure)?;
     }
     pure.show();
 
-    let mut real = Figures::new("real", json);
+    let mut real = Results::new("real", json);
     let runtime = tokio::runtime::Runtime::new()?;
     for &children in sizes.iter().filter(|_| !has("--pure")) {
         runtime.block_on(real::run(children, &mut real))?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pogo_core::node::{Listing, Request};
 use pogo_tests::cluster::{Cluster, Work, child, processor_time, spec};
 
-use crate::{Fault, figures::Figures};
+use crate::{BenchError, results::Results};
 
 /// Number of children per start request.
 const BATCH: usize = 1_000;
@@ -13,7 +13,7 @@ const BATCH: usize = 1_000;
 const SAMPLES: usize = 201;
 
 /// Measures a cluster of `children` children.
-pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
+pub(crate) fn run(children: usize, results: &mut Results) -> Result<(), BenchError> {
     let before = resident();
     let mut cluster = Cluster::new(3)?;
 
@@ -24,8 +24,8 @@ pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
     }
     running(&cluster, children)?;
     let bulk = cluster.work().since(began).busy;
-    figures.add(children, "start in bulk", "ns each", per(bulk, children));
-    figures.add(
+    results.add(children, "start in bulk", "ns each", per(bulk, children));
+    results.add(
         children,
         "memory, 3 members and store",
         "B/child",
@@ -33,23 +33,27 @@ pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
     );
 
     let after_start = cluster.measure(|it| it.advance(Duration::from_secs(120))).busy;
-    figures.add(children, "first 120 s after", "ns/child", per(after_start, children));
+    results.add(children, "first 120 s after", "ns/child", per(after_start, children));
     let idle = cluster.measure(|it| it.advance(Duration::from_secs(100))).busy;
-    figures.add(children, "idle", "us/s", per(idle, 100) / 1e3);
+    results.add(children, "idle", "us/s", per(idle, 100) / 1e3);
 
-    singles(&mut cluster, children, figures)?;
-    lists(&cluster, children, figures)?;
-    members(&mut cluster, children, figures)
+    singles(&mut cluster, children, results)?;
+    lists(&cluster, children, results)?;
+    members(&mut cluster, children, results)
 }
 
-fn singles(cluster: &mut Cluster, children: usize, figures: &mut Figures) -> Result<(), Fault> {
+fn singles(
+    cluster: &mut Cluster,
+    children: usize,
+    results: &mut Results,
+) -> Result<(), BenchError> {
     let mut work = Vec::new();
     for n in children..children + SAMPLES {
         let spec = spec(n)?;
         work.push(cluster.measure(|it| drop(it.start(vec![spec]))));
     }
     running(cluster, children + SAMPLES)?;
-    figures.add(children, "start of one", "ns", middle(&mut work));
+    results.add(children, "start of one", "ns", median(&mut work));
 
     let mut work = Vec::new();
     for n in 0..SAMPLES {
@@ -57,7 +61,7 @@ fn singles(cluster: &mut Cluster, children: usize, figures: &mut Figures) -> Res
         work.push(cluster.measure(|it| it.fail(&id)));
     }
     running(cluster, children + SAMPLES)?;
-    figures.add(children, "failure and restart of one", "ns", middle(&mut work));
+    results.add(children, "failure and restart of one", "ns", median(&mut work));
 
     let mut work = Vec::new();
     for n in children..children + SAMPLES {
@@ -65,11 +69,11 @@ fn singles(cluster: &mut Cluster, children: usize, figures: &mut Figures) -> Res
         work.push(cluster.measure(|it| drop(it.ask(request))));
     }
     running(cluster, children)?;
-    figures.add(children, "terminate of one", "ns", middle(&mut work));
+    results.add(children, "terminate of one", "ns", median(&mut work));
     Ok(())
 }
 
-fn lists(cluster: &Cluster, children: usize, figures: &mut Figures) -> Result<(), Fault> {
+fn lists(cluster: &Cluster, children: usize, results: &mut Results) -> Result<(), BenchError> {
     let node = cluster.nodes().next().ok_or("no members")?;
     let best = (0..5).map(|_| {
         let began = processor_time();
@@ -79,16 +83,20 @@ fn lists(cluster: &Cluster, children: usize, figures: &mut Figures) -> Result<()
     });
     let best = best.collect::<Option<Vec<_>>>().ok_or("a child is not listed")?;
     let best = best.into_iter().min().unwrap_or_default();
-    figures.add(children, "list", "ns/child", per(best, children));
+    results.add(children, "list", "ns/child", per(best, children));
     Ok(())
 }
 
-fn members(cluster: &mut Cluster, children: usize, figures: &mut Figures) -> Result<(), Fault> {
+fn members(
+    cluster: &mut Cluster,
+    children: usize,
+    results: &mut Results,
+) -> Result<(), BenchError> {
     let name = cluster.last_name().map(ToString::to_string).ok_or("no members")?;
     let lost = cluster.runs_of_last();
     let failover = cluster.measure(Cluster::crash_last);
     running(cluster, children)?;
-    figures.add(children, "failover", "ns/moved", per(failover.busy, lost));
+    results.add(children, "failover", "ns/moved", per(failover.busy, lost));
 
     let mut joined = Ok(());
     let join = cluster.measure(|it| {
@@ -97,17 +105,17 @@ fn members(cluster: &mut Cluster, children: usize, figures: &mut Figures) -> Res
     });
     joined?;
     running(cluster, children)?;
-    figures.add(children, "join and moves", "ns/child", per(join.busy, children));
+    results.add(children, "join and moves", "ns/child", per(join.busy, children));
     Ok(())
 }
 
 /// Returns the median CPU time in nanoseconds. The median is robust against scheduling noise.
-fn middle(work: &mut [Work]) -> f64 {
+fn median(work: &mut [Work]) -> f64 {
     work.sort_unstable_by_key(|it| it.busy);
     work.get(work.len() / 2).map_or(0.0, |it| per(it.busy, 1))
 }
 
-fn running(cluster: &Cluster, children: usize) -> Result<(), Fault> {
+fn running(cluster: &Cluster, children: usize) -> Result<(), BenchError> {
     if cluster.runs() == children {
         return Ok(());
     }

@@ -18,14 +18,14 @@ use pogo_tests::cluster::{KIND, spec};
 use tokio::time::{interval, timeout};
 
 use crate::{
-    Fault,
-    figures::Figures,
+    BenchError,
     pure::{count, per, resident},
+    results::Results,
 };
 
 const SCOPE: &str = "bench";
 /// Timeout for each benchmark step.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the idle cluster is watched.
 const IDLE: Duration = Duration::from_secs(10);
 
@@ -52,7 +52,7 @@ impl Drop for Run {
 }
 
 /// Measures a cluster of `children` children.
-pub(crate) async fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
+pub(crate) async fn run(children: usize, results: &mut Results) -> Result<(), BenchError> {
     let before = resident();
     let backend = MemoryBackend::isolated();
     let faults = backend.faults(&ClusterName::new("pogo")?, &Scope::new(SCOPE)?);
@@ -65,14 +65,14 @@ pub(crate) async fn run(children: usize, figures: &mut Figures) -> Result<(), Fa
     let first = members.first().ok_or("no members")?.supervisor.clone();
     let began = Instant::now();
     let outcomes = first.start_children(specs, Batch::EachAlone).await;
-    figures.add(children, "start_children returned", "ms", millis(began));
+    results.add(children, "start_children returned", "ms", millis(began));
     if let Some(error) = outcomes.into_iter().find_map(Result::err) {
         return Err(error.into());
     }
     all_run(&members, children).await?;
-    figures.add(children, "all running", "ms", millis(began));
+    results.add(children, "all running", "ms", millis(began));
     all_visible(&members, children).await?;
-    figures.add(children, "visible on every member", "ms", millis(began));
+    results.add(children, "visible on every member", "ms", millis(began));
 
     let mut lists = Vec::new();
     for _ in 0..5 {
@@ -81,15 +81,15 @@ pub(crate) async fn run(children: usize, figures: &mut Figures) -> Result<(), Fa
         lists.push(millis(began));
         drop(list);
     }
-    figures.add(children, "list", "ms", lists.into_iter().fold(f64::INFINITY, f64::min));
+    results.add(children, "list", "ms", lists.into_iter().fold(f64::INFINITY, f64::min));
     let kib = (resident() - before) / count(children) / 1024.0;
-    figures.add(children, "memory, all of the process", "KiB/child", kib);
+    results.add(children, "memory, all of the process", "KiB/child", kib);
 
     let used = processor_time();
     drop(timeout(IDLE, pending::<()>()).await);
     let used = processor_time().saturating_sub(used);
     let share = per(used, 1) / per(IDLE, 1) * 100.0 / 3.0;
-    figures.add(children, "idle", "% of a core/member", share);
+    results.add(children, "idle", "% of a core/member", share);
 
     // Other members see an eviction as a crash. The evicted supervisor is then shut down.
     let Some(lost) = members.pop() else { return Ok(()) };
@@ -97,20 +97,20 @@ pub(crate) async fn run(children: usize, figures: &mut Figures) -> Result<(), Fa
     faults.evict(&MemberName::new("c")?);
     let end = tokio::spawn(async move { lost.supervisor.shutdown().await });
     all_run(&members, children).await?;
-    figures.add(children, "failover: all running again", "ms", millis(began));
+    results.add(children, "failover: all running again", "ms", millis(began));
     all_visible(&members, children).await?;
-    figures.add(children, "failover: visible on every member", "ms", millis(began));
-    timeout(PATIENCE, end).await??;
+    results.add(children, "failover: visible on every member", "ms", millis(began));
+    timeout(TIMEOUT, end).await??;
 
     let began = Instant::now();
     for member in members {
-        timeout(PATIENCE, member.supervisor.shutdown()).await?;
+        timeout(TIMEOUT, member.supervisor.shutdown()).await?;
     }
-    figures.add(children, "shutdown of two, one by one", "ms", millis(began));
+    results.add(children, "shutdown of two, one by one", "ms", millis(began));
     Ok(())
 }
 
-async fn start_member(name: &str, backend: &MemoryBackend) -> Result<Member, Fault> {
+async fn start_member(name: &str, backend: &MemoryBackend) -> Result<Member, BenchError> {
     let running = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&running);
     let work = move |_: serde_json::Value, context: ChildContext| {
@@ -131,21 +131,21 @@ async fn start_member(name: &str, backend: &MemoryBackend) -> Result<Member, Fau
     Ok(Member { supervisor, running })
 }
 
-async fn all_run(members: &[Member], children: usize) -> Result<(), Fault> {
+async fn all_run(members: &[Member], children: usize) -> Result<(), BenchError> {
     let running = || members.iter().map(|it| it.running.load(SeqCst)).sum::<usize>();
-    let mut look = interval(Duration::from_millis(1));
+    let mut poll = interval(Duration::from_millis(1));
     let wait = async {
         while running() != children {
-            look.tick().await;
+            poll.tick().await;
         }
     };
-    let late = timeout(PATIENCE, wait).await;
+    let late = timeout(TIMEOUT, wait).await;
     late.map_err(|_late| format!("{} of {children} children run", running()).into())
 }
 
-async fn all_visible(members: &[Member], children: usize) -> Result<(), Fault> {
+async fn all_visible(members: &[Member], children: usize) -> Result<(), BenchError> {
     let names: Vec<_> = ["a", "b", "c"].into_iter().take(members.len()).collect();
-    let mut look = interval(Duration::from_millis(5));
+    let mut poll = interval(Duration::from_millis(5));
     for member in members {
         let wait = async {
             loop {
@@ -155,12 +155,12 @@ async fn all_visible(members: &[Member], children: usize) -> Result<(), Fault> {
                     it.status == Status::Running && it.member.as_ref().is_some_and(here)
                 });
                 if runs.count() == children {
-                    return Ok::<_, Fault>(());
+                    return Ok::<_, BenchError>(());
                 }
-                look.tick().await;
+                poll.tick().await;
             }
         };
-        timeout(PATIENCE, wait).await??;
+        timeout(TIMEOUT, wait).await??;
     }
     Ok(())
 }

@@ -18,37 +18,40 @@ use crate::cluster::{
 };
 
 /// Two members with one running child, plus their event streams and initial state.
-struct Calm {
+struct Fixture {
     members: [Supervisor; 2],
     events: [Events; 2],
-    before: Picture,
-    fences: u32,
+    before: ClusterState,
+    barriers: u32,
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Picture {
+struct ClusterState {
     members: Vec<MemberView>,
     children: Vec<ChildInfo>,
 }
 
-async fn picture(member: &Supervisor) -> Picture {
+async fn cluster_state(member: &Supervisor) -> ClusterState {
     let mut members = members_of(member).await;
     for view in &mut members {
         view.is_me = false;
     }
-    Picture { members, children: member.which_children(Listing::Global).await.expect("a listing") }
+    ClusterState {
+        members,
+        children: member.which_children(Listing::Global).await.expect("a listing"),
+    }
 }
 
-impl Calm {
+impl Fixture {
     async fn new(test: &str) -> Self {
         let cluster = Cluster::new(test);
         let members = cluster.members(["a", "b"]).await;
         let present = steady("present");
         accepted(&members[0], [present.clone()]).await;
         cluster.settled(&[&members[0], &members[1]], &[present.id]).await;
-        let before = picture(&members[0]).await;
+        let before = cluster_state(&members[0]).await;
         let events = [listen(&members[0]).await, listen(&members[1]).await];
-        Self { members, events, before, fences: 0 }
+        Self { members, events, before, barriers: 0 }
     }
 
     fn member(&self) -> &Supervisor {
@@ -57,33 +60,33 @@ impl Calm {
 
     /// Asserts that no member has changed since the last check. Starts a child as a barrier: any
     /// earlier event must arrive before that child's events.
-    async fn unchanged(&mut self) {
-        let fence = steady(&format!("fence{}", self.fences));
-        self.fences += 1;
-        accepted(&self.members[0], [fence.clone()]).await;
+    async fn assert_unchanged(&mut self) {
+        let barrier = steady(&format!("fence{}", self.barriers));
+        self.barriers += 1;
+        accepted(&self.members[0], [barrier.clone()]).await;
         for (member, events) in self.members.iter().zip(&mut self.events) {
             next(events, |event| match event {
-                Event::Child(child) if child.id == fence.id => {
+                Event::Child(child) if child.id == barrier.id => {
                     (child.status == Status::Running).then_some(())
                 }
-                Event::RunStarted { id, .. } if id == fence.id => None,
+                Event::RunStarted { id, .. } if id == barrier.id => None,
                 other => panic!("something was changed: {other:?}"),
             })
             .await;
-            running(member, &fence.id).await;
+            running(member, &barrier.id).await;
         }
-        self.members[0].terminate_child(&fence.id).await.expect("taken");
+        self.members[0].terminate_child(&barrier.id).await.expect("taken");
         for (member, events) in self.members.iter().zip(&mut self.events) {
             next(events, |event| matches!(event, Event::ChildGone { .. }).then_some(())).await;
             eventually("it is as it was before", async || {
-                let now = picture(member).await;
+                let now = cluster_state(member).await;
                 if now == self.before { Ok(()) } else { Err(now) }
             })
             .await;
         }
         for events in &mut self.events {
             while let Some(item) = events.next().now_or_never() {
-                assert!(is_of(item.as_ref(), &fence.id), "something was changed: {item:?}");
+                assert!(is_of(item.as_ref(), &barrier.id), "something was changed: {item:?}");
             }
         }
     }
@@ -104,18 +107,18 @@ impl Calm {
                 refusal(outcome.expect_err("a refusal")).expect("the right refusal");
             }
         }
-        self.unchanged().await;
+        self.assert_unchanged().await;
     }
 }
 
-fn is_of(item: Option<&EventItem>, fence: &ChildId) -> bool {
+fn is_of(item: Option<&EventItem>, barrier: &ChildId) -> bool {
     match item {
         Some(EventItem::Event(
             Event::Child(ChildInfo { id, .. })
             | Event::ChildGone { id }
             | Event::RunStopping { id, .. }
             | Event::RunExited { id, .. },
-        )) => id == fence,
+        )) => id == barrier,
         _ => false,
     }
 }
@@ -128,7 +131,7 @@ fn spec_error(refusal: StartChildError) -> Result<SpecError, StartChildError> {
 }
 
 /// Checks the validation rules that all string IDs share.
-fn texts_are_checked<T: Debug + PartialEq>(
+fn assert_id_is_validated<T: Debug + PartialEq>(
     what: &'static str,
     max: usize,
     new: impl Fn(String) -> Result<T, IdError>,
@@ -144,12 +147,12 @@ fn texts_are_checked<T: Debug + PartialEq>(
 }
 
 #[test]
-fn texts_of_every_id_are_checked_where_they_enter() {
-    texts_are_checked("child id", 256, ChildId::new);
-    texts_are_checked("kind", 64, Kind::new);
-    texts_are_checked("member name", 128, MemberName::new);
-    texts_are_checked("cluster name", 64, ClusterName::new);
-    texts_are_checked("scope", 64, Scope::new);
+fn ids_are_validated_on_construction_and_deserialization() {
+    assert_id_is_validated("child id", 256, ChildId::new);
+    assert_id_is_validated("kind", 64, Kind::new);
+    assert_id_is_validated("member name", 128, MemberName::new);
+    assert_id_is_validated("cluster name", 64, ClusterName::new);
+    assert_id_is_validated("scope", 64, Scope::new);
     let json = |id: &str| serde_json::json!({ "id": id, "kind": "steady", "args": 0 });
     serde_json::from_value::<ChildSpec>(json("fine")).expect("a spec");
     for id in ["", "a\nb", &"x".repeat(257)] {
@@ -159,127 +162,139 @@ fn texts_of_every_id_are_checked_where_they_enter() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_args_and_labels_are_refused_and_change_nothing() {
-    let mut calm = Calm::new("oversized").await;
+    let mut fixture = Fixture::new("oversized").await;
     let id: ChildId = "big".parse().expect("an id");
     // The JSON encoding adds two quotes.
     let text = |bytes: usize| Args::new(&"x".repeat(bytes - 2)).expect("args");
     let big =
         |bytes| ChildSpec::of_kind(id.clone(), "nobody".parse().expect("a kind"), text(bytes));
     let (len, max) = (64 * 1024 + 1, 64 * 1024);
-    calm.refuses(&big(len), |refusal| {
-        let error = spec_error(refusal)?;
-        assert_eq!(error, SpecError::ArgsTooLong { len, max });
-        Ok(())
-    })
-    .await;
-
-    let what = "labels";
-    let many = (0..17).fold(steady("many"), |spec, n| spec.label(format!("l{n}"), ""));
-    calm.refuses(&many, |refusal| {
-        let error = spec_error(refusal)?;
-        assert_eq!(error, SpecError::TooManyLabels { what, count: 17, max: 16 });
-        Ok(())
-    })
-    .await;
-    let many = (0..17).fold(steady("many"), |spec, n| spec.require(format!("l{n}"), ""));
-    calm.refuses(&many, |refusal| {
-        let error = spec_error(refusal)?;
-        assert!(matches!(error, SpecError::TooManyLabels { count: 17, max: 16, .. }), "{error:?}");
-        Ok(())
-    })
-    .await;
-    let long = "x".repeat(129);
-    for spec in [steady("long").label(&long, "v"), steady("long").label("k", &long)] {
-        calm.refuses(&spec, |refusal| {
+    fixture
+        .refuses(&big(len), |refusal| {
             let error = spec_error(refusal)?;
-            let too_long =
-                matches!(error, SpecError::Id(IdError::TooLong { len: 129, max: 128, .. }));
-            assert!(too_long, "{error:?}");
+            assert_eq!(error, SpecError::ArgsTooLong { len, max });
             Ok(())
         })
         .await;
-    }
-    for spec in [steady("control").label("k\n", "v"), steady("control").label("", "v")] {
-        calm.refuses(&spec, |refusal| match spec_error(refusal)? {
-            SpecError::Id(IdError::ControlCharacter { .. } | IdError::Empty { .. }) => Ok(()),
-            other => Err(other.into()),
+
+    let what = "labels";
+    let many = (0..17).fold(steady("many"), |spec, n| spec.label(format!("l{n}"), ""));
+    fixture
+        .refuses(&many, |refusal| {
+            let error = spec_error(refusal)?;
+            assert_eq!(error, SpecError::TooManyLabels { what, count: 17, max: 16 });
+            Ok(())
         })
         .await;
+    let many = (0..17).fold(steady("many"), |spec, n| spec.require(format!("l{n}"), ""));
+    fixture
+        .refuses(&many, |refusal| {
+            let error = spec_error(refusal)?;
+            assert!(
+                matches!(error, SpecError::TooManyLabels { count: 17, max: 16, .. }),
+                "{error:?}"
+            );
+            Ok(())
+        })
+        .await;
+    let long = "x".repeat(129);
+    for spec in [steady("long").label(&long, "v"), steady("long").label("k", &long)] {
+        fixture
+            .refuses(&spec, |refusal| {
+                let error = spec_error(refusal)?;
+                let too_long =
+                    matches!(error, SpecError::Id(IdError::TooLong { len: 129, max: 128, .. }));
+                assert!(too_long, "{error:?}");
+                Ok(())
+            })
+            .await;
+    }
+    for spec in [steady("control").label("k\n", "v"), steady("control").label("", "v")] {
+        fixture
+            .refuses(&spec, |refusal| match spec_error(refusal)? {
+                SpecError::Id(IdError::ControlCharacter { .. } | IdError::Empty { .. }) => Ok(()),
+                other => Err(other.into()),
+            })
+            .await;
     }
 
     // A spec exactly at the limits is accepted.
     let largest =
         (0..16).fold(big(max), |spec, n| spec.label(format!("{n:0>128}"), "x".repeat(128)));
-    accepted(calm.member(), [largest.clone()]).await;
-    let listed = calm.members[0].lookup(&largest.id).await.expect("an answer").expect("listed");
+    accepted(fixture.member(), [largest.clone()]).await;
+    let listed = fixture.members[0].lookup(&largest.id).await.expect("an answer").expect("listed");
     assert_eq!(listed.labels, largest.labels);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn contradictory_specs_are_refused_and_change_nothing() {
-    let mut calm = Calm::new("contradictory").await;
+    let mut fixture = Fixture::new("contradictory").await;
     let zero = steady("zero").shutdown(Shutdown::Grace(Duration::ZERO));
-    calm.refuses(&zero, |refusal| {
-        assert_eq!(spec_error(refusal)?, SpecError::ZeroGrace);
-        Ok(())
-    })
-    .await;
+    fixture
+        .refuses(&zero, |refusal| {
+            assert_eq!(spec_error(refusal)?, SpecError::ZeroGrace);
+            Ok(())
+        })
+        .await;
     let exclusivity = Exclusivity::Strict;
     let both = steady("both").handover(Handover::StartFirst).exclusivity(exclusivity);
-    calm.refuses(&both, |refusal| {
-        assert_eq!(spec_error(refusal)?, SpecError::StartFirstNotAllowed { exclusivity });
-        Ok(())
-    })
-    .await;
+    fixture
+        .refuses(&both, |refusal| {
+            assert_eq!(spec_error(refusal)?, SpecError::StartFirstNotAllowed { exclusivity });
+            Ok(())
+        })
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn args_that_do_not_decode_for_a_known_kind_are_refused_and_change_nothing() {
-    let mut calm = Calm::new("args").await;
+    let mut fixture = Fixture::new("args").await;
     for args in [serde_json::json!("text"), serde_json::json!(-1), serde_json::json!({"n": 1})] {
         let spec = ChildSpec::of_kind(
             "odd".parse().expect("an id"),
             "steady".parse().expect("a kind"),
             Args::from_value(&args),
         );
-        calm.refuses(&spec, |refusal| match refusal {
-            StartChildError::Args { kind, reason } => {
-                assert_eq!(kind.as_str(), "steady");
-                assert!(reason.contains("u32"), "it says what was expected: {reason}");
-                Ok(())
-            }
-            other => Err(other),
-        })
-        .await;
+        fixture
+            .refuses(&spec, |refusal| match refusal {
+                StartChildError::Args { kind, reason } => {
+                    assert_eq!(kind.as_str(), "steady");
+                    assert!(reason.contains("u32"), "it says what was expected: {reason}");
+                    Ok(())
+                }
+                other => Err(other),
+            })
+            .await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batch_refuses_what_is_wrong_in_it_alone_or_all_together() {
-    let mut calm = Calm::new("batch").await;
+async fn invalid_spec_rejects_itself_or_the_whole_batch_depending_on_mode() {
+    let mut fixture = Fixture::new("batch").await;
     let bad = steady("bad").label("", "");
     let twice = [steady("x"), steady("x"), bad.clone()];
-    let outcomes = calm.member().start_children(twice.clone(), Batch::AllOrNothing).await;
+    let outcomes = fixture.member().start_children(twice.clone(), Batch::AllOrNothing).await;
     let [first, second, third] = outcomes.try_into().expect("one for each");
     assert!(matches!(first, Err(StartChildError::RefusedTogether { .. })), "{first:?}");
     let is_twice = |it: &StartChildError| matches!(it, StartChildError::Duplicate { id } if *id == twice[0].id);
     assert!(second.as_ref().is_err_and(is_twice), "{second:?}");
     assert!(matches!(third, Err(StartChildError::Spec(SpecError::Id(_)))), "{third:?}");
-    calm.unchanged().await;
+    fixture.assert_unchanged().await;
 
     // A conflict with an existing child also rejects the whole batch.
-    let outcomes =
-        calm.member().start_children([steady("x"), steady_with("present", 9)], Batch::AllOrNothing);
+    let outcomes = fixture
+        .member()
+        .start_children([steady("x"), steady_with("present", 9)], Batch::AllOrNothing);
     let [first, second] = outcomes.await.try_into().expect("one for each");
     assert!(matches!(first, Err(StartChildError::RefusedTogether { .. })), "{first:?}");
     assert!(matches!(second, Err(StartChildError::Conflict { .. })), "{second:?}");
     eventually("it is as it was before", async || {
-        let now = picture(calm.member()).await;
-        if now == calm.before { Ok(()) } else { Err(now) }
+        let now = cluster_state(fixture.member()).await;
+        if now == fixture.before { Ok(()) } else { Err(now) }
     })
     .await;
 
-    let outcomes = calm.member().start_children(twice, Batch::EachAlone).await;
+    let outcomes = fixture.member().start_children(twice, Batch::EachAlone).await;
     let [first, second, third] = outcomes.try_into().expect("one for each");
     assert_eq!(first.expect("it is fine by itself"), Started::Accepted);
     assert!(matches!(second, Err(StartChildError::Duplicate { .. })), "{second:?}");
@@ -287,10 +302,10 @@ async fn batch_refuses_what_is_wrong_in_it_alone_or_all_together() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_about_what_is_not_there_say_so_and_change_nothing() {
-    let mut calm = Calm::new("absent").await;
+async fn requests_for_unknown_children_or_members_change_nothing() {
+    let mut fixture = Fixture::new("absent").await;
     let absent = steady("absent");
-    for member in &calm.members {
+    for member in &fixture.members {
         let refused = member.replace_child(absent.clone()).await;
         let is_absent = |it: &StartChildError| matches!(it, StartChildError::NotFound { id } if *id == absent.id);
         assert!(refused.as_ref().is_err_and(is_absent), "{refused:?}");
@@ -310,7 +325,7 @@ async fn requests_about_what_is_not_there_say_so_and_change_nothing() {
             assert!(outcome.as_ref().is_err_and(is_unknown), "{outcome:?}");
         }
     }
-    calm.unchanged().await;
+    fixture.assert_unchanged().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,7 +10,7 @@ use pogo::{
 use pogo_core::{membership::Guarantee, memory::HubConfig};
 use tokio::time::timeout;
 
-use super::picture;
+use super::cluster_state;
 use crate::cluster::{
     Cluster, WITHIN, accepted, eventually, listen, members_of, next, started, steady,
 };
@@ -25,7 +25,7 @@ async fn not_started(builder: Builder) -> (StartError, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn urls_that_name_no_backend_are_refused_with_what_is_known() {
+async fn invalid_backend_urls_are_rejected_with_the_valid_options() {
     let builder = |url: &str| Supervisor::builder("tests").name("a").backend(url);
     let (error, text) = not_started(builder("carrier-pigeon://loft")).await;
     let StartError::Backend(BackendError::UnknownScheme { scheme, known }) = error else {
@@ -57,11 +57,11 @@ async fn urls_that_name_no_backend_are_refused_with_what_is_known() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn settings_that_make_no_sense_are_refused_and_nobody_joins() {
+async fn invalid_settings_are_rejected_before_joining() {
     let cluster = Cluster::new("settings");
     let a = cluster.member("a").await;
-    let (before, mut events) = (picture(&a).await, listen(&a).await);
-    refuses_texts(&cluster).await;
+    let (before, mut events) = (cluster_state(&a).await, listen(&a).await);
+    rejects_invalid_strings(&cluster).await;
     refuses_values(&cluster).await;
 
     // None of the rejected supervisors joined or stored a child.
@@ -74,13 +74,13 @@ async fn settings_that_make_no_sense_are_refused_and_nobody_joins() {
     assert_eq!(joined.as_str(), "b");
     b.shutdown().await;
     eventually("it is as it was before", async || {
-        let now = picture(&a).await;
+        let now = cluster_state(&a).await;
         if now == before { Ok(()) } else { Err(now) }
     })
     .await;
 }
 
-async fn refuses_texts(cluster: &Cluster) {
+async fn rejects_invalid_strings(cluster: &Cluster) {
     let what_of = |error: StartError| match error {
         StartError::Id(
             IdError::Empty { what }
@@ -139,8 +139,8 @@ async fn refuses_values(cluster: &Cluster) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn name_of_a_live_member_is_refused_and_free_again_once_it_left() {
     let cluster = Cluster::new("name");
-    let a = cluster.mortal("a").await;
-    let (before, name) = (picture(&a).await, "a".parse::<MemberName>().expect("a name"));
+    let a = cluster.killable("a").await;
+    let (before, name) = (cluster_state(&a).await, "a".parse::<MemberName>().expect("a name"));
     let (error, text) = not_started(cluster.directly(cluster.builder("a"))).await;
     let StartError::Join { backend: "memory", source: MembershipError::NameTaken { name: taken } } =
         error
@@ -149,7 +149,7 @@ async fn name_of_a_live_member_is_refused_and_free_again_once_it_left() {
     };
     assert_eq!(taken, name);
     assert!(text.contains("memory"), "{text}");
-    assert_eq!(picture(&a).await, before);
+    assert_eq!(cluster_state(&a).await, before);
     // With a `memory://` URL, a duplicate name gets a suffix instead of an error.
     let second = cluster.member("a").await;
     let name_of = |members: Vec<MemberView>| {
@@ -157,7 +157,7 @@ async fn name_of_a_live_member_is_refused_and_free_again_once_it_left() {
     };
     assert_eq!(name_of(members_of(&second).await).as_str(), "a-2");
     a.shutdown().await;
-    let again = cluster.mortal("a").await;
+    let again = cluster.killable("a").await;
     assert_eq!(name_of(members_of(&again).await), name);
 }
 
@@ -181,7 +181,7 @@ async fn strict_is_refused_where_the_backend_has_no_claims() {
 
     // A single strict child is also rejected if the scope's default is `Available`.
     let a = started(without()).await;
-    let before = picture(&a).await;
+    let before = cluster_state(&a).await;
     let mut events = listen(&a).await;
     for outcome in [
         a.start_child(strict.clone()).await,
@@ -194,11 +194,11 @@ async fn strict_is_refused_where_the_backend_has_no_claims() {
         assert_eq!((id, wanted), (strict.id.clone(), "strict exclusivity"));
         assert!(backend.contains("none"), "it says what there is: {backend}");
     }
-    assert_eq!(picture(&a).await, before);
-    let fence = steady("fence");
-    accepted(&a, [fence.clone()]).await;
+    assert_eq!(cluster_state(&a).await, before);
+    let barrier = steady("fence");
+    accepted(&a, [barrier.clone()]).await;
     next(&mut events, |event| match event {
-        Event::Child(child) if child.id == fence.id => Some(()),
+        Event::Child(child) if child.id == barrier.id => Some(()),
         other => panic!("something was changed: {other:?}"),
     })
     .await;

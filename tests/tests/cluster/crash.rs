@@ -27,46 +27,46 @@ use tokio::sync::{mpsc, watch};
 
 /// A member's backend connection, which a test can cut.
 #[derive(Debug)]
-pub(crate) struct Line {
+pub(crate) struct Connection {
     backend: Arc<dyn Membership>,
-    held: Mutex<Option<Held>>,
+    handles: Mutex<Option<SessionHandles>>,
     is_cut: watch::Sender<bool>,
 }
 
-/// A `Membership` implementation that forwards through a [`Line`].
+/// A `Membership` implementation that forwards through a [`Connection`].
 #[derive(Debug, Clone)]
-pub(crate) struct Through(pub(crate) Arc<Line>);
+pub(crate) struct CrashableBackend(pub(crate) Arc<Connection>);
 
 /// The request handles of a backend session.
 #[derive(Debug, Clone)]
-pub(crate) struct Held {
+pub(crate) struct SessionHandles {
     presence: Arc<dyn Presence>,
     records: Arc<dyn SharedRecords>,
     claims: Option<Arc<dyn Claims>>,
 }
 
-impl Line {
+impl Connection {
     pub(crate) fn new(backend: Arc<dyn Membership>) -> Arc<Self> {
-        Arc::new(Self { backend, held: Mutex::default(), is_cut: watch::Sender::new(false) })
+        Arc::new(Self { backend, handles: Mutex::default(), is_cut: watch::Sender::new(false) })
     }
 
     /// Blocks further requests and returns the session handles. To complete the crash, stop the
     /// member's children, drop the handles and call `cut`.
-    pub(crate) fn freeze(&self) -> Option<Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner).take()
+    pub(crate) fn freeze(&self) -> Option<SessionHandles> {
+        self.handles.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     pub(crate) fn cut(&self) {
         self.is_cut.send_replace(true);
     }
 
-    fn held(&self) -> Result<Held, MembershipError> {
-        let held = self.held.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        held.ok_or(MembershipError::SessionEnded)
+    fn handles(&self) -> Result<SessionHandles, MembershipError> {
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        handles.ok_or(MembershipError::SessionEnded)
     }
 
     fn claims(&self) -> Result<Arc<dyn Claims>, MembershipError> {
-        self.held()?.claims.ok_or(MembershipError::SessionEnded)
+        self.handles()?.claims.ok_or(MembershipError::SessionEnded)
     }
 
     fn until_cut(&self) -> impl Future<Output = ()> + Send + 'static {
@@ -80,7 +80,7 @@ impl Line {
 }
 
 #[async_trait]
-impl Membership for Through {
+impl Membership for CrashableBackend {
     fn name(&self) -> &'static str {
         self.0.backend.name()
     }
@@ -95,15 +95,15 @@ impl Membership for Through {
         }
         let Session { me, presence, records, claims, events } = self.0.backend.join(join).await?;
         let has_claims = claims.is_some();
-        *self.0.held.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Held { presence, records, claims });
-        let line = Arc::clone(&self.0);
+        *self.0.handles.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some(SessionHandles { presence, records, claims });
+        let connection = Arc::clone(&self.0);
         Ok(Session {
             me,
-            presence: Arc::<Line>::clone(&line),
-            records: Arc::<Line>::clone(&line),
-            claims: has_claims.then(|| Arc::<Line>::clone(&line) as Arc<dyn Claims>),
-            events: feed(events, &line),
+            presence: Arc::<Connection>::clone(&connection),
+            records: Arc::<Connection>::clone(&connection),
+            claims: has_claims.then(|| Arc::<Connection>::clone(&connection) as Arc<dyn Claims>),
+            events: feed(events, &connection),
         })
     }
 }
@@ -111,24 +111,27 @@ impl Membership for Through {
 type Feed = Pin<Box<dyn stream::Stream<Item = Event> + Send>>;
 
 /// Forwards events until the connection is cut, then drops the backend's stream.
-fn feed(events: Feed, line: &Line) -> Feed {
-    Box::pin(stream::unfold((events, Box::pin(line.until_cut())), |(mut events, mut cut)| async {
-        tokio::select! {
-            biased;
-            () = &mut cut => None,
-            event = events.next() => event.map(|event| (event, (events, cut))),
-        }
-    }))
+fn feed(events: Feed, connection: &Connection) -> Feed {
+    Box::pin(stream::unfold(
+        (events, Box::pin(connection.until_cut())),
+        |(mut events, mut cut)| async {
+            tokio::select! {
+                biased;
+                () = &mut cut => None,
+                event = events.next() => event.map(|event| (event, (events, cut))),
+            }
+        },
+    ))
 }
 
 #[async_trait]
-impl Presence for Line {
+impl Presence for Connection {
     async fn set_status(&self, status: MemberStatus) -> Result<(), MembershipError> {
-        self.held()?.presence.set_status(status).await
+        self.handles()?.presence.set_status(status).await
     }
 
     async fn publish(&self, batch: Vec<OwnedUpdate>) -> Result<(), MembershipError> {
-        self.held()?.presence.publish(batch).await
+        self.handles()?.presence.publish(batch).await
     }
 
     async fn owned(
@@ -136,52 +139,52 @@ impl Presence for Line {
         member: &MemberId,
         keys: &[Key],
     ) -> Result<Vec<Option<Bytes>>, MembershipError> {
-        self.held()?.presence.owned(member, keys).await
+        self.handles()?.presence.owned(member, keys).await
     }
 
     fn lease_deadline(&self) -> Option<Timestamp> {
-        self.held().ok().and_then(|held| held.presence.lease_deadline())
+        self.handles().ok().and_then(|handles| handles.presence.lease_deadline())
     }
 
     fn contacts(&self) -> Vec<(BootId, Timestamp)> {
-        self.held().map(|held| held.presence.contacts()).unwrap_or_default()
+        self.handles().map(|handles| handles.presence.contacts()).unwrap_or_default()
     }
 
     fn probe_all(&self, on: bool) {
-        if let Ok(held) = self.held() {
-            held.presence.probe_all(on);
+        if let Ok(handles) = self.handles() {
+            handles.presence.probe_all(on);
         }
     }
 
     fn open_stream(&self, to: &MemberId) -> BoxFuture<'static, Result<Stream, MembershipError>> {
-        match self.held() {
-            Ok(held) => held.presence.open_stream(to),
+        match self.handles() {
+            Ok(handles) => handles.presence.open_stream(to),
             Err(error) => Box::pin(async { Err(error) }),
         }
     }
 
     fn incoming_streams(&self) -> Option<mpsc::Receiver<Incoming>> {
-        self.held().ok()?.presence.incoming_streams()
+        self.handles().ok()?.presence.incoming_streams()
     }
 
     async fn leave(&self) -> Result<(), MembershipError> {
-        self.held()?.presence.leave().await
+        self.handles()?.presence.leave().await
     }
 }
 
 #[async_trait]
-impl SharedRecords for Line {
+impl SharedRecords for Connection {
     async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError> {
-        self.held()?.records.put(batch).await
+        self.handles()?.records.put(batch).await
     }
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
-        self.held()?.records.get(keys).await
+        self.handles()?.records.get(keys).await
     }
 }
 
 #[async_trait]
-impl Claims for Line {
+impl Claims for Connection {
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
         self.claims()?.acquire(keys).await
     }

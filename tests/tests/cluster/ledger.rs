@@ -23,7 +23,7 @@ pub(crate) struct Run {
     pub(crate) began: Instant,
     pub(crate) ended: Option<Instant>,
     /// The stop reason, if a stop was requested.
-    pub(crate) told: Option<StopReason>,
+    pub(crate) stop_reason: Option<StopReason>,
     orders: mpsc::UnboundedSender<Order>,
 }
 
@@ -39,11 +39,11 @@ impl fmt::Debug for Run {
             };
             format!("{sign}{apart:?}")
         };
-        let Self { id, member, args, token, began, ended, told, orders: _ } = self;
+        let Self { id, member, args, token, began, ended, stop_reason, orders: _ } = self;
         let ended = ended.map(at);
         write!(
             f,
-            "{id}({args}) on {member}, token {token:?}, {} to {ended:?}, {told:?}",
+            "{id}({args}) on {member}, token {token:?}, {} to {ended:?}, {stop_reason:?}",
             at(*began)
         )
     }
@@ -85,7 +85,7 @@ impl Ledger {
             token: cx.token(),
             began: Instant::now(),
             ended: None,
-            told: None,
+            stop_reason: None,
             orders: sender,
         });
         drop(runs);
@@ -181,9 +181,9 @@ impl Span {
     }
 
     /// Records that the run was asked to stop.
-    pub(crate) fn told(&self, reason: StopReason) {
+    pub(crate) fn record_stop(&self, reason: StopReason) {
         if let Some(run) = self.ledger.lock().get_mut(self.at) {
-            run.told = Some(reason);
+            run.stop_reason = Some(reason);
         }
     }
 

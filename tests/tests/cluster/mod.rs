@@ -1,9 +1,9 @@
 //! An in-process test cluster on `memory://` or loopback gossip that uses only the public API.
 
+mod backend;
 mod crash;
+mod events;
 mod ledger;
-mod place;
-mod stream;
 mod wait;
 
 use std::{
@@ -28,13 +28,13 @@ use pogo_core::{
 use tokio::{runtime, task::spawn_blocking, time::timeout};
 
 use self::{
-    crash::{Line, Through},
-    place::Place,
+    backend::Backend,
+    crash::{Connection, CrashableBackend},
 };
 pub(crate) use self::{
+    backend::{On, on_every_backend},
+    events::{listen, next},
     ledger::{Ledger, Order},
-    place::{On, on_every_backend},
-    stream::{listen, next},
     wait::{WITHIN, eventually},
 };
 
@@ -45,7 +45,7 @@ const SCOPE: &str = "tests";
 #[derive(Debug, Clone)]
 pub(crate) struct Cluster {
     name: String,
-    place: Place,
+    backend: Backend,
     sync_interval: Option<Duration>,
     pub(crate) ledger: Ledger,
 }
@@ -60,7 +60,7 @@ impl Cluster {
     pub(crate) fn on(on: On, test: &str) -> Self {
         static USED: AtomicUsize = AtomicUsize::new(0);
         let name = format!("{test}-{}", USED.fetch_add(1, Ordering::Relaxed));
-        Self { name, place: Place::new(on), sync_interval: None, ledger: Ledger::default() }
+        Self { name, backend: Backend::new(on), sync_interval: None, ledger: Ledger::default() }
     }
 
     /// Postpones periodic reconciliation, so that a test times out if progress depends on it.
@@ -69,14 +69,14 @@ impl Cluster {
     }
 
     /// Creates a cluster on a private in-memory backend with custom capabilities. Members reach it
-    /// through [`Self::mortal`] or [`Self::directly`], not by URL.
+    /// through [`Self::killable`] or [`Self::directly`], not by URL.
     pub(crate) fn with_config(test: &str, config: HubConfig) -> Self {
-        Self { place: Place::Memory(MemoryBackend::with_config(config)), ..Self::new(test) }
+        Self { backend: Backend::Memory(MemoryBackend::with_config(config)), ..Self::new(test) }
     }
 
     /// Configures `builder` with this cluster's backend object instead of a URL.
     pub(crate) fn directly(&self, builder: Builder) -> Builder {
-        builder.cluster(&self.name).membership(self.place.membership())
+        builder.cluster(&self.name).membership(self.backend.membership())
     }
 
     pub(crate) fn url(&self) -> String {
@@ -86,7 +86,7 @@ impl Cluster {
     /// Forcibly ends a member's session.
     pub(crate) fn evict(&self, member: &str) {
         let cluster = self.name.parse().expect("a cluster name");
-        let Place::Memory(backend) = &self.place else { panic!("gossip evicts nobody") };
+        let Backend::Memory(backend) = &self.backend else { panic!("gossip evicts nobody") };
         let faults = backend.faults(&cluster, &SCOPE.parse().expect("a scope"));
         faults.evict(&member.parse().expect("a name"));
     }
@@ -99,10 +99,10 @@ impl Cluster {
             Some(interval) => builder.sync_interval(interval),
             None => builder,
         };
-        match &self.place {
-            Place::Memory(_) => builder.backend(self.url()),
+        match &self.backend {
+            Backend::Memory(_) => builder.backend(self.url()),
             // Use a short timeout, because some seeds may have left permanently.
-            Place::Gossip(_) => self.directly(builder).join_timeout(Duration::from_secs(2)),
+            Backend::Gossip(_) => self.directly(builder).join_timeout(Duration::from_secs(2)),
         }
     }
 
@@ -115,33 +115,38 @@ impl Cluster {
     pub(crate) async fn members<const N: usize>(&self, names: [&str; N]) -> [Supervisor; N] {
         let members = join_all(names.map(|name| self.member(name))).await;
         let members: [Supervisor; N] = members.try_into().expect("one for each name");
-        all_meet(&members).await;
+        wait_for_members(&members).await;
         members
     }
 
     /// Starts a member that can be killed. Its children run on a dedicated runtime.
-    pub(crate) async fn mortal(&self, name: &str) -> Mortal {
-        self.mortal_of(self.builder(name)).await
+    pub(crate) async fn killable(&self, name: &str) -> KillableMember {
+        self.killable_with(self.builder(name)).await
     }
 
-    /// Like [`mortal`](Self::mortal), with other settings.
-    pub(crate) async fn mortal_of(&self, builder: Builder) -> Mortal {
+    /// Like [`killable`](Self::mortal), with other settings.
+    pub(crate) async fn killable_with(&self, builder: Builder) -> KillableMember {
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
             .expect("a runtime for the children");
-        let line = Line::new(self.place.membership());
-        let builder = builder.cluster(&self.name).membership(Arc::new(Through(Arc::clone(&line))));
+        let connection = Connection::new(self.backend.membership());
+        let builder = builder
+            .cluster(&self.name)
+            .membership(Arc::new(CrashableBackend(Arc::clone(&connection))));
         let supervisor = runtime.spawn(started(builder)).await.expect("a start that returns");
-        Mortal { supervisor, line, runtime: Some(runtime) }
+        KillableMember { supervisor, connection, runtime: Some(runtime) }
     }
 
     /// Starts killable members concurrently and waits until they see each other.
-    pub(crate) async fn mortals<const N: usize>(&self, names: [&str; N]) -> [Mortal; N] {
-        let members = join_all(names.map(|name| self.mortal(name))).await;
-        let members: [Mortal; N] = members.try_into().expect("one for each name");
-        all_meet(&members.each_ref().map(|member| Supervisor::clone(member))).await;
+    pub(crate) async fn killable_members<const N: usize>(
+        &self,
+        names: [&str; N],
+    ) -> [KillableMember; N] {
+        let members = join_all(names.map(|name| self.killable(name))).await;
+        let members: [KillableMember; N] = members.try_into().expect("one for each name");
+        wait_for_members(&members.each_ref().map(|member| Supervisor::clone(member))).await;
         members
     }
 
@@ -179,15 +184,15 @@ impl Cluster {
 
 /// A member that can be killed.
 #[derive(Debug)]
-pub(crate) struct Mortal {
+pub(crate) struct KillableMember {
     supervisor: Supervisor,
-    line: Arc<Line>,
+    connection: Arc<Connection>,
     runtime: Option<runtime::Runtime>,
 }
 
-impl Mortal {
+impl KillableMember {
     /// Kills the member if `dies` is true, and shuts it down gracefully otherwise.
-    pub(crate) async fn goes(self, dies: bool) {
+    pub(crate) async fn kill_or_shut_down(self, dies: bool) {
         if dies {
             self.kill().await;
         } else {
@@ -197,18 +202,18 @@ impl Mortal {
 
     /// Simulates `kill -9`: drops the children without notifying peers or releasing claims.
     pub(crate) async fn kill(mut self) {
-        let session = self.line.freeze();
+        let session = self.connection.freeze();
         if let Some(runtime) = self.runtime.take() {
             // Shutting down a runtime blocks, so it must not run on an async worker.
             spawn_blocking(move || runtime.shutdown_timeout(WITHIN)).await.expect("its end");
         }
         drop(session);
-        self.line.cut();
+        self.connection.cut();
         timeout(WITHIN, self.supervisor.shutdown()).await.expect("its driver ends");
     }
 }
 
-impl Deref for Mortal {
+impl Deref for KillableMember {
     type Target = Supervisor;
 
     fn deref(&self) -> &Supervisor {
@@ -216,7 +221,7 @@ impl Deref for Mortal {
     }
 }
 
-impl Drop for Mortal {
+impl Drop for KillableMember {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -240,7 +245,7 @@ impl Child for Steady {
         cx.ready_at(span.address());
         tokio::select! {
             reason = cx.stopping() => {
-                span.told(reason);
+                span.record_stop(reason);
                 Ok(())
             }
             order = span.order() => match order {
@@ -262,7 +267,7 @@ pub(crate) fn steady_with(name: &str, args: u32) -> ChildSpec {
 }
 
 /// Returns `count` [`Steady`] specs and their IDs.
-pub(crate) fn steadies(prefix: &str, count: usize) -> (Vec<ChildSpec>, Vec<ChildId>) {
+pub(crate) fn steady_specs(prefix: &str, count: usize) -> (Vec<ChildSpec>, Vec<ChildId>) {
     let specs: Vec<_> = (0..count).map(|n| steady(&format!("{prefix}{n}"))).collect();
     let ids = specs.iter().map(|spec| spec.id.clone()).collect();
     (specs, ids)
@@ -290,7 +295,7 @@ pub(crate) async fn started(builder: Builder) -> Supervisor {
 }
 
 /// Waits until all `members` see each other.
-pub(crate) async fn all_meet(members: &[Supervisor]) {
+pub(crate) async fn wait_for_members(members: &[Supervisor]) {
     for member in members {
         eventually("the members see each other", async || {
             let seen = members_of(member).await;

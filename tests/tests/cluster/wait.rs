@@ -13,18 +13,18 @@ pub(crate) const WITHIN: Duration = Duration::from_secs(20);
 /// Polls until the closure returns `Ok`. Panics with the last error on timeout.
 pub(crate) async fn eventually<T, S: Debug>(
     what: &str,
-    mut look: impl AsyncFnMut() -> Result<T, S>,
+    mut poll: impl AsyncFnMut() -> Result<T, S>,
 ) -> T {
     let deadline = Instant::now() + WITHIN;
     let mut tick = interval(Duration::from_millis(5));
     loop {
         tick.tick().await;
-        match look().await {
+        match poll().await {
             Ok(found) => return found,
             Err(state) => {
                 assert!(
                     Instant::now() < deadline,
-                    "not within {WITHIN:?}: {what}; last: {state:#?}"
+                    "timed out after {WITHIN:?} waiting until: {what}; last: {state:#?}"
                 );
             }
         }

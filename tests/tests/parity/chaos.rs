@@ -6,20 +6,20 @@ use futures_util::future::join_all;
 use pogo::{Batch, ChildId, ChildSpec, Started, Supervisor, Terminated};
 
 use crate::cluster::{
-    Cluster, Mortal, On, WITHIN, eventually, members_of, running, steady, steady_with,
+    Cluster, KillableMember, On, WITHIN, eventually, members_of, running, steady, steady_with,
 };
 
 /// The live members and the children that should be running.
 struct Chaos {
     cluster: Cluster,
-    members: BTreeMap<usize, Mortal>,
+    members: BTreeMap<usize, KillableMember>,
     wanted: BTreeSet<ChildId>,
 }
 
 impl Chaos {
     async fn join(&mut self, numbers: std::ops::Range<usize>) {
         let cluster = &self.cluster;
-        let join = |n| async move { (n, cluster.mortal(&format!("m{n}")).await) };
+        let join = |n| async move { (n, cluster.killable(&format!("m{n}")).await) };
         let joined = join_all(numbers.map(join)).await;
         self.members.extend(joined);
     }
@@ -28,8 +28,8 @@ impl Chaos {
     async fn start(&mut self, numbers: std::ops::Range<usize>) {
         let specs: Vec<ChildSpec> =
             numbers.map(|n| steady_with(&format!("c{n:03}"), u32::try_from(n).unwrap())).collect();
-        let askers = self.members.values().cycle();
-        let started = join_all(specs.iter().zip(askers).map(|(spec, member)| async {
+        let clients = self.members.values().cycle();
+        let started = join_all(specs.iter().zip(clients).map(|(spec, member)| async {
             member.start_children([spec.clone()], Batch::EachAlone).await.remove(0)
         }));
         for outcome in started.await {
@@ -43,8 +43,9 @@ impl Chaos {
         // Pick from both ends, so that both old and new children are terminated.
         let (old, new) = (self.wanted.iter().step_by(2), self.wanted.iter().skip(1).step_by(2));
         let ids: Vec<_> = old.chain(new.rev()).take(count).cloned().collect();
-        let askers = self.members.values().cycle();
-        let ended = join_all(ids.iter().zip(askers).map(|(id, member)| member.terminate_child(id)));
+        let clients = self.members.values().cycle();
+        let ended =
+            join_all(ids.iter().zip(clients).map(|(id, member)| member.terminate_child(id)));
         for outcome in ended.await {
             assert_eq!(outcome.expect("taken"), Terminated::Accepted);
         }
@@ -54,14 +55,14 @@ impl Chaos {
     }
 
     /// Removes members from the set and returns them for the caller to stop.
-    fn take(&mut self, numbers: std::ops::Range<usize>) -> Vec<Mortal> {
+    fn take(&mut self, numbers: std::ops::Range<usize>) -> Vec<KillableMember> {
         numbers.map(|n| self.members.remove(&n).expect("a member")).collect()
     }
 }
 
-async fn stop(members: Vec<Mortal>) {
+async fn stop(members: Vec<KillableMember>) {
     join_all(members.into_iter().enumerate().map(|(n, member)| async move {
-        member.goes(n % 2 == 1).await;
+        member.kill_or_shut_down(n % 2 == 1).await;
     }))
     .await;
 }

@@ -15,8 +15,8 @@ use serde_json::json;
 
 use self::chaos::t08_chaos_ends_with_every_wanted_child_running_once_and_nothing_left_over;
 use crate::cluster::{
-    Cluster, On, Order, WITHIN, accepted, all_meet, eventually, holder, members_of, of_kind,
-    on_every_backend, owned_by, running, seen, started, steadies, steady,
+    Cluster, On, Order, WITHIN, accepted, eventually, holder, members_of, of_kind,
+    on_every_backend, owned_by, running, seen, started, steady, steady_specs, wait_for_members,
 };
 
 on_every_backend! {
@@ -118,7 +118,7 @@ async fn t04_joiner_takes_one_of_two_children_and_its_shutdown_gives_it_back(on:
     cluster.settled(&[&a], &ids).await;
 
     let b = cluster.member("b").await;
-    all_meet(&[a.clone(), b.clone()]).await;
+    wait_for_members(&[a.clone(), b.clone()]).await;
     eventually("one moves", async || {
         let at = holder(&a, &moves.id).await;
         if at.as_str() == "b" { Ok(()) } else { Err(at) }
@@ -144,13 +144,13 @@ async fn t05_child_of_a_member_that_stops_or_dies_runs_on_exactly_one_survivor(o
     for dies in [false, true] {
         let cluster = Cluster::on(on, "t05");
         let names = ["a", "b", "c"];
-        let mut members = Vec::from(cluster.mortals(names).await);
+        let mut members = Vec::from(cluster.killable_members(names).await);
         let spec = steady("gateway");
         accepted(&members[0], [spec.clone()]).await;
         let at = holder(&members[0], &spec.id).await;
         let owner = names.iter().position(|name| *name == at.as_str()).expect("a member");
         let owner = members.remove(owner);
-        owner.goes(dies).await;
+        owner.kill_or_shut_down(dies).await;
         let survivors: Vec<&Supervisor> = members.iter().map(|member| &**member).collect();
         cluster.settled(&survivors, std::slice::from_ref(&spec.id)).await;
         assert_ne!(holder(survivors[0], &spec.id).await, at);
@@ -187,10 +187,10 @@ async fn t06_initial_children_listed_by_three_members_each_run_once_and_spread(o
 
 async fn t07_supervisor_killed_and_started_again_has_its_initial_children_back(on: On) {
     let cluster = Cluster::on(on, "t07");
-    let (specs, ids) = steadies("c", 3);
+    let (specs, ids) = steady_specs("c", 3);
     for round in 1..=3 {
         let builder = cluster.builder("a").children(specs.clone());
-        let a = cluster.mortal_of(builder).await;
+        let a = cluster.killable_with(builder).await;
         cluster.settled(&[&a], &ids).await;
         for id in &ids {
             assert_eq!(cluster.ledger.of(id).len(), round);
@@ -203,7 +203,7 @@ async fn t07_supervisor_killed_and_started_again_has_its_initial_children_back(o
 async fn t09_local_listing_shows_exactly_the_members_own_children(on: On) {
     let cluster = Cluster::on(on, "t09");
     let [a, b] = cluster.members(["a", "b"]).await;
-    let (specs, ids) = steadies("c", 20);
+    let (specs, ids) = steady_specs("c", 20);
     accepted(&a, specs).await;
     cluster.settled(&[&a, &b], &ids).await;
     let live = cluster.ledger.live();
@@ -221,7 +221,7 @@ async fn t10_global_listing_is_equal_on_both_members_and_each_child_answers_with
 ) {
     let cluster = Cluster::on(on, "t10");
     let [a, b] = cluster.members(["a", "b"]).await;
-    let (specs, ids) = steadies("c", 20);
+    let (specs, ids) = steady_specs("c", 20);
     accepted(&b, specs).await;
     cluster.settled(&[&a, &b], &ids).await;
     let seen = listing(&a, Listing::Global).await;

@@ -7,8 +7,8 @@ use pogo_core::membership::MembershipError;
 use pogo_membership_etcd::{EtcdConfig, EtcdMembership, Tls};
 
 use crate::{
-    etcd::{Authority, EtcdServer, PASSWORD, STRANGER, Settings, USER},
-    members::{Member, TTL, all_recover, config, nobody_is_lost, refusal},
+    etcd::{Authority, EtcdServer, PASSWORD, Settings, UNPRIVILEGED_USER, USER},
+    members::{Member, TTL, all_recover, assert_no_member_lost, config, refusal},
 };
 
 async fn with_login() -> Arc<EtcdServer> {
@@ -27,7 +27,7 @@ async fn refused(config: EtcdConfig) -> MembershipError {
 }
 
 /// Returns the reason of a `Denied` error, and panics on any other error.
-fn denial(error: MembershipError) -> String {
+fn denied_reason(error: MembershipError) -> String {
     match error {
         MembershipError::Denied { reason, .. } => reason,
         other => panic!("not a denial: {other:?}"),
@@ -35,7 +35,7 @@ fn denial(error: MembershipError) -> String {
 }
 
 /// Returns the reason of an `Unavailable` error, and panics on any other error.
-fn absence(error: MembershipError) -> String {
+fn unavailable_reason(error: MembershipError) -> String {
     match error {
         MembershipError::Unavailable { reason, .. } => reason,
         other => panic!("not an absence: {other:?}"),
@@ -43,12 +43,12 @@ fn absence(error: MembershipError) -> String {
 }
 
 #[tokio::test]
-async fn wrong_password_is_denied_by_the_name_of_its_user() {
+async fn wrong_password_error_names_the_user_and_hides_the_password() {
     let server = with_login().await;
     let config = config(&[server.endpoint()]).credentials(USER, "incorrect-donkey");
     let error = refused(config).await;
     assert!(!format!("{error} {error:?}").contains("donkey"), "it holds the password: {error:?}");
-    let reason = denial(error);
+    let reason = denied_reason(error);
     assert!(reason.contains(USER) && reason.contains("password"), "{reason}");
 }
 
@@ -56,29 +56,31 @@ async fn wrong_password_is_denied_by_the_name_of_its_user() {
 async fn unknown_user_is_denied_by_name() {
     let server = with_login().await;
     let reason =
-        denial(refused(config(&[server.endpoint()]).credentials("nobody", PASSWORD)).await);
+        denied_reason(refused(config(&[server.endpoint()]).credentials("nobody", PASSWORD)).await);
     assert!(reason.contains("nobody") && !reason.contains(PASSWORD), "{reason}");
 }
 
 #[tokio::test]
 async fn user_without_rights_is_told_how_to_get_them() {
     let server = with_login().await;
-    let reason =
-        denial(refused(config(&[server.endpoint()]).credentials(STRANGER, PASSWORD)).await);
-    assert!(reason.contains(STRANGER) && reason.contains("grant-permission"), "{reason}");
+    let reason = denied_reason(
+        refused(config(&[server.endpoint()]).credentials(UNPRIVILEGED_USER, PASSWORD)).await,
+    );
+    assert!(reason.contains(UNPRIVILEGED_USER) && reason.contains("grant-permission"), "{reason}");
 }
 
 #[tokio::test]
 async fn member_without_a_user_is_told_to_name_one() {
     let server = with_login().await;
-    let reason = denial(refused(config(&[server.endpoint()])).await);
+    let reason = denied_reason(refused(config(&[server.endpoint()])).await);
     assert!(reason.contains("`user`"), "{reason}");
 }
 
 #[tokio::test]
-async fn user_where_the_server_has_none_is_told_so() {
+async fn credentials_are_rejected_if_authentication_is_disabled() {
     let server = EtcdServer::start().await;
-    let reason = denial(refused(config(&[server.endpoint()]).credentials(USER, PASSWORD)).await);
+    let reason =
+        denied_reason(refused(config(&[server.endpoint()]).credentials(USER, PASSWORD)).await);
     assert!(reason.contains("`user`") && !reason.contains(PASSWORD), "{reason}");
 }
 
@@ -98,7 +100,7 @@ async fn login_that_a_restart_made_invalid_is_renewed() {
 }
 
 #[tokio::test]
-async fn rights_that_were_taken_away_are_missed_until_they_come_back() {
+async fn writes_are_denied_until_revoked_permissions_are_restored() {
     let server = with_login().await;
     let store = process(config(&[server.endpoint()]).credentials(USER, PASSWORD));
     let members = [Member::join(&store, "rights", "one").await];
@@ -132,11 +134,11 @@ async fn members_meet_over_tls_with_a_login() {
 }
 
 #[tokio::test]
-async fn certificate_of_another_authority_is_refused_by_the_name_of_the_setting() {
+async fn untrusted_server_certificate_error_names_the_ca_setting() {
     let server = encrypted(&Authority::new("the right one"), false).await;
     let wrong = Authority::new("another one");
     let tls = Tls::new().ca_pem(wrong.pem.clone());
-    let reason = absence(refused(config(&[server.endpoint()]).tls(tls)).await);
+    let reason = unavailable_reason(refused(config(&[server.endpoint()]).tls(tls)).await);
     assert!(reason.contains("`ca`"), "{reason}");
 }
 
@@ -145,7 +147,7 @@ async fn certificate_for_another_name_is_refused() {
     let authority = Authority::new("the right one");
     let server = encrypted(&authority, false).await;
     let tls = Tls::new().ca_pem(authority.pem.clone()).domain("elsewhere.example");
-    let reason = absence(refused(config(&[server.endpoint()]).tls(tls)).await);
+    let reason = unavailable_reason(refused(config(&[server.endpoint()]).tls(tls)).await);
     assert!(reason.contains("certificate is for another name"), "{reason}");
 }
 
@@ -154,36 +156,36 @@ async fn member_without_a_certificate_is_told_to_bring_one() {
     let authority = Authority::new("the right one");
     let server = encrypted(&authority, true).await;
     let tls = Tls::new().ca_pem(authority.pem.clone());
-    let reason = absence(refused(config(&[server.endpoint()]).tls(tls)).await);
+    let reason = unavailable_reason(refused(config(&[server.endpoint()]).tls(tls)).await);
     assert!(reason.contains("`cert`") && reason.contains("`key`"), "{reason}");
 }
 
 #[tokio::test]
-async fn member_with_a_strangers_certificate_is_refused() {
+async fn untrusted_client_certificate_is_rejected() {
     let authority = Authority::new("the right one");
     let server = encrypted(&authority, true).await;
     let stranger = Authority::new("another one").issue("stranger");
     let tls = Tls::new().ca_pem(authority.pem.clone()).identity_pem(stranger.cert, stranger.key);
-    let reason = absence(refused(config(&[server.endpoint()]).tls(tls)).await);
+    let reason = unavailable_reason(refused(config(&[server.endpoint()]).tls(tls)).await);
     assert!(reason.contains("`cert`"), "{reason}");
 }
 
 #[tokio::test]
-async fn encryption_on_one_side_alone_is_named() {
+async fn tls_mismatch_error_names_the_url_scheme() {
     let authority = Authority::new("the right one");
     let encrypted = encrypted(&authority, false).await;
     let plain = EtcdServer::start().await;
     let tls = Tls::new().ca_pem(authority.pem.clone());
     for config in [config(&[encrypted.endpoint()]), config(&[plain.endpoint()]).tls(tls)] {
-        let reason = absence(refused(config).await);
+        let reason = unavailable_reason(refused(config).await);
         assert!(reason.contains("etcds://"), "{reason}");
     }
 }
 
 #[tokio::test]
-async fn host_that_nobody_answers_at_is_named() {
+async fn unreachable_host_is_named_in_the_error() {
     let nobody = free_address().expect("a free port");
-    let reason = absence(refused(config(&[nobody.to_string()])).await);
+    let reason = unavailable_reason(refused(config(&[nobody.to_string()])).await);
     assert!(reason.contains(&nobody.to_string()) && reason.contains("etcd running"), "{reason}");
 }
 
@@ -198,7 +200,7 @@ async fn record_above_the_limit_of_the_server_is_too_large_and_harms_nothing() {
     let refused = member.records.put(vec![member.record("spec/large", &large)]).await;
     let Err(MembershipError::TooLarge { len, max }) = refused else { panic!("{refused:?}") };
     assert!(len > max && len >= large.len(), "{len} is above {max}");
-    nobody_is_lost(&members, TTL / 2).await;
-    assert!(member.told().reasons.is_empty(), "the store is well: {member:?}");
+    assert_no_member_lost(&members, TTL / 2).await;
+    assert!(member.observed().reasons.is_empty(), "the store is well: {member:?}");
     all_recover(&members).await;
 }

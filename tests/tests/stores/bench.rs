@@ -5,9 +5,9 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::{
-    bed::{output, program},
     etcd::EtcdServer,
     redis::RedisServer,
+    support::{output, program},
 };
 
 /// Runs one trial, asserts that no child was lost or duplicated, and returns the results.

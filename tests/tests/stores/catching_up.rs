@@ -46,8 +46,8 @@ async fn write(member: &Member, numbers: Range<usize>) {
 
 async fn has_all(member: &Member) {
     eventually("it is told all that was written", WITHIN, || async {
-        let told = member.told().shared.len();
-        if told == RECORDS { Ok(()) } else { Err(told) }
+        let observed = member.observed().shared.len();
+        if observed == RECORDS { Ok(()) } else { Err(observed) }
     })
     .await;
 }
@@ -71,10 +71,12 @@ async fn member_that_is_cut_off_again_while_it_catches_up_misses_nothing() {
     write(&one, 0..RECORDS).await;
     route.break_after(ONE_AND_A_HALF);
     route.reconnect();
-    away.sees("that it was cut off twice", |told| told.reasons.len() > 1 && told.is_healthy())
-        .await;
+    away.sees("that it was cut off twice", |observed| {
+        observed.reasons.len() > 1 && observed.is_healthy()
+    })
+    .await;
     has_all(&away).await;
-    assert_eq!(away.told().resets, [false], "one snapshot, at the join");
+    assert_eq!(away.observed().resets, [false], "one snapshot, at the join");
 }
 
 /// Some etcd versions silently skip events that were compacted before a slow watcher received them.

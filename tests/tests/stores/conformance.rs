@@ -16,11 +16,11 @@ use pogo_membership_etcd::{EtcdMembership, Tls};
 use tokio::sync::Mutex;
 
 use crate::{
-    bed::on_bed,
+    conformance_harness::{Kind, SLACK, Server, Store, means},
     etcd::{Authority, EtcdServer, PASSWORD, Settings, USER},
     members::{WITHIN, config},
     proxy::Route,
-    suite::{Kind, SLACK, Server, Store, means},
+    support::on_shared_runtime,
     wait::eventually,
 };
 
@@ -92,35 +92,35 @@ impl Server for EtcdServer {
         })
     }
 
-    async fn way(&self) -> Route {
+    async fn new_route(&self) -> Route {
         self.route().await
     }
 
-    async fn end(&self) {
+    async fn kill_server(&self) {
         self.kill().await;
     }
 
     /// Restarts etcd, which resets every lease to its full TTL.
-    async fn begin_again(&self) {
+    async fn restart_server(&self) {
         self.start_again().await;
     }
 
-    async fn lose_all(&self) {
+    async fn wipe_data(&self) {
         self.wipe().await;
     }
 
-    async fn take_copy(&self) {
+    async fn take_backup(&self) {
         self.back_up().await;
     }
 
-    async fn put_copy_back(&self) {
+    async fn restore_backup(&self) {
         self.restore().await;
     }
 
     /// Discards the changes by compacting the history.
-    async fn lose_news(self: Arc<Self>, _: ClusterName, routes: Vec<Arc<Route>>) {
+    async fn discard_unread_changes(self: Arc<Self>, _: ClusterName, routes: Vec<Arc<Route>>) {
         let before = self.revision().await;
-        drop(tokio::spawn(on_bed(async move {
+        drop(tokio::spawn(on_shared_runtime(async move {
             eventually("something is written", WITHIN, || async {
                 let now = self.revision().await;
                 if now > before + 1 { Ok(()) } else { Err(now) }

@@ -18,12 +18,12 @@ use crate::{
 };
 
 /// Number of members that make calls. They are never killed.
-const ASKERS: usize = 3;
+const CALLING_MEMBERS: usize = 3;
 /// Indices of the members that are killed and drained.
-const MORTALS: [usize; 2] = [3, 4];
+const VICTIMS: [usize; 2] = [3, 4];
 const MEMBERS: usize = 6;
 /// Pause between faults. A crash within a second of a child's start counts toward its quarantine.
-const CALM: Duration = Duration::from_millis(2500);
+const SETTLE_TIME: Duration = Duration::from_millis(2500);
 
 struct Cluster {
     scheme: &'static str,
@@ -38,17 +38,17 @@ impl Cluster {
         let [endpoint] = self.routes[at].endpoints().try_into().expect("one server");
         let (scheme, ttl) = (self.scheme, TTL.as_secs());
         let url = format!("{scheme}://{endpoint}/counters?new=yes&ttl={ttl}s&calls=127.0.0.1:0");
-        let (name, askers) = (format!("m{at}"), ASKERS.to_string());
+        let (name, clients) = (format!("m{at}"), CALLING_MEMBERS.to_string());
         let reports = self.reports.path().to_str().expect("a path in UTF-8");
-        let asks = if at < ASKERS { &[reports, &askers][..] } else { &[] };
+        let asks = if at < CALLING_MEMBERS { &[reports, &clients][..] } else { &[] };
         Process::start("counting_member", &[&[url.as_str(), &name, "strict"][..], asks].concat())
     }
 
     /// Asserts that the calling members keep running for `duration`.
-    async fn askers_live(&mut self, lasts: Duration) {
-        let askers = &mut self.members[..ASKERS];
-        throughout("those who ask live", lasts, || {
-            askers.iter_mut().try_for_each(|it| match it.end() {
+    async fn assert_callers_survive(&mut self, duration: Duration) {
+        let clients = &mut self.members[..CALLING_MEMBERS];
+        throughout("the calling members stay alive", duration, || {
+            clients.iter_mut().try_for_each(|it| match it.end() {
                 None => Ok(()),
                 Some(ended) => Err(format!("{ended:?}: {:?}", it.since(None))),
             })
@@ -67,42 +67,42 @@ impl Cluster {
 }
 
 async fn count_calls_under_faults(scheme: &'static str, routes: Vec<Route>) {
-    let reports = tempfile::tempdir().expect("a folder");
+    let reports = tempfile::tempdir().expect("a directory");
     let mut cluster = Cluster { scheme, members: Vec::new(), routes, reports };
     for at in 0..MEMBERS {
         let member = cluster.start(at);
         cluster.members.push(member);
     }
-    for asker in &cluster.members[..ASKERS] {
+    for client in &cluster.members[..CALLING_MEMBERS] {
         eventually("it asks", Duration::from_secs(60), || async {
-            asker.last("has begun to ask").ok_or_else(|| asker.since(None))
+            client.last("has begun to ask").ok_or_else(|| client.since(None))
         })
         .await;
     }
     let rounds = by_tier(2, 4);
     for round in 0..rounds {
-        for (mortal, signal) in MORTALS.into_iter().zip([Signal::KILL, Signal::TERM]) {
-            cluster.ends(mortal, signal).await;
-            cluster.askers_live(TTL).await;
-            cluster.members[mortal] = cluster.start(mortal);
+        for (victim, signal) in VICTIMS.into_iter().zip([Signal::KILL, Signal::TERM]) {
+            cluster.ends(victim, signal).await;
+            cluster.assert_callers_survive(TTL).await;
+            cluster.members[victim] = cluster.start(victim);
             eventually("it takes part again", WITHIN, || async {
-                cluster.members[mortal].last("takes part").ok_or("it does not")
+                cluster.members[victim].last("takes part").ok_or("it does not")
             })
             .await;
-            cluster.askers_live(CALM).await;
+            cluster.assert_callers_survive(SETTLE_TIME).await;
         }
         // Alternate between isolating a non-calling and a calling member.
         let cut_off = [5, 2][round % 2];
         cluster.routes[cut_off].cut_off();
-        cluster.askers_live(TTL * 2).await;
+        cluster.assert_callers_survive(TTL * 2).await;
         cluster.routes[cut_off].reconnect();
-        cluster.askers_live(CALM).await;
+        cluster.assert_callers_survive(SETTLE_TIME).await;
     }
     fs::write(cluster.reports.path().join("stop"), "").expect("the stop file");
     let mut counted = Vec::new();
-    for asker in &cluster.members[..ASKERS] {
+    for client in &cluster.members[..CALLING_MEMBERS] {
         let line = eventually("all is counted", WITHIN * 4, || async {
-            asker.last("counted:").ok_or_else(|| asker.since(None))
+            client.last("counted:").ok_or_else(|| client.since(None))
         });
         counted.push(line.await.1);
     }

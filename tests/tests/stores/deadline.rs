@@ -19,8 +19,10 @@ use crate::{
     etcd::EtcdServer,
     members::{TTL, WITHIN},
     proxy::Route,
-    society::{KIND, Ledger, all_meet, bare, listen, member, next, owned_by, shows, spec, started},
     strict::{Process, token},
+    supervisors::{
+        KIND, Ledger, bare, listen, member, next, owned_by, shows, spec, started, wait_for_members,
+    },
     wait::{eventually, throughout},
 };
 
@@ -94,7 +96,7 @@ fn last_act(process: &Process) -> Duration {
 }
 
 #[tokio::test]
-async fn process_that_is_cut_off_ends_itself_before_its_blocked_child_is_taken_over() {
+async fn isolated_process_aborts_before_its_blocked_child_is_taken_over() {
     let server = EtcdServer::start().await;
     let mut pair = Pair::over(&server, "cut-off").await;
     pair.route.cut_off();
@@ -103,7 +105,7 @@ async fn process_that_is_cut_off_ends_itself_before_its_blocked_child_is_taken_o
 }
 
 #[tokio::test]
-async fn process_over_a_frozen_store_ends_itself_while_its_child_blocks() {
+async fn process_aborts_if_the_store_is_paused_while_its_child_blocks() {
     let server = EtcdServer::start().await;
     let mut pair = Pair::over(&server, "frozen").await;
     server.pause().await;
@@ -114,7 +116,7 @@ async fn process_over_a_frozen_store_ends_itself_while_its_child_blocks() {
 
 /// The deadline must still be enforced for a child that is already marked as stuck.
 #[tokio::test]
-async fn process_ends_itself_also_where_its_child_was_stuck_long_before_its_deadline() {
+async fn process_aborts_if_its_child_was_stuck_before_the_deadline() {
     let server = EtcdServer::start().await;
     let mut pair = Pair::over(&server, "stuck").await;
     let other = spec(&pair.child).label("another", "spec");
@@ -134,7 +136,7 @@ async fn process_ends_itself_also_where_its_child_was_stuck_long_before_its_dead
 
 /// The deadline must still be enforced after the supervisor has shut down.
 #[tokio::test]
-async fn process_ends_itself_also_where_its_member_was_shut_down_and_its_child_blocks_on() {
+async fn process_aborts_if_its_child_still_blocks_after_shutdown() {
     let server = EtcdServer::start().await;
     let mut pair = Pair::over(&server, "shut-down").await;
     pair.ash.signal(Signal::TERM);
@@ -159,7 +161,7 @@ fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mp
             cx.ready();
             let gone = held.lock().expect("no panic under this lock").recv();
             gone.expect_err("nothing is sent");
-            span.told(cx.stopping().await);
+            span.record_stop(cx.stopping().await);
             Ok(())
         }
     });
@@ -171,17 +173,17 @@ fn blocking(route: &Route, cluster: &str, ledger: &Ledger) -> (pogo::Builder, mp
 async fn is_stuck_once_cut_off(ash: &Supervisor, route: &Route, child: &ChildId) {
     let mut events = listen(ash).await;
     route.cut_off();
-    let (mut is_away, mut told) = (false, None);
+    let (mut is_away, mut stop_reason) = (false, None);
     let stuck = loop {
         match next(&mut events, "its child is stuck", |event| Some(event.clone())).await {
             Event::Health { health } => is_away = health != Health::Healthy,
-            Event::RunStopping { id, reason, .. } if id == *child => told = Some(reason),
+            Event::RunStopping { id, reason, .. } if id == *child => stop_reason = Some(reason),
             Event::Child(info) if info.status == Status::Stuck => break info,
             _ => {}
         }
     };
     assert!(is_away, "what is known of the store is told");
-    assert_eq!(told, Some(StopReason::OwnershipLost));
+    assert_eq!(stop_reason, Some(StopReason::OwnershipLost));
     assert_eq!(ash.lookup(child).await.expect("an answer"), Some(stuck.clone()));
     let listed = ash.which_children(Listing::Local).await.expect("a list");
     assert_eq!(listed, [stuck]);
@@ -200,7 +202,7 @@ async fn blocked_child_is_stuck_past_its_deadline_and_nothing_begins_beside_it_o
     let there = Ledger::default();
     let birch = member(&[server.endpoint()], cluster, "birch", &there);
     let birch = started(birch.exclusivity(Exclusivity::Strict)).await;
-    all_meet(&[&ash, &birch]).await;
+    wait_for_members(&[&ash, &birch]).await;
 
     is_stuck_once_cut_off(&ash, &route, &child).await;
 
@@ -213,7 +215,7 @@ async fn blocked_child_is_stuck_past_its_deadline_and_nothing_begins_beside_it_o
     let second = second.await.token;
     assert!(second > first, "{second:?} after {first:?}");
     route.reconnect();
-    all_meet(&[&ash, &birch]).await;
+    wait_for_members(&[&ash, &birch]).await;
     let explained = || async {
         let explained = birch.explain(&child).await.expect("an answer").expect("it is there");
         let phase = explained.reports.iter().find(|(name, _)| name.as_str() == "ash");
@@ -241,7 +243,7 @@ async fn blocked_child_is_stuck_past_its_deadline_and_nothing_begins_beside_it_o
     drop(let_go);
     let third = shows(&ash, &child, "it runs again", |it| it.status == Status::Running).await.token;
     assert!(third > second, "{third:?} after {second:?}");
-    here.assert_one_after_the_other(&child);
+    here.assert_no_overlap(&child);
     let tokens: Vec<Option<FencingToken>> = here.of(&child).iter().map(|run| run.token).collect();
     assert_eq!(tokens, [first, third]);
 }

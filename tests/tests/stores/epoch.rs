@@ -12,7 +12,7 @@ use crate::{
 };
 
 #[tokio::test]
-async fn tokens_wait_in_a_store_of_unknown_epoch_until_an_operator_says_which() {
+async fn claims_wait_until_an_operator_sets_an_unknown_epoch() {
     let server = EtcdServer::start().await;
     let config = EtcdConfig::new([server.endpoint()]).expect("endpoints");
     let config = config.ttl(TTL).expect("a lease time");

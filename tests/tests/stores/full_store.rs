@@ -8,7 +8,7 @@ use pogo::{ChildId, Health, Supervisor};
 use crate::{
     etcd::{EtcdCluster, Settings},
     members::{TTL, WITHIN},
-    society::{accepted, all_meet, health, owned_by, started},
+    supervisors::{accepted, health, owned_by, started, wait_for_members},
     wait::{eventually, throughout},
     writers::{Table, writing},
 };
@@ -27,7 +27,7 @@ async fn no_lease_ends_in_a_full_store_whose_members_lose_their_connections() {
     let members = members.map(|(it, route)| started(writing(&route.endpoints(), name, it, &table)));
     let members: Vec<Supervisor> = join_all(members).await;
     let members: Vec<&Supervisor> = members.iter().collect();
-    all_meet(&members).await;
+    wait_for_members(&members).await;
     let ids: [ChildId; 9] = owned_by("any", &["any"]);
     accepted(members[0], &ids).await;
     eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
@@ -50,7 +50,7 @@ async fn no_lease_ends_in_a_full_store_whose_members_lose_their_connections() {
     throughout("strict children run on", TTL * 3, || table.runs_on(&ids)).await;
     assert_eq!(server.leases().await, leases, "no lease ended");
 
-    cluster.make_room().await;
+    cluster.free_space().await;
     for member in &members {
         eventually("the store serves it", RECOVERED_WITHIN, || async {
             let health = health(member).await;

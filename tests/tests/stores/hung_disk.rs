@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::{
     etcd::{EtcdCluster, EtcdServer},
     members::{Member, TTL, WITHIN, process},
-    society::{accepted, all_meet, health, owned_by, started},
+    supervisors::{accepted, health, owned_by, started, wait_for_members},
     wait::{eventually, throughout},
     writers::{Table, writing},
 };
@@ -41,7 +41,7 @@ async fn strict_child_runs_once_while_its_member_is_served_by_a_leader_whose_dis
         ["birch", "cedar"].map(|it| started(writing(&cluster.endpoints(), name, it, &table)));
     let (birch, cedar) = tokio::join!(birch, cedar);
     let members = [&ash, &birch, &cedar];
-    all_meet(&members).await;
+    wait_for_members(&members).await;
     let children: [_; 5] = owned_by("ash", &NAMES);
     accepted(&birch, &children).await;
     let all_write = || async { table.takes_writes_of(&children) };
@@ -63,11 +63,11 @@ async fn strict_child_runs_once_while_its_member_is_served_by_a_leader_whose_dis
         })
         .await;
     }
-    all_meet(&members).await;
+    wait_for_members(&members).await;
     eventually("all write again", RECOVERED_WITHIN, all_write).await;
     table.assert_strict();
     for child in &children {
-        table.assert_promises_kept(child);
+        table.assert_deadlines_respected(child);
     }
 }
 

@@ -19,12 +19,12 @@ use crate::{
 const MEMBERS: u32 = 3;
 const CHILDREN: usize = 2_000;
 /// Renewals per sampling window, enough for several from each member.
-const LOOK: u64 = 24;
+const RENEWALS_PER_SAMPLE: u64 = 24;
 /// Reconciliation interval, short enough for several passes per sampling window.
-const SLOW_PASS: Duration = Duration::from_millis(500);
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for starting 2,000 children in a debug build on a busy machine.
 const STARTED_WITHIN: Duration = Duration::from_secs(60);
-const CALM_WITHIN: Duration = Duration::from_secs(60);
+const IDLE_WITHIN: Duration = Duration::from_secs(60);
 
 async fn cluster(server: &EtcdServer) -> Vec<Supervisor> {
     let start = |number: u32| {
@@ -37,7 +37,7 @@ async fn cluster(server: &EtcdServer) -> Vec<Supervisor> {
             .membership(store)
             .name(format!("member-{number}"))
             .kind_fn("idle", idle)
-            .sync_interval(SLOW_PASS)
+            .sync_interval(SYNC_INTERVAL)
             .start()
     };
     let members: Vec<_> = join_all((0..MEMBERS).map(start)).await;
@@ -59,8 +59,9 @@ async fn settles(members: &[Supervisor], children: usize) {
             let active = seen.iter().filter(|it| it.status == MemberStatus::Active).count();
             let listed = member.which_children(Listing::Global).await.expect("it runs");
             let running = listed.iter().filter(|it| it.status == Status::Running).count();
-            let is_so = active == members.len() && (listed.len(), running) == (children, children);
-            if is_so { Ok(()) } else { Err((active, listed.len(), running)) }
+            let matches =
+                active == members.len() && (listed.len(), running) == (children, children);
+            if matches { Ok(()) } else { Err((active, listed.len(), running)) }
         })
         .await;
     }
@@ -68,25 +69,26 @@ async fn settles(members: &[Supervisor], children: usize) {
 
 /// Returns whether etcd received more than renewals and one verifying read per renewal. Allows one
 /// in-flight read per member.
-fn is_more(now: &Messages, before: &Messages) -> bool {
+fn has_extra_requests(now: &Messages, before: &Messages) -> bool {
     let renewals = now.renewals - before.renewals;
     now.others - before.others > renewals + u64::from(MEMBERS)
 }
 
 /// Waits for a sampling window with only renewals, and asserts that they do not exceed the expected
 /// rate.
-async fn is_calm(server: &EtcdServer, children: usize) {
-    let deadline = Instant::now() + CALM_WITHIN;
+async fn wait_until_idle(server: &EtcdServer, children: usize) {
+    let deadline = Instant::now() + IDLE_WITHIN;
     loop {
         let begun = Instant::now();
         let before = server.messages().await.expect("etcd's metrics");
         let after = eventually("members renew, or ask for more", WITHIN, || async {
             let now = server.messages().await?;
-            let is_over = now.renewals >= before.renewals + LOOK || is_more(&now, &before);
+            let is_over = now.renewals >= before.renewals + RENEWALS_PER_SAMPLE
+                || has_extra_requests(&now, &before);
             if is_over { Ok(now) } else { Err(format!("{now:?} after {before:?}")) }
         })
         .await;
-        if !is_more(&after, &before) {
+        if !has_extra_requests(&after, &before) {
             // Allow one extra renewal at each end of the window.
             let due = begun.elapsed().as_secs_f64() / (TTL / 4).as_secs_f64() + 2.0;
             let renewed = u32::try_from(after.renewals - before.renewals).expect("few");
@@ -103,17 +105,17 @@ async fn is_calm(server: &EtcdServer, children: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calm_members_ask_for_nothing_but_renewals_however_many_children_there_are() {
+async fn idle_members_only_renew_leases_regardless_of_child_count() {
     let server = EtcdServer::start().await;
     let members = cluster(&server).await;
     settles(&members, 0).await;
-    is_calm(&server, 0).await;
+    wait_until_idle(&server, 0).await;
 
     let first = members.first().expect("a member");
     let started = first.start_children(specs(), Batch::EachAlone).await;
     assert!(started.iter().all(Result::is_ok), "{:?}", started.iter().find(|it| it.is_err()));
     settles(&members, CHILDREN).await;
-    is_calm(&server, CHILDREN).await;
+    wait_until_idle(&server, CHILDREN).await;
 
     join_all(members.iter().map(Supervisor::shutdown)).await;
 }

@@ -8,7 +8,7 @@ use crate::{
     members::{TTL, WITHIN},
     proxy::Route,
     redis::{self, RedisServer},
-    society::{accepted, owned_by, started},
+    supervisors::{accepted, owned_by, started},
     wait::{eventually, throughout},
     writers::{Table, writing},
 };
@@ -38,7 +38,7 @@ async fn children_run_on(ash: Builder, route: &Route, table: &Table) {
     eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
     // Each iteration hits a different point in the renewal cycle.
     for _ in 0..by_tier(3, 5) {
-        route.forget_connections();
+        route.blackhole_connections();
         throughout("all run on", TTL * 2, || table.runs_on(&ids)).await;
     }
 }

@@ -10,35 +10,29 @@
 #[cfg(test)]
 mod access;
 #[cfg(test)]
-mod bed;
-#[cfg(test)]
 mod bench;
 #[cfg(test)]
 mod catching_up;
 #[cfg(test)]
 mod conformance;
 #[cfg(test)]
+mod conformance_harness;
+#[cfg(test)]
 mod counters;
 #[cfg(test)]
 mod deadline;
-#[cfg(test)]
-mod divisions;
 #[cfg(test)]
 mod epoch;
 #[cfg(test)]
 mod etcd;
 #[cfg(test)]
-mod fixtures;
-#[cfg(test)]
-mod folders;
+mod fixture_checks;
 #[cfg(test)]
 mod full_store;
 #[cfg(test)]
 mod hung_disk;
 #[cfg(test)]
 mod idle;
-#[cfg(test)]
-mod logins;
 #[cfg(test)]
 mod lost_renewal;
 #[cfg(test)]
@@ -52,6 +46,8 @@ mod outages;
 #[cfg(test)]
 mod ownership;
 #[cfg(test)]
+mod partitions;
+#[cfg(test)]
 mod plans;
 #[cfg(test)]
 mod power_cut;
@@ -62,13 +58,17 @@ mod redis;
 #[cfg(test)]
 mod restored;
 #[cfg(test)]
-mod slow_way;
-#[cfg(test)]
-mod society;
+mod slow_link;
 #[cfg(test)]
 mod strict;
 #[cfg(test)]
-mod suite;
+mod supervisors;
+#[cfg(test)]
+mod support;
+#[cfg(test)]
+mod temp_dirs;
+#[cfg(test)]
+mod token_expiry;
 #[cfg(test)]
 mod wait;
 #[cfg(test)]

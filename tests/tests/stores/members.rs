@@ -49,7 +49,7 @@ pub(crate) struct Member {
     pub(crate) presence: Arc<dyn Presence>,
     pub(crate) records: Arc<dyn SharedRecords>,
     pub(crate) claims: Option<Arc<dyn Claims>>,
-    told: Arc<Mutex<Told>>,
+    observed: Arc<Mutex<Observed>>,
     reading: AbortHandle,
     /// The member's private route to the store, if it has one.
     pub(crate) route: Option<Route>,
@@ -59,7 +59,7 @@ pub(crate) struct Member {
 
 /// State accumulated from a member's backend events.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Told {
+pub(crate) struct Observed {
     pub(crate) up: BTreeMap<MemberName, BootId>,
     pub(crate) down: Vec<(MemberName, DownReason)>,
     /// Members that were missing from a later snapshot.
@@ -75,7 +75,7 @@ pub(crate) struct Told {
     pub(crate) ended: bool,
 }
 
-impl Told {
+impl Observed {
     pub(crate) fn is_healthy(&self) -> bool {
         self.health == Some(Health::Healthy)
     }
@@ -84,7 +84,7 @@ impl Told {
         matches!(self.health, Some(Health::Degraded { .. }))
     }
 
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_synced(&self) -> bool {
         self.synced == self.resets.len() && !self.evicted && !self.ended
     }
 
@@ -139,7 +139,7 @@ impl Member {
     async fn join_with(store: &Arc<dyn Membership>, joining: Join) -> Self {
         let session = eventually("it joins", WITHIN, || store.join(joining.clone()));
         let member = Self::of(session.await, Arc::clone(store), joining);
-        member.sees("the first snapshot", |told| told.synced > 0).await;
+        member.sees("the first snapshot", |observed| observed.synced > 0).await;
         let status = || member.presence.set_status(MemberStatus::Active);
         eventually("it takes part", WITHIN, status).await;
         member
@@ -164,16 +164,17 @@ impl Member {
             members.push(member);
         }
         for member in &members {
-            member.sees("all members", |told| told.up.len() == N).await;
+            member.sees("all members", |observed| observed.up.len() == N).await;
         }
         members.try_into().unwrap_or_else(|_| panic!("the test has lost count"))
     }
 
     /// Waits for the store to recover, and rejoins if the member was evicted.
     pub(crate) async fn back(mut self) -> Self {
-        self.sees("that the store is back", |told| told.evicted || told.is_healthy()).await;
+        self.sees("that the store is back", |observed| observed.evicted || observed.is_healthy())
+            .await;
         // Eviction for an expired lease can arrive shortly after the store recovers.
-        let evicted = self.sees("its end", |told| told.evicted);
+        let evicted = self.sees("its end", |observed| observed.evicted);
         if timeout(TTL, evicted).await.is_err() {
             return self;
         }
@@ -184,43 +185,43 @@ impl Member {
 
     fn of(session: Session, store: Arc<dyn Membership>, joining: Join) -> Self {
         let Session { me, presence, records, claims, mut events } = session;
-        let told = Arc::<Mutex<Told>>::default();
-        let noted = Arc::clone(&told);
+        let observed = Arc::<Mutex<Observed>>::default();
+        let noted = Arc::clone(&observed);
         let reading = tokio::spawn(async move {
             let mut diff = ViewDiff::default();
             while let Some(event) = events.next().await {
                 let gone = diff.observe(&event);
-                let mut told = noted.lock().expect("no panic under this lock");
-                told.note(event);
+                let mut observed = noted.lock().expect("no panic under this lock");
+                observed.note(event);
                 if let Some(gone) = gone {
-                    told.sweep(|boot| !gone.member(boot));
+                    observed.sweep(|boot| !gone.member(boot));
                 }
             }
             noted.lock().expect("no panic under this lock").ended = true;
         });
         let reading = reading.abort_handle();
-        Self { me, presence, records, claims, told, reading, route: None, store, joining }
+        Self { me, presence, records, claims, observed, reading, route: None, store, joining }
     }
 
-    pub(crate) fn told(&self) -> Told {
-        self.told.lock().expect("no panic under this lock").clone()
+    pub(crate) fn observed(&self) -> Observed {
+        self.observed.lock().expect("no panic under this lock").clone()
     }
 
     /// Waits until the observed state satisfies the predicate.
-    pub(crate) async fn sees(&self, what: &str, is_so: impl Fn(&Told) -> bool) {
-        self.sees_within(WITHIN, what, is_so).await;
+    pub(crate) async fn sees(&self, what: &str, matches: impl Fn(&Observed) -> bool) {
+        self.sees_within(WITHIN, what, matches).await;
     }
 
     pub(crate) async fn sees_within(
         &self,
         within: Duration,
         what: &str,
-        is_so: impl Fn(&Told) -> bool,
+        matches: impl Fn(&Observed) -> bool,
     ) {
         let what = format!("{} sees {what}", self.me.name);
         eventually(&what, within, || async {
-            let told = self.told();
-            if is_so(&told) { Ok(()) } else { Err(told) }
+            let observed = self.observed();
+            if matches(&observed) { Ok(()) } else { Err(observed) }
         })
         .await;
     }
@@ -271,7 +272,7 @@ impl fmt::Debug for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Member")
             .field("me", &self.me)
-            .field("told", &self.told())
+            .field("told", &self.observed())
             .finish_non_exhaustive()
     }
 }
@@ -279,8 +280,8 @@ impl fmt::Debug for Member {
 /// Waits until every member reports degraded health with a reason.
 pub(crate) async fn all_are_degraded(members: &[Member]) {
     for member in members {
-        member.sees("that the store is away", Told::is_degraded).await;
-        let reasons = member.told().reasons;
+        member.sees("that the store is away", Observed::is_degraded).await;
+        let reasons = member.observed().reasons;
         assert!(reasons.iter().all(|reason| !reason.is_empty()), "{reasons:?}");
     }
 }
@@ -288,10 +289,14 @@ pub(crate) async fn all_are_degraded(members: &[Member]) {
 /// Waits until all members work again, then asserts that none is lost for 1.5 lease TTLs.
 pub(crate) async fn all_recover(members: &[Member]) {
     for member in members {
-        member.sees("that the store is back", |told| !told.is_degraded() && told.is_whole()).await;
+        member
+            .sees("that the store is back", |observed| {
+                !observed.is_degraded() && observed.is_synced()
+            })
+            .await;
     }
     all_work(members).await;
-    nobody_is_lost(members, TTL + TTL / 2).await;
+    assert_no_member_lost(members, TTL + TTL / 2).await;
 }
 
 /// Asserts that every member can write and sees the others' writes.
@@ -301,17 +306,18 @@ pub(crate) async fn all_work(members: &[Member]) {
         member.writes(key, "it works").await;
     }
     for member in members {
-        let knows =
-            |told: &Told| keys.iter().all(|key| told.shared.contains_key(&Key::new(key.as_str())));
+        let knows = |observed: &Observed| {
+            keys.iter().all(|key| observed.shared.contains_key(&Key::new(key.as_str())))
+        };
         member.sees("what the others wrote", knows).await;
     }
 }
 
 /// Asserts for `duration` that no member observes a lost member or session.
-pub(crate) async fn nobody_is_lost(members: &[Member], lasts: Duration) {
-    throughout("nobody is lost", lasts, || {
+pub(crate) async fn assert_no_member_lost(members: &[Member], duration: Duration) {
+    throughout("nobody is lost", duration, || {
         for member in members {
-            if let Some(lost) = member.told().lost() {
+            if let Some(lost) = member.observed().lost() {
                 return Err(format!("{}: {lost}", member.me.name));
             }
         }

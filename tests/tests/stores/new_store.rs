@@ -8,7 +8,7 @@ use pogo_membership_etcd::{Epoch, EtcdConfig};
 use crate::{
     etcd::EtcdServer,
     members::WITHIN,
-    society::{all_meet, owned_by, spec, started},
+    supervisors::{owned_by, spec, started, wait_for_members},
     wait::eventually,
     writers::{Table, writing},
 };
@@ -29,8 +29,7 @@ async fn begin_yesterday(server: &EtcdServer, cluster: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tokens_go_on_growing_where_a_fresh_process_is_first_in_a_store_wiped_after_a_day_and_still_called_new()
- {
+async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
     let server = EtcdServer::start().await;
     let (cluster, table) = ("wiped", Table::default());
     begin_yesterday(&server, cluster).await;
@@ -63,7 +62,7 @@ async fn tokens_go_on_growing_where_a_fresh_process_is_first_in_a_store_wiped_af
     // from writing.
     route.break_connections();
     route.reconnect();
-    all_meet(&[&ash, &birch]).await;
+    wait_for_members(&[&ash, &birch]).await;
     eventually("it writes again", BACK_WITHIN, || async { table.takes_writes_of(&all) }).await;
     table.assert_tokens_grow();
 }

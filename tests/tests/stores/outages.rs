@@ -10,9 +10,10 @@ use pogo_core::{membership::ClaimOutcome, record::Key};
 use crate::{
     etcd::{EtcdCluster, EtcdServer},
     members::{
-        Member, TTL, WITHIN, all_are_degraded, all_recover, all_work, nobody_is_lost, process,
+        Member, TTL, WITHIN, all_are_degraded, all_recover, all_work, assert_no_member_lost,
+        process,
     },
-    society::{Ledger, all_meet, health, member, owned_by, spec, started},
+    supervisors::{Ledger, health, member, owned_by, spec, started, wait_for_members},
     wait::{eventually, throughout},
 };
 
@@ -49,13 +50,13 @@ async fn claims(members: &[Member]) -> Vec<ClaimOutcome> {
 }
 
 #[tokio::test]
-async fn leader_that_is_killed_takes_no_member_and_no_claim_with_it() {
+async fn members_and_claims_survive_a_leader_crash() {
     let cluster = EtcdCluster::start().await;
     let members = three_members(&cluster, "leader").await;
     let held = claims(&members).await;
     let leader = cluster.leader().await;
     leader.kill().await;
-    nobody_is_lost(&members, TTL).await;
+    assert_no_member_lost(&members, TTL).await;
     all_recover(&members).await;
     assert_eq!(claims(&members).await, held, "the same tokens");
     leader.start_again().await;
@@ -69,14 +70,14 @@ async fn frozen_for_long(servers: &[Arc<EtcdServer>], members: Vec<Member>) {
         server.pause().await;
     }
     all_are_degraded(&members).await;
-    nobody_is_lost(&members, TTL * 3).await;
+    assert_no_member_lost(&members, TTL * 3).await;
     for server in servers {
         server.unpause().await;
     }
     let members = join_all(members.into_iter().map(Member::back)).await;
     for member in &members {
         let count = members.len();
-        member.sees("all members again", |told| told.up.len() == count).await;
+        member.sees("all members again", |observed| observed.up.len() == count).await;
     }
     all_work(&members).await;
 }
@@ -98,14 +99,14 @@ async fn long_pause_of_the_only_server_degrades_all_members_and_all_come_back() 
 /// All leases expire during the pause. The first member to rejoin must wait for the others instead
 /// of taking their children (R22).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn children_do_not_move_in_a_mass_after_a_pause_that_ended_all_leases() {
+async fn most_children_stay_in_place_after_a_pause_expires_all_leases() {
     let server = EtcdServer::start().await;
     let (endpoints, ledger) = ([server.endpoint()], Ledger::default());
     let names = ["ash", "birch", "cedar", "elm", "fir"];
     let members = names.map(|name| started(member(&endpoints, "mass", name, &ledger)));
     let members = join_all(members).await;
     let members: Vec<&Supervisor> = members.iter().collect();
-    all_meet(&members).await;
+    wait_for_members(&members).await;
     let ids: [ChildId; 30] = owned_by("any", &["any"]);
     for result in members[0].start_children(ids.iter().map(spec), Batch::EachAlone).await {
         result.expect("it is accepted");
@@ -128,7 +129,7 @@ async fn children_do_not_move_in_a_mass_after_a_pause_that_ended_all_leases() {
         if ids.iter().all(runs_on) { Ok(()) } else { Err(runs) }
     })
     .await;
-    all_meet(&members).await;
+    wait_for_members(&members).await;
     all_are_healthy(&members).await;
     eventually("each child runs once again", WITHIN, settled).await;
     let moved = ledger.runs().len() - before;
@@ -147,11 +148,11 @@ async fn all_are_healthy(members: &[&Supervisor]) {
 }
 
 #[tokio::test]
-async fn pause_that_is_shorter_than_a_lease_takes_nobody() {
+async fn pause_shorter_than_the_ttl_evicts_no_member() {
     let server = EtcdServer::start().await;
     let members = three_over(&server, "pause").await;
     server.pause().await;
-    nobody_is_lost(&members, TTL / 3).await;
+    assert_no_member_lost(&members, TTL / 3).await;
     server.unpause().await;
     all_recover(&members).await;
 }
@@ -164,13 +165,13 @@ async fn loss_of_the_majority_degrades_all_members_and_its_return_heals_them() {
     one.kill().await;
     two.kill().await;
     all_are_degraded(&members).await;
-    nobody_is_lost(&members, TTL * 2).await;
+    assert_no_member_lost(&members, TTL * 2).await;
     tokio::join!(one.start_again(), two.start_again());
     all_recover(&members).await;
 }
 
 #[tokio::test]
-async fn restart_of_the_only_server_takes_no_member() {
+async fn restart_of_the_only_server_evicts_no_member() {
     let server = EtcdServer::start().await;
     let members = three_over(&server, "restart").await;
     server.kill().await;
@@ -198,15 +199,15 @@ async fn silent_endpoint_in_the_list_is_passed_over() {
     // A paused server accepts connections but never responds.
     let [first, ..] = cluster.servers() else { panic!("three servers") };
     first.pause().await;
-    nobody_is_lost(&members, TTL).await;
+    assert_no_member_lost(&members, TTL).await;
     all_recover(&members).await;
     let newcomer = process(&cluster.endpoints());
     let newcomer = Member::join(&newcomer, "silent", "newcomer").await;
-    members[0].sees("the newcomer", |told| told.up.contains_key(&newcomer.me.name)).await;
+    members[0].sees("the newcomer", |observed| observed.up.contains_key(&newcomer.me.name)).await;
 }
 
 #[tokio::test]
-async fn way_that_falls_silent_is_left_for_the_next_in_the_list_wherever_it_stands() {
+async fn member_fails_over_from_an_unresponsive_endpoint_at_any_position() {
     let server = EtcdServer::start().await;
     let route = server.routes(3).await;
     let member = Member::join(&process(&route.endpoints()), "silent", "one").await;
@@ -214,7 +215,7 @@ async fn way_that_falls_silent_is_left_for_the_next_in_the_list_wherever_it_stan
     // This order exercises failover from each endpoint, whichever one the member started on.
     for at in [2, 0, 1] {
         route.set_held(at, true);
-        nobody_is_lost(&members, TTL * 2).await;
+        assert_no_member_lost(&members, TTL * 2).await;
         all_work(&members).await;
         route.set_held(at, false);
     }
@@ -233,7 +234,7 @@ async fn compaction_under_live_feeds_is_not_noticed() {
     }
     all_recover(&members).await;
     for member in &members {
-        assert_eq!(member.told().resets, [false], "one snapshot, at the join: {member:?}");
+        assert_eq!(member.observed().resets, [false], "one snapshot, at the join: {member:?}");
     }
 }
 
@@ -250,10 +251,13 @@ async fn compaction_while_a_member_is_away_gives_it_a_new_snapshot() {
     server.compact().await;
     route.break_connections();
     route.reconnect();
-    away.sees("a new snapshot", |told| told.resets == [false, false] && told.is_whole()).await;
+    away.sees("a new snapshot", |observed| {
+        observed.resets == [false, false] && observed.is_synced()
+    })
+    .await;
     let newest = one.record("spec/a", "4").record.value;
-    away.sees("the newest record", |told| {
-        told.shared.get(&Key::new("spec/a")).is_some_and(|record| record.value == newest)
+    away.sees("the newest record", |observed| {
+        observed.shared.get(&Key::new("spec/a")).is_some_and(|record| record.value == newest)
     })
     .await;
     all_recover(&members).await;

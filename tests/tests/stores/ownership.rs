@@ -8,7 +8,9 @@ use pogo::{ChildId, Event, Exclusivity, FencingToken, Status, StopReason, Superv
 use crate::{
     etcd::EtcdServer,
     members::WITHIN,
-    society::{Ledger, SCOPE, all_meet, listen, member, next, owned_by, shows, spec, started},
+    supervisors::{
+        Ledger, SCOPE, listen, member, next, owned_by, shows, spec, started, wait_for_members,
+    },
     wait::eventually,
 };
 
@@ -51,10 +53,10 @@ async fn runs_above(
 /// Waits until every member lists the child as running without a fencing token.
 async fn runs_unclaimed(members: &[&Supervisor], id: &ChildId) {
     for member in members {
-        let is_so = |status: &Status, token: Option<FencingToken>| {
+        let matches = |status: &Status, token: Option<FencingToken>| {
             *status == Status::Running && token.is_none()
         };
-        shows(member, id, "it runs without a token", |it| is_so(&it.status, it.token)).await;
+        shows(member, id, "it runs without a token", |it| matches(&it.status, it.token)).await;
     }
 }
 
@@ -75,7 +77,7 @@ async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_
         started(builder.exclusivity(Exclusivity::Strict))
     });
     let (ash, birch) = tokio::join!(ash, birch);
-    all_meet(&[&ash, &birch]).await;
+    wait_for_members(&[&ash, &birch]).await;
     let [child] = owned_by("ash", &["ash", "birch"]);
     birch.start_child(spec(&child)).await.expect("it is accepted");
     let mut token = runs_above(&[&ash, &birch], &child, None).await;
@@ -85,11 +87,11 @@ async fn child_whose_claim_is_deleted_loses_its_ownership_and_runs_again_with_a_
         assert_eq!(stopped_as(&mut events, &child).await, StopReason::OwnershipLost);
         token = runs_above(&[&ash, &birch], &child, token).await;
     }
-    ledger.assert_one_after_the_other(&child);
+    ledger.assert_no_overlap(&child);
     let runs = ledger.of(&child);
     assert!(runs.windows(2).all(|pair| pair[0].token < pair[1].token), "{runs:#?}");
-    let told: Vec<_> = runs.iter().filter_map(|run| run.told.clone()).collect();
-    assert!(told.iter().all(|reason| *reason == StopReason::OwnershipLost), "{runs:#?}");
+    let stop_reason: Vec<_> = runs.iter().filter_map(|run| run.stop_reason.clone()).collect();
+    assert!(stop_reason.iter().all(|reason| *reason == StopReason::OwnershipLost), "{runs:#?}");
     claimed(&server, cluster, &[&child]).await;
 }
 
@@ -125,7 +127,7 @@ async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_s
     let [ash, birch, cedar] = NAMES.map(|name| started(member(&endpoints, cluster, name, &ledger)));
     let (ash, birch, cedar) = tokio::join!(ash, birch, cedar);
     let all = [&ash, &birch, &cedar];
-    all_meet(&all).await;
+    wait_for_members(&all).await;
     let [strict, changing] = owned_by("ash", &NAMES);
     let [quorum] = owned_by("birch", &NAMES);
     let [available] = owned_by("cedar", &NAMES);
@@ -158,11 +160,11 @@ async fn only_strict_children_are_claimed_and_a_change_of_mode_stops_before_it_s
         runs_unclaimed(&all, &changing).await;
         claimed(&server, cluster, &[&strict]).await;
     }
-    ledger.assert_one_after_the_other(&changing);
+    ledger.assert_no_overlap(&changing);
     let runs = ledger.of(&changing);
     let claimed_runs: Vec<_> = runs.iter().map(|run| run.token.is_some()).collect();
     assert_eq!(claimed_runs, [false, true, false, true, false], "{runs:#?}");
-    let ends: Vec<_> = runs.iter().filter_map(|run| run.told.clone()).collect();
+    let ends: Vec<_> = runs.iter().filter_map(|run| run.stop_reason.clone()).collect();
     assert_eq!(ends, [(); 4].map(|()| StopReason::Replaced));
     for other in [&strict, &quorum, &available] {
         assert_eq!(ledger.of(other).len(), 1, "nothing happened to it");
@@ -183,7 +185,7 @@ async fn claim_of_a_child_that_changes_its_mode_while_its_member_leaves_is_given
         ["ash", "birch"].map(|name| started(member(&endpoints, cluster, name, &ledger)));
     let (ash, birch) = tokio::join!(ash, birch);
     let all = [&ash, &birch];
-    all_meet(&all).await;
+    wait_for_members(&all).await;
     let [child] = owned_by("ash", &["ash", "birch"]);
     let strict = || spec(&child).exclusivity(Exclusivity::Strict);
     birch.start_child(strict()).await.expect("it is accepted");
@@ -192,5 +194,5 @@ async fn claim_of_a_child_that_changes_its_mode_while_its_member_leaves_is_given
     changed.expect("it is accepted");
     runs_unclaimed(&[&birch], &child).await;
     claimed(&server, cluster, &[]).await;
-    ledger.assert_one_after_the_other(&child);
+    ledger.assert_no_overlap(&child);
 }

@@ -15,7 +15,7 @@ use crate::{
     etcd::{EtcdCluster, EtcdServer, Restored, Settings},
     members::TTL,
     proxy::Route,
-    society::{all_meet, health, owned_by, spec, started},
+    supervisors::{health, owned_by, spec, started, wait_for_members},
     wait::{eventually, throughout},
     writers::{Table, writing},
 };
@@ -29,9 +29,9 @@ const QUOTA: u64 = 16 << 20;
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 
 /// A seeded random number generator (`SplitMix64`).
-struct Draw(u64);
+struct Rng(u64);
 
-impl Draw {
+impl Rng {
     fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -67,7 +67,7 @@ enum Fault {
 }
 
 impl Fault {
-    fn draw(draw: &mut Draw, members: usize) -> Self {
+    fn draw(draw: &mut Rng, members: usize) -> Self {
         match draw.below(6) {
             0 => Self::Hung,
             1 => Self::Killed,
@@ -100,9 +100,9 @@ impl Plan {
         }
         let members = NAMES.iter().zip(&routes);
         let members =
-            members.map(|(it, way)| started(writing(&way.endpoints(), &name, it, &table)));
+            members.map(|(it, route)| started(writing(&route.endpoints(), &name, it, &table)));
         let members = join_all(members).await;
-        all_meet(&members.iter().collect::<Vec<_>>()).await;
+        wait_for_members(&members.iter().collect::<Vec<_>>()).await;
         let source = cluster.leader().await;
         let mut plan = Self { cluster, source, members, routes, table, accepted: Vec::new() };
         let ids: [ChildId; CHILDREN] = owned_by("any", &["any"]);
@@ -131,16 +131,16 @@ impl Plan {
         }
     }
 
-    async fn suffers(&mut self, fault: Fault, lasts: Duration, by: usize, number: usize) {
+    async fn run_fault(&mut self, fault: Fault, duration: Duration, by: usize, number: usize) {
         let leader = self.cluster.leader().await;
-        let struck = self.begins(fault, leader).await;
-        self.goes_on(lasts, by, number).await;
-        self.ends(fault, &struck).await;
+        let affected = self.inject(fault, leader).await;
+        self.check_during_fault(duration, by, number).await;
+        self.heal(fault, &affected).await;
         self.cluster.ready().await;
     }
 
     /// Injects `fault`. Returns the affected server, or else the leader.
-    async fn begins(&self, fault: Fault, leader: Arc<EtcdServer>) -> Arc<EtcdServer> {
+    async fn inject(&self, fault: Fault, leader: Arc<EtcdServer>) -> Arc<EtcdServer> {
         match fault {
             Fault::Hung => return self.cluster.hang_leader().await,
             Fault::Killed => leader.kill().await,
@@ -157,15 +157,15 @@ impl Plan {
         leader
     }
 
-    async fn ends(&self, fault: Fault, struck: &EtcdServer) {
+    async fn heal(&self, fault: Fault, affected: &EtcdServer) {
         match fault {
-            Fault::Hung => struck.release_disk(),
-            Fault::Killed => struck.launch().await,
+            Fault::Hung => affected.release_disk(),
+            Fault::Killed => affected.launch().await,
             Fault::Paused(count) => {
                 join_all(self.first(count).iter().map(|server| server.unpause())).await;
             }
             Fault::Cut(member) => self.routes[member].reconnect(),
-            Fault::Full(_) => self.cluster.make_room().await,
+            Fault::Full(_) => self.cluster.free_space().await,
             Fault::Restored(_) => {}
         }
     }
@@ -174,8 +174,8 @@ impl Plan {
         &self.cluster.servers()[..count]
     }
 
-    async fn goes_on(&mut self, lasts: Duration, by: usize, number: usize) {
-        let end = Instant::now() + lasts;
+    async fn check_during_fault(&mut self, duration: Duration, by: usize, number: usize) {
+        let end = Instant::now() + duration;
         self.tries_to_start(by, number).await;
         let table = self.table.clone();
         let left = end.saturating_duration_since(Instant::now());
@@ -210,17 +210,17 @@ impl Plan {
 }
 
 async fn run(seed: u64) {
-    let mut draw = Draw(seed);
+    let mut draw = Rng(seed);
     let count = 3 + draw.below(3);
     println!("seed {seed}: {count} members. `{SEEDS}={seed}..{}` repeats it", seed + 1);
     let mut plan = Plan::begin(seed, count).await;
     for number in 0..FAULTS {
         let fault = Fault::draw(&mut draw, count);
-        let lasts = TTL / 2 * u32::try_from(1 + draw.below(5)).expect("it is small");
+        let duration = TTL / 2 * u32::try_from(1 + draw.below(5)).expect("it is small");
         let by = draw.below(count);
-        println!("  seed {seed}: {fault:?} for {lasts:?}");
-        plan.suffers(fault, lasts, by, number).await;
-        plan.settles(&format!("{fault:?} for {lasts:?}, seed {seed}")).await;
+        println!("  seed {seed}: {fault:?} for {duration:?}");
+        plan.run_fault(fault, duration, by, number).await;
+        plan.settles(&format!("{fault:?} for {duration:?}, seed {seed}")).await;
     }
     join_all(plan.members.iter().map(Supervisor::shutdown)).await;
 }

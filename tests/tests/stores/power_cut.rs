@@ -6,8 +6,8 @@ use tempfile::TempDir;
 
 use crate::{
     etcd::{EtcdCluster, EtcdServer},
-    folders::folder,
     strict::Process,
+    temp_dirs::temp_dir,
     wait::eventually,
 };
 
@@ -25,9 +25,9 @@ struct Members {
 }
 
 impl Members {
-    fn new(endpoints: &[String], folder: &TempDir) -> Self {
+    fn new(endpoints: &[String], dir: &TempDir) -> Self {
         let url = format!("etcd://{}/power-cut?new=yes&ttl=3s", endpoints.join(","));
-        let database = folder.path().join("ledger.db").display().to_string();
+        let database = dir.path().join("ledger.db").display().to_string();
         Self { url, database, running: Vec::new() }
     }
 
@@ -64,8 +64,8 @@ impl Members {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_names_are_back_after_a_power_cut_of_everybody_and_the_only_server() {
     let server = EtcdServer::start().await;
-    let folder = folder();
-    let mut members = Members::new(&[server.endpoint()], &folder);
+    let dir = temp_dir();
+    let mut members = Members::new(&[server.endpoint()], &dir);
     members.start();
     members.all_take_part(&server).await;
 
@@ -79,8 +79,8 @@ async fn all_names_are_back_after_a_power_cut_of_everybody_and_the_only_server()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_names_are_back_after_a_power_cut_of_everybody_and_three_servers() {
     let cluster = EtcdCluster::start().await;
-    let folder = folder();
-    let mut members = Members::new(&cluster.endpoints(), &folder);
+    let dir = temp_dir();
+    let mut members = Members::new(&cluster.endpoints(), &dir);
     members.start();
     members.all_take_part(&cluster.servers()[0]).await;
 

@@ -19,10 +19,10 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use crate::bed::{bed, on_bed};
+use crate::support::{on_shared_runtime, shared_runtime};
 
 /// Interval at which the rate limiter refills.
-const BEAT: Duration = Duration::from_millis(10);
+const TICK: Duration = Duration::from_millis(10);
 
 /// A server's current address, or `None` while it is down.
 #[derive(Debug, Clone, Default)]
@@ -43,16 +43,16 @@ impl Target {
 pub(crate) struct Proxy {
     address: SocketAddr,
     gate: watch::Sender<Gate>,
-    allowed: Allowed,
+    budget: ByteBudget,
     accepting: AbortHandle,
 }
 
 /// Remaining bytes from the server before one connection is closed. The budget is unlimited
 /// afterwards.
 #[derive(Debug, Clone)]
-struct Allowed(Arc<AtomicU64>);
+struct ByteBudget(Arc<AtomicU64>);
 
-impl Allowed {
+impl ByteBudget {
     const ALL: u64 = u64::MAX;
 
     /// Consumes `count` bytes and returns whether they fit in the budget.
@@ -73,34 +73,40 @@ struct Gate {
     /// Stalls all traffic. Connections stay open, and new ones are accepted.
     is_held: bool,
     /// The generation assigned to new connections.
-    round: u64,
+    generation: u64,
     /// Connections older than this generation are closed.
     closed_before: u64,
     /// Connections older than this generation stall forever.
     silent_before: u64,
     /// Limit in bytes per second for each connection and direction.
-    pace: Option<usize>,
+    rate_limit: Option<usize>,
 }
 
 impl Gate {
-    const OPEN: Self =
-        Self { is_held: false, round: 0, closed_before: 0, silent_before: 0, pace: None };
+    const OPEN: Self = Self {
+        is_held: false,
+        generation: 0,
+        closed_before: 0,
+        silent_before: 0,
+        rate_limit: None,
+    };
 
-    const fn lets_pass(&self, round: u64) -> bool {
-        !self.is_held && round >= self.silent_before
+    const fn lets_pass(&self, generation: u64) -> bool {
+        !self.is_held && generation >= self.silent_before
     }
 }
 
 impl Proxy {
     pub(crate) async fn before(target: &Target) -> Self {
         let gate = watch::Sender::new(Gate::OPEN);
-        let allowed = Allowed(Arc::new(AtomicU64::new(Allowed::ALL)));
-        let (target, gates, allows) = (target.clone(), gate.clone(), allowed.clone());
-        on_bed(async move {
+        let budget = ByteBudget(Arc::new(AtomicU64::new(ByteBudget::ALL)));
+        let (target, gates, allows) = (target.clone(), gate.clone(), budget.clone());
+        on_shared_runtime(async move {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
             let address = listener.local_addr().expect("it is bound");
-            let accepting = bed().spawn(accept(listener, target, gates, allows)).abort_handle();
-            Self { address, gate, allowed, accepting }
+            let accepting =
+                shared_runtime().spawn(accept(listener, target, gates, allows)).abort_handle();
+            Self { address, gate, budget, accepting }
         })
         .await
     }
@@ -116,29 +122,29 @@ impl Proxy {
 
     /// Closes a connection after `bytes` more bytes from the server.
     pub(crate) fn break_after(&self, bytes: u64) {
-        self.allowed.0.store(bytes, Ordering::Release);
+        self.budget.0.store(bytes, Ordering::Release);
     }
 
     /// Closes all current connections.
     pub(crate) fn break_connections(&self) {
         self.gate.send_modify(|gate| {
-            gate.round += 1;
-            gate.closed_before = gate.round;
+            gate.generation += 1;
+            gate.closed_before = gate.generation;
         });
     }
 
     /// Stalls current connections forever, like a firewall that lost its state. New connections
     /// work.
-    pub(crate) fn forget_connections(&self) {
+    pub(crate) fn blackhole_connections(&self) {
         self.gate.send_modify(|gate| {
-            gate.round += 1;
-            gate.silent_before = gate.round;
+            gate.generation += 1;
+            gate.silent_before = gate.generation;
         });
     }
 
     /// Limits each connection to `bytes` per second.
-    pub(crate) fn set_pace(&self, bytes: usize) {
-        self.gate.send_modify(|gate| gate.pace = Some(bytes));
+    pub(crate) fn set_rate_limit(&self, bytes: usize) {
+        self.gate.send_modify(|gate| gate.rate_limit = Some(bytes));
     }
 }
 
@@ -153,37 +159,37 @@ async fn accept(
     listener: TcpListener,
     target: Target,
     gates: watch::Sender<Gate>,
-    allowed: Allowed,
+    budget: ByteBudget,
 ) {
     while let Ok((client, _)) = listener.accept().await {
         let mut gate = gates.subscribe();
-        let round = gate.borrow_and_update().round;
+        let generation = gate.borrow_and_update().generation;
         let is_broken = gates.subscribe();
-        let (target, allowed) = (target.clone(), allowed.clone());
-        bed().spawn(async move {
+        let (target, budget) = (target.clone(), budget.clone());
+        shared_runtime().spawn(async move {
             // Check for closure first, so that stalled data is discarded instead of delivered.
             tokio::select! {
                 biased;
-                () = broken(is_broken, round) => {}
-                () = connect(client, &target, gate, round, allowed) => {}
+                () = broken(is_broken, generation) => {}
+                () = connect(client, &target, gate, generation, budget) => {}
             }
         });
     }
 }
 
-async fn broken(mut gate: watch::Receiver<Gate>, round: u64) {
+async fn broken(mut gate: watch::Receiver<Gate>, generation: u64) {
     // An error means that the proxy is gone.
-    drop(gate.wait_for(|gate| round < gate.closed_before).await);
+    drop(gate.wait_for(|gate| generation < gate.closed_before).await);
 }
 
 async fn connect(
     client: TcpStream,
     target: &Target,
     mut gate: watch::Receiver<Gate>,
-    round: u64,
-    allowed: Allowed,
+    generation: u64,
+    budget: ByteBudget,
 ) {
-    if !opens(&mut gate, round).await {
+    if !opens(&mut gate, generation).await {
         return;
     }
     // If the server is down, close immediately, as a crashed server would.
@@ -195,42 +201,42 @@ async fn connect(
     let (from_server, to_server) = server.into_split();
     // An error closes both directions. EOF closes only one.
     drop(tokio::try_join!(
-        pump(from_client, to_server, gate.clone(), round, None),
-        pump(from_server, to_client, gate, round, Some(allowed))
+        pump(from_client, to_server, gate.clone(), generation, None),
+        pump(from_server, to_client, gate, generation, Some(budget))
     ));
 }
 
-async fn opens(gate: &mut watch::Receiver<Gate>, round: u64) -> bool {
-    gate.wait_for(|gate| gate.lets_pass(round)).await.is_ok()
+async fn opens(gate: &mut watch::Receiver<Gate>, generation: u64) -> bool {
+    gate.wait_for(|gate| gate.lets_pass(generation)).await.is_ok()
 }
 
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     mut gate: watch::Receiver<Gate>,
-    round: u64,
-    allowed: Option<Allowed>,
+    generation: u64,
+    budget: Option<ByteBudget>,
 ) -> std::io::Result<()> {
     let mut bytes = vec![0; 16 * 1024];
-    let mut beats = interval(BEAT);
-    beats.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut left = 0;
     loop {
         let read = from.read(&mut bytes).await;
-        if !opens(&mut gate, round).await {
+        if !opens(&mut gate, generation).await {
             return Ok(());
         }
-        let pace = gate.borrow().pace;
-        if let (Some(pace), Ok(read)) = (pace, &read) {
+        let rate_limit = gate.borrow().rate_limit;
+        if let (Some(rate_limit), Ok(read)) = (rate_limit, &read) {
             while left < *read {
-                beats.tick().await;
-                left += pace / 100;
+                ticks.tick().await;
+                left += rate_limit / 100;
             }
             left -= *read;
         }
         match read? {
             0 => return to.shutdown().await,
-            read if allowed.as_ref().is_none_or(|it| it.take(read)) => {
+            read if budget.as_ref().is_none_or(|it| it.take(read)) => {
                 to.write_all(&bytes[..read]).await?;
             }
             _too_many => return Err(ErrorKind::ConnectionAborted.into()),
@@ -277,13 +283,13 @@ impl Route {
     }
 
     /// Stalls current connections forever without closing them. New connections work.
-    pub(crate) fn forget_connections(&self) {
-        self.0.iter().for_each(Proxy::forget_connections);
+    pub(crate) fn blackhole_connections(&self) {
+        self.0.iter().for_each(Proxy::blackhole_connections);
     }
 
     /// Limits each connection to `bytes` per second.
-    pub(crate) fn set_pace(&self, bytes: usize) {
-        self.0.iter().for_each(|proxy| proxy.set_pace(bytes));
+    pub(crate) fn set_rate_limit(&self, bytes: usize) {
+        self.0.iter().for_each(|proxy| proxy.set_rate_limit(bytes));
     }
 
     /// Closes every connection; new ones may be made.

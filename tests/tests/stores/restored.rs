@@ -7,7 +7,7 @@ use pogo::{ChildId, Supervisor};
 use crate::{
     etcd::{EtcdCluster, Restored},
     members::WITHIN,
-    society::{accepted, all_meet, owned_by, started},
+    supervisors::{accepted, owned_by, started, wait_for_members},
     wait::eventually,
     writers::{Table, writing},
 };
@@ -39,7 +39,7 @@ async fn children_outlive(restored: Restored) {
         .try_into()
         .unwrap_or_else(|_| panic!("three members"));
     let members = members.each_ref();
-    all_meet(&members).await;
+    wait_for_members(&members).await;
     let ids: [ChildId; 12] = owned_by("any", &["any"]);
     let (before, after) = ids.split_at(6);
     accepted(members[0], before).await;
@@ -55,7 +55,7 @@ async fn children_outlive(restored: Restored) {
         table.takes_writes_of(&ids).map_err(|missing| format!("{missing:#?}"))
     })
     .await;
-    all_meet(&members).await;
+    wait_for_members(&members).await;
     let late = [ChildId::new("late").expect("an id")];
     accepted(members[2], &late).await;
     eventually("it writes", WITHIN, || async { table.takes_writes_of(&late) }).await;
@@ -63,16 +63,16 @@ async fn children_outlive(restored: Restored) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn children_accepted_after_the_backup_run_again_where_the_revision_was_raised() {
-    children_outlive(Restored::RAISED).await;
+async fn children_survive_a_restore_with_a_bumped_revision() {
+    children_outlive(Restored::BUMPED).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn children_accepted_after_the_backup_run_again_where_neither_id_nor_revision_tell() {
-    children_outlive(Restored::UNNOTICED).await;
+async fn children_survive_a_restore_with_the_same_id_and_a_bumped_revision() {
+    children_outlive(Restored::SAME_ID_BUMPED).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn children_accepted_after_the_backup_run_again_where_the_store_keeps_its_id() {
-    children_outlive(Restored::ALIKE).await;
+async fn children_survive_a_restore_with_the_same_id() {
+    children_outlive(Restored::SAME_ID).await;
 }

@@ -14,7 +14,7 @@ use pogo_test_support::by_tier;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
-    bed::program, etcd::EtcdServer, folders::folder, redis::RedisServer, wait::eventually,
+    etcd::EtcdServer, redis::RedisServer, support::program, temp_dirs::temp_dir, wait::eventually,
 };
 
 const TTL: Duration = Duration::from_secs(2);
@@ -132,8 +132,8 @@ async fn writer_and_other([ash, birch]: &[Process; 2]) -> (&Process, &Process) {
 /// Pauses the writer for three lease TTLs, then resumes it. Returns how long after its deadline the
 /// other member took over.
 async fn freeze(endpoint: String, cluster: String) -> Duration {
-    let folder = folder();
-    let database = folder.path().join("ledger.db").display().to_string();
+    let dir = temp_dir();
+    let database = dir.path().join("ledger.db").display().to_string();
     let url = format!("etcd://{endpoint}/{cluster}?new=yes&ttl={}s", TTL.as_secs());
     let members = members(&url, &database).await;
     for _ in 0..TRIES {

@@ -11,17 +11,17 @@ const TICK: Duration = Duration::from_millis(20);
 pub(crate) async fn eventually<T, S: Debug, F: Future<Output = Result<T, S>>>(
     what: &str,
     within: Duration,
-    mut look: impl FnMut() -> F,
+    mut poll: impl FnMut() -> F,
 ) -> T {
     let deadline = Instant::now() + within;
     let mut ticks = interval(TICK);
     loop {
         ticks.tick().await;
-        match look().await {
+        match poll().await {
             Ok(found) => return found,
             Err(state) => assert!(
                 Instant::now() < deadline,
-                "not within {within:?}: {what}; last: {state:#?}"
+                "timed out after {within:?} waiting until: {what}; last: {state:#?}"
             ),
         }
     }
@@ -30,15 +30,15 @@ pub(crate) async fn eventually<T, S: Debug, F: Future<Output = Result<T, S>>>(
 /// Polls for `duration` and panics on the first error.
 pub(crate) async fn throughout<S: Debug>(
     what: &str,
-    lasts: Duration,
-    mut look: impl FnMut() -> Result<(), S>,
+    duration: Duration,
+    mut poll: impl FnMut() -> Result<(), S>,
 ) {
-    let end = Instant::now() + lasts;
+    let end = Instant::now() + duration;
     let mut ticks = interval(TICK);
     while Instant::now() < end {
         ticks.tick().await;
-        if let Err(state) = look() {
-            panic!("it does not hold that {what}: {state:#?}");
+        if let Err(state) = poll() {
+            panic!("condition violated: {what}: {state:#?}");
         }
     }
 }

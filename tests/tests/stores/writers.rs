@@ -12,10 +12,10 @@ use pogo::{Builder, ChildContext, ChildId, Exclusivity, FencingToken, MemberName
 use rusqlite::{Connection, params};
 use tokio::time::interval;
 
-use crate::society::{KIND, bare, monotonic};
+use crate::supervisors::{KIND, bare, monotonic};
 
 /// Interval between a child's writes.
-const BEAT: Duration = Duration::from_millis(50);
+const TICK: Duration = Duration::from_millis(50);
 /// An upsert that has no effect if the stored token is higher.
 const WRITE: &str = "INSERT INTO written VALUES (?1, ?2, 1)
     ON CONFLICT (child) DO UPDATE SET token = excluded.token, times = times + 1 WHERE token <= excluded.token";
@@ -29,9 +29,9 @@ pub(crate) struct Run {
     pub(crate) began: Duration,
     pub(crate) ended: Option<Duration>,
     /// The stop reason, if a stop was requested.
-    pub(crate) told: Option<StopReason>,
+    pub(crate) stop_reason: Option<StopReason>,
     /// The latest fencing deadline that the run observed.
-    promised: Duration,
+    valid_until: Duration,
     /// Time of the run's last accepted write.
     wrote: Option<Duration>,
 }
@@ -73,8 +73,8 @@ impl Table {
             token: cx.token(),
             began: now,
             ended: None,
-            told: None,
-            promised: now,
+            stop_reason: None,
+            valid_until: now,
             wrote: None,
         };
         let beside = rows.runs.iter().find(|it| it.id == run.id && it.ended.is_none()).cloned();
@@ -92,7 +92,7 @@ impl Table {
     /// the other children.
     pub(crate) fn takes_writes_of(&self, ids: &[ChildId]) -> Result<(), Vec<(ChildId, Vec<Run>)>> {
         let now = monotonic();
-        let is_writing = |run: &Run| run.wrote.is_some_and(|wrote| now < wrote + BEAT * 10);
+        let is_writing = |run: &Run| run.wrote.is_some_and(|wrote| now < wrote + TICK * 10);
         let missing = ids.iter().filter_map(|id| {
             let mut runs = self.of(id);
             runs.retain(|run| run.ended.is_none());
@@ -107,7 +107,8 @@ impl Table {
     pub(crate) fn runs_on(&self, ids: &[ChildId]) -> Result<(), Vec<Run>> {
         for id in ids {
             let runs = self.of(id);
-            if !matches!(runs.as_slice(), [run] if run.ended.is_none() && run.told.is_none()) {
+            if !matches!(runs.as_slice(), [run] if run.ended.is_none() && run.stop_reason.is_none())
+            {
                 return Err(runs);
             }
         }
@@ -133,12 +134,12 @@ impl Table {
     }
 
     /// Asserts that no other member started the child before the previous run's fencing deadline.
-    pub(crate) fn assert_promises_kept(&self, id: &ChildId) {
+    pub(crate) fn assert_deadlines_respected(&self, id: &ChildId) {
         for pair in self.of(id).windows(2) {
             let [former, latter] = pair else { continue };
             // A run that stops for another reason releases its claim early.
-            let is_lost = matches!(former.told, None | Some(StopReason::OwnershipLost));
-            let is_kept = former.promised <= latter.began;
+            let is_lost = matches!(former.stop_reason, None | Some(StopReason::OwnershipLost));
+            let is_kept = former.valid_until <= latter.began;
             assert!(is_kept || !is_lost || former.member == latter.member, "{pair:#?}");
         }
     }
@@ -151,7 +152,7 @@ impl Writer {
         let Rows { runs, database, .. } = &mut *rows;
         let run = &mut runs[self.1];
         let now = monotonic();
-        run.promised = now + cx.valid_for().expect("it is strict");
+        run.valid_until = now + cx.valid_for().expect("it is strict");
         let token = run.token.expect("it is strict");
         let row = params![run.id.as_str(), token.get().cast_signed()];
         if database.execute(WRITE, row).expect("the database answers") > 0 {
@@ -159,8 +160,8 @@ impl Writer {
         }
     }
 
-    fn told(&self, reason: StopReason) {
-        self.0.0.lock().expect("no panic under this lock").runs[self.1].told = Some(reason);
+    fn record_stop(&self, reason: StopReason) {
+        self.0.0.lock().expect("no panic under this lock").runs[self.1].stop_reason = Some(reason);
     }
 }
 
@@ -183,12 +184,12 @@ pub(crate) fn with_writers(member: Builder, table: &Table) -> Builder {
         let table = table.clone();
         async move {
             let writer = table.open(&cx);
-            let mut beats = interval(BEAT);
+            let mut ticks = interval(TICK);
             loop {
                 tokio::select! {
-                    _ = beats.tick() => writer.write(&cx),
+                    _ = ticks.tick() => writer.write(&cx),
                     reason = cx.stopping() => {
-                        writer.told(reason.clone());
+                        writer.record_stop(reason.clone());
                         if reason != StopReason::OwnershipLost {
                             return Ok(());
                         }
@@ -197,7 +198,7 @@ pub(crate) fn with_writers(member: Builder, table: &Table) -> Builder {
                 }
             }
             loop {
-                beats.tick().await;
+                ticks.tick().await;
                 writer.write(&cx);
             }
         }

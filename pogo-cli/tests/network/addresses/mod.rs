@@ -17,7 +17,7 @@ use self::name_server::NameServer;
 use crate::{
     agent::{Agent, ask},
     lan::Lan,
-    readme,
+    manual_commands,
     wait::eventually,
 };
 
@@ -29,38 +29,39 @@ struct Hosts {
     agents: Vec<Agent>,
     lan: Lan,
     /// Holds the key and the logs, so it must be dropped last.
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Hosts {
     /// Creates machines that share one cluster key.
     fn new(count: usize) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let dir = tempfile::tempdir().expect("a directory");
         let mut keygen = Command::new(env!("CARGO_BIN_EXE_pogo"));
-        keygen.args(["keygen", "--out", "pogo.key"]).current_dir(folder.path());
+        keygen.args(["keygen", "--out", "pogo.key"]).current_dir(dir.path());
         assert!(keygen.status().expect("it starts").success());
-        Self { agents: Vec::new(), lan: Lan::new(count), folder }
+        Self { agents: Vec::new(), lan: Lan::new(count), dir }
     }
 
     fn key(&self) -> PathBuf {
-        self.folder.path().join("pogo.key")
+        self.dir.path().join("pogo.key")
     }
 
     /// Starts an agent on the next machine. Replaces `pogo.key` in `url` with the key's full path.
     fn start(&mut self, url: &str) {
         let at = self.agents.len();
         let url = url.replace("pogo.key", &self.key().display().to_string());
-        let (machine, base) = (self.lan.machine(at), self.folder.path().join(name(at)));
+        let (machine, base) = (self.lan.machine(at), self.dir.path().join(name(at)));
         self.agents.push(Agent::start(machine, &name(at), &url, [""; 0], &base));
     }
 
     /// Runs shell commands on the next machine. The last command must start an agent.
     fn paste(&mut self, commands: &str) {
         let at = self.agents.len();
-        let (machine, base) = (self.lan.machine(at), self.folder.path().join(name(at)));
+        let (machine, base) = (self.lan.machine(at), self.dir.path().join(name(at)));
         // Use `exec` so that the cleanup kills the agent and not just its shell.
         let commands = commands.replace("pogo agent", "exec pogo agent");
-        let shell = readme::fresh_shell(machine.program("bash"), self.folder.path(), &commands);
+        let shell =
+            manual_commands::fresh_shell(machine.program("bash"), self.dir.path(), &commands);
         self.agents.push(Agent::run(machine, shell, &base));
     }
 
@@ -74,7 +75,7 @@ impl Hosts {
     }
 
     /// Waits until all members see each other.
-    fn meet(&self) {
+    fn wait_for_members(&self) {
         let wanted: BTreeSet<_> = (0..self.agents.len()).map(name).collect();
         eventually("all see each other", WITHIN, || {
             for at in 0..self.agents.len() {
@@ -97,10 +98,10 @@ fn name(at: usize) -> String {
 fn commands_of_the_manual_form_a_cluster_over_ipv4() {
     let mut hosts = Hosts::new(2);
     fs::remove_file(hosts.key()).expect("the commands make one");
-    for block in readme::blocks("docs/gossip.md", "## On several machines") {
+    for block in manual_commands::blocks("docs/gossip.md", "## On several machines") {
         hosts.paste(&block);
         // The next machine needs the key that the first block generates.
-        hosts.meet();
+        hosts.wait_for_members();
     }
     let chosen = format!("addr={}:7946", Lan::address(0));
     let log = hosts.agents[0].log();
@@ -120,7 +121,7 @@ fn members_form_a_cluster_over_ipv6() {
     for seeds in ["", &seeds, &seeds] {
         hosts.start(&format!("gossip://[::]:7946?key=pogo.key{seeds}"));
     }
-    hosts.meet();
+    hosts.wait_for_members();
 }
 
 #[test]
@@ -130,7 +131,7 @@ fn members_that_listen_on_both_families_and_on_ipv4_alone_form_a_cluster() {
     let first = Lan::address(0);
     hosts.start(&format!("gossip://[::]:7946?key=pogo.key&seeds={first}"));
     hosts.start(&format!("gossip://0.0.0.0:7946?key=pogo.key&seeds={first}"));
-    hosts.meet();
+    hosts.wait_for_members();
 }
 
 #[test]
@@ -143,14 +144,14 @@ fn member_without_seeds_is_reached_by_the_interface_of_the_default_route() {
         "route add default via 10.88.0.254",
     ]);
     hosts.start("gossip://0.0.0.0:7946?key=pogo.key");
-    hosts.meet();
+    hosts.wait_for_members();
     assert!(hosts.agents[0].log().contains("addr=10.88.0.1:7946"));
 }
 
 /// Debian writes `127.0.1.1 NAME` to /etc/hosts. A member whose own hostname is a seed must not
 /// advertise that loopback address.
 #[test]
-fn members_whose_own_names_stand_for_loopback_find_each_other() {
+fn members_whose_hostnames_resolve_to_loopback_find_each_other() {
     let mut hosts = Hosts::new(3);
     for at in 0..3 {
         let address = |of| if of == at { Ipv4Addr::new(127, 0, 1, 1) } else { Lan::address(of) };
@@ -160,7 +161,7 @@ fn members_whose_own_names_stand_for_loopback_find_each_other() {
     for _ in 0..3 {
         hosts.start("gossip://0.0.0.0:7946?key=pogo.key&seeds=host-a,host-b,host-c");
     }
-    hosts.meet();
+    hosts.wait_for_members();
 }
 
 /// Mimics a headless service or Compose replicas: one DNS name resolves to all running members and
@@ -181,12 +182,12 @@ fn replicas_with_one_name_as_their_only_seed_form_one_cluster() {
         server.set([nobody].into_iter().chain((0..=at).map(Lan::address)));
         hosts.start("gossip://0.0.0.0:7946?key=pogo.key&seeds=pogo");
     }
-    hosts.meet();
+    hosts.wait_for_members();
 }
 
 /// Each member forms its own cluster until DNS also returns the other members.
 #[test]
-fn members_that_appear_late_under_their_name_find_each_other() {
+fn members_added_to_dns_late_find_each_other() {
     let mut hosts = Hosts::new(3);
     let mut servers = Vec::new();
     for at in 0..3 {
@@ -203,7 +204,7 @@ fn members_that_appear_late_under_their_name_find_each_other() {
     for server in servers {
         server.set((0..3).map(Lan::address));
     }
-    hosts.meet();
+    hosts.wait_for_members();
 }
 
 #[test]
@@ -219,5 +220,5 @@ fn member_whose_name_server_is_not_up_yet_forms_a_cluster_and_finds_the_others_l
     hosts.sees(0, 1);
     drop(silent);
     NameServer::start(hosts.lan.machine(0), address).set([Lan::address(1)]);
-    hosts.meet();
+    hosts.wait_for_members();
 }

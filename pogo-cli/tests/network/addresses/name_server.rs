@@ -23,9 +23,9 @@ impl NameServer {
         let server = Self::default();
         let answering = server.clone();
         thread::spawn(move || {
-            let mut question = [0; 512];
-            while let Ok((length, from)) = socket.recv_from(&mut question) {
-                let answer = answering.answer(&question[..length]);
+            let mut query = [0; 512];
+            while let Ok((length, from)) = socket.recv_from(&mut query) {
+                let answer = answering.answer(&query[..length]);
                 // Ignore send errors: the client may have exited.
                 drop(answer.map(|answer| socket.send_to(&answer, from)));
             }
@@ -39,19 +39,19 @@ impl NameServer {
     }
 
     /// Builds a DNS response (RFC 1035, section 4), regardless of the queried name.
-    fn answer(&self, question: &[u8]) -> Option<Vec<u8>> {
-        let labels = question.get(HEADER..)?;
+    fn answer(&self, query: &[u8]) -> Option<Vec<u8>> {
+        let labels = query.get(HEADER..)?;
         let end = HEADER + labels.iter().position(|byte| *byte == 0)? + 1;
-        let kind = u16::from_be_bytes([*question.get(end)?, *question.get(end + 1)?]);
+        let kind = u16::from_be_bytes([*query.get(end)?, *query.get(end + 1)?]);
         let addresses = self.0.lock().expect("it does not panic").clone();
         let given = if kind == TYPE_A { &addresses[..] } else { &[] };
         // NXDOMAIN applies to all record types.
         let flags: u16 = if addresses.is_empty() { 0x8583 } else { 0x8580 };
-        let mut answer = question.get(..2)?.to_vec();
+        let mut answer = query.get(..2)?.to_vec();
         for number in [flags, 1, u16::try_from(given.len()).ok()?, 0, 0] {
             answer.extend(number.to_be_bytes());
         }
-        answer.extend(question.get(HEADER..end + 4)?);
+        answer.extend(query.get(HEADER..end + 4)?);
         for address in given {
             // Pointer to the queried name, type A, class IN, TTL 0, data length 4.
             answer.extend([0xc0, 0x0c, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);

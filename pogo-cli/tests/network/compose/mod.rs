@@ -8,7 +8,7 @@ use std::{
 };
 
 use self::project::{Project, docker};
-use crate::{readme, wait::eventually};
+use crate::{manual_commands, wait::eventually};
 
 const SERVICES: [&str; 3] = ["pogo-1", "pogo-2", "pogo-3"];
 /// Timeout for a change to become visible, including failure detection.
@@ -19,7 +19,7 @@ fn three_services() -> Project {
 }
 
 #[test]
-fn image_holds_a_program_that_needs_nothing_else() {
+fn image_runs_read_only_without_capabilities() {
     let project = three_services();
     let image = project.image();
     let version = docker(&["run", "--rm", "--read-only", "--cap-drop=ALL", &image, "--version"]);
@@ -27,7 +27,7 @@ fn image_holds_a_program_that_needs_nothing_else() {
 }
 
 /// Waits until these services see each other and no one else.
-fn meet(project: &Project, services: &[&str]) {
+fn wait_for_members(project: &Project, services: &[&str]) {
     let wanted: BTreeSet<_> = services.iter().map(|it| (*it).to_owned()).collect();
     eventually("the members see each other", WITHIN, || {
         for service in services {
@@ -45,7 +45,7 @@ fn settled(project: &Project, services: &[&str], children: usize) -> BTreeMap<St
     eventually("all children run and every member lists that", WITHIN, || {
         let mut all = Vec::new();
         for service in services {
-            all.push(project.interface(service)?.places().map_err(|error| error.to_string())?);
+            all.push(project.interface(service)?.placements().map_err(|error| error.to_string())?);
         }
         let first = all[0].clone();
         let here = first.values().all(|member| services.contains(&member.as_str()));
@@ -62,7 +62,7 @@ fn children_outlive_a_killed_and_a_frozen_container_and_go_back_to_it() {
     let project = three_services();
     let began = Instant::now();
     project.up();
-    meet(&project, &SERVICES);
+    wait_for_members(&project, &SERVICES);
     println!("three members in containers after {:?}", began.elapsed());
 
     let children: Vec<_> = (0..30).map(|at| format!("idle/{at}")).collect();
@@ -75,13 +75,13 @@ fn children_outlive_a_killed_and_a_frozen_container_and_go_back_to_it() {
     settled(&project, &["pogo-1", "pogo-3"], 30);
     println!("children of a killed container run elsewhere after {:?}", began.elapsed());
     docker(&["start", &project.container("pogo-2")]);
-    meet(&project, &SERVICES);
+    wait_for_members(&project, &SERVICES);
     assert_eq!(settled(&project, &SERVICES, 30), whole, "it has taken its children back");
 
     docker(&["pause", &project.container("pogo-3")]);
     settled(&project, &["pogo-1", "pogo-2"], 30);
     docker(&["unpause", &project.container("pogo-3")]);
-    meet(&project, &SERVICES);
+    wait_for_members(&project, &SERVICES);
     assert_eq!(settled(&project, &SERVICES, 30), whole, "each child runs where it should again");
 
     for service in SERVICES {
@@ -98,39 +98,39 @@ fn children_outlive_a_killed_and_a_frozen_container_and_go_back_to_it() {
     assert_eq!(docker(&exit), "0", "its children went elsewhere first");
     settled(&project, &["pogo-2", "pogo-3"], 30);
     project.down();
-    assert_eq!(project.remains(), "");
+    assert_eq!(project.leftovers(), "");
 }
 
 #[test]
 fn children_outlive_a_stop_of_all_containers() {
     let project = Project::new("docker-compose.yml", &SERVICES);
     project.up();
-    meet(&project, &SERVICES);
+    wait_for_members(&project, &SERVICES);
     let children: Vec<_> = (0..30).map(|at| format!("idle/{at}")).collect();
     project.interface("pogo-1").expect("it runs").start(&children);
     let containers = SERVICES.map(|service| project.container(service));
     let kill = ["kill", "--signal", "KILL"];
     docker(&kill.into_iter().chain(containers.iter().map(String::as_str)).collect::<Vec<_>>());
     project.up();
-    meet(&project, &SERVICES);
+    wait_for_members(&project, &SERVICES);
     settled(&project, &SERVICES, 30);
 }
 
 #[test]
 fn commands_of_the_manual_run_a_cluster_and_leave_nothing() {
     let project = three_services();
-    let blocks = readme::blocks("docs/agent.md", "## In containers");
+    let blocks = manual_commands::blocks("docs/agent.md", "## In containers");
     let [three, replicas] = &blocks[..] else { panic!("{blocks:?}") };
     let seen = project.paste(three);
     let listed: Vec<_> = seen.lines().filter(|line| line.starts_with("hello ")).collect();
     assert!(listed.len() >= 2, "{seen}");
     // The second block continues in the directory that the first one entered.
     project.paste(&format!("cd docker\n{replicas}"));
-    assert_eq!(project.remains(), "");
+    assert_eq!(project.leftovers(), "");
 }
 
 #[test]
-fn stranger_learns_nothing_without_the_token() {
+fn request_without_a_valid_token_is_rejected() {
     let project = three_services();
     project.up();
     let mut interface = eventually("it answers", WITHIN, || {

@@ -12,7 +12,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::http::Interface;
+use crate::http::ApiClient;
 
 /// Docker label that holds a resource's creation time in Unix seconds.
 const LABEL: &str = "pogo.test.started";
@@ -26,7 +26,7 @@ pub(super) struct Project {
     /// Name of the Compose file in the `docker` directory.
     file: &'static str,
     settings: BTreeMap<String, String>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Project {
@@ -38,14 +38,14 @@ impl Project {
         *made += 1;
         let started = seconds();
         remove_old(started);
-        let folder = tempfile::tempdir().expect("a folder");
-        said(Command::new(root().join("docker/prepare.sh")).arg(folder.path()));
-        let settings = fs::read_to_string(folder.path().join(".env")).expect("settings");
+        let dir = tempfile::tempdir().expect("a directory");
+        run_checked(Command::new(root().join("docker/prepare.sh")).arg(dir.path()));
+        let settings = fs::read_to_string(dir.path().join(".env")).expect("settings");
         let settings = settings.lines().filter_map(|line| line.split_once('='));
         let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        fs::write(folder.path().join("labels.yml"), labels(started, services)).expect("a file");
+        fs::write(dir.path().join("labels.yml"), labels(started, services)).expect("a file");
         let name = format!("pogo-test-{started}-{}-{made}", process::id());
-        Self { name, file, settings, folder }
+        Self { name, file, settings, dir }
     }
 
     /// Returns the image tag.
@@ -55,36 +55,36 @@ impl Project {
 
     /// Runs commands in a pseudo-terminal at the workspace root and returns the output.
     pub(super) fn paste(&self, commands: &str) -> String {
-        let files = format!("{}:{}", self.file, self.folder.path().join("labels.yml").display());
+        let files = format!("{}:{}", self.file, self.dir.path().join("labels.yml").display());
         let mut terminal = Command::new("script");
         terminal.args(["--quiet", "--return", "--command", &format!("set -e\n{commands}")]);
         terminal.arg("/dev/null").current_dir(root()).stdin(Stdio::null());
         terminal.env("COMPOSE_PROJECT_NAME", &self.name).env("COMPOSE_FILE", files);
-        said(self.set(&mut terminal))
+        run_checked(self.set(&mut terminal))
     }
 
     /// Starts all services.
     pub(super) fn up(&self) {
-        said(self.compose().args(["up", "-d"]));
+        run_checked(self.compose().args(["up", "-d"]));
     }
 
     /// Scales `service` to `replicas` containers.
     pub(super) fn scale(&self, service: &str, replicas: usize) {
-        said(self.compose().args(["up", "-d", "--scale", &format!("{service}={replicas}")]));
+        run_checked(self.compose().args(["up", "-d", "--scale", &format!("{service}={replicas}")]));
     }
 
     /// Stops a service as an operator would.
     pub(super) fn stop(&self, service: &str) {
-        said(self.compose().args(["stop", service]));
+        run_checked(self.compose().args(["stop", service]));
     }
 
     /// Stops and removes everything.
     pub(super) fn down(&self) {
-        said(self.compose().args(["down", "--volumes"]));
+        run_checked(self.compose().args(["down", "--volumes"]));
     }
 
     /// Returns the IDs of the project's remaining containers and networks.
-    pub(super) fn remains(&self) -> String {
+    pub(super) fn leftovers(&self) -> String {
         let label = format!("label=com.docker.compose.project={}", self.name);
         let containers = docker(&["ps", "--all", "--quiet", "--filter", &label]);
         containers + &docker(&["network", "ls", "--quiet", "--filter", &label])
@@ -98,16 +98,16 @@ impl Project {
     }
 
     /// Returns an API client for `service`. The port changes on every restart.
-    pub(super) fn interface(&self, service: &str) -> Result<Interface, String> {
+    pub(super) fn interface(&self, service: &str) -> Result<ApiClient, String> {
         self.interface_of(&self.container(service))
     }
 
     /// Returns an API client for the currently published port of `container`.
-    pub(super) fn interface_of(&self, container: &str) -> Result<Interface, String> {
+    pub(super) fn interface_of(&self, container: &str) -> Result<ApiClient, String> {
         let port = output(Command::new("docker").args(["port", container, "7900/tcp"]))?;
         let address = port.lines().next().unwrap_or_default();
         let address = address.parse().map_err(|error| format!("{container}, {port:?}: {error}"))?;
-        Ok(Interface { address, token: Some(self.settings["POGO_HTTP_TOKEN"].clone()) })
+        Ok(ApiClient { address, token: Some(self.settings["POGO_HTTP_TOKEN"].clone()) })
     }
 
     fn compose(&self) -> Command {
@@ -120,7 +120,7 @@ impl Project {
         };
         command.args(["--project-name", &self.name]);
         command.arg("--file").arg(root().join("docker").join(self.file));
-        command.arg("--file").arg(self.folder.path().join("labels.yml"));
+        command.arg("--file").arg(self.dir.path().join("labels.yml"));
         self.set(&mut command);
         command
     }
@@ -150,7 +150,7 @@ impl Drop for Project {
 
 /// Runs `docker` and returns its stdout.
 pub(super) fn docker(args: &[&str]) -> String {
-    said(Command::new("docker").args(args))
+    run_checked(Command::new("docker").args(args))
 }
 
 /// Returns a Compose override file that labels all resources with their creation time.
@@ -195,11 +195,11 @@ fn output(command: &mut Command) -> Result<String, String> {
         Ok(String::from_utf8_lossy(&output.stdout).trim_end().to_owned())
     } else {
         let args: Vec<_> = command.get_args().collect();
-        let complaint = String::from_utf8_lossy(&output.stderr);
-        Err(format!("{:?} {args:?}: {complaint}", command.get_program()))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        Err(format!("{:?} {args:?}: {stderr}", command.get_program()))
     }
 }
 
-fn said(command: &mut Command) -> String {
+fn run_checked(command: &mut Command) -> String {
     output(command).unwrap_or_else(|error| panic!("{error}"))
 }

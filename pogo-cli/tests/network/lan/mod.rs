@@ -59,7 +59,7 @@ impl Lan {
     }
 
     /// Partitions the network so that machines reach only their own side.
-    pub(crate) fn divide(&self, sides: &[&[usize]]) {
+    pub(crate) fn partition(&self, sides: &[&[usize]]) {
         let port = |side, at: &usize| format!("link set port{at} master side{side}");
         let side =
             |(side, machines)| Iterator::map(<[usize]>::iter(machines), move |at| port(side, at));
@@ -69,7 +69,7 @@ impl Lan {
     /// Restores full connectivity.
     pub(crate) fn heal(&self) {
         let all: Vec<_> = (0..self.machines.len()).collect();
-        self.divide(&[&all]);
+        self.partition(&[&all]);
     }
 }
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::*;
-use crate::{namespace::mortal, wait::eventually};
+use crate::{namespace::kill_with_parent, wait::eventually};
 
 /// Time after which a packet counts as dropped. Delivery normally takes microseconds.
 const SILENCE: Duration = Duration::from_millis(200);
@@ -45,21 +45,21 @@ fn arrives(sockets: &[UdpSocket], from: usize, to: usize) -> bool {
 }
 
 /// Asserts that datagrams are delivered for exactly the given `(from, to)` pairs.
-fn check(sockets: &[UdpSocket], ways: &[(usize, usize)]) {
-    for (from, to) in ways {
+fn check(sockets: &[UdpSocket], paths: &[(usize, usize)]) {
+    for (from, to) in paths {
         // A bridge needs a moment to start forwarding on a new port.
         eventually("a datagram arrives", Duration::from_secs(10), || {
             if arrives(sockets, *from, *to) { Ok(()) } else { Err((from, to)) }
         });
     }
     let all = (0..sockets.len()).flat_map(|from| (0..sockets.len()).map(move |to| (from, to)));
-    for (from, to) in all.filter(|way| way.0 != way.1 && !ways.contains(way)) {
+    for (from, to) in all.filter(|way| way.0 != way.1 && !paths.contains(way)) {
         assert!(!arrives(sockets, from, to), "from {from} to {to}");
     }
 }
 
 #[test]
-fn division_is_silent_both_ways_and_heals() {
+fn partition_drops_packets_in_both_directions_and_heals() {
     let lan = Lan::new(3);
     let sockets = sockets(&lan);
     let whole = [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)];
@@ -71,10 +71,10 @@ fn division_is_silent_both_ways_and_heals() {
         lan.machine(0).inside(|| TcpStream::connect((Lan::address(2), 7946)).expect("it listens"));
     let (mut accepted, _) = listener.accept().expect("a connection");
 
-    lan.divide(&[&[0, 1], &[2]]);
+    lan.partition(&[&[0, 1], &[2]]);
     check(&sockets, &[(0, 1), (1, 0)]);
     (&stream).write_all(b"late").expect("the sender notices nothing");
-    lan.divide(&[&[1], &[0], &[2]]);
+    lan.partition(&[&[1], &[0], &[2]]);
     check(&sockets, &[]);
 
     lan.heal();
@@ -86,17 +86,17 @@ fn division_is_silent_both_ways_and_heals() {
 }
 
 #[test]
-fn loss_takes_one_way_and_one_protocol_only() {
+fn packet_loss_affects_only_one_direction_and_protocol() {
     let lan = Lan::new(2);
     let sockets = sockets(&lan);
     check(&sockets, &[(0, 1), (1, 0)]);
 
-    let loss = lan.machine(0).lose_from(Lan::address(1), None);
+    let loss = lan.machine(0).drop_packets_from(Lan::address(1), None);
     check(&sockets, &[(0, 1)]);
     drop(loss);
     check(&sockets, &[(0, 1), (1, 0)]);
 
-    let _loss = lan.machine(0).lose_from(Lan::address(1), Some("udp"));
+    let _loss = lan.machine(0).drop_packets_from(Lan::address(1), Some("udp"));
     check(&sockets, &[(0, 1)]);
     let _listener =
         lan.machine(1).inside(|| TcpListener::bind((Lan::address(1), 80)).expect("free"));
@@ -107,7 +107,7 @@ fn loss_takes_one_way_and_one_protocol_only() {
 fn programs_and_namespaces_end_with_the_test() {
     let machine = Namespace::new();
     let holder = machine.pid();
-    let mut program = mortal("cat");
+    let mut program = kill_with_parent("cat");
     program.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut program = machine.start(program);
     program.stdin.as_mut().expect("a pipe").write_all(b"!").expect("it reads");

@@ -100,7 +100,7 @@ impl Processes {
         let alone: Vec<[usize; 1]> = cut.iter().map(|at| [*at]).collect();
         let sides: Vec<&[usize]> =
             std::iter::once(&whole[..]).chain(alone.iter().map(|side| &side[..])).collect();
-        self.lan.divide(&sides);
+        self.lan.partition(&sides);
     }
 }
 
@@ -136,7 +136,7 @@ impl Cluster for Processes {
 }
 
 #[test]
-fn members_that_are_cut_off_are_given_up_in_time_and_never_too_soon() {
+fn isolated_members_are_declared_failed_within_the_detection_bounds() {
     let cuts = |needs: &[Need]| needs.contains(&Need::Means(Means::CutOff));
     let report = run(&Machines, |case| cuts(case.needs));
     println!("{report}");

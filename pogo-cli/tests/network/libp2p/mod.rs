@@ -27,9 +27,9 @@ fn sees(machine: &Namespace, names: &[&str]) {
 
 #[test]
 fn two_machines_on_one_network_find_each_other_with_no_other_setting() {
-    let (lan, folder): (Lan, TempDir) = (Lan::new(3), tempfile::tempdir().expect("a folder"));
+    let (lan, dir): (Lan, TempDir) = (Lan::new(3), tempfile::tempdir().expect("a directory"));
     let start = |at: usize, name: &str, more: &str| {
-        let (base, url) = (folder.path().join(name), format!("libp2p://0.0.0.0?mdns=yes{more}"));
+        let (base, url) = (dir.path().join(name), format!("libp2p://0.0.0.0?mdns=yes{more}"));
         Agent::start(lan.machine(at), name, &url, [""; 0], &base)
     };
     let _one = start(0, "one", "");

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use super::{WITHIN, sees};
 use crate::{
     agent::{Agent, ask},
-    namespace::{Loss, Namespace},
+    namespace::{FirewallRule, Namespace},
     spans::Spans,
     wait::{eventually, throughout},
 };
@@ -28,7 +28,7 @@ struct Internet {
 struct Home {
     machine: Namespace,
     _router: Namespace,
-    _rules: Vec<Loss>,
+    _rules: Vec<FirewallRule>,
 }
 
 const RELAY: &str = "203.0.113.1";
@@ -79,18 +79,18 @@ struct Members {
     agents: Vec<Agent>,
     spans: Spans,
     internet: Internet,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 const NAMES: [&str; 3] = ["relay", "ann", "ben"];
 
 impl Members {
     fn new(internet: Internet) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::write(folder.path().join("psk"), "5e".repeat(32)).expect("a key");
-        let spans = Spans::of(NAMES.map(|name| base(folder.path(), name).with_extension("spans")));
-        let mut members = Self { agents: Vec::new(), spans, internet, folder };
-        let psk = members.folder.path().join("psk").display().to_string();
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join("psk"), "5e".repeat(32)).expect("a key");
+        let spans = Spans::of(NAMES.map(|name| base(dir.path(), name).with_extension("spans")));
+        let mut members = Self { agents: Vec::new(), spans, internet, dir };
+        let psk = members.dir.path().join("psk").display().to_string();
         let url = |more: &str| format!("libp2p://0.0.0.0:7947?psk={psk}&preset=local{more}");
         members.start(0, &url("&relay=serve"));
         sees(members.machine(0), &NAMES[..1]);
@@ -111,7 +111,7 @@ impl Members {
     }
 
     fn start(&mut self, at: usize, url: &str) {
-        let base = base(self.folder.path(), NAMES[at]);
+        let base = base(self.dir.path(), NAMES[at]);
         let spans = base.with_extension("spans");
         let args = [OsStr::new("--spans"), spans.as_os_str()];
         let agent = Agent::start(self.machine(at), NAMES[at], url, args, &base);
@@ -129,8 +129,8 @@ impl Members {
     }
 }
 
-fn base(folder: &Path, name: &str) -> PathBuf {
-    folder.join(name)
+fn base(dir: &Path, name: &str) -> PathBuf {
+    dir.join(name)
 }
 
 fn start_children(machine: &Namespace) -> BTreeSet<String> {
@@ -141,7 +141,7 @@ fn start_children(machine: &Namespace) -> BTreeSet<String> {
 }
 
 #[test]
-fn members_behind_two_routers_find_a_direct_way_and_outlive_their_relay() {
+fn members_behind_nat_connect_directly_and_outlive_their_relay() {
     let mut members = Members::new(Internet::new(""));
     let children = start_children(members.machine(1));
     members.run_on(&children, &[0, 1, 2]);
@@ -171,7 +171,7 @@ fn members_behind_two_routers_find_a_direct_way_and_outlive_their_relay() {
 }
 
 #[test]
-fn members_whose_routers_let_no_direct_way_through_work_together_over_the_relay() {
+fn members_behind_symmetric_nat_communicate_through_the_relay() {
     // A random external port for each connection defeats hole punching.
     let mut members = Members::new(Internet::new("--random-fully"));
     let children = start_children(members.machine(2));

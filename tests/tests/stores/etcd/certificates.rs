@@ -61,12 +61,12 @@ impl Authority {
 
 /// The key pair with which an etcd cluster signs and verifies JWT auth tokens.
 #[derive(Debug, Clone, Default)]
-pub(super) struct LoginKeys(Option<(String, String)>);
+pub(super) struct JwtKeys(Option<(String, String)>);
 
-impl LoginKeys {
+impl JwtKeys {
     /// Generates a key pair if `settings` enables JWT tokens.
     pub(super) fn new(settings: &Settings) -> Self {
-        Self(settings.login_lasts.map(|_| {
+        Self(settings.token_ttl.map(|_| {
             // RSA is the only key type that etcd can read in rcgen's output format.
             let key = KeyPair::generate_for(&PKCS_RSA_SHA256).expect("a key");
             (key.public_key_pem(), key.serialize_pem())
@@ -82,8 +82,8 @@ impl LoginKeys {
     }
 
     /// Returns the value for etcd's `--auth-token` option.
-    pub(super) fn setting(lasts: Duration, path: impl Fn(&str) -> String) -> String {
-        let (public, private, ttl) = (path("login.pub"), path("login.key"), lasts.as_secs());
+    pub(super) fn setting(duration: Duration, path: impl Fn(&str) -> String) -> String {
+        let (public, private, ttl) = (path("login.pub"), path("login.key"), duration.as_secs());
         format!("jwt,pub-key={public},priv-key={private},sign-method=RS256,ttl={ttl}s")
     }
 }

@@ -5,12 +5,12 @@ use std::{sync::Arc, time::Duration};
 use futures_util::future::join_all;
 
 use super::{
-    ETCD, EtcdServer, LoginKeys, Restored, Settings,
+    ETCD, EtcdServer, JwtKeys, Restored, Settings,
     gateway::burst,
+    quota::free_space,
     restore::{borrowed, restore},
-    space::make_room,
 };
-use crate::{bed::bed, machine::machines, proxy::Route, wait::eventually};
+use crate::{machine::machines, proxy::Route, support::shared_runtime, wait::eventually};
 
 /// Timeout for a leader election on a busy machine.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);
@@ -29,7 +29,7 @@ impl EtcdCluster {
 
     /// Starts a cluster with `settings` and waits until it is ready.
     pub(crate) async fn start_with(settings: Settings) -> Self {
-        let keys = LoginKeys::new(&settings);
+        let keys = JwtKeys::new(&settings);
         let machines = machines(&ETCD, 3).await;
         let names = (1..).map(|at| format!("etcd-{at}"));
         let each: Vec<_> = names.zip(machines).collect();
@@ -82,8 +82,8 @@ impl EtcdCluster {
     }
 
     /// Deletes the filler data and reclaims its space.
-    pub(crate) async fn make_room(&self) {
-        make_room(&borrowed(&self.servers)).await;
+    pub(crate) async fn free_space(&self) {
+        free_space(&borrowed(&self.servers)).await;
     }
 
     /// Hangs the leader's disk, waits for a new leader, and returns the old one.
@@ -93,7 +93,7 @@ impl EtcdCluster {
         // The leader blocks only when it syncs, so trigger a write.
         let others = self.servers.iter().filter(|server| !Arc::ptr_eq(server, &hung));
         for address in others.map(|server| server.operators_address()) {
-            bed().spawn(burst(address, 1, 1));
+            shared_runtime().spawn(burst(address, 1, 1));
         }
         self.leader().await;
         hung

@@ -12,7 +12,7 @@ use super::EtcdServer;
 /// A user with read and write access to Pogo's key prefix only.
 pub(crate) const USER: &str = "pogo";
 /// A user without permissions.
-pub(crate) const STRANGER: &str = "stranger";
+pub(crate) const UNPRIVILEGED_USER: &str = "stranger";
 /// The password of both test users.
 pub(crate) const PASSWORD: &str = "correct-horse";
 const ROOT_PASSWORD: &str = "battery-staple";
@@ -23,7 +23,7 @@ pub(super) struct Login(AtomicBool);
 
 impl EtcdServer {
     /// Runs `etcdctl` on the server's machine.
-    pub(crate) async fn etcdctl(&self, words: &[&str]) -> Result<String, String> {
+    pub(crate) async fn etcdctl(&self, args: &[&str]) -> Result<String, String> {
         let port = self.machine.binds().client;
         let port = port.rsplit_once(':').map_or("", |(_, port)| port);
         let mut all = vec!["etcdctl".to_owned()];
@@ -35,40 +35,40 @@ impl EtcdServer {
         if self.login.0.load(Ordering::Relaxed) {
             all.push(format!("--user=root:{ROOT_PASSWORD}"));
         }
-        all.extend(words.iter().map(|&word| word.to_owned()));
+        all.extend(args.iter().map(|&word| word.to_owned()));
         self.machine.run(&all).await
     }
 
-    pub(super) async fn does(&self, words: &[&str]) -> String {
-        self.etcdctl(words).await.unwrap_or_else(|error| panic!("{error}"))
+    pub(super) async fn admin(&self, args: &[&str]) -> String {
+        self.etcdctl(args).await.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    pub(super) async fn json(&self, words: &[&str]) -> Value {
-        let said = self.does(&[words, &["--write-out=json"]].concat()).await;
-        serde_json::from_str(&said).unwrap_or_else(|error| panic!("{error}: {said}"))
+    pub(super) async fn json(&self, args: &[&str]) -> Value {
+        let text = self.admin(&[args, &["--write-out=json"]].concat()).await;
+        serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
     }
 
     pub(crate) async fn put(&self, key: &str, value: &str) {
-        self.does(&["put", key, value]).await;
+        self.admin(&["put", key, value]).await;
     }
 
     pub(crate) async fn get(&self, key: &str) -> String {
-        self.does(&["get", "--print-value-only", key]).await
+        self.admin(&["get", "--print-value-only", key]).await
     }
 
     pub(crate) async fn delete(&self, key: &str) {
-        self.does(&["del", key]).await;
+        self.admin(&["del", key]).await;
     }
 
     /// Returns the keys that start with `prefix`.
     pub(crate) async fn keys(&self, prefix: &str) -> Vec<String> {
-        let keys = self.does(&["get", "--prefix", "--keys-only", prefix]).await;
+        let keys = self.admin(&["get", "--prefix", "--keys-only", prefix]).await;
         keys.lines().filter(|key| !key.is_empty()).map(str::to_owned).collect()
     }
 
     /// Returns the IDs of all leases.
     pub(crate) async fn leases(&self) -> BTreeSet<String> {
-        let list = self.does(&["lease", "list"]).await;
+        let list = self.admin(&["lease", "list"]).await;
         // The first line holds the lease count.
         list.lines().skip(1).map(str::to_owned).collect()
     }
@@ -86,7 +86,7 @@ impl EtcdServer {
 
     /// Compacts the history up to the current revision.
     pub(crate) async fn compact(&self) {
-        self.does(&["compact", &self.revision().await.to_string()]).await;
+        self.admin(&["compact", &self.revision().await.to_string()]).await;
     }
 
     /// Returns the total size of keys and values under `prefix` for keys that satisfy `counts`.
@@ -99,19 +99,19 @@ impl EtcdServer {
         sizes.map(|(key, value)| (key.len() + value.len()) as u64).sum()
     }
 
-    /// Creates the users `root`, [`USER`] and [`STRANGER`], and enables authentication.
+    /// Creates the users `root`, [`USER`] and [`UNPRIVILEGED_USER`], and enables authentication.
     pub(crate) async fn enable_login(&self) {
-        for words in [
+        for args in [
             ["user", "add", &format!("root:{ROOT_PASSWORD}")].as_slice(),
             &["user", "grant-role", "root", "root"],
             &["role", "add", USER],
             &["role", "grant-permission", USER, "--prefix=true", "readwrite", "/pogo/"],
             &["user", "add", &format!("{USER}:{PASSWORD}")],
             &["user", "grant-role", USER, USER],
-            &["user", "add", &format!("{STRANGER}:{PASSWORD}")],
+            &["user", "add", &format!("{UNPRIVILEGED_USER}:{PASSWORD}")],
             &["auth", "enable"],
         ] {
-            self.does(words).await;
+            self.admin(args).await;
         }
         self.login.0.store(true, Ordering::Relaxed);
     }
@@ -119,7 +119,7 @@ impl EtcdServer {
     /// Grants or revokes the permissions of [`USER`].
     pub(crate) async fn set_rights(&self, granted: bool) {
         let verb = if granted { "grant-role" } else { "revoke-role" };
-        self.does(&["user", verb, USER, USER]).await;
+        self.admin(&["user", verb, USER, USER]).await;
     }
 }
 

@@ -41,8 +41,8 @@ impl HungDisk {
         let mut hung = Self(strace);
         eventually("strace holds the server", WITHIN, || {
             if hung.0.try_wait().expect("it is a child").is_some() {
-                let said = hung.0.stderr.take().map(io::read_to_string);
-                panic!("strace held nothing; for a server in a container it takes root: {said:?}");
+                let text = hung.0.stderr.take().map(io::read_to_string);
+                panic!("strace held nothing; for a server in a container it takes root: {text:?}");
             }
             ready(is_held(process))
         })

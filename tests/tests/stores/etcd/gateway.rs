@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{EtcdServer, PASSWORD, USER};
-use crate::bed::on_bed;
+use crate::support::on_shared_runtime;
 
 /// The key reserved for filler writes.
 pub(super) const KEY: &str = "filler";
@@ -25,7 +25,7 @@ pub(super) async fn burst(server: SocketAddr, writes: usize, bytes: usize) -> us
     let value = "AAAA".repeat(bytes.div_ceil(3));
     let body = format!(r#"{{"key":"{KEY_BASE64}","value":"{value}"}}"#);
     let shares = (0..CONNECTIONS).map(|at| (writes + at) / CONNECTIONS).filter(|share| *share > 0);
-    let taken = shares.map(|share| on_bed(one_after_the_other(server, body.clone(), share)));
+    let taken = shares.map(|share| on_shared_runtime(pipelined_puts(server, body.clone(), share)));
     join_all(taken).await.into_iter().map(Result::unwrap_or_default).sum()
 }
 
@@ -45,7 +45,7 @@ impl EtcdServer {
     /// Sends a POST request and returns the raw response, including headers.
     async fn post(&self, path: &str, login: Option<&str>, body: &str) -> String {
         let (server, request) = (self.operators_address(), request(path, login, true, body));
-        let answer: std::io::Result<Vec<u8>> = on_bed(async move {
+        let answer: std::io::Result<Vec<u8>> = on_shared_runtime(async move {
             let mut stream = TcpStream::connect(server).await?;
             stream.write_all(request.as_bytes()).await?;
             let mut answer = Vec::new();
@@ -72,11 +72,7 @@ impl EtcdServer {
     }
 }
 
-async fn one_after_the_other(
-    server: SocketAddr,
-    body: String,
-    count: usize,
-) -> std::io::Result<usize> {
+async fn pipelined_puts(server: SocketAddr, body: String, count: usize) -> std::io::Result<usize> {
     let mut stream = TcpStream::connect(server).await?;
     let (mut from, mut to) = stream.split();
     let requests = async {

@@ -8,8 +8,8 @@ mod cluster;
 mod ctl;
 mod disk;
 mod gateway;
+mod quota;
 mod restore;
-mod space;
 
 use std::{
     net::SocketAddr,
@@ -27,24 +27,24 @@ use tokio::{
     time::Instant,
 };
 
-use self::{certificates::LoginKeys, ctl::Login, disk::HungDisk};
+use self::{certificates::JwtKeys, ctl::Login, disk::HungDisk};
 pub(crate) use self::{
     certificates::{Authority, Identity},
     cluster::EtcdCluster,
-    ctl::{PASSWORD, STRANGER, USER},
+    ctl::{PASSWORD, UNPRIVILEGED_USER, USER},
     restore::Restored,
 };
 use crate::{
-    bed::on_bed,
     machine::{Engine, Machine, Ports, Targets, machines},
     proxy::{Proxy, Route},
+    support::on_shared_runtime,
     wait::eventually,
 };
 
 pub(crate) static ETCD: Engine = Engine {
     name: "etcd",
     command: &["etcd", "--config-file"],
-    last_words: &[],
+    trailing_args: &[],
     settings: "etcd.json",
     ports: Ports { client: 2379, metrics: 2381, peer: 2380 },
 };
@@ -63,7 +63,7 @@ pub(crate) struct Settings {
     /// Storage quota in bytes. The server rejects writes once it is reached.
     pub(crate) quota_bytes: Option<u64>,
     /// If set, auth tokens are JWTs with this lifetime.
-    pub(crate) login_lasts: Option<Duration>,
+    pub(crate) token_ttl: Option<Duration>,
 }
 
 /// A server's TLS certificates and client authentication settings.
@@ -96,7 +96,7 @@ pub(crate) struct EtcdServer {
     hung: Mutex<Option<HungDisk>>,
     machine: Box<dyn Machine>,
     settings: Settings,
-    login_keys: LoginKeys,
+    jwt_keys: JwtKeys,
     /// The value of etcd's `initial-cluster` setting.
     peers: String,
     targets: Targets,
@@ -119,7 +119,7 @@ impl EtcdServer {
     pub(crate) async fn start_with(settings: Settings) -> Arc<Self> {
         let machine = machines(&ETCD, 1).await.pop().expect("one");
         let peers = format!("etcd=http://{}", machine.binds().peer_outside);
-        let keys = LoginKeys::new(&settings);
+        let keys = JwtKeys::new(&settings);
         let server = Self::on(machine, "etcd".to_owned(), peers, settings, keys).await;
         server.start_again().await;
         Arc::new(server)
@@ -131,14 +131,14 @@ impl EtcdServer {
         name: String,
         peers: String,
         settings: Settings,
-        login_keys: LoginKeys,
+        jwt_keys: JwtKeys,
     ) -> Self {
         let targets = Targets::default();
         Self {
             name,
             machine,
             settings,
-            login_keys,
+            jwt_keys,
             peers,
             front: Proxy::before(&targets.client).await,
             metrics: Proxy::before(&targets.metrics).await,
@@ -238,8 +238,8 @@ impl EtcdServer {
     }
 
     /// Partitions the server from its peers, or heals the partition. Clients can still connect.
-    pub(crate) async fn set_divided(&self, is_divided: bool) {
-        self.machine.set_divided(is_divided).await;
+    pub(crate) async fn set_partitioned(&self, is_partitioned: bool) {
+        self.machine.set_partitioned(is_partitioned).await;
     }
 
     /// Restarts the server with an empty data directory.
@@ -292,14 +292,14 @@ impl EtcdServer {
             Ok(String::from_utf8_lossy(&answer).into_owned())
         };
         let asking = tokio::time::timeout(Duration::from_secs(2), asking);
-        let answer: Result<std::io::Result<String>, _> = on_bed(asking).await;
+        let answer: Result<std::io::Result<String>, _> = on_shared_runtime(asking).await;
         let answer = answer.map_err(|_late| "no answer from etcd's metrics".to_owned())?;
         answer.map_err(|error| format!("etcd's metrics: {error}"))
     }
 
     fn files(&self) -> Vec<(String, Vec<u8>)> {
         let mut files = vec![(ETCD.settings.to_owned(), self.config().to_string().into_bytes())];
-        files.extend(self.login_keys.files());
+        files.extend(self.jwt_keys.files());
         if let Some(tls) = &self.settings.tls {
             let mut add = |name: &str, pem: &str| files.push((name.to_owned(), pem.into()));
             add("server.crt", &tls.identity.cert);
@@ -314,7 +314,7 @@ impl EtcdServer {
         files
     }
 
-    fn data_folder(&self, data: u32) -> String {
+    fn data_dir(&self, data: u32) -> String {
         self.machine.path(&format!("data-{data}"))
     }
 
@@ -328,7 +328,7 @@ impl EtcdServer {
         let clients = format!("{}://{}", self.scheme(), binds.client);
         let mut config = json!({
             "name": self.name,
-            "data-dir": self.data_folder(self.data.load(Ordering::Relaxed)),
+            "data-dir": self.data_dir(self.data.load(Ordering::Relaxed)),
             "listen-client-urls": clients,
             "advertise-client-urls": clients,
             "listen-metrics-urls": format!("http://{}", binds.metrics),
@@ -349,8 +349,9 @@ impl EtcdServer {
         if let Some(bytes) = self.settings.quota_bytes {
             config["quota-backend-bytes"] = bytes.into();
         }
-        if let Some(lasts) = self.settings.login_lasts {
-            config["auth-token"] = LoginKeys::setting(lasts, |file| self.machine.path(file)).into();
+        if let Some(duration) = self.settings.token_ttl {
+            config["auth-token"] =
+                JwtKeys::setting(duration, |file| self.machine.path(file)).into();
         }
         if let Some(tls) = &self.settings.tls {
             let mut security = json!({

@@ -17,31 +17,32 @@ pub(crate) struct Restored {
     /// Reuses the cluster token and addresses, which preserves the cluster ID.
     pub(crate) keeps_id: bool,
     /// Bumps the revision above all earlier ones and compacts the history.
-    pub(crate) is_raised: bool,
+    pub(crate) bumps_revision: bool,
 }
 
 impl Restored {
     /// A new cluster ID and the snapshot's revision, as etcd's manual recommends.
-    pub(crate) const ADVISED: Self = Self { keeps_id: false, is_raised: false };
+    pub(crate) const NEW_ID: Self = Self { keeps_id: false, bumps_revision: false };
     /// The same cluster ID and the snapshot's revision.
-    pub(crate) const ALIKE: Self = Self { keeps_id: true, is_raised: false };
+    pub(crate) const SAME_ID: Self = Self { keeps_id: true, bumps_revision: false };
     /// A new cluster ID and a bumped revision, as recommended for stores with watchers.
-    pub(crate) const RAISED: Self = Self { keeps_id: false, is_raised: true };
+    pub(crate) const BUMPED: Self = Self { keeps_id: false, bumps_revision: true };
     /// The same cluster ID and a bumped revision, so that neither reveals the data loss.
-    pub(crate) const UNNOTICED: Self = Self { keeps_id: true, is_raised: true };
-    pub(crate) const ALL: [Self; 4] = [Self::ADVISED, Self::ALIKE, Self::RAISED, Self::UNNOTICED];
+    pub(crate) const SAME_ID_BUMPED: Self = Self { keeps_id: true, bumps_revision: true };
+    pub(crate) const ALL: [Self; 4] =
+        [Self::NEW_ID, Self::SAME_ID, Self::BUMPED, Self::SAME_ID_BUMPED];
 }
 
 impl EtcdServer {
     /// Takes a snapshot, replacing any earlier one.
     pub(crate) async fn back_up(&self) {
         let snapshot = self.machine.path(SNAPSHOT);
-        self.does(&["snapshot", "save", &snapshot]).await;
+        self.admin(&["snapshot", "save", &snapshot]).await;
     }
 
     /// Restores the snapshot under a new cluster ID.
     pub(crate) async fn restore(&self) {
-        self.restore_as(Restored::ADVISED).await;
+        self.restore_as(Restored::NEW_ID).await;
     }
 
     pub(crate) async fn restore_as(&self, restored: Restored) {
@@ -52,13 +53,13 @@ impl EtcdServer {
     async fn unpack(&self, data: u32, token: &str) {
         let peer = format!("http://{}", self.machine.binds().peer_outside);
         let snapshot = self.machine.path(SNAPSHOT);
-        let folder = self.data_folder(data);
-        let words = [
+        let dir = self.data_dir(data);
+        let args = [
             "snapshot",
             "restore",
             &snapshot,
             "--data-dir",
-            &folder,
+            &dir,
             "--name",
             &self.name,
             "--initial-cluster",
@@ -68,7 +69,7 @@ impl EtcdServer {
             "--initial-cluster-token",
             token,
         ];
-        self.does(&words).await;
+        self.admin(&args).await;
     }
 }
 
@@ -78,7 +79,7 @@ pub(super) async fn restore(servers: &[&EtcdServer], source: &EtcdServer, restor
     let data = source.data.load(Ordering::Relaxed) + 1;
     let id_from = if restored.keeps_id { source.id_from.load(Ordering::Relaxed) } else { data };
     let token = if id_from == 0 { TOKEN.to_owned() } else { format!("restored-{id_from}") };
-    hand_out(servers, source);
+    distribute_snapshot(servers, source);
     for server in servers {
         server.unpack(data, &token).await;
     }
@@ -89,7 +90,7 @@ pub(super) async fn restore(servers: &[&EtcdServer], source: &EtcdServer, restor
     }
     join_all(servers.iter().map(|server| server.launch_closed())).await;
     join_all(servers.iter().map(|server| server.ready())).await;
-    if restored.is_raised {
+    if restored.bumps_revision {
         source.raise_above(seen).await;
     }
     for server in servers {
@@ -98,7 +99,7 @@ pub(super) async fn restore(servers: &[&EtcdServer], source: &EtcdServer, restor
 }
 
 /// Copies `source`'s snapshot to the other servers.
-fn hand_out(servers: &[&EtcdServer], source: &EtcdServer) {
+fn distribute_snapshot(servers: &[&EtcdServer], source: &EtcdServer) {
     let others: Vec<_> = servers.iter().filter(|server| !std::ptr::eq(**server, source)).collect();
     if others.is_empty() {
         return;

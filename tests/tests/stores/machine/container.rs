@@ -22,10 +22,10 @@ use testcontainers::{
 };
 use tokio::{process::Command, sync::OnceCell};
 
-use super::{Binds, Engine, Machine, Reached};
+use super::{Binds, Endpoints, Engine, Machine};
 use crate::{
-    bed::{bed, on_bed, output, seconds},
-    folders::folder,
+    support::{on_shared_runtime, output, seconds, shared_runtime},
+    temp_dirs::temp_dir,
 };
 
 /// Docker label that identifies the test run that created a resource.
@@ -34,7 +34,7 @@ const STARTED_LABEL: &str = "pogo.stores.started";
 /// Age after which a resource is considered a leftover of a killed test run.
 const OLD_SECONDS: u64 = 3600;
 /// Mount point of the server's configuration and data inside the container.
-const FOLDER: &str = "/pogo";
+const DIR: &str = "/pogo";
 /// Timeout for removing a container at the end of a test.
 const REMOVED_WITHIN: Duration = Duration::from_secs(30);
 /// Maximum number of retries for pausing a container.
@@ -54,7 +54,7 @@ pub(super) struct Container {
     engine: &'static Engine,
     name: String,
     image: String,
-    folder: TempDir,
+    dir: TempDir,
     network: Option<Arc<Network>>,
     made: Mutex<Option<Arc<ContainerAsync<GenericImage>>>>,
 }
@@ -68,7 +68,7 @@ impl Container {
             engine,
             name: fresh_name(),
             image: image.clone(),
-            folder: folder(),
+            dir: temp_dir(),
             network: network.clone(),
             made: Mutex::default(),
         };
@@ -83,7 +83,7 @@ impl Container {
         let (name, tag) = self.image.rsplit_once(':').unwrap_or((&self.image, "latest"));
         let mut request = GenericImage::new(name, tag)
             .with_container_name(&self.name)
-            .with_mount(Mount::bind_mount(self.folder.path().display().to_string(), FOLDER))
+            .with_mount(Mount::bind_mount(self.dir.path().display().to_string(), DIR))
             // Run as the current user so that the test can read and remove the server's files.
             .with_user(format!("{}:{}", getuid().as_raw(), getgid().as_raw()))
             .with_cmd(self.engine.command(self.path(self.engine.settings)))
@@ -105,12 +105,12 @@ impl Container {
 
     async fn make(&self) -> Arc<ContainerAsync<GenericImage>> {
         let request = self.request();
-        let made = on_bed(request.start()).await;
+        let made = on_shared_runtime(request.start()).await;
         let made = Arc::new(made.unwrap_or_else(|error| panic!("no container: {error}")));
         *self.made.lock().expect("no panic under this lock") = Some(Arc::clone(&made));
         if self.network.is_some() {
             // Clients use a separate network, which stays connected during a partition.
-            said(["network", "connect", "bridge", &self.name]).await;
+            docker_output(["network", "connect", "bridge", &self.name]).await;
         }
         made
     }
@@ -131,39 +131,39 @@ impl Machine for Container {
     }
 
     fn path(&self, file: &str) -> String {
-        format!("{FOLDER}/{file}")
+        format!("{DIR}/{file}")
     }
 
-    fn folder(&self) -> &Path {
-        self.folder.path()
+    fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
-    async fn start(&self, files: &[(String, Vec<u8>)]) -> Reached {
+    async fn start(&self, files: &[(String, Vec<u8>)]) -> Endpoints {
         for (file, content) in files {
             self.write(file, content);
         }
         let container = match self.made() {
             None => self.make().await,
             Some(made) => {
-                said(["start", &self.name]).await;
+                docker_output(["start", &self.name]).await;
                 made
             }
         };
         let ports = self.engine.ports;
-        on_bed(async move {
+        on_shared_runtime(async move {
             let [client, metrics] = [ports.client, ports.metrics].map(async |port| {
                 let port = container.get_host_port_ipv4(port.tcp()).await.expect("it is published");
                 SocketAddr::from((Ipv4Addr::LOCALHOST, port))
             });
-            Reached { client: client.await, metrics: metrics.await }
+            Endpoints { client: client.await, metrics: metrics.await }
         })
         .await
     }
 
     async fn kill(&self) {
-        said(["kill", "--signal", "KILL", &self.name]).await;
+        docker_output(["kill", "--signal", "KILL", &self.name]).await;
         // `docker kill` returns before the container has exited.
-        said(["wait", &self.name]).await;
+        docker_output(["wait", &self.name]).await;
     }
 
     async fn process(&self) -> u32 {
@@ -173,7 +173,7 @@ impl Machine for Container {
 
     async fn set_paused(&self, is_paused: bool) {
         let container = self.made().expect("it was started");
-        let done = on_bed(async move {
+        let done = on_shared_runtime(async move {
             let mut tries = 0;
             loop {
                 let done =
@@ -193,21 +193,21 @@ impl Machine for Container {
         done.await.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    async fn run(&self, words: &[String]) -> Result<String, String> {
-        let words = words.iter().map(String::as_str);
-        docker(["exec", "--env", "ETCDCTL_API=3", &self.name].into_iter().chain(words)).await
+    async fn run(&self, args: &[String]) -> Result<String, String> {
+        let args = args.iter().map(String::as_str);
+        docker(["exec", "--env", "ETCDCTL_API=3", &self.name].into_iter().chain(args)).await
     }
 
     async fn log(&self) -> String {
         let Some(container) = self.made() else { return String::new() };
-        let log = on_bed(async move { container.stderr_to_vec().await }).await;
+        let log = on_shared_runtime(async move { container.stderr_to_vec().await }).await;
         String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
     }
 
-    async fn set_divided(&self, is_divided: bool) {
+    async fn set_partitioned(&self, is_partitioned: bool) {
         let network = &self.network.as_ref().expect("it has peers").0;
-        let verb = if is_divided { "disconnect" } else { "connect" };
-        said(["network", verb, network, &self.name]).await;
+        let verb = if is_partitioned { "disconnect" } else { "connect" };
+        docker_output(["network", verb, network, &self.name]).await;
     }
 }
 
@@ -218,7 +218,7 @@ impl Drop for Container {
         // Remove the container on the shared runtime, and wait so that it is gone before the test
         // ends.
         let (done, is_done) = mpsc::channel();
-        bed().spawn(async move {
+        shared_runtime().spawn(async move {
             drop(container);
             let _ = done.send(());
         });
@@ -235,8 +235,17 @@ impl Network {
         let name = fresh_name();
         let run = format!("{RUN_LABEL}={}", *RUN);
         let started = format!("{STARTED_LABEL}={}", seconds());
-        said(["network", "create", "--internal", "--label", &run, "--label", &started, &name])
-            .await;
+        docker_output([
+            "network",
+            "create",
+            "--internal",
+            "--label",
+            &run,
+            "--label",
+            &started,
+            &name,
+        ])
+        .await;
         Self(name)
     }
 }
@@ -259,8 +268,8 @@ async fn image(engine: &Engine) -> String {
     }
     let images = IMAGES.get_or_init(|| async {
         remove_old().await;
-        let said = output(Command::new(root().join("scripts/stores.sh"))).await;
-        said.unwrap_or_else(|error| panic!("no images: {error}"))
+        let docker_output = output(Command::new(root().join("scripts/stores.sh"))).await;
+        docker_output.unwrap_or_else(|error| panic!("no images: {error}"))
     });
     let images = images.await;
     let image = images.lines().find_map(|line| line.strip_prefix(&variable)?.strip_prefix('='));
@@ -288,12 +297,12 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_path_buf()
 }
 
-async fn docker<'a>(words: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
+async fn docker<'a>(args: impl IntoIterator<Item = &'a str>) -> Result<String, String> {
     let mut command = Command::new("docker");
-    command.args(words);
+    command.args(args);
     output(command).await
 }
 
-async fn said<const N: usize>(words: [&str; N]) -> String {
-    docker(words).await.unwrap_or_else(|error| panic!("{error}"))
+async fn docker_output<const N: usize>(args: [&str; N]) -> String {
+    docker(args).await.unwrap_or_else(|error| panic!("{error}"))
 }

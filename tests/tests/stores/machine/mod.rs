@@ -18,7 +18,7 @@ pub(crate) struct Engine {
     pub(crate) name: &'static str,
     /// The program and the arguments that precede the configuration file.
     pub(crate) command: &'static [&'static str],
-    pub(crate) last_words: &'static [&'static str],
+    pub(crate) trailing_args: &'static [&'static str],
     /// Name of the configuration file.
     pub(crate) settings: &'static str,
     /// Ports used inside a container.
@@ -36,16 +36,16 @@ pub(crate) struct Ports {
 impl Engine {
     /// Returns the full command line for the configuration file `settings`.
     fn command(&self, settings: String) -> Vec<String> {
-        let words = self.command.iter().map(|word| (*word).to_owned());
-        let last = self.last_words.iter().map(|word| (*word).to_owned());
-        words.chain([settings]).chain(last).collect()
+        let args = self.command.iter().map(|word| (*word).to_owned());
+        let last = self.trailing_args.iter().map(|word| (*word).to_owned());
+        args.chain([settings]).chain(last).collect()
     }
 
     /// Returns whether `POGO_<NAME>`, or else `POGO_ETCD`, selects a local process.
     fn is_process(&self) -> bool {
         let variable = format!("POGO_{}", self.name.to_uppercase());
-        let said = env::var(&variable).or_else(|_| env::var("POGO_ETCD"));
-        match said.as_deref() {
+        let text = env::var(&variable).or_else(|_| env::var("POGO_ETCD"));
+        match text.as_deref() {
             Ok("process") => true,
             Ok("container") | Err(_) => false,
             Ok(other) => panic!("{variable} is {other:?}: say \"container\" or \"process\""),
@@ -63,20 +63,20 @@ pub(crate) trait Machine: Debug + Send + Sync {
     fn path(&self, file: &str) -> String;
 
     /// Returns the server's directory as the test sees it.
-    fn folder(&self) -> &Path;
+    fn dir(&self) -> &Path;
 
     /// Reads a file from the server's directory.
     fn read(&self, file: &str) -> Vec<u8> {
-        fs::read(self.folder().join(file)).expect("the file is there")
+        fs::read(self.dir().join(file)).expect("the file is there")
     }
 
     /// Writes a file to the server's directory.
     fn write(&self, file: &str, content: &[u8]) {
-        fs::write(self.folder().join(file), content).expect("a file");
+        fs::write(self.dir().join(file), content).expect("a file");
     }
 
     /// Writes `files` and starts the server, which must not be running.
-    async fn start(&self, files: &[(String, Vec<u8>)]) -> Reached;
+    async fn start(&self, files: &[(String, Vec<u8>)]) -> Endpoints;
 
     /// Kills the server with SIGKILL.
     async fn kill(&self);
@@ -88,13 +88,13 @@ pub(crate) trait Machine: Debug + Send + Sync {
     async fn set_paused(&self, is_paused: bool);
 
     /// Runs a command on the server's machine and returns its stdout.
-    async fn run(&self, words: &[String]) -> Result<String, String>;
+    async fn run(&self, args: &[String]) -> Result<String, String>;
 
     /// Returns the server's log.
     async fn log(&self) -> String;
 
     /// Partitions the server from its peers, or heals the partition. Clients can still connect.
-    async fn set_divided(&self, is_divided: bool);
+    async fn set_partitioned(&self, is_partitioned: bool);
 }
 
 /// A server's listen and advertised addresses, as `host:port`.
@@ -108,7 +108,7 @@ pub(crate) struct Binds {
 
 /// The addresses at which the test can reach a running server.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Reached {
+pub(crate) struct Endpoints {
     pub(crate) client: SocketAddr,
     pub(crate) metrics: SocketAddr,
 }
@@ -135,7 +135,7 @@ pub(crate) struct Targets {
 
 impl Targets {
     /// Makes a started server reachable for administration only.
-    pub(crate) fn set_closed(&self, reached: Reached) {
+    pub(crate) fn set_closed(&self, reached: Endpoints) {
         self.operators.set(Some(reached.client));
         self.metrics.set(Some(reached.metrics));
     }

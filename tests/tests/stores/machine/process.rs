@@ -14,17 +14,17 @@ use pogo_conformance::free_address;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::{Binds, Engine, Machine, Reached};
+use super::{Binds, Endpoints, Engine, Machine};
 use crate::{
-    bed::output,
-    folders::{PID, folder},
+    support::output,
+    temp_dirs::{PID, temp_dir},
 };
 
 /// A server process and its directory. Both are cleaned up on drop.
 #[derive(Debug)]
 pub(super) struct LocalProcess {
     engine: &'static Engine,
-    folder: TempDir,
+    dir: TempDir,
     client: SocketAddr,
     metrics: SocketAddr,
     peer: SocketAddr,
@@ -34,7 +34,7 @@ pub(super) struct LocalProcess {
 impl LocalProcess {
     pub(super) fn new(engine: &'static Engine) -> Self {
         let [client, metrics, peer] = [(); 3].map(|()| free_address().expect("a free port"));
-        Self { engine, folder: folder(), client, metrics, peer, child: Mutex::default() }
+        Self { engine, dir: temp_dir(), client, metrics, peer, child: Mutex::default() }
     }
 
     fn signal(&self, signal: Signal) {
@@ -56,30 +56,30 @@ impl Machine for LocalProcess {
     }
 
     fn path(&self, file: &str) -> String {
-        self.folder.path().join(file).to_str().expect("a path that is text").to_owned()
+        self.dir.path().join(file).to_str().expect("a path that is text").to_owned()
     }
 
-    fn folder(&self) -> &Path {
-        self.folder.path()
+    fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
-    async fn start(&self, files: &[(String, Vec<u8>)]) -> Reached {
+    async fn start(&self, files: &[(String, Vec<u8>)]) -> Endpoints {
         for (file, content) in files {
             self.write(file, content);
         }
         let log = fs::OpenOptions::new().create(true).append(true).open(self.path("log"));
         let log = log.expect("a log");
-        let words = self.engine.command(self.path(self.engine.settings));
-        let child = Command::new(&words[0])
-            .args(&words[1..])
+        let args = self.engine.command(self.path(self.engine.settings));
+        let child = Command::new(&args[0])
+            .args(&args[1..])
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a log"))
             .stderr(log)
             .spawn();
-        let child = child.unwrap_or_else(|error| panic!("{} is needed: {error}", words[0]));
+        let child = child.unwrap_or_else(|error| panic!("{} is needed: {error}", args[0]));
         fs::write(self.path(PID), child.id().to_string()).expect("a file");
         *self.child.lock().expect("no panic under this lock") = Some(child);
-        Reached { client: self.client, metrics: self.metrics }
+        Endpoints { client: self.client, metrics: self.metrics }
     }
 
     async fn kill(&self) {
@@ -98,10 +98,10 @@ impl Machine for LocalProcess {
         self.signal(if is_paused { Signal::STOP } else { Signal::CONT });
     }
 
-    async fn run(&self, words: &[String]) -> Result<String, String> {
-        let (program, words) = words.split_first().expect("a program");
+    async fn run(&self, args: &[String]) -> Result<String, String> {
+        let (program, args) = args.split_first().expect("a program");
         let mut command = tokio::process::Command::new(program);
-        command.args(words).env("ETCDCTL_API", "3");
+        command.args(args).env("ETCDCTL_API", "3");
         output(command).await
     }
 
@@ -109,8 +109,8 @@ impl Machine for LocalProcess {
         fs::read_to_string(self.path("log")).unwrap_or_default()
     }
 
-    async fn set_divided(&self, _: bool) {
-        panic!("processes of one machine cannot be divided: this test needs containers");
+    async fn set_partitioned(&self, _: bool) {
+        panic!("processes of one machine cannot be partitioned: this test needs containers");
     }
 }
 

@@ -48,7 +48,7 @@ async fn user_with_the_rights_of_the_manual_takes_part() {
 }
 
 #[tokio::test]
-async fn who_may_not_is_told_what_to_do() {
+async fn authentication_and_permission_errors_give_a_remedy() {
     let server = with_user("~{pogo:* -@all +ping").await;
     let to = || config(&[server.endpoint()]);
     let wrong = refused(to().credentials(USER, "incorrect-donkey")).await;
@@ -61,21 +61,21 @@ async fn who_may_not_is_told_what_to_do() {
 async fn member_without_a_password_is_told_to_give_one() {
     let lines = vec!["user other on >other ~* +@all".to_owned()];
     let server = RedisServer::start_with(Settings { lines, ..Settings::default() }).await;
-    server.does(&["acl", "setuser", "default", "resetpass", ">secret"]).await;
+    server.admin(&["acl", "setuser", "default", "resetpass", ">secret"]).await;
     let text = refused(config(&[server.endpoint()])).await;
     assert!(text.contains("POGO_REDIS_PASSWORD"), "{text}");
 }
 
 #[tokio::test]
-async fn server_that_deletes_keys_is_refused() {
+async fn server_with_an_eviction_policy_is_rejected() {
     let server = RedisServer::start().await;
-    server.does(&["config", "set", "maxmemory-policy", "allkeys-lru"]).await;
+    server.admin(&["config", "set", "maxmemory-policy", "allkeys-lru"]).await;
     let text = refused(config(&[server.endpoint()])).await;
     assert!(text.contains("allkeys-lru") && text.contains("noeviction"), "{text}");
 }
 
 #[tokio::test]
-async fn server_that_says_nothing_of_itself_is_taken() {
+async fn server_that_denies_info_and_config_is_accepted() {
     let server = with_user("~{pogo:* +@all -info -config").await;
     let config = config(&[server.endpoint()]).credentials(USER, PASSWORD);
     let backend = std::sync::Arc::new(RedisMembership::new(config));
@@ -83,10 +83,10 @@ async fn server_that_says_nothing_of_itself_is_taken() {
 }
 
 #[tokio::test]
-async fn replica_and_node_of_a_cluster_are_told_from_a_primary() {
+async fn replica_is_rejected_and_a_listed_primary_is_used() {
     let (primary, replica) = (RedisServer::start().await, RedisServer::start().await);
-    let [host, port] = primary.place().await;
-    replica.does(&["replicaof", &host, &port]).await;
+    let [host, port] = primary.host_and_port().await;
+    replica.admin(&["replicaof", &host, &port]).await;
     let text = refused(config(&[replica.endpoint()])).await;
     assert!(text.contains("replica") && text.contains("redis+sentinel://"), "{text}");
     // Given several endpoints, the backend picks the one that accepts writes.
@@ -105,7 +105,7 @@ async fn unreachable_host_is_named() {
 }
 
 #[tokio::test]
-async fn both_sides_encrypt_or_none_does() {
+async fn tls_misconfiguration_errors_give_a_remedy() {
     let authority = Authority::new("ours");
     let tls = Some((authority.issue("redis"), authority.pem.clone()));
     let server = RedisServer::start_with(Settings { tls, ..Settings::default() }).await;
@@ -121,12 +121,12 @@ async fn both_sides_encrypt_or_none_does() {
 }
 
 #[tokio::test]
-async fn node_of_a_cluster_is_found_whoever_is_asked() {
+async fn slot_owner_is_found_through_any_cluster_node() {
     let lines = vec!["cluster-enabled yes".to_owned()];
     let settings = || Settings { lines: lines.clone(), ..Settings::default() };
     let (has, asks) =
         (RedisServer::start_with(settings()).await, RedisServer::start_with(settings()).await);
-    has.does(&["cluster", "addslotsrange", "0", "16383"]).await;
+    has.admin(&["cluster", "addslotsrange", "0", "16383"]).await;
     has.serves_cluster().await;
     asks.meets(&has).await;
     let plain = refused(config(&[asks.endpoint()])).await;

@@ -17,11 +17,11 @@ use tokio::sync::Mutex;
 
 use super::{PASSWORD, RedisServer, Settings, USER, config};
 use crate::{
-    bed::on_bed,
+    conformance_harness::{Kind, SLACK, Server, Store, means},
     etcd::Authority,
     members::WITHIN,
     proxy::Route,
-    suite::{Kind, SLACK, Server, Store, means},
+    support::on_shared_runtime,
     wait::eventually,
 };
 
@@ -101,42 +101,46 @@ impl Server for RedisServer {
         backend
     }
 
-    async fn way(&self) -> Route {
+    async fn new_route(&self) -> Route {
         self.route().await
     }
 
-    async fn end(&self) {
+    async fn kill_server(&self) {
         self.kill().await;
     }
 
-    async fn begin_again(&self) {
+    async fn restart_server(&self) {
         self.start_again().await;
     }
 
-    async fn lose_all(&self) {
+    async fn wipe_data(&self) {
         self.wipe().await;
     }
 
-    async fn take_copy(&self) {
+    async fn take_backup(&self) {
         self.back_up().await;
     }
 
-    async fn put_copy_back(&self) {
+    async fn restore_backup(&self) {
         self.restore().await;
     }
 
     /// Discards the changes by trimming the change log.
-    async fn lose_news(self: Arc<Self>, cluster: ClusterName, routes: Vec<Arc<Route>>) {
+    async fn discard_unread_changes(
+        self: Arc<Self>,
+        cluster: ClusterName,
+        routes: Vec<Arc<Route>>,
+    ) {
         let logs = self.keys(&format!("{{pogo:{cluster}}}*:log")).await;
         let log = logs.first().expect("a log").clone();
         let before = self.length(&log).await;
-        drop(tokio::spawn(on_bed(async move {
+        drop(tokio::spawn(on_shared_runtime(async move {
             eventually("something is written", WITHIN, || async {
                 let now = self.length(&log).await;
                 if now > before { Ok(()) } else { Err(now) }
             })
             .await;
-            self.does(&["xtrim", &log, "maxlen", "0"]).await;
+            self.admin(&["xtrim", &log, "maxlen", "0"]).await;
             for route in routes {
                 route.break_connections();
                 route.reconnect();
@@ -152,7 +156,7 @@ impl Server for RedisServer {
     async fn reported_bytes(&self, cluster: &ClusterName) -> u64 {
         let mut bytes = 0;
         for key in self.keys(&format!("{{pogo:{cluster}}}*said*")).await {
-            let usage = self.does(&["memory", "usage", &key, "samples", "0"]).await;
+            let usage = self.admin(&["memory", "usage", &key, "samples", "0"]).await;
             bytes += usage.parse::<u64>().expect("a number");
         }
         bytes

@@ -12,7 +12,10 @@ use tokio::time::Instant;
 
 use super::{RedisServer, Settings, process};
 use crate::{
-    members::{Member, TTL, Told, WITHIN, all_are_degraded, all_recover, all_work, nobody_is_lost},
+    members::{
+        Member, Observed, TTL, WITHIN, all_are_degraded, all_recover, all_work,
+        assert_no_member_lost,
+    },
     proxy::Route,
     wait::eventually,
 };
@@ -46,27 +49,27 @@ pub(super) async fn claim(member: &Member, key: &str) -> u64 {
 pub(super) async fn all_come_back<const N: usize>(members: [Member; N]) -> Vec<Member> {
     let members = join_all(members.into_iter().map(Member::back)).await;
     for member in &members {
-        member.sees("all members again", |told| told.up.len() == N).await;
+        member.sees("all members again", |observed| observed.up.len() == N).await;
     }
     all_work(&members).await;
     members
 }
 
 #[tokio::test]
-async fn server_that_stood_still_for_four_lease_times_ends_no_stay() {
+async fn sessions_survive_a_server_pause_of_four_ttls() {
     let server = RedisServer::start().await;
     let members: [Member; 3] = members(&server, "pause").await;
     let token = claim(&members[0], "one").await;
     server.set_paused(true).await;
     all_are_degraded(&members).await;
-    nobody_is_lost(&members, TTL * 4).await;
+    assert_no_member_lost(&members, TTL * 4).await;
     server.set_paused(false).await;
     all_recover(&members).await;
     assert_eq!(claim(&members[0], "one").await, token);
 }
 
 #[tokio::test]
-async fn server_that_is_killed_and_kept_its_data_ends_no_stay() {
+async fn sessions_survive_a_server_restart_with_persistence() {
     let server = RedisServer::start().await;
     let members: [Member; 3] = members(&server, "restart").await;
     let token = claim(&members[0], "one").await;
@@ -80,26 +83,26 @@ async fn server_that_is_killed_and_kept_its_data_ends_no_stay() {
 /// Loses data twice: by a restart without persistence, and by `FLUSHALL` while members are
 /// connected.
 #[tokio::test]
-async fn members_put_back_what_a_server_has_forgotten() {
-    let settings = Settings { forgets: true, ..Settings::default() };
+async fn members_detect_server_data_loss_and_tokens_increase() {
+    let settings = Settings { no_persistence: true, ..Settings::default() };
     let server = RedisServer::start_with(settings).await;
     let mut members: [Member; 3] = members(&server, "forgets").await;
     members[0].writes("kept", "by members").await;
     for member in &members {
         let key = Key::new("kept");
-        member.sees("what was written", |told| told.shared.contains_key(&key)).await;
+        member.sees("what was written", |observed| observed.shared.contains_key(&key)).await;
     }
     let mut token = claim(&members[0], "one").await;
     for flush in [false, true] {
         if flush {
-            server.does(&["flushall"]).await;
+            server.admin(&["flushall"]).await;
         } else {
             server.kill().await;
             server.start_again().await;
         }
         let back = all_come_back(members).await;
         for member in &back {
-            assert_eq!(member.told().resets, [true], "it is to put back what it knows");
+            assert_eq!(member.observed().resets, [true], "it is to put back what it knows");
         }
         let next = claim(&back[0], "one").await;
         assert!(next > token, "{next} after {token}");
@@ -109,37 +112,37 @@ async fn members_put_back_what_a_server_has_forgotten() {
 }
 
 #[tokio::test]
-async fn full_server_takes_nothing_new_and_ends_no_stay() {
+async fn full_server_rejects_new_records_and_keeps_sessions() {
     let server = RedisServer::start().await;
     let members: [Member; 3] = members(&server, "full").await;
-    server.does(&["config", "set", "maxmemory", "1mb"]).await;
+    server.admin(&["config", "set", "maxmemory", "1mb"]).await;
     let put = members[0].record("new", "value");
     let error = members[0].records.put(vec![put]).await.expect_err("there is no room").to_string();
     assert!(error.contains("maxmemory") && error.contains("OOM"), "{error}");
-    members[0].sees("that it is full", Told::is_degraded).await;
-    nobody_is_lost(&members, TTL * 2).await;
+    members[0].sees("that it is full", Observed::is_degraded).await;
+    assert_no_member_lost(&members, TTL * 2).await;
     members[1].publishes("report", b"it runs").await;
-    server.does(&["config", "set", "maxmemory", "0"]).await;
+    server.admin(&["config", "set", "maxmemory", "0"]).await;
     all_recover(&members).await;
 }
 
 #[tokio::test]
-async fn log_that_is_cut_under_its_readers_costs_no_news() {
+async fn reader_misses_no_change_if_the_log_is_emptied() {
     let server = RedisServer::start().await;
     let members: [Member; 2] = members(&server, "cut").await;
     let [log] = &server.keys("*:log").await[..] else { panic!("one log") };
     members[1].route.as_ref().expect("its own").cut_off();
     members[0].writes("unheard", "value").await;
-    server.does(&["xtrim", log, "maxlen", "0"]).await;
+    server.admin(&["xtrim", log, "maxlen", "0"]).await;
     members[1].route.as_ref().expect("its own").reconnect();
     let key = Key::new("unheard");
-    members[1].sees("what was written", |told| told.shared.contains_key(&key)).await;
+    members[1].sees("what was written", |observed| observed.shared.contains_key(&key)).await;
     all_recover(&members).await;
 }
 
 /// Only the sequence number of the next entry reveals the gap.
 #[tokio::test]
-async fn log_that_is_cut_and_goes_on_costs_no_news() {
+async fn reader_misses_no_change_if_the_log_has_a_gap() {
     let server = RedisServer::start().await;
     let [writer, reader] = members(&server, "gap").await;
     let [log] = &server.keys("*:log").await[..] else { panic!("one log") };
@@ -150,21 +153,23 @@ async fn log_that_is_cut_and_goes_on_costs_no_news() {
     for key in keys {
         writer.writes(key, "value").await;
     }
-    server.does(&["xtrim", log, "maxlen", "1"]).await;
+    server.admin(&["xtrim", log, "maxlen", "1"]).await;
     route.reconnect();
-    let knows = |told: &Told, key: &str| told.shared.contains_key(&Key::new(key));
-    reader.sees("all that was written", |told| keys.iter().all(|key| knows(told, key))).await;
+    let knows = |observed: &Observed, key: &str| observed.shared.contains_key(&Key::new(key));
+    reader
+        .sees("all that was written", |observed| keys.iter().all(|key| knows(observed, key)))
+        .await;
 }
 
 /// Simulates a clock jump by changing the last server time that the Lua scripts stored.
 #[tokio::test]
-async fn clock_of_the_server_that_steps_ends_no_stay() {
+async fn sessions_survive_server_clock_jumps() {
     let server = RedisServer::start().await;
     let members: [Member; 3] = members(&server, "clock").await;
     let [meta] = &server.keys("*:test:meta").await[..] else { panic!("one scope") };
     for hours in [-7_200_000, 7_200_000] {
-        server.does(&["hincrby", meta, "wall", &hours.to_string()]).await;
-        nobody_is_lost(&members, TTL * 2).await;
+        server.admin(&["hincrby", meta, "wall", &hours.to_string()]).await;
+        assert_no_member_lost(&members, TTL * 2).await;
     }
     all_recover(&members).await;
     // Leases still expire on time afterwards.
@@ -172,7 +177,7 @@ async fn clock_of_the_server_that_steps_ends_no_stay() {
     let name = dies.me.name.clone();
     drop(dies);
     let down = (name, DownReason::Failed);
-    lives.sees_within(TTL * 2, "its end", |told| told.down.contains(&down)).await;
+    lives.sees_within(TTL * 2, "its end", |observed| observed.down.contains(&down)).await;
 }
 
 /// Redis expires keys by random sampling, so many unrelated keys would delay expiry based on key
@@ -182,7 +187,7 @@ async fn keys_of_other_programs_do_not_delay_the_end_of_a_lease() {
     let server = RedisServer::start().await;
     let fill =
         "for n = 1, 300000 do redis.call('SET', 'other:' .. n, 'x', 'EX', 3600 + n % 600) end";
-    server.does(&["eval", fill, "0"]).await;
+    server.admin(&["eval", fill, "0"]).await;
     let members: [Member; 3] = members(&server, "many").await;
     let [dies, lives, other] = members;
     let down = (dies.me.name.clone(), DownReason::Failed);
@@ -190,7 +195,7 @@ async fn keys_of_other_programs_do_not_delay_the_end_of_a_lease() {
     let left = deadline.since(dies.now());
     let dropped = Instant::now();
     drop(dies);
-    lives.sees("its end", |told| told.down.contains(&down)).await;
+    lives.sees("its end", |observed| observed.down.contains(&down)).await;
     let late = dropped.elapsed().saturating_sub(left);
     record_latency("Redis reports an expired lease", late, Duration::from_secs(1));
     drop(other);
@@ -208,7 +213,7 @@ async fn log_takes_a_bounded_part_of_the_memory() {
         assert_eq!(outcome, [PutOutcome::Applied]);
     }
     let [log] = &server.keys("*:log").await[..] else { panic!("one log") };
-    let usage: u64 = server.does(&["memory", "usage", log]).await.parse().expect("a number");
+    let usage: u64 = server.admin(&["memory", "usage", log]).await.parse().expect("a number");
     assert!(usage < 90 << 20, "{usage} bytes");
     all_recover(&members).await;
 }
@@ -228,12 +233,12 @@ async fn no_call_of_a_member_with_ten_thousand_children_holds_up_the_server() {
     const CHILDREN: usize = 10_000;
     const ROUNDS: usize = 8;
     let server = RedisServer::start().await;
-    server.does(&["config", "set", "slowlog-log-slower-than", "20000"]).await;
+    server.admin(&["config", "set", "slowlog-log-slower-than", "20000"]).await;
     let mut always: Option<BTreeSet<String>> = None;
     for round in 0..ROUNDS {
         let members: [Member; 2] = members(&server, &format!("slow-{round}")).await;
         let [leaves, stays] = members;
-        server.does(&["slowlog", "reset"]).await;
+        server.admin(&["slowlog", "reset"]).await;
         let keys: Vec<Key> = (0..CHILDREN).map(|it| Key::new(format!("child/{it}"))).collect();
         let report = |key: &Key| OwnedUpdate { key: key.clone(), value: Some(vec![7; 100].into()) };
         leaves.presence.publish(keys.iter().map(report).collect()).await.expect("it is there");
@@ -243,11 +248,11 @@ async fn no_call_of_a_member_with_ten_thousand_children_holds_up_the_server() {
         leaves.claims.as_ref().expect("it has claims").acquire(&keys).await.expect("they are free");
         let another = process(&[server.endpoint()]);
         let late = Member::join(&another, &format!("slow-{round}"), "late").await;
-        late.sees("all records", |told| told.shared.len() == CHILDREN).await;
+        late.sees("all records", |observed| observed.shared.len() == CHILDREN).await;
         leaves.presence.leave().await.expect("it is there");
         let down = (leaves.me.name.clone(), DownReason::Left);
-        stays.sees("that it left", |told| told.down.contains(&down)).await;
-        let slow = slow_calls(&server.does(&["slowlog", "get", "1000"]).await);
+        stays.sees("that it left", |observed| observed.down.contains(&down)).await;
+        let slow = slow_calls(&server.admin(&["slowlog", "get", "1000"]).await);
         let both =
             always.map_or_else(|| slow.clone(), |it| it.intersection(&slow).cloned().collect());
         if both.is_empty() {
@@ -261,7 +266,7 @@ async fn no_call_of_a_member_with_ten_thousand_children_holds_up_the_server() {
 /// An idle member may write nothing for days. The keys used to detect data loss must not expire in
 /// that time.
 #[tokio::test]
-async fn nothing_of_a_calm_member_runs_out_and_all_of_a_dead_cluster_does() {
+async fn lease_renewal_extends_key_expiry_for_an_idle_member() {
     let server = RedisServer::start().await;
     let members: [Member; 1] = members(&server, "calm").await;
     claim(&members[0], "one").await;
@@ -269,11 +274,11 @@ async fn nothing_of_a_calm_member_runs_out_and_all_of_a_dead_cluster_does() {
     let keys = server.keys("*").await;
     let stays = |key: &&String| !["epoch", "shared", "meta"].iter().any(|it| key.ends_with(it));
     for key in keys.iter().filter(stays) {
-        server.does(&["pexpire", key, "60000"]).await;
+        server.admin(&["pexpire", key, "60000"]).await;
     }
     eventually("a renewal gives each of them its whole time again", WITHIN, || async {
         for key in keys.iter().filter(stays) {
-            let left: i64 = server.does(&["pttl", key]).await.parse().expect("a number");
+            let left: i64 = server.admin(&["pttl", key]).await.parse().expect("a number");
             if left < 3_600_000 {
                 return Err(format!("{key}: {left} ms"));
             }

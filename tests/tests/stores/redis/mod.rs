@@ -5,8 +5,8 @@
 mod access;
 mod conformance;
 mod faults;
-mod places;
 mod sentinel;
+mod topologies;
 
 use std::{
     fmt::Write as _,
@@ -34,7 +34,7 @@ const COMMAND: &[&str] = &["sh", "-c", "exec redis-server \"$0\" \"$@\""];
 static REDIS: Engine = Engine {
     name: "redis",
     command: COMMAND,
-    last_words: &[],
+    trailing_args: &[],
     settings: "redis.conf",
     ports: Ports { client: 6379, metrics: 6380, peer: 6381 },
 };
@@ -47,7 +47,7 @@ pub(crate) const PASSWORD: &str = "a password";
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Settings {
     /// Disables persistence.
-    pub(crate) forgets: bool,
+    pub(crate) no_persistence: bool,
     /// If set, requires mutual TLS with this server identity and CA certificate.
     pub(crate) tls: Option<(Identity, String)>,
     /// Extra lines for `redis.conf`.
@@ -107,7 +107,7 @@ impl RedisServer {
         let reached = self.machine.start(&files).await;
         self.targets.set_closed(reached);
         eventually("redis is ready", READY_WITHIN, || async {
-            match self.asks(&["ping"]).await {
+            match self.redis_cli(&["ping"]).await {
                 Ok(answer) if answer == "PONG" => Ok(()),
                 Ok(answer) => Err(answer),
                 Err(why) => Err(format!("{why}; {}", self.machine.log().await)),
@@ -116,7 +116,7 @@ impl RedisServer {
         .await;
         if self.is_restored.swap(false, Ordering::Relaxed) {
             // Enabling the append-only file writes the restored data to it.
-            self.does(&["config", "set", "appendonly", "yes"]).await;
+            self.admin(&["config", "set", "appendonly", "yes"]).await;
         }
         self.targets.open();
     }
@@ -142,7 +142,7 @@ impl RedisServer {
 
     /// Takes an RDB backup, replacing any earlier one.
     pub(crate) async fn back_up(&self) {
-        self.does(&["save"]).await;
+        self.admin(&["save"]).await;
         let copy = self.machine.read(&self.dump());
         self.machine.write("backup.rdb", &copy);
     }
@@ -162,7 +162,7 @@ impl RedisServer {
     }
 
     /// Runs a command through `redis-cli`.
-    pub(crate) async fn asks(&self, words: &[&str]) -> Result<String, String> {
+    pub(crate) async fn redis_cli(&self, args: &[&str]) -> Result<String, String> {
         let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
         let port = address.port().to_string();
         let mut command = vec!["redis-cli", "-h", "127.0.0.1", "-p", &port];
@@ -171,7 +171,7 @@ impl RedisServer {
             let [cert, key, ca] = &files;
             command.extend(["--tls", "--cert", cert, "--key", key, "--cacert", ca]);
         }
-        command.extend(words);
+        command.extend(args);
         let command: Vec<String> = command.into_iter().map(ToOwned::to_owned).collect();
         let answer = self.machine.run(&command).await?;
         // `redis-cli` exits with 0 even if the server returns an error.
@@ -179,25 +179,25 @@ impl RedisServer {
         if refuses.iter().any(|it| answer.starts_with(it)) { Err(answer) } else { Ok(answer) }
     }
 
-    pub(crate) async fn does(&self, words: &[&str]) -> String {
-        self.asks(words).await.unwrap_or_else(|error| panic!("{words:?}: {error}"))
+    pub(crate) async fn admin(&self, args: &[&str]) -> String {
+        self.redis_cli(args).await.unwrap_or_else(|error| panic!("{args:?}: {error}"))
     }
 
     /// Returns the number of entries in the stream `log`.
     pub(crate) async fn length(&self, log: &str) -> u64 {
-        self.does(&["xlen", log]).await.parse().expect("a number")
+        self.admin(&["xlen", log]).await.parse().expect("a number")
     }
 
     /// Returns the keys that match `pattern`.
     pub(crate) async fn keys(&self, pattern: &str) -> Vec<String> {
-        let keys = self.does(&["--scan", "--pattern", pattern]).await;
+        let keys = self.admin(&["--scan", "--pattern", pattern]).await;
         keys.lines().map(ToOwned::to_owned).collect()
     }
 
     /// Waits until this Redis Cluster node reports `cluster_state:ok`.
     pub(crate) async fn serves_cluster(&self) {
         eventually("the cluster is whole", READY_WITHIN, || async {
-            let info = self.does(&["cluster", "info"]).await;
+            let info = self.admin(&["cluster", "info"]).await;
             if info.contains("cluster_state:ok") { Ok(()) } else { Err(info) }
         })
         .await;
@@ -205,13 +205,13 @@ impl RedisServer {
 
     /// Joins the cluster of another node.
     pub(crate) async fn meets(&self, other: &Self) {
-        let [host, port] = other.place().await;
-        self.does(&["cluster", "meet", &host, &port]).await;
+        let [host, port] = other.host_and_port().await;
+        self.admin(&["cluster", "meet", &host, &port]).await;
         self.serves_cluster().await;
     }
 
     /// Returns the host and port that other servers and redirected clients use.
-    pub(crate) async fn place(&self) -> [String; 2] {
+    pub(crate) async fn host_and_port(&self) -> [String; 2] {
         let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
         let host = if address.ip().is_unspecified() {
             let ask = ["sh", "-c", "hostname -i"].map(ToOwned::to_owned);
@@ -227,26 +227,26 @@ impl RedisServer {
         let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
         let data = self.data.load(Ordering::Relaxed);
         let (mut text, path) = (String::new(), |file: &str| self.machine.path(file));
-        let appends = !self.settings.forgets && !self.is_restored.load(Ordering::Relaxed);
+        let appends = !self.settings.no_persistence && !self.is_restored.load(Ordering::Relaxed);
         let port = if self.settings.tls.is_some() { "tls-port" } else { "port" };
-        let mut say = |line: String| writeln!(text, "{line}").expect("it fits");
-        say(format!("bind {}", address.ip()));
-        say(format!("{port} {}", address.port()));
+        let mut add_line = |line: String| writeln!(text, "{line}").expect("it fits");
+        add_line(format!("bind {}", address.ip()));
+        add_line(format!("{port} {}", address.port()));
         if let Some((_, _)) = &self.settings.tls {
-            say("port 0".to_owned());
-            say(format!("tls-cert-file {}", path("server.crt")));
-            say(format!("tls-key-file {}", path("server.key")));
-            say(format!("tls-ca-cert-file {}", path("ca.crt")));
+            add_line("port 0".to_owned());
+            add_line(format!("tls-cert-file {}", path("server.crt")));
+            add_line(format!("tls-key-file {}", path("server.key")));
+            add_line(format!("tls-ca-cert-file {}", path("ca.crt")));
         }
-        say("protected-mode no".to_owned());
-        say(format!("dir {}", path("")));
-        say(format!("dbfilename {}", self.dump()));
-        say("save \"\"".to_owned());
-        say(format!("appendonly {}", if appends { "yes" } else { "no" }));
-        say("appendfsync always".to_owned());
-        say(format!("appenddirname changes-{data}"));
+        add_line("protected-mode no".to_owned());
+        add_line(format!("dir {}", path("")));
+        add_line(format!("dbfilename {}", self.dump()));
+        add_line("save \"\"".to_owned());
+        add_line(format!("appendonly {}", if appends { "yes" } else { "no" }));
+        add_line("appendfsync always".to_owned());
+        add_line(format!("appenddirname changes-{data}"));
         for line in &self.settings.lines {
-            say(line.clone());
+            add_line(line.clone());
         }
         text
     }

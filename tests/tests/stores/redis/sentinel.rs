@@ -17,7 +17,7 @@ use crate::{
 static SENTINEL: Engine = Engine {
     name: "redis",
     command: COMMAND,
-    last_words: &["--sentinel"],
+    trailing_args: &["--sentinel"],
     settings: "sentinel.conf",
     ports: Ports { client: 26379, metrics: 26380, peer: 26381 },
 };
@@ -35,7 +35,7 @@ pub(super) struct Sentinel {
 impl Sentinel {
     pub(super) async fn of(primary: &RedisServer) -> Self {
         let machine = machines(&SENTINEL, 1).await.pop().expect("one");
-        let [host, port] = primary.place().await;
+        let [host, port] = primary.host_and_port().await;
         let address = machine.binds().client;
         let (bind, own) = address.rsplit_once(':').expect("an address");
         let text = format!(
@@ -60,9 +60,9 @@ impl Sentinel {
     /// Waits until Sentinel discovers the replica. It polls the primary every ten seconds.
     pub(super) async fn knows_replica_of(&self, primary: &RedisServer) {
         eventually("the sentinel knows the replica", FAILOVER, || async {
-            let [host, port] = primary.place().await;
-            let words = ["sentinel", "replicas", MASTER];
-            let known = self.asks(&words).await;
+            let [host, port] = primary.host_and_port().await;
+            let args = ["sentinel", "replicas", MASTER];
+            let known = self.redis_cli(&args).await;
             let is_of = known.contains(&host) && known.contains(&format!("master-port\n{port}"));
             if is_of && known.contains("master-link-status\nok") { Ok(()) } else { Err(known) }
         })
@@ -70,27 +70,27 @@ impl Sentinel {
     }
 
     /// Waits until `replica` is promoted to primary.
-    pub(super) async fn puts_in_place(&self, replica: &RedisServer) {
+    pub(super) async fn wait_for_promotion(&self, replica: &RedisServer) {
         eventually("the replica takes over", FAILOVER, || async {
-            let role = replica.does(&["role"]).await;
+            let role = replica.admin(&["role"]).await;
             if role.starts_with("master") { Ok(()) } else { Err(role) }
         })
         .await;
     }
 
-    async fn asks(&self, words: &[&str]) -> String {
+    async fn redis_cli(&self, args: &[&str]) -> String {
         let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
         let port = address.port().to_string();
         let command = ["redis-cli", "-h", "127.0.0.1", "-p", &port];
-        let command = command.iter().chain(words).map(|word| (*word).to_owned());
+        let command = command.iter().chain(args).map(|word| (*word).to_owned());
         let command: Vec<String> = command.collect();
         self.machine.run(&command).await.unwrap_or_default()
     }
 }
 
-pub(super) async fn is_in_step(replica: &RedisServer) {
+pub(super) async fn wait_for_replication(replica: &RedisServer) {
     eventually("the replica is in step", FAILOVER, || async {
-        let role = replica.does(&["role"]).await;
+        let role = replica.admin(&["role"]).await;
         if role.contains("connected") { Ok(()) } else { Err(role) }
     })
     .await;
@@ -98,39 +98,39 @@ pub(super) async fn is_in_step(replica: &RedisServer) {
 
 /// The primary crashes before its last acknowledged write is replicated.
 #[tokio::test]
-async fn what_a_failover_loses_is_put_back_by_members() {
+async fn members_detect_writes_lost_in_a_failover() {
     let (primary, replica) = (RedisServer::start().await, RedisServer::start().await);
-    let [host, port] = primary.place().await;
-    replica.does(&["replicaof", &host, &port]).await;
-    is_in_step(&replica).await;
+    let [host, port] = primary.host_and_port().await;
+    replica.admin(&["replicaof", &host, &port]).await;
+    wait_for_replication(&replica).await;
     let sentinel = Sentinel::of(&primary).await;
     let mut members = Vec::new();
     for name in ["ash", "birch", "cedar"] {
         members.push(Member::join(&sentinel.backend(), "failover", name).await);
     }
     for member in &members {
-        member.sees("all members", |told| told.up.len() == 3).await;
+        member.sees("all members", |observed| observed.up.len() == 3).await;
     }
     let before = claim(&members[0], "one").await;
     sentinel.knows_replica_of(&primary).await;
     replica.set_paused(true).await;
     // Close the replication link so that the write is not buffered in the replica's socket.
-    primary.does(&["client", "kill", "type", "replica"]).await;
+    primary.admin(&["client", "kill", "type", "replica"]).await;
     members[0].writes("last", "word").await;
     let last = Key::new("last");
     for member in &members {
-        member.sees("the last word", |told| told.shared.contains_key(&last)).await;
+        member.sees("the last word", |observed| observed.shared.contains_key(&last)).await;
     }
     primary.kill().await;
     replica.set_paused(false).await;
-    sentinel.puts_in_place(&replica).await;
+    sentinel.wait_for_promotion(&replica).await;
     let members = join_all(members.into_iter().map(Member::back)).await;
     for member in &members {
-        member.sees("all members again", |told| told.up.len() == 3).await;
+        member.sees("all members again", |observed| observed.up.len() == 3).await;
     }
     all_work(&members).await;
     let after = claim(&members[0], "one").await;
     assert!(after > before, "{after} after {before}");
     // The backend only reports the rollback. Restoring the records is the supervisor's job.
-    assert!(members.iter().all(|it| it.told().resets == [true]), "{members:?}");
+    assert!(members.iter().all(|it| it.observed().resets == [true]), "{members:?}");
 }

@@ -10,8 +10,8 @@ use std::{
 use rustix::process::Signal;
 
 use crate::{
-    namespace::mortal,
-    processes::{below, send},
+    namespace::kill_with_parent,
+    processes::{descendants, send},
     wait::eventually,
 };
 
@@ -26,7 +26,7 @@ struct Container {
 
 impl Container {
     fn start() -> Self {
-        let mut command = mortal("unshare");
+        let mut command = kill_with_parent("unshare");
         command.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
         command.arg(env!("CARGO_BIN_EXE_pogo"));
         command.args(["agent", "--json", "--http", "127.0.0.1:0", "--backend", "memory://x"]);
@@ -35,14 +35,14 @@ impl Container {
         let output = outside.stdout.take().expect("a pipe");
         BufReader::new(output).read_line(&mut line).expect("a line of the agent");
         assert!(line.contains("ready"), "its standard output is passed on: {line:?}");
-        let [first, agent] = below(&[outside.id()])[..] else { panic!("two processes") };
+        let [first, agent] = descendants(&[outside.id()])[..] else { panic!("two processes") };
         Self { outside, first, agent }
     }
 
     fn exit_code(&mut self) -> Option<i32> {
         eventually("the container ends", WITHIN, || {
             let ended = self.outside.try_wait().expect("its state");
-            ended.ok_or_else(|| below(&[self.first]))
+            ended.ok_or_else(|| descendants(&[self.first]))
         })
         .code()
     }
@@ -56,20 +56,20 @@ impl Drop for Container {
 }
 
 #[test]
-fn first_process_of_a_container_buries_orphans_and_ends_as_its_agent_does() {
+fn container_init_reaps_orphans_and_forwards_the_exit_code() {
     let mut container = Container::start();
     // A command run in the container, such as a health check, can leave an orphan behind.
     let script = "sleep 1 & echo";
     let target = container.first.to_string();
-    let mut visitor = mortal("nsenter");
+    let mut visitor = kill_with_parent("nsenter");
     visitor.args(["--target", &target, "--pid", "--mount", "sh", "-c", script]);
     assert!(visitor.stdout(Stdio::null()).status().expect("nsenter, of util-linux").success());
     let orphans = || {
-        let all = below(&[container.first]).into_iter().filter(|it| *it != container.agent);
+        let all = descendants(&[container.first]).into_iter().filter(|it| *it != container.agent);
         all.filter_map(|it| fs::read_to_string(format!("/proc/{it}/stat")).ok()).collect::<Vec<_>>()
     };
     assert_eq!(orphans().len(), 1);
-    eventually("the orphan is buried", WITHIN, || {
+    eventually("the orphan is reaped", WITHIN, || {
         let orphans = orphans();
         if orphans.is_empty() { Ok(()) } else { Err(orphans) }
     });

@@ -1,7 +1,7 @@
 //! Prints benchmark results as a table or as JSON.
 
 /// A results table with one row per metric and one column per child count.
-pub(crate) struct Figures {
+pub(crate) struct Results {
     layer: &'static str,
     json: bool,
     rows: Vec<Row>,
@@ -13,7 +13,7 @@ struct Row {
     values: Vec<(usize, f64)>,
 }
 
-impl Figures {
+impl Results {
     pub(crate) const fn new(layer: &'static str, json: bool) -> Self {
         Self { layer, json, rows: Vec::new() }
     }

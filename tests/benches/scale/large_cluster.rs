@@ -16,9 +16,9 @@ use pogo_core::{
 use pogo_tests::cluster::{KIND, child, processor_time, spec};
 
 use crate::{
-    Fault,
-    figures::Figures,
+    BenchError,
     pure::{count, per, resident},
+    results::Results,
 };
 
 const MEMBERS: u32 = 1_000;
@@ -29,18 +29,18 @@ const SAMPLES: u32 = 11;
 const NOW: Now = Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_000) };
 
 /// Measures a node that knows `children` children.
-pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
+pub(crate) fn run(children: usize, results: &mut Results) -> Result<(), BenchError> {
     // The node registers no kinds, so all children are placed on other members.
     let me = member(0)?.id;
     let boot = me.boot;
     let mut node = Node::new(Config::default(), boot, 1, NOW);
     let capabilities = Capabilities::least(Duration::from_secs(1), Duration::ZERO);
     feed(&mut node, Input::Joined { me, capabilities });
-    tell(&mut node, Event::Reset { rolled_back: false });
+    deliver(&mut node, Event::Reset { rolled_back: false });
     for number in 1..=MEMBERS {
-        tell(&mut node, Event::MemberUp(member(number)?));
+        deliver(&mut node, Event::MemberUp(member(number)?));
     }
-    tell(&mut node, Event::Synced);
+    deliver(&mut node, Event::Synced);
 
     // Measure the minimum data that any member needs. Keep it allocated so that the node cannot
     // reuse the memory.
@@ -62,30 +62,30 @@ pub(crate) fn run(children: usize, figures: &mut Figures) -> Result<(), Fault> {
         }
     }
     let memory = (resident() - before) / count(children);
-    figures.add(children, "memory, its spec included", "B/child", memory);
-    figures.add(children, "memory beside id, version and spec", "B/child", memory - of_specs);
+    results.add(children, "memory, its spec included", "B/child", memory);
+    results.add(children, "memory beside id, version and spec", "B/child", memory - of_specs);
 
     let (mut joins, mut deaths) = (Vec::new(), Vec::new());
     for number in 1..=SAMPLES {
-        joins.push(tell(&mut node, Event::MemberUp(member(MEMBERS + number)?)));
+        joins.push(deliver(&mut node, Event::MemberUp(member(MEMBERS + number)?)));
     }
     for number in 1..=SAMPLES {
         let id = member(number)?.id;
         let lost = node.inspect().plan_leave(&id.name).ok_or("no such member")?.moves;
-        deaths.push(tell(&mut node, Event::MemberDown(id, DownReason::Failed)));
+        deaths.push(deliver(&mut node, Event::MemberDown(id, DownReason::Failed)));
         for (id, _) in lost {
             report(&mut node, id.as_str().rsplit('/').next().unwrap_or_default().parse()?)?;
         }
     }
     for (what, mut times) in [("a member joins", joins), ("a member dies", deaths)] {
         times.sort_unstable();
-        let middle = times.get(times.len() / 2).copied().unwrap_or_default();
-        figures.add(children, what, "us", per(middle, 1) / 1e3);
+        let median = times.get(times.len() / 2).copied().unwrap_or_default();
+        results.add(children, what, "us", per(median, 1) / 1e3);
     }
     Ok(())
 }
 
-fn member(number: u32) -> Result<MemberInfo, Fault> {
+fn member(number: u32) -> Result<MemberInfo, BenchError> {
     let name = MemberName::new(format!("m{number}"))?;
     let boot = BootId::from_random(u128::from(number) + 1);
     let metadata = MemberMetadata { kinds: [Kind::new(KIND)?].into(), ..MemberMetadata::default() };
@@ -94,21 +94,21 @@ fn member(number: u32) -> Result<MemberInfo, Fault> {
 }
 
 /// Delivers a report from a child's owner that the child is running.
-fn report(node: &mut Node, number: usize) -> Result<(), Fault> {
+fn report(node: &mut Node, number: usize) -> Result<(), BenchError> {
     let id = child(number)?;
     let owner = node.inspect().owner(&id).ok_or("no owner")?.clone();
     let (stamp, _) = node.inspect().record(&id).ok_or("no record")?;
-    // Format 1; running; no restart, failure, token or address.
+    // Encode a report in format 1: running, with no restarts, failure, token or address.
     let mut value = Vec::new();
     encode(&(1_u8, stamp.version, [1_u8, 0, 0, 0, 0]), &mut value)?;
     let update = OwnedUpdate { key: Key::new(format!("r/{id}")), value: Some(value.into()) };
-    tell(node, Event::Owned(owner, vec![update]));
+    deliver(node, Event::Owned(owner, vec![update]));
     let runs = node.inspect().child(&id).is_some_and(|it| it.status == Status::Running);
     if runs { Ok(()) } else { Err("a report was not taken".into()) }
 }
 
 /// Delivers an event and returns the CPU time spent, including follow-up requests.
-fn tell(node: &mut Node, event: Event) -> Duration {
+fn deliver(node: &mut Node, event: Event) -> Duration {
     let began = processor_time();
     feed(node, Input::Membership(event));
     processor_time().saturating_sub(began)

@@ -55,21 +55,21 @@ pub(crate) trait Server: Send + Sync + Sized + 'static {
         endpoints: &[String],
     ) -> Self::Backend;
 
-    async fn way(&self) -> Route;
+    async fn new_route(&self) -> Route;
 
-    async fn end(&self);
+    async fn kill_server(&self);
 
-    async fn begin_again(&self);
+    async fn restart_server(&self);
 
-    async fn lose_all(&self);
+    async fn wipe_data(&self);
 
-    async fn take_copy(&self);
+    async fn take_backup(&self);
 
-    async fn put_copy_back(&self);
+    async fn restore_backup(&self);
 
     /// Waits in the background for new writes, discards their change history, and reconnects
     /// `routes`.
-    async fn lose_news(self: Arc<Self>, cluster: ClusterName, routes: Vec<Arc<Route>>);
+    async fn discard_unread_changes(self: Arc<Self>, cluster: ClusterName, routes: Vec<Arc<Route>>);
 
     /// Returns a backend with a wrong password.
     async fn intruder(&self) -> Arc<dyn Membership>;
@@ -182,7 +182,7 @@ impl<S: Server> Cluster for Store<S> {
         if let Some(backend) = known {
             return Ok(backend);
         }
-        let route = Arc::new(self.server().await.way().await);
+        let route = Arc::new(self.server().await.new_route().await);
         let backend = S::process(self.kind, &self.authority, &self.name, &route.endpoints()).await;
         let backend = Arc::new(backend);
         let joined = Joined { route, backend: Arc::clone(&backend) };
@@ -207,32 +207,32 @@ impl<S: Server> Cluster for Store<S> {
     async fn set_outage(&self, outage: bool) -> Result<(), HarnessError> {
         let server = self.server().await;
         if outage {
-            server.end().await;
+            server.kill_server().await;
         } else {
-            server.begin_again().await;
+            server.restart_server().await;
         }
         Ok(())
     }
 
     async fn restart(&self) -> Result<(), HarnessError> {
         let server = self.server().await;
-        server.end().await;
-        server.begin_again().await;
+        server.kill_server().await;
+        server.restart_server().await;
         Ok(())
     }
 
     async fn wipe(&self) -> Result<(), HarnessError> {
-        self.server().await.lose_all().await;
+        self.server().await.wipe_data().await;
         Ok(())
     }
 
     async fn back_up(&self) -> Result<(), HarnessError> {
-        self.server().await.take_copy().await;
+        self.server().await.take_backup().await;
         Ok(())
     }
 
     async fn restore(&self) -> Result<(), HarnessError> {
-        self.server().await.put_copy_back().await;
+        self.server().await.restore_backup().await;
         Ok(())
     }
 
@@ -241,7 +241,7 @@ impl<S: Server> Cluster for Store<S> {
         for route in &routes {
             route.cut_off();
         }
-        self.server().await.lose_news(self.name.clone(), routes).await;
+        self.server().await.discard_unread_changes(self.name.clone(), routes).await;
         Ok(())
     }
 

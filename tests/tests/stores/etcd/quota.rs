@@ -22,7 +22,7 @@ impl EtcdServer {
         assert!(self.settings.quota_bytes.is_some(), "it would take gigabytes");
         eventually("the store is full", WITHIN, || async {
             burst(self.operators_address(), 8, CHUNK).await;
-            let alarms = self.does(&["alarm", "list"]).await;
+            let alarms = self.admin(&["alarm", "list"]).await;
             if alarms.contains("NOSPACE") { Ok(()) } else { Err(alarms) }
         })
         .await;
@@ -36,18 +36,18 @@ impl EtcdServer {
 }
 
 /// Deletes the filler data, compacts, defragments and clears the alarm.
-pub(super) async fn make_room(servers: &[&EtcdServer]) {
+pub(super) async fn free_space(servers: &[&EtcdServer]) {
     let Some(first) = servers.first() else { return };
     first.delete(KEY).await;
     first.compact().await;
     // Compaction is asynchronous, so repeat the defragmentation until the database shrinks.
     join_all(servers.iter().map(|server| {
         eventually("there is room", WITHIN, || async {
-            server.does(&["defrag"]).await;
+            server.admin(&["defrag"]).await;
             let bytes = server.bytes().await;
             if bytes < EMPTY_BYTES { Ok(()) } else { Err(bytes) }
         })
     }))
     .await;
-    first.does(&["alarm", "disarm"]).await;
+    first.admin(&["alarm", "disarm"]).await;
 }

@@ -7,11 +7,11 @@ use pogo_membership_redis::{RedisConfig, RedisMembership, Servers, Tls};
 use super::{
     RedisServer, Settings, config,
     faults::{all_come_back, claim},
-    sentinel::{Sentinel, is_in_step},
+    sentinel::{Sentinel, wait_for_replication},
 };
 use crate::{
     etcd::Authority,
-    members::{Member, TTL, all_are_degraded, all_recover, nobody_is_lost},
+    members::{Member, TTL, all_are_degraded, all_recover, assert_no_member_lost},
 };
 
 /// Joins three members, each with a private route.
@@ -27,10 +27,10 @@ async fn three(
 
 /// Pauses the server for longer than the TTL, then kills and restarts it. Members must recover each
 /// time.
-async fn is_away_twice(server: &RedisServer, members: &[Member]) {
+async fn pause_then_kill(server: &RedisServer, members: &[Member]) {
     server.set_paused(true).await;
     all_are_degraded(members).await;
-    nobody_is_lost(members, TTL * 2).await;
+    assert_no_member_lost(members, TTL * 2).await;
     server.set_paused(false).await;
     all_recover(members).await;
     server.kill().await;
@@ -42,15 +42,15 @@ async fn is_away_twice(server: &RedisServer, members: &[Member]) {
 /// Checks recovery from a pause, a crash and `FLUSHALL`.
 async fn fails_in_three_ways(server: &RedisServer, members: [Member; 3]) {
     let token = claim(&members[0], "one").await;
-    is_away_twice(server, &members).await;
+    pause_then_kill(server, &members).await;
     assert_eq!(claim(&members[0], "one").await, token);
-    server.does(&["flushall"]).await;
+    server.admin(&["flushall"]).await;
     let members = all_come_back(members).await;
     assert!(claim(&members[0], "one").await > token);
 }
 
 #[tokio::test]
-async fn server_with_tls_fails_as_any_other() {
+async fn members_recover_from_outages_of_a_tls_server() {
     let authority = Authority::new("places");
     let tls = Some((authority.issue("redis"), authority.pem.clone()));
     let server = RedisServer::start_with(Settings { tls, ..Settings::default() }).await;
@@ -64,10 +64,10 @@ async fn server_with_tls_fails_as_any_other() {
 }
 
 #[tokio::test]
-async fn node_of_a_cluster_fails_as_any_other() {
+async fn members_recover_from_outages_of_a_cluster_node() {
     let lines = vec!["cluster-enabled yes".to_owned()];
     let server = RedisServer::start_with(Settings { lines, ..Settings::default() }).await;
-    server.does(&["cluster", "addslotsrange", "0", "16383"]).await;
+    server.admin(&["cluster", "addslotsrange", "0", "16383"]).await;
     server.serves_cluster().await;
     let members = three(&server, "cluster", |endpoints| {
         let nodes = RedisConfig::new(endpoints, Servers::Cluster).expect("addresses");
@@ -81,9 +81,9 @@ async fn node_of_a_cluster_fails_as_any_other() {
 #[tokio::test]
 async fn members_follow_a_primary_there_and_back() {
     let (first, second) = (RedisServer::start().await, RedisServer::start().await);
-    let [host, port] = first.place().await;
-    second.does(&["replicaof", &host, &port]).await;
-    is_in_step(&second).await;
+    let [host, port] = first.host_and_port().await;
+    second.admin(&["replicaof", &host, &port]).await;
+    wait_for_replication(&second).await;
     let sentinel = Sentinel::of(&first).await;
     let mut members = Vec::new();
     for name in ["ash", "birch", "cedar"] {
@@ -94,12 +94,12 @@ async fn members_follow_a_primary_there_and_back() {
     for (sleeps, follows) in [(&first, &second), (&second, &first)] {
         sentinel.knows_replica_of(sleeps).await;
         sleeps.set_paused(true).await;
-        sentinel.puts_in_place(follows).await;
+        sentinel.wait_for_promotion(follows).await;
         members = all_come_back(members).await.try_into().expect("three");
         let next = claim(&members[0], "one").await;
         assert!(next >= token, "{next} after {token}");
         token = next;
         sleeps.set_paused(false).await;
-        is_in_step(sleeps).await;
+        wait_for_replication(sleeps).await;
     }
 }

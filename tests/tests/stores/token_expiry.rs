@@ -13,12 +13,12 @@ use tokio::time::{Instant, interval};
 use crate::{
     etcd::{EtcdServer, PASSWORD, Settings, USER},
     members::{WITHIN, config},
-    society::{SCOPE, all_meet, listen, spec, started},
+    supervisors::{SCOPE, listen, spec, started, wait_for_members},
     wait::eventually,
     writers::{Table, with_writers},
 };
 
-const LOGIN_LASTS: Duration = Duration::from_secs(3);
+const TOKEN_TTL: Duration = Duration::from_secs(3);
 /// Lease TTL: long enough for a password check within a request, and short enough to elapse twice
 /// during the test.
 const TTL: Duration = Duration::from_secs(6);
@@ -26,8 +26,8 @@ const TTL: Duration = Duration::from_secs(6);
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn logins_that_end_every_three_seconds_are_not_noticed() {
-    let settings = Settings { login_lasts: Some(LOGIN_LASTS), ..Settings::default() };
+async fn expiring_auth_tokens_cause_no_disruption() {
+    let settings = Settings { token_ttl: Some(TOKEN_TTL), ..Settings::default() };
     let server = EtcdServer::start_with(settings).await;
     server.enable_login().await;
     let table = Table::default();
@@ -39,20 +39,20 @@ async fn logins_that_end_every_three_seconds_are_not_noticed() {
     });
     let members = join_all(members).await;
     let members: Vec<&Supervisor> = members.iter().collect();
-    all_meet(&members).await;
-    let told = Arc::<Mutex<Vec<Health>>>::default();
+    wait_for_members(&members).await;
+    let observed = Arc::<Mutex<Vec<Health>>>::default();
     for member in &members {
-        let (mut events, told) = (listen(member).await, Arc::clone(&told));
+        let (mut events, observed) = (listen(member).await, Arc::clone(&observed));
         tokio::spawn(async move {
             while let Some(item) = events.next().await {
                 if let EventItem::Event(Event::Health { health }) = item {
-                    told.lock().expect("no panic under this lock").push(health);
+                    observed.lock().expect("no panic under this lock").push(health);
                 }
             }
         });
     }
 
-    let end = Instant::now() + LOGIN_LASTS * 5;
+    let end = Instant::now() + TOKEN_TTL * 5;
     let mut pauses = interval(PAUSE);
     let mut ids = Vec::new();
     while Instant::now() < end {
@@ -65,6 +65,6 @@ async fn logins_that_end_every_three_seconds_are_not_noticed() {
         ids.push(id);
     }
     eventually("all write", WITHIN, || async { table.takes_writes_of(&ids) }).await;
-    assert_eq!(*told.lock().expect("no panic under this lock"), [], "no member was down");
+    assert_eq!(*observed.lock().expect("no panic under this lock"), [], "no member was down");
     table.runs_on(&ids).expect("nothing was stopped");
 }

@@ -2,12 +2,12 @@
 
 use serde_json::Value;
 
-use crate::namespace::mortal;
+use crate::namespace::kill_with_parent;
 
 /// Delays the return from `kill`, so that failover completes before the demo reads the clock.
 #[test]
-fn demo_that_is_held_up_right_after_a_kill_counts_no_duplicates() {
-    let output = mortal("strace")
+fn demo_delayed_after_a_kill_counts_no_duplicates() {
+    let output = kill_with_parent("strace")
         .args(["--follow-forks", "--seccomp-bpf", "--trace=kill", "--inject=kill:delay_exit=500ms"])
         .arg(env!("CARGO_BIN_EXE_pogo"))
         .args(["demo", "--nodes", "3", "--children", "30", "--kill-every", "2s", "--for", "3s"])

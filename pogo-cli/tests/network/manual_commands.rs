@@ -30,25 +30,25 @@ const IN_PATH: &str = "export PATH=\"$PWD/target/release:$PATH\"\n";
 
 /// Configures the shell `program` to run `commands` in a clean environment, as if `pogo` had just
 /// been built in `dir`.
-pub(crate) fn fresh_shell(mut program: Command, folder: &Path, commands: &str) -> Command {
-    let built = folder.join("target/release");
+pub(crate) fn fresh_shell(mut program: Command, dir: &Path, commands: &str) -> Command {
+    let built = dir.join("target/release");
     if !built.exists() {
-        fs::create_dir_all(&built).expect("a folder");
+        fs::create_dir_all(&built).expect("a directory");
         symlink(env!("CARGO_BIN_EXE_pogo"), built.join("pogo")).expect("a link");
     }
     let in_path = if commands.contains(IN_PATH) { "" } else { IN_PATH };
     program.args(["-e", "-c", &format!("{in_path}{commands}")]);
-    program.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", folder);
-    program.current_dir(folder).stdin(Stdio::null());
+    program.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", dir);
+    program.current_dir(dir).stdin(Stdio::null());
     program
 }
 
 /// Runs `commands` in a new namespace and returns their stdout. The first background job, the
 /// agent, is killed when the shell exits.
-fn said(folder: &Path, commands: &str) -> String {
+fn shell_output(dir: &Path, commands: &str) -> String {
     let commands = format!("trap 'kill -9 %1 2>/dev/null || :' EXIT\n{commands}wait %1\n");
     let machine = Namespace::new();
-    let mut shell = fresh_shell(machine.program("bash"), folder, &commands);
+    let mut shell = fresh_shell(machine.program("bash"), dir, &commands);
     let output = machine.inside(move || shell.output()).expect("a shell");
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -56,37 +56,42 @@ fn said(folder: &Path, commands: &str) -> String {
 
 #[test]
 fn service_is_watched_by_the_commands_of_the_manual() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let blocks = blocks("docs/agent.md", "## Run it as a service");
     let [block] = &blocks[..] else { panic!("{blocks:?}") };
-    let said = said(folder.path(), block);
-    assert!(said.contains("service_monitor/db") && said.contains("running"), "{said}");
+    let shell_output = shell_output(dir.path(), block);
+    assert!(
+        shell_output.contains("service_monitor/db") && shell_output.contains("running"),
+        "{shell_output}"
+    );
 }
 
 #[test]
 fn schedule_of_the_manual_is_applied_as_a_file() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let page = "docs/operating.md";
     let (applied, specs) =
         (blocks(page, "## Children as files"), code(page, "## Programs on a schedule", "json"));
     let ([applied], [spec]) = (&applied[..], &specs[..]) else { panic!("{applied:?} {specs:?}") };
-    fs::create_dir(folder.path().join("children")).expect("a folder");
-    fs::write(folder.path().join("children/backup.json"), spec).expect("a file");
+    fs::create_dir(dir.path().join("children")).expect("a directory");
+    fs::write(dir.path().join("children/backup.json"), spec).expect("a file");
     let settings = "[command]\nallow = [\"/bin/sh\"]\n";
-    fs::write(folder.path().join("pogo.toml"), settings).expect("a file");
+    fs::write(dir.path().join("pogo.toml"), settings).expect("a file");
     let agent = "pogo agent --name a --config pogo.toml &\n";
-    let said =
-        said(folder.path(), &format!("{agent}{applied}pogo stop backup --wait 10s\nkill %1\n"));
-    let [would, is] = ["backup would be created", "backup created"].map(|it| said.find(it));
-    assert!(would.is_some() && would < is, "{said}");
+    let shell_output = shell_output(
+        dir.path(),
+        &format!("{agent}{applied}pogo stop backup --wait 10s\nkill %1\n"),
+    );
+    let [would, is] = ["backup would be created", "backup created"].map(|it| shell_output.find(it));
+    assert!(would.is_some() && would < is, "{shell_output}");
 }
 
 #[test]
 fn encrypted_agent_answers_the_commands_of_the_manual() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let blocks = blocks("docs/operating.md", "## Access control");
     let [block] = &blocks[..] else { panic!("{blocks:?}") };
     let stop = "pogo stop hello --wait 10s --http https://127.0.0.1:7900 --http-ca cert.pem";
-    let said = said(folder.path(), &format!("{block}{stop}\nkill %1\n"));
-    assert!(said.contains("hello"), "{said}");
+    let shell_output = shell_output(dir.path(), &format!("{block}{stop}\nkill %1\n"));
+    assert!(shell_output.contains("hello"), "{shell_output}");
 }

@@ -18,20 +18,20 @@ const PREFIX: &str = "pogo-stores-";
 const MEMORY: &str = "/dev/shm";
 /// Free space required to use tmpfs. Each etcd server preallocates 128 MB for its log, and again
 /// after each wipe.
-const ROOM_BYTES: u64 = 6 << 30;
+const MIN_FREE_BYTES: u64 = 6 << 30;
 
 static PARENT: LazyLock<PathBuf> = LazyLock::new(|| {
     let (memory, disk) = (PathBuf::from(MEMORY), env::temp_dir());
     remove_old(&memory);
     remove_old(&disk);
-    let room = rustix::fs::statvfs(&memory).map_or(0, |it| it.f_bavail * it.f_frsize);
-    if room >= ROOM_BYTES { memory } else { disk }
+    let free_bytes = rustix::fs::statvfs(&memory).map_or(0, |it| it.f_bavail * it.f_frsize);
+    if free_bytes >= MIN_FREE_BYTES { memory } else { disk }
 });
 
 /// Creates an empty directory that is removed on drop.
-pub(crate) fn folder() -> TempDir {
+pub(crate) fn temp_dir() -> TempDir {
     let prefix = format!("{PREFIX}{}-", process::id());
-    tempfile::Builder::new().prefix(&prefix).tempdir_in(&*PARENT).expect("a folder")
+    tempfile::Builder::new().prefix(&prefix).tempdir_in(&*PARENT).expect("a directory")
 }
 
 /// Removes the directories of test processes that no longer exist, and kills the servers that still

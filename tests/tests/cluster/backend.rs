@@ -42,13 +42,13 @@ pub(crate) use on_every_backend;
 
 /// The backend of one cluster.
 #[derive(Debug, Clone)]
-pub(super) enum Place {
+pub(super) enum Backend {
     Memory(MemoryBackend),
     /// Gossip, with the addresses of the members that have joined so far.
     Gossip(Arc<Mutex<Vec<String>>>),
 }
 
-impl Place {
+impl Backend {
     pub(super) fn new(on: On) -> Self {
         match on {
             On::Memory => Self::Memory(MemoryBackend::shared()),

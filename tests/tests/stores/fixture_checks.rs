@@ -55,7 +55,7 @@ async fn compacted_server_still_has_what_is_newest() {
 }
 
 #[tokio::test]
-async fn stored_bytes_are_those_of_keys_and_values_that_count() {
+async fn stored_bytes_counts_matching_keys_and_their_values() {
     let server = EtcdServer::start().await;
     for (key, value) in [("x/1", "four"), ("x/22", "9 letters"), ("x/no", "none"), ("y", "none")] {
         server.put(key, value).await;
@@ -150,13 +150,13 @@ async fn restored_servers_keep_their_id_and_raise_their_revision_where_they_are_
         for server in cluster.servers() {
             assert_eq!(server.get("a").await, "old", "{restored:?}");
             assert_eq!(server.cluster_id().await == id, restored.keeps_id, "{restored:?}");
-            assert_eq!(server.revision().await > revision, restored.is_raised, "{restored:?}");
+            assert_eq!(server.revision().await > revision, restored.bumps_revision, "{restored:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn full_servers_take_no_writes_until_there_is_room() {
+async fn full_servers_reject_writes_until_space_is_freed() {
     let settings = Settings { quota_bytes: Some(16 << 20), ..Settings::default() };
     let cluster = EtcdCluster::start_with(settings).await;
     let [one, two, ..] = cluster.servers() else { panic!("three servers") };
@@ -165,15 +165,15 @@ async fn full_servers_take_no_writes_until_there_is_room() {
     let refused = two.etcdctl(&["put", "a", "2"]).await.expect_err("it is full");
     assert!(refused.contains("space"), "{refused}");
     assert_eq!(two.get("a").await, "1");
-    cluster.make_room().await;
+    cluster.free_space().await;
     two.put("a", "3").await;
     assert_eq!(one.get("a").await, "3");
 }
 
 #[tokio::test]
-async fn login_is_refused_once_its_short_life_is_over() {
-    let login_lasts = Some(Duration::from_secs(3));
-    let server = EtcdServer::start_with(Settings { login_lasts, ..Settings::default() }).await;
+async fn expired_auth_token_is_rejected() {
+    let token_ttl = Some(Duration::from_secs(3));
+    let server = EtcdServer::start_with(Settings { token_ttl, ..Settings::default() }).await;
     server.enable_login().await;
     let login = server.log_in().await;
     server.serves(&login).await.expect("a login that has just begun");
@@ -239,14 +239,14 @@ async fn proxy_holds_bytes_and_closes_nothing_until_it_breaks() {
 }
 
 #[tokio::test]
-async fn connections_that_were_forgotten_are_silent_and_new_ones_work() {
+async fn blackholed_connections_are_silent_and_new_ones_work() {
     let target = echo().await;
     let proxy = Proxy::before(&target).await;
     let mut stream = TcpStream::connect(proxy.address()).await.expect("it listens");
     let mut answer = [0; 1];
     stream.write_all(b"a").await.expect("it takes bytes");
     stream.read_exact(&mut answer).await.expect("they come back");
-    proxy.forget_connections();
+    proxy.blackhole_connections();
     stream.write_all(b"b").await.expect("nothing is closed");
     let mut later = TcpStream::connect(proxy.address()).await.expect("it still listens");
     later.write_all(b"c").await.expect("it takes bytes");
@@ -255,10 +255,10 @@ async fn connections_that_were_forgotten_are_silent_and_new_ones_work() {
 }
 
 #[tokio::test]
-async fn slow_way_lets_so_many_bytes_pass_in_a_second() {
+async fn proxy_enforces_its_rate_limit() {
     let target = echo().await;
     let route = Route::to([&target]).await;
-    route.set_pace(1_000_000);
+    route.set_rate_limit(1_000_000);
     let address = route.endpoints().pop().expect("one");
     let mut stream = TcpStream::connect(address).await.expect("it listens");
     let (mut from, mut to) = stream.split();

@@ -33,7 +33,7 @@ pub(crate) struct Run {
     pub(crate) began: Duration,
     pub(crate) ended: Option<Duration>,
     /// The stop reason, if a stop was requested.
-    pub(crate) told: Option<StopReason>,
+    pub(crate) stop_reason: Option<StopReason>,
 }
 
 /// All runs in start order. Clones share the same data.
@@ -52,7 +52,7 @@ impl Ledger {
             token: cx.token(),
             began: monotonic(),
             ended: None,
-            told: None,
+            stop_reason: None,
         });
         Span(self.clone(), runs.len() - 1)
     }
@@ -73,7 +73,7 @@ impl Ledger {
     }
 
     /// Asserts that no two runs of the child overlapped.
-    pub(crate) fn assert_one_after_the_other(&self, id: &ChildId) {
+    pub(crate) fn assert_no_overlap(&self, id: &ChildId) {
         let runs = self.of(id);
         for pair in runs.windows(2) {
             let [former, latter] = pair else { continue };
@@ -83,9 +83,9 @@ impl Ledger {
 }
 
 impl Span {
-    pub(crate) fn told(&self, reason: StopReason) {
+    pub(crate) fn record_stop(&self, reason: StopReason) {
         let mut runs = self.0.0.lock().expect("no panic under this lock");
-        runs[self.1].told = Some(reason);
+        runs[self.1].stop_reason = Some(reason);
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn member(endpoints: &[String], cluster: &str, name: &str, ledger: &L
         let ledger = ledger.clone();
         async move {
             let span = ledger.open(&cx);
-            span.told(cx.stopping().await);
+            span.record_stop(cx.stopping().await);
             Ok(())
         }
     })
@@ -136,7 +136,7 @@ pub(crate) async fn accepted(by: &Supervisor, ids: &[ChildId]) {
 }
 
 /// Waits until all `members` see each other.
-pub(crate) async fn all_meet(members: &[&Supervisor]) {
+pub(crate) async fn wait_for_members(members: &[&Supervisor]) {
     for member in members {
         eventually("the members see each other", WITHIN, || async {
             let seen = member.members().await.expect("the members");
@@ -168,11 +168,11 @@ pub(crate) async fn shows(
     member: &Supervisor,
     id: &ChildId,
     what: &str,
-    is_so: impl Fn(&ChildInfo) -> bool,
+    matches: impl Fn(&ChildInfo) -> bool,
 ) -> ChildInfo {
     eventually(what, WITHIN, || async {
         let shown = member.lookup(id).await.expect("an answer");
-        shown.clone().filter(|child| is_so(child)).ok_or(shown)
+        shown.clone().filter(|child| matches(child)).ok_or(shown)
     })
     .await
 }
@@ -198,13 +198,13 @@ async fn snapshot(member: &Supervisor) -> (Snapshot, Events) {
 pub(crate) async fn next<T: Debug>(
     events: &mut Events,
     what: &str,
-    look: impl Fn(&Event) -> Option<T>,
+    poll: impl Fn(&Event) -> Option<T>,
 ) -> T {
     let found = timeout(WITHIN, async {
         loop {
             let item = events.next().await.expect("the supervisor runs");
             if let EventItem::Event(event) = item
-                && let Some(found) = look(&event)
+                && let Some(found) = poll(&event)
             {
                 return found;
             }

@@ -18,7 +18,7 @@ const BYTES_PER_SECOND: usize = 20_000_000;
 const JOINS_WITHIN: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn member_joins_over_a_slow_way_where_two_hundred_mebibytes_are_stored() {
+async fn member_loads_a_large_snapshot_over_a_slow_link() {
     let server = EtcdServer::start().await;
     let writer = Member::join(&process(&[server.endpoint()]), "slow", "writer").await;
     let value = "v".repeat(BYTES);
@@ -29,24 +29,24 @@ async fn member_joins_over_a_slow_way_where_two_hundred_mebibytes_are_stored() {
     }
 
     let route = server.route().await;
-    route.set_pace(BYTES_PER_SECOND);
+    route.set_rate_limit(BYTES_PER_SECOND);
     let store = process(&route.endpoints());
     let mut join = joining("slow", "newcomer");
     join.within = JOINS_WITHIN;
     let joining = timeout(JOINS_WITHIN, store.join(join));
     let mut session = joining.await.expect("in time").expect("it joins");
     let synced = async {
-        let mut told = 0;
+        let mut observed = 0;
         while let Some(event) = session.events.next().await {
             match event {
-                Event::Shared(records) => told += records.len(),
-                Event::Synced => return told,
+                Event::Shared(records) => observed += records.len(),
+                Event::Synced => return observed,
                 Event::Evicted => panic!("it lost its lease while it read"),
                 _ => {}
             }
         }
         panic!("the session has ended");
     };
-    let told = timeout(JOINS_WITHIN, synced).await.expect("the snapshot ends in time");
-    assert_eq!(told, RECORDS);
+    let observed = timeout(JOINS_WITHIN, synced).await.expect("the snapshot ends in time");
+    assert_eq!(observed, RECORDS);
 }

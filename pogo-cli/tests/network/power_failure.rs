@@ -23,8 +23,8 @@ use serde_json::{Value, json};
 use crate::{
     agent::Agent,
     cluster::WITHIN,
-    http::Interface,
-    namespace::{Namespace, mortal},
+    http::ApiClient,
+    namespace::{Namespace, kill_with_parent},
     wait::eventually,
 };
 
@@ -32,19 +32,19 @@ const AGENTS: u16 = 3;
 
 /// A child's expected state, based on the last request for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Expected {
     Started,
     Terminated,
     /// The request was not acknowledged, so either state is valid.
-    Open,
+    Unknown,
 }
 
-type Fates = BTreeMap<String, Fate>;
+type Expectations = BTreeMap<String, Expected>;
 
 /// A seeded random number generator (`SplitMix64`).
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, limit: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -53,69 +53,69 @@ impl Dice {
     }
 }
 
-fn interface(at: u16) -> Interface {
-    Interface { address: SocketAddr::from((Ipv4Addr::LOCALHOST, 7900 + at)), token: None }
+fn interface(at: u16) -> ApiClient {
+    ApiClient { address: SocketAddr::from((Ipv4Addr::LOCALHOST, 7900 + at)), token: None }
 }
 
-fn start(machine: &Namespace, folder: &Path, stop: u64) -> Vec<Agent> {
+fn start(machine: &Namespace, dir: &Path, stop: u64) -> Vec<Agent> {
     let port = |at| 7946 + at;
     let seeds: Vec<_> = (0..AGENTS).map(|at| format!("127.0.0.1:{}", port(at))).collect();
     let seeds = seeds.join(",");
     let agent = |at| {
         let (name, address) = (format!("m{at}"), format!("127.0.0.1:{}", port(at)));
-        let data = folder.join(&name);
+        let data = dir.join(&name);
         let url = format!("gossip://{address}?seeds={seeds}&preset=local&data={}", data.display());
         let http = interface(at).address.to_string();
-        let spans = spans(folder, at, stop);
+        let spans = spans(dir, at, stop);
         let spans = spans.to_str().expect("a path of this test");
         Agent::start(machine, &name, &url, ["--http", &http, "--spans", spans], &data)
     };
     (0..AGENTS).map(agent).collect()
 }
 
-fn spans(folder: &Path, at: u16, stop: u64) -> PathBuf {
-    folder.join(format!("{at}-{stop}.spans"))
+fn spans(dir: &Path, at: u16, stop: u64) -> PathBuf {
+    dir.join(format!("{at}-{stop}.spans"))
 }
 
 /// Starts and terminates children through all agents until none answers.
-fn write(mut dice: Dice, name: &str, accepted: &AtomicU32) -> Fates {
-    let mut fates = Fates::new();
-    let mut standing: Vec<String> = Vec::new();
+fn write(mut rng: Rng, name: &str, accepted: &AtomicU32) -> Expectations {
+    let mut expectations = Expectations::new();
+    let mut running: Vec<String> = Vec::new();
     for number in 0.. {
-        let agent = interface(u16::try_from(dice.below(AGENTS.into())).expect("a small number"));
-        let ends = standing.len() > 3 && dice.below(5) < 3;
-        let (id, answer, fate) = if ends {
-            let id = standing.swap_remove(dice.below(standing.len()));
+        let agent = interface(u16::try_from(rng.below(AGENTS.into())).expect("a small number"));
+        let ends = running.len() > 3 && rng.below(5) < 3;
+        let (id, answer, expected) = if ends {
+            let id = running.swap_remove(rng.below(running.len()));
             let answer = agent.ask("DELETE", &format!("/v1/children/{id}"), &Value::Null);
-            (id, answer, Fate::Terminated)
+            (id, answer, Expected::Terminated)
         } else {
             let id = format!("{name}-{number}");
             let specs = json!([{ "id": id, "kind": "idle", "args": null }]);
-            (id, agent.ask("POST", "/v1/children", &specs), Fate::Started)
+            (id, agent.ask("POST", "/v1/children", &specs), Expected::Started)
         };
         let is_accepted = answer.as_ref().is_ok_and(|it| it.to_string().contains("accepted"));
-        fates.insert(id.clone(), if is_accepted { fate } else { Fate::Open });
+        expectations.insert(id.clone(), if is_accepted { expected } else { Expected::Unknown });
         if is_accepted {
             accepted.fetch_add(1, Ordering::Relaxed);
-            standing.extend((fate == Fate::Started).then_some(id));
+            running.extend((expected == Expected::Started).then_some(id));
         } else if interface(0).members().is_err() {
             break;
         }
     }
-    fates
+    expectations
 }
 
 /// Runs concurrent writers and kills all agents after a random number of acknowledged changes.
-fn kill_while_writing(machine: &Namespace, agents: &[Agent], stop: u64) -> Fates {
+fn kill_while_writing(machine: &Namespace, agents: &[Agent], stop: u64) -> Expectations {
     let pids: Vec<u32> = agents.iter().map(|agent| agent.process.id()).collect();
     machine.inside(move || {
         let accepted = Arc::new(AtomicU32::new(0));
         let writers = (0..4_u64).map(|writer| {
-            let (dice, accepted) = (Dice(stop * 10 + writer), Arc::clone(&accepted));
-            thread::spawn(move || write(dice, &format!("{stop}-{writer}"), &accepted))
+            let (rng, accepted) = (Rng(stop * 10 + writer), Arc::clone(&accepted));
+            thread::spawn(move || write(rng, &format!("{stop}-{writer}"), &accepted))
         });
         let writers: Vec<_> = writers.collect();
-        let enough = 20 + u32::try_from(Dice(stop).below(60)).expect("a small number");
+        let enough = 20 + u32::try_from(Rng(stop).below(60)).expect("a small number");
         eventually("changes are accepted", WITHIN, || {
             let accepted = accepted.load(Ordering::Relaxed);
             if accepted >= enough { Ok(()) } else { Err(accepted) }
@@ -129,90 +129,98 @@ fn kill_while_writing(machine: &Namespace, agents: &[Agent], stop: u64) -> Fates
 }
 
 /// Simulates a torn write by appending a partial frame, garbage, both or nothing to `file`.
-fn tear(file: &Path, dice: &mut Dice) {
+fn append_torn_write(file: &Path, rng: &mut Rng) {
     let history = fs::read(file).expect("the records");
     let frames = history.windows(4).rposition(|it| it == [0xf5, b'p', b'g', 0x1e]);
     let last = &history[frames.expect("a frame")..];
-    let mut torn = last[..dice.below(last.len())].to_vec();
-    if dice.below(2) == 0 {
-        torn.extend((0..dice.below(300)).map(|_| u8::try_from(dice.below(256)).expect("a byte")));
+    let mut torn = last[..rng.below(last.len())].to_vec();
+    if rng.below(2) == 0 {
+        torn.extend((0..rng.below(300)).map(|_| u8::try_from(rng.below(256)).expect("a byte")));
     }
     let mut file = OpenOptions::new().append(true).open(file).expect("the records");
     file.write_all(&torn).expect("room");
 }
 
 /// Checks that every agent lists all members and acknowledged children. Returns the listed IDs.
-fn is_back(machine: &Namespace, fates: &Fates) -> Result<BTreeSet<String>, String> {
+fn check_recovered(
+    machine: &Namespace,
+    expectations: &Expectations,
+) -> Result<BTreeSet<String>, String> {
     let lists = machine.inside(|| {
-        (0..AGENTS).map(|at| (interface(at).members(), interface(at).places())).collect::<Vec<_>>()
+        (0..AGENTS)
+            .map(|at| (interface(at).members(), interface(at).placements()))
+            .collect::<Vec<_>>()
     });
     let mut all = BTreeSet::new();
-    for (members, places) in lists {
+    for (members, placements) in lists {
         let members = members.map_err(|error| error.to_string())?;
-        let places = places.map_err(|error| error.to_string())?;
+        let placements = placements.map_err(|error| error.to_string())?;
         if members.len() != usize::from(AGENTS) {
             return Err(format!("an agent sees {members:?}"));
         }
-        let lost = fates.iter().find(|(id, it)| **it == Fate::Started && !places.contains_key(*id));
+        let lost = expectations
+            .iter()
+            .find(|(id, it)| **it == Expected::Started && !placements.contains_key(*id));
         if let Some((id, _)) = lost {
             return Err(format!("{id} is not back"));
         }
-        all.extend(places.into_keys());
+        all.extend(placements.into_keys());
     }
     Ok(all)
 }
 
 #[test]
 fn all_killed_at_once_lose_nothing_that_was_accepted_and_revive_nothing() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let machine = Namespace::new();
-    let (mut fates, mut dice) = (Fates::new(), Dice(0));
+    let (mut expectations, mut rng) = (Expectations::new(), Rng(0));
     let (mut accepted, mut open, mut times) = (0, 0, Vec::new());
     let stops = by_tier(5, 50);
     for stop in 0..=stops {
         let began = Instant::now();
-        let agents = start(&machine, folder.path(), stop);
-        let listed =
-            eventually("every accepted child is back", WITHIN, || is_back(&machine, &fates));
+        let agents = start(&machine, dir.path(), stop);
+        let listed = eventually("every accepted child is back", WITHIN, || {
+            check_recovered(&machine, &expectations)
+        });
         times.push(began.elapsed());
         for at in 0..AGENTS {
-            let ran = fs::read_to_string(spans(folder.path(), at, stop)).expect("its runs");
-            for (id, _) in fates.iter().filter(|(_, it)| **it == Fate::Terminated) {
+            let ran = fs::read_to_string(spans(dir.path(), at, stop)).expect("its runs");
+            for (id, _) in expectations.iter().filter(|(_, it)| **it == Expected::Terminated) {
                 assert!(!listed.contains(id), "{id} was terminated and is listed");
                 assert!(!ran.contains(&format!("\"{id}\"")), "{id} was terminated and ran again");
             }
         }
-        for (id, fate) in &mut fates {
+        for (id, expected) in &mut expectations {
             let is_there = listed.contains(id);
-            *fate = if is_there { Fate::Started } else { Fate::Terminated };
+            *expected = if is_there { Expected::Started } else { Expected::Terminated };
         }
         if stop < stops {
             let written = kill_while_writing(&machine, &agents, stop);
             drop(agents);
-            open += written.values().filter(|it| **it == Fate::Open).count();
-            accepted += written.values().filter(|it| **it != Fate::Open).count();
-            fates.extend(written);
+            open += written.values().filter(|it| **it == Expected::Unknown).count();
+            accepted += written.values().filter(|it| **it != Expected::Unknown).count();
+            expectations.extend(written);
             for at in 0..AGENTS {
-                tear(&folder.path().join(format!("m{at}/records")), &mut dice);
+                append_torn_write(&dir.path().join(format!("m{at}/records")), &mut rng);
             }
         }
     }
     times.sort_unstable();
     let (median, worst) = (times[times.len() / 2], times.last().copied().unwrap_or(Duration::ZERO));
-    let standing = fates.values().filter(|it| **it == Fate::Started).count();
+    let running = expectations.values().filter(|it| **it == Expected::Started).count();
     println!(
         "{stops} stops of {AGENTS} agents: {accepted} children with an accepted last change, {open} cut short; \
-         none lost, none revived; {standing} run at the end; back after {median:?}, {worst:?} at worst"
+         none lost, none revived; {running} run at the end; back after {median:?}, {worst:?} at worst"
     );
 }
 
 /// Fills a small private tmpfs that holds the agent's data, then frees the space.
 #[test]
-fn full_disk_ends_nothing_and_gets_all_records_once_it_has_room() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let disk = folder.path().to_str().expect("a path of this test");
+fn full_disk_stops_no_child_and_records_persist_once_space_is_freed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let disk = dir.path().to_str().expect("a path of this test");
     let machine = Namespace::new();
-    let mut program = mortal("unshare");
+    let mut program = kill_with_parent("unshare");
     let mounted = format!("mount -t tmpfs -o size=300k tmpfs {disk} && exec \"$0\" \"$@\"");
     program.args(["--mount", "sh", "-c", &mounted, env!("CARGO_BIN_EXE_pogo"), "agent"]);
     program.args(["--name", "a", "--http", "127.0.0.1:7900", "--backend"]);
@@ -233,8 +241,9 @@ fn full_disk_ends_nothing_and_gets_all_records_once_it_has_room() {
     let asked = children.clone();
     machine.inside(move || asked.iter().for_each(|id| interface(0).start([id])));
     eventually("all children run", WITHIN, || {
-        let places = machine.inside(|| interface(0).places()).map_err(|error| error.to_string())?;
-        if places.len() == children.len() { Ok(()) } else { Err(places.len().to_string()) }
+        let placements =
+            machine.inside(|| interface(0).placements()).map_err(|error| error.to_string())?;
+        if placements.len() == children.len() { Ok(()) } else { Err(placements.len().to_string()) }
     });
     let records = inside.join("data/records");
     let is_kept = |id: &String| {

@@ -14,12 +14,12 @@ pub(crate) async fn listen(member: &Supervisor) -> Events {
 }
 
 /// Waits for the first event for which the closure returns `Some`.
-pub(crate) async fn next<T>(events: &mut Events, mut look: impl FnMut(Event) -> Option<T>) -> T {
+pub(crate) async fn next<T>(events: &mut Events, mut poll: impl FnMut(Event) -> Option<T>) -> T {
     let found = timeout(WITHIN, async {
         loop {
             match events.next().await {
                 Some(EventItem::Event(event)) => {
-                    if let Some(found) = look(event) {
+                    if let Some(found) = poll(event) {
                         return found;
                     }
                 }

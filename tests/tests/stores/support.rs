@@ -19,18 +19,25 @@ use tokio::{
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
 /// Returns the runtime for proxies and server commands, which outlives each test's own runtime.
-pub(crate) fn bed() -> &'static Runtime {
-    static BED: LazyLock<Runtime> = LazyLock::new(|| {
+pub(crate) fn shared_runtime() -> &'static Runtime {
+    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
         let mut builder = Builder::new_multi_thread();
-        builder.worker_threads(4).thread_name("bed").enable_all().build().expect("a runtime")
+        builder
+            .worker_threads(4)
+            .thread_name("shared-runtime")
+            .enable_all()
+            .build()
+            .expect("a runtime")
     });
-    &BED
+    &RUNTIME
 }
 
 /// Runs `work` on the shared runtime with a timeout, leaving the test's thread free for its
 /// members.
-pub(crate) async fn on_bed<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
-    match bed().spawn(timeout(ANSWER_WITHIN, work)).await {
+pub(crate) async fn on_shared_runtime<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
+    match shared_runtime().spawn(timeout(ANSWER_WITHIN, work)).await {
         Ok(Ok(done)) => done,
         Ok(Err(_late)) => panic!("what a server was asked has no end in {ANSWER_WITHIN:?}"),
         Err(error) => panic::resume_unwind(error.into_panic()),
@@ -55,7 +62,7 @@ pub(crate) fn seconds() -> u64 {
 /// Runs `command` and returns its trimmed stdout, or an error that includes its stderr.
 pub(crate) async fn output(command: Command) -> Result<String, String> {
     let program = format!("{:?}", command.as_std());
-    on_bed(async move {
+    on_shared_runtime(async move {
         let mut command = command;
         command.stdin(Stdio::null()).kill_on_drop(true);
         let output = command.output().await.map_err(|error| format!("{program}: {error}"))?;
