@@ -23,16 +23,13 @@ impl Node {
                     return violation(format!("{id}: a run and its phase disagree"));
                 }
                 let held = !self.is_strict(&local.spec)
-                    || child.detail().claim.is_some()
+                    || child.detail().claim.token().is_some()
                     || matches!(local.phase, Phase::Stopping { .. } | Phase::Stuck { .. });
                 if runs && !held {
                     return violation(format!("{id}: a strict run without a claim"));
                 }
             }
-            if child.detail().claim.is_some()
-                && !child.detail().claim_releasing
-                && !self.rests_on_its_claim(child)
-            {
+            if child.detail().claim.needs_release() && !self.rests_on_its_claim(child) {
                 return violation(format!("{id}: a claim without an instance that rests on it"));
             }
             if child.detail().wanted_here != self.moves.wants(id) {

@@ -25,6 +25,7 @@ pub mod inspect;
 pub mod output;
 pub mod request;
 
+mod claim;
 mod decision;
 mod invariants;
 mod picture;
@@ -32,6 +33,7 @@ mod requests;
 mod runs;
 mod session;
 mod timers;
+mod transfer;
 mod wire;
 
 use std::{collections::VecDeque, time::Duration};

@@ -287,7 +287,7 @@ fn plan_move(
 /// that the backend has not granted yet, which may take a lease time.
 fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
     let waits = matches!(&local.phase, Phase::Preparing(needs) if needs.claim && !needs.report);
-    let is_unused = child.detail().state.is_none() && local.missing.is_none();
+    let is_unused = child.unused_state().is_none();
     waits && local.attempt == 0 && local.spec.restart != Restart::Temporary && is_unused
 }
 
@@ -311,7 +311,7 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
         // Its claim went while something else was waited for.
         Phase::Preparing(needs)
             if needs.is_met()
-                && !child.detail().is_sure_of_its_claim()
+                && !child.detail().claim.is_confirmed()
                 && scene.is_strict(&local.spec) =>
         {
             Step::Retry
@@ -519,7 +519,7 @@ fn waiting(wait: Wait, scene: &Scene<'_>) -> Option<Step> {
 
 /// Nothing is in the way but perhaps its claim.
 fn plan_claim(child: &Child) -> Step {
-    match child.rare().claim_held_by.as_ref() {
+    match child.detail().claim.other_holder() {
         Some(by) => Step::Blocked(PendingReason::ClaimHeld { by: by.clone() }),
         None => Step::Prepare,
     }

@@ -66,7 +66,7 @@ impl Node {
         child.detail().due == due
             && !child.detail().wanted_here
             && self.moves.held_back() == 0
-            && (child.detail().claim.is_none() || self.rests_on_its_claim(child))
+            && (child.detail().claim.token().is_none() || self.rests_on_its_claim(child))
             && !child.is_blank()
     }
 
@@ -97,7 +97,7 @@ impl Node {
             Step::Stop(cause) => self.stop(id, cause),
             Step::Release { to } => {
                 // What no attempt has used yet goes with it.
-                let unused = self.children.get(id).and_then(|child| child.detail().unused_state());
+                let unused = self.children.get(id).and_then(Child::unused_state);
                 self.begin_release(id, to, unused);
             }
             Step::Drop(why) => self.apply_drop(id, why),
@@ -161,11 +161,11 @@ impl Node {
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
             child.detail_mut().note(wall, note);
-            if let Some(local) = child.detail_mut().local.take() {
-                let is_lost = local.tells_loss();
+            if let Some(mut local) = child.detail_mut().local.take() {
+                let is_lost = local.state.take_unreported_loss();
                 child.change_rare(|it| it.former = Former::of(*local));
                 if is_lost {
-                    self.tell_state_missing(id);
+                    self.report_state_missing(id);
                 }
             }
         }
@@ -224,6 +224,18 @@ impl Node {
         self.emit(Output::StopChild { child: id.clone(), run, reason, shutdown });
     }
 
+    /// An instance gives way: notes since when another has run beside it.
+    fn note_beside(&mut self, id: &ChildId) {
+        let Some(child) = self.children.get_mut(id) else { return };
+        let others = child.reports().filter(|seen| seen.is_running()).map(|seen| seen.since);
+        let Some(other) = others.min() else { return };
+        if let Some(local) = child.local_mut()
+            && let Phase::Running { since } = local.phase
+        {
+            local.beside = Some(since.max(other));
+        }
+    }
+
     fn clear_failures(&mut self, id: &ChildId) {
         let Some(child) = self.children.edit(id) else { return };
         if let Some(local) = child.local_mut() {
@@ -240,12 +252,12 @@ impl Node {
     pub(in crate::node) fn on_child_due(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         child.detail_mut().due = None;
-        if child.rare().claim_held_by.is_none() && child.rare().not_before.is_none() {
+        if child.detail().claim.other_holder().is_none() && child.rare().not_before.is_none() {
             self.children.revisit(id);
         } else if let Some(child) = self.children.edit(id) {
             // Whether its claim is still held elsewhere, only asking tells; a wait that is over is
             // told to observers.
-            child.change_rare(|it| it.claim_held_by = None);
+            child.forget_claim_denial();
         }
     }
 }

@@ -34,7 +34,11 @@ pub(super) fn yields_to<'a>(
     local: &Local,
     scene: &Scene<'_>,
 ) -> Option<Cow<'a, Seen>> {
-    let mine = Rank { version: local.version, claim: child.detail().claim.is_some(), by: scene.me };
+    let mine = Rank {
+        version: local.version,
+        claim: child.detail().claim.token().is_some(),
+        by: scene.me,
+    };
     child.reports().find(|seen| {
         let theirs =
             Rank { version: seen.report.version, claim: seen.report.token.is_some(), by: seen.by };

@@ -127,13 +127,12 @@ impl Child {
 
     /// Whether nothing is known of it that is worth keeping.
     pub(in crate::node) fn is_blank(&self) -> bool {
-        let Detail { local, claim, claim_releasing, state, strikes, .. } = self.detail();
+        let Detail { local, claim, state, strikes, .. } = self.detail();
         self.desired.is_none()
             && !self.is_reported()
             && local.is_none()
-            && claim.is_none()
-            && !claim_releasing
-            && state.is_none()
+            && claim.is_idle()
+            && state.available().is_none()
             && strikes.is_empty()
     }
 }

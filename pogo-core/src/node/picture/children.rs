@@ -101,7 +101,7 @@ impl Children {
     }
 
     /// As [`Children::edit`], the child being made where it is not known.
-    pub(super) fn entry(&mut self, id: &ChildId) -> Option<&mut Child> {
+    pub(in crate::node) fn entry(&mut self, id: &ChildId) -> Option<&mut Child> {
         self.at_hand = self.place_of(id).unwrap_or_else(|| self.table.push(id.clone()));
         self.edit(id)
     }
@@ -207,7 +207,7 @@ impl Children {
         let Some(child) = self.entry(id) else { return };
         child.set_desired(desired);
         // A new spec is a new start: who died or held on under the old one bears on it no more.
-        child.change_rare(|it| it.claim_held_by = None);
+        child.forget_claim_denial();
         let spec = child.wanted().map(|(spec, _)| std::sync::Arc::clone(spec));
         let pool = spec.map(|spec| self.pools.intern(&spec, members));
         if let Some(child) = self.get_mut(id) {

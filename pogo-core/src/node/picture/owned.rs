@@ -150,7 +150,7 @@ impl Node {
                 report.map(|seen| seen.report.phase)
             {
                 // Its state is in the records, whether or not their feed has come as far.
-                child.detail_mut().state = child.detail().state.max(Some(lineage));
+                child.detail_mut().state.announce(Some(lineage));
             }
             if crashed && !delay.is_zero() {
                 child.change_rare(|it| it.not_before = Some(now + delay));

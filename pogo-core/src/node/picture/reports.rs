@@ -178,15 +178,15 @@ impl Child {
                 && Some(seen.report.version) == wanted
         };
         if self.local().is_none() && self.report_by(by).is_some_and(held_it) {
-            self.detail_mut().was_put_down = true;
+            self.detail_mut().state.holder_vanished();
         }
     }
 
     /// Sets or removes another member's report.
     pub(super) fn set_report(&mut self, by: BootId, report: Option<Report>, now: Timestamp) {
         let former = self.take_report(by);
-        if let Some(detail) = self.detail_if_any() {
-            detail.was_put_down &= report.is_none();
+        if let Some(detail) = self.detail_if_any().filter(|_| report.is_some()) {
+            detail.state.holder_known();
         }
         self.has_run |= report.as_ref().is_some_and(|it| it.phase == ReportPhase::Running);
         if let Some(to) = former.as_ref().and_then(|seen| seen.report.released_to())

@@ -11,11 +11,11 @@ use crate::{
     node::{
         Event, Node,
         wire::{
-            Garbage, MemberRecord, SharedKey, SpecRecord, StateRecord, StrikesRecord, from_json,
-            spec_key, state_key, strikes_key,
+            Garbage, MemberRecord, SharedKey, SpecRecord, StrikesRecord, from_json, spec_key,
+            state_key, strikes_key,
         },
     },
-    record::{Key, Record, Version},
+    record::{Key, Record},
 };
 
 impl Node {
@@ -112,8 +112,7 @@ impl Node {
             return;
         }
         let Some(detail) = self.children.get_mut(id).and_then(Child::detail_if_any) else { return };
-        detail.was_put_down = false;
-        if detail.state.take().is_some() && was_owner {
+        if detail.state.discard() && was_owner {
             self.put_fact(state_key(id), None);
         }
     }
@@ -129,52 +128,6 @@ impl Node {
             let by = writer.unwrap_or(winner.version.author);
             self.tell(Event::Overwritten { id: id.clone(), by: by.to_string() });
         }
-    }
-
-    fn merge_state(&mut self, id: &ChildId, record: &Record) -> Result<(), Garbage> {
-        let value = record.value.as_ref().map(|bytes| StateRecord::unpack(bytes)).transpose()?;
-        let Some(detail) = self.children.entry(id).map(Child::detail_mut) else { return Ok(()) };
-        if let Some(known) =
-            detail.state_stamp.as_deref().copied().filter(|known| *known >= record.stamp)
-        {
-            let tombstone = Version::of(known.version.hlc, known.version.author, None);
-            if known > record.stamp && known.version == tombstone {
-                // A store that was put back to an older copy shows state that has been used (R9).
-                let record = Record { stamp: known, value: None };
-                self.outbox.put_fact(state_key(id), record);
-            } else if known > record.stamp
-                && detail.state.is_none()
-                && self.session.diff.is_rolled_back()
-            {
-                // What it has lost was left for an instance, and is not put back. Who never saw that may
-                // stamp the next one below it.
-                detail.state_stamp = Some(Box::new(record.stamp));
-                detail.is_state_used = true;
-            }
-            return Ok(());
-        }
-        // Who had seen it would have given its own a higher number.
-        let goes_on = detail.local.as_ref().is_some_and(|local| local.keeps && local.run.is_some());
-        let unused = detail.state.filter(|_| detail.has_state_by(self.boot) && !goes_on);
-        let is_lost = value.as_ref().is_some_and(|value| Some(value.lineage) <= unused);
-        detail.state_stamp = Some(Box::new(record.stamp));
-        detail.is_state_used = false;
-        detail.is_mark_refused = false;
-        detail.state = None;
-        let Some(value) = value else { return Ok(()) };
-        detail.last_lineage = detail.last_lineage.max(value.lineage);
-        match value.absorb_by {
-            Some(by) if by == self.boot => self.absorb(id, record.stamp, value),
-            Some(_) => {}
-            None => {
-                detail.state = Some(value.lineage);
-                if is_lost && record.stamp.version.author != self.boot {
-                    self.tell_state_overwritten(id);
-                }
-                self.read_late_state(id, value.lineage);
-            }
-        }
-        Ok(())
     }
 
     fn merge_strikes(&mut self, id: &ChildId, record: &Record) -> Result<(), Garbage> {
@@ -219,11 +172,9 @@ impl Node {
                     self.tenure.prior_graces.forget(&id);
                 }
             }
-            Ok(SharedKey::State(id)) => self.children.clear_detail(&id, |detail| {
-                detail.state = None;
-                detail.state_stamp = None;
-                detail.is_mark_refused = false;
-            }),
+            Ok(SharedKey::State(id)) => {
+                self.children.clear_detail(&id, |detail| detail.state.forget());
+            }
             Ok(SharedKey::Strikes(id)) => {
                 self.children.clear_detail(&id, |detail| detail.strikes = Strikes::NONE);
             }

@@ -56,7 +56,7 @@ impl Node {
             })
             .collect();
         if let (Some(me), Some(local)) = (&self.session.me, child.local()) {
-            let phase = local.to_report(child.detail().claim, None).phase;
+            let phase = local.to_report(child.detail().claim.token(), None).phase;
             reports.push((me.name.clone(), phase_name(&phase)));
         }
         Some(Explanation {

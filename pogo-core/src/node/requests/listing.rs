@@ -236,7 +236,7 @@ impl Node {
         };
         if let Some(local) = mine {
             let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
-            let report = local.to_report(child.detail().claim, to);
+            let report = local.to_report(child.detail().claim.token(), to);
             let me = self.session.me.as_ref().map(|me| &me.name);
             return Some(info(me, status_of(&report), Some(&report)));
         }
@@ -266,7 +266,7 @@ impl Node {
             if let Some(gate) = scene.tenure_gate(spec).or_else(|| scene.quorum_gate(spec)) {
                 return gate;
             }
-            if let Some(by) = child.rare().claim_held_by.as_ref() {
+            if let Some(by) = child.detail().claim.other_holder() {
                 return PendingReason::ClaimHeld { by: by.clone() };
             }
             if let Some(gate) = scene.settling_gate(spec) {

@@ -176,8 +176,7 @@ impl Node {
             }
             StopCause::NameTaken => {
                 if end.state.is_some() {
-                    let reason = "another member has this one's name".to_owned();
-                    self.tell(Event::HandoverLost { id: id.clone(), reason });
+                    self.report_state_lost(id, "another member has this one's name");
                 }
                 self.drop_local(id, "stopped");
             }
@@ -202,27 +201,6 @@ impl Node {
                 let state = end.state.filter(|_| !planted("state of the superseded is dropped"));
                 self.export(id, state, AfterExport::Absorb { by });
             }
-        }
-    }
-
-    /// A child that failed while it was to hand over its state has lost it (R9).
-    fn tell_lost_state(&mut self, id: &ChildId, cause: &StopCause, end: &RunEnd) {
-        let hands_over = matches!(
-            cause,
-            StopCause::Replaced
-                | StopCause::RestartAsked
-                | StopCause::Moving { .. }
-                | StopCause::NobodyEligible
-                | StopCause::Superseded { .. }
-                | StopCause::NameTaken
-                | StopCause::SupervisorStopped
-        );
-        let broke = matches!(end.reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
-        let local = self.children.get(id).and_then(Child::local);
-        let keeps = local.is_some_and(|local| local.keeps);
-        if hands_over && broke && end.state.is_none() && !keeps {
-            let reason = end.reason.to_string();
-            self.tell(Event::HandoverLost { id: id.clone(), reason });
         }
     }
 

@@ -9,6 +9,7 @@ use crate::{
     id::{BootId, FencingToken, Lineage, MemberName, RunId},
     node::{
         RestartPolicy, StopReason,
+        transfer::InstanceState,
         wire::{More, Report, ReportPhase},
     },
     record::Version,
@@ -27,17 +28,10 @@ pub(in crate::node) struct Local {
     pub(in crate::node) attempt: u32,
     /// Made when there is something to say.
     words: Option<Box<Words>>,
-    /// State for every attempt until the first `ready` (R9), or what the child kept last.
-    pub(super) inherited: Option<Box<(Lineage, Bytes)>>,
-    /// State that was handed over and is not read: nothing older is good any more.
-    pub(in crate::node) missing: Option<Lineage>,
-    /// Whether that is still to be told, should a run begin without it.
-    pub(super) tells_loss: bool,
-    /// Whether the child keeps its state with the cluster while it runs.
-    pub(in crate::node) keeps: bool,
+    /// The application state that its next attempt inherits.
+    pub(in crate::node) state: InstanceState,
     /// Since when another instance has run beside it, once it gives way.
     pub(in crate::node) beside: Option<Timestamp>,
-    pub(super) was_ready: bool,
     pub(in crate::node) failures: Failures,
     /// How often this member had come into a quorum when it took the child (R17).
     pub(in crate::node) returns: u64,
@@ -54,7 +48,7 @@ pub(in crate::node) struct Words {
     /// What a child that is complete failed of, where it did.
     pub(in crate::node) failure: Option<String>,
     /// Why one that starts gets no claim.
-    pub(super) waits_for: Option<String>,
+    pub(in crate::node) waits_for: Option<String>,
 }
 
 /// What an instance does.
@@ -122,7 +116,7 @@ pub(in crate::node) struct Needs {
     /// Its claim is not yet held.
     pub(in crate::node) claim: bool,
     /// Its state is not yet read.
-    pub(super) state: bool,
+    pub(in crate::node) state: bool,
     /// New strikes are not yet recorded.
     pub(super) strikes: bool,
 }
@@ -256,12 +250,8 @@ impl Local {
             run: None,
             attempt: 0,
             words: None,
-            inherited: None,
-            missing: None,
-            tells_loss: false,
-            keeps: false,
+            state: InstanceState::default(),
             beside: None,
-            was_ready: false,
             failures: Failures::default(),
             returns: 0,
             taken,
@@ -274,7 +264,7 @@ impl Local {
         self.words.as_deref().unwrap_or(&NONE)
     }
 
-    pub(super) fn words_mut(&mut self) -> &mut Words {
+    pub(in crate::node) fn words_mut(&mut self) -> &mut Words {
         self.words.get_or_insert_default()
     }
 
@@ -336,15 +326,9 @@ impl Local {
         }
     }
 
-    /// Whether handed-over state of this lineage is what the next attempt should be given.
-    pub(super) fn lacks(&self, lineage: Lineage) -> bool {
-        let has = self.inherited.as_deref().map(|(lineage, _)| *lineage);
-        !self.was_ready && Some(lineage) > has && Some(lineage) >= self.missing
-    }
-
     /// Whether nothing of it has begun, been taken or been handed over.
     pub(super) fn is_only_decided(&self) -> bool {
-        self.is_unbegun() && self.missing.is_none()
+        self.is_unbegun() && self.state.missing().is_none()
     }
 
     /// Whether its first attempt is being prepared, and another member could make that as well.
@@ -357,11 +341,6 @@ impl Local {
     /// Whether its one start is being marked as taken (R5).
     pub(super) const fn takes_its_start(&self) -> bool {
         matches!(self.phase, Phase::Preparing(Needs { spent: true, .. }))
-    }
-
-    /// Whether a run was to be told that its state is lost, and has not begun.
-    pub(in crate::node) const fn tells_loss(&self) -> bool {
-        self.tells_loss
     }
 
     /// The member that it moves to, while it does.

@@ -3,14 +3,7 @@
 use super::local::Phase;
 use crate::{
     id::{ChildId, RunId},
-    membership::{Expect, Put},
-    mutant::planted,
-    node::{
-        Event, Node,
-        picture::Child,
-        session::Purpose,
-        wire::{OwnedKey, state_key},
-    },
+    node::{Event, Node, picture::Child, wire::OwnedKey},
     spec::{Finding, limits::ENDPOINT_BYTES},
 };
 
@@ -33,29 +26,9 @@ impl Node {
             return;
         }
         local.set_endpoint(endpoint);
-        local.was_ready = true;
-        local.missing = None;
-        let stays = local.keeps || planted("used state is kept");
-        if !local.keeps {
-            local.inherited = None;
-        }
-        let used = if stays { None } else { child.detail_mut().state.take() };
-        child.detail_mut().is_state_used |= used.is_some();
         child.has_run = true;
         self.set_phase(id, Phase::Running { since }, "ready");
-        if used.is_some() {
-            // From its first `ready` on the state is the child's own (R9).
-            let put =
-                Put { key: state_key(id), record: self.new_record(None), expect: Expect::Newer };
-            self.outbox.put(put, Purpose::Used(id.clone()));
-        }
-    }
-
-    /// The backend refuses the mark that a state was used, as for a clock that is ahead; it is tried again.
-    pub(in crate::node) fn on_mark_refused(&mut self, id: &ChildId) {
-        if let Some(child) = self.children.get_mut(id) {
-            child.detail_mut().is_mark_refused = child.detail().is_state_used;
-        }
+        self.consume_state(id);
     }
 
     /// An address that no backend takes would hold up every report of this member.

@@ -14,7 +14,8 @@ use crate::{
         Event, Node, Output, StartChild,
         picture::Child,
         session::{Lookup, Purpose},
-        wire::{Report, ReportPhase, StateRecord, spec_key, state_key},
+        transfer::InstanceState,
+        wire::{Report, ReportPhase, spec_key, state_key},
     },
     record::{Record, Stage, Stamp, Version},
 };
@@ -37,15 +38,12 @@ impl Node {
             // Where it failed there, too, its delay here still holds.
             waits = waits.filter(|_| report.failures > 0);
         }
-        // The feed of a store may bring a state later than the end of its author's report.
-        let may_have_state = handed_over(child).is_some()
-            || (child.detail().was_put_down && self.session.has_compare_and_set());
-        local.missing = released_lineage(child);
+        local.state = InstanceState::expecting(child.released_state());
         let needs = Needs {
             report: !planted("start before its report is told"),
             spent: child.is_temporary() && !planted("temporary start is not marked first"),
-            claim: self.is_strict(spec) && !child.detail().is_sure_of_its_claim(),
-            state: may_have_state && !planted("handed-over state is not read"),
+            claim: self.is_strict(spec) && !child.detail().claim.is_confirmed(),
+            state: self.may_have_state(child) && !planted("handed-over state is not read"),
             strikes: child.detail().strikes.against(version) > 0
                 && !child.detail().strikes.is_recorded(),
         };
@@ -71,7 +69,8 @@ impl Node {
             child
                 .detail_mut()
                 .note(wall, if begins { "preparing" } else { "held back: it failed before" });
-            child.change_rare(|it| (it.not_before, it.claim_held_by) = (None, None));
+            child.change_rare(|it| it.not_before = None);
+            child.forget_claim_denial();
             child.detail_mut().local = Some(Box::new(local));
         }
         self.children.index_local(id);
@@ -98,7 +97,7 @@ impl Node {
     }
 
     /// Begins the instance of a newer version where the older one ran, cordoned or not.
-    pub(super) fn restart_here(&mut self, id: &ChildId) {
+    pub(in crate::node) fn restart_here(&mut self, id: &ChildId) {
         let wanted = self.children.get(id).is_some_and(|child| child.wanted().is_some());
         if wanted {
             self.prepare(id);
@@ -111,9 +110,6 @@ impl Node {
     pub(in crate::node) fn prepare_again(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
         let Some(local) = child.local() else { return };
-        // One that was handed over since the last attempt is newer than what that was given.
-        let newest = handed_over(child).max(local.missing);
-        let lineage = newest.filter(|newest| local.lacks(*newest));
         let needs = Needs {
             // Strikes may have held it back before its first attempt (R5).
             spent: child.is_temporary()
@@ -121,8 +117,8 @@ impl Node {
             // An attempt may kill its member too. During an outage nobody can be told, and the
             // child is not to wait for that.
             report: self.session.is_live() && self.session.health == Health::Healthy,
-            claim: self.is_strict(&local.spec) && !child.detail().is_sure_of_its_claim(),
-            state: lineage.is_some(),
+            claim: self.is_strict(&local.spec) && !child.detail().claim.is_confirmed(),
+            state: child.has_newer_state(),
             strikes: false,
         };
         self.set_phase(id, Phase::Preparing(needs), "another attempt");
@@ -195,56 +191,8 @@ impl Node {
         self.meet(id, |_, needs| needs.strikes = false);
     }
 
-    pub(in crate::node) fn on_state_read(&mut self, id: &ChildId, record: Option<Record>) {
-        let Some(child) = self.children.get(id) else { return };
-        // The release that named it may be gone by now: this member has said that it takes the child.
-        let named = child.local().and_then(|local| local.missing);
-        let expected = handed_over(child).max(named);
-        // A read may be older than a `ready` here (R9).
-        let value =
-            record.filter(|it| !child.detail().is_past_state(it.stamp)).and_then(|it| it.value);
-        let found = value.and_then(|bytes| StateRecord::unpack(&bytes).ok());
-        let kind = child.local().map(|local| &local.spec.kind);
-        let found = found.filter(|it| Some(&it.kind) == kind);
-        let state = found.filter(|it| it.absorb_by.is_none() && Some(it.lineage) >= expected);
-        let missing = expected.filter(|_| state.is_none());
-        let Some(child) = self.children.edit(id) else { return };
-        child.detail_mut().last_lineage =
-            child.detail().last_lineage.max(expected.unwrap_or_default());
-        let Some(local) = child.local_mut() else { return };
-        // Where no read is waited for, the answer to an earlier one takes nothing away.
-        let is_news = state.as_ref().is_some_and(|it| local.lacks(it.lineage));
-        if let Phase::Preparing(needs) = &mut local.phase
-            && (needs.state || is_news)
-        {
-            needs.state = false;
-            local.missing = missing;
-            local.tells_loss = missing.is_some();
-            local.keeps = state.as_ref().is_some_and(|it| it.is_kept);
-            local.inherited = state.map(|it| Box::new((it.lineage, it.state)));
-        }
-    }
-
-    pub(in crate::node) fn tell_state_missing(&mut self, id: &ChildId) {
-        let reason = "the backend does not have it".to_owned();
-        self.tell(Event::HandoverLost { id: id.clone(), reason });
-    }
-
-    /// State that comes while its start is prepared is read: the report that names it may be ahead of
-    /// it, or gone by now (R9).
-    pub(in crate::node) fn read_late_state(&mut self, id: &ChildId, lineage: Lineage) {
-        let local = self.children.get_mut(id).and_then(Child::local_mut);
-        if let Some(local) = local.filter(|local| local.lacks(lineage))
-            && let Phase::Preparing(needs) = &mut local.phase
-            && !needs.state
-        {
-            needs.state = true;
-            self.outbox.get(state_key(id), Lookup::State(id.clone()));
-        }
-    }
-
     /// Takes note that a preparing instance has one need less.
-    pub(super) fn meet(&mut self, id: &ChildId, met: impl FnOnce(Version, &mut Needs)) {
+    pub(in crate::node) fn meet(&mut self, id: &ChildId, met: impl FnOnce(Version, &mut Needs)) {
         let Some(child) = self.children.edit(id) else { return };
         let Some(local) = child.local_mut() else { return };
         if let Phase::Preparing(needs) = &mut local.phase {
@@ -266,28 +214,29 @@ impl Node {
         let child = if is_first { self.children.get_mut(id) } else { self.children.edit(id) };
         let Some(child) = child else { return };
         child.detail_mut().note(wall, "started");
-        child.detail_mut().was_put_down = false;
+        child.detail_mut().state.holder_known();
         // A claim that came late, when the child was not strict any more, is on its way back.
-        let token = child.detail().claim.filter(|_| is_strict && !planted("start bears no token"));
+        let token =
+            child.detail().claim.token().filter(|_| is_strict && !planted("start bears no token"));
         let Some(local) = child.local_mut() else { return };
         local.run = Some(run);
         local.attempt = local.attempt.saturating_add(1);
         local.unsay();
         local.phase = Phase::Starting { since };
         let attempt = local.attempt;
-        let is_lost = std::mem::take(&mut local.tells_loss);
+        let is_lost = local.state.take_unreported_loss();
         let start = StartChild {
             child: id.clone(),
             run,
             spec: Arc::clone(&local.spec),
             attempt,
-            inherited: local.inherited.as_deref().map(|(_, state)| state.clone()),
+            inherited: local.state.latest().map(|(_, state)| state.clone()),
             token,
         };
         let spec = Arc::clone(&start.spec);
         self.enter_tenure(&spec);
         if is_lost {
-            self.tell_state_missing(id);
+            self.report_state_missing(id);
         }
         self.emit(Output::StartChild(start));
         self.tell(Event::RunStarted { id: id.clone(), run, attempt });
@@ -300,16 +249,6 @@ fn last_release(child: &Child, version: Version, me: BootId) -> Option<&Report> 
         .releases()
         .filter(|report| report.version == version)
         .max_by_key(|report| (report.released_to() == Some(me), lineage_of(report)))
-}
-
-/// The newest state that waits for an instance. A release names it whomever it is to: that member
-/// may be gone, and reports come ahead of the records.
-fn handed_over(child: &Child) -> Option<Lineage> {
-    released_lineage(child).max(child.detail().state)
-}
-
-fn released_lineage(child: &Child) -> Option<Lineage> {
-    child.releases().filter_map(lineage_of).max()
 }
 
 const fn lineage_of(report: &Report) -> Option<Lineage> {

@@ -502,7 +502,7 @@ impl Node {
         match purpose {
             Purpose::Change(id) => self.on_change_refused(&id, error),
             Purpose::Export(id) => self.on_export_lost(&id, &error.to_string()),
-            Purpose::Follow(id) => self.tell(Event::HandoverLost { id, reason: error.to_string() }),
+            Purpose::Follow(id) => self.report_state_lost(&id, error.to_string()),
             Purpose::Keep(id, run, number) => {
                 self.tell_kept(&id, run, number, Some(error.to_string()));
             }

@@ -132,7 +132,7 @@ impl Node {
                     return None;
                 }
                 let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
-                local.to_report(child.detail().claim, to).pack().ok()
+                local.to_report(child.detail().claim.token(), to).pack().ok()
             }
             OwnedKey::View => to_packed(&self.members.view(self.session.cordons)).ok(),
             OwnedKey::Want(id) => self

@@ -541,11 +541,11 @@ fn claim_of_a_start_that_an_eviction_undid_is_relied_on_no_more() {
     solo.start(strict("x")).unwrap();
     solo.advance(Duration::ZERO);
     assert!(
-        solo.node.children.get(&id("x")).unwrap().detail().claim.is_some()
+        solo.node.children.get(&id("x")).unwrap().detail().claim.token().is_some()
             && solo.started.is_empty()
     );
     solo.event(membership::Event::Evicted);
-    assert_eq!(solo.node.children.get(&id("x")).unwrap().detail().claim, None);
+    assert_eq!(solo.node.children.get(&id("x")).unwrap().detail().claim.token(), None);
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 
-use super::local::Phase;
 use crate::{
     id::ChildId,
     membership::{Expect, Put},
     node::{
-        Event, Node, Output,
+        Node, Output,
+        runs::Phase,
         session::Purpose,
         wire::{StateRecord, state_key},
     },
@@ -22,21 +22,20 @@ impl Node {
         let Some(child) = self.children.get_mut(id) else { return };
         let local = child.local();
         let running = local.filter(|local| matches!(local.phase, Phase::Running { .. }));
-        let keeps = local.is_some_and(|local| local.keeps);
+        let keeps = local.is_some_and(|local| local.state.has_checkpoint());
         let heir =
             child.reports().find(|seen| seen.is_running() && seen.by != by).map(|seen| seen.by);
         let is_wanted = child.wanted().is_some();
-        let lineage = child.detail().last_lineage.next();
-        let follows =
-            |to| StateRecord { lineage, absorb_by: Some(to), ..value.clone() }.pack().ok();
         if let Some(run) = running.and_then(|local| local.run) {
             self.emit(Output::Absorb { child: id.clone(), run, state: value.state });
-        } else if let Some(bytes) = heir.filter(|_| is_wanted && !keeps).and_then(follows) {
-            child.detail_mut().last_lineage = lineage;
-            self.follow(id, left, bytes);
+        } else if heir.is_some() && is_wanted && !keeps {
+            let lineage = child.detail_mut().state.next_lineage();
+            match (StateRecord { lineage, absorb_by: heir, ..value }).pack() {
+                Ok(bytes) => self.follow(id, left, bytes),
+                Err(error) => self.report_state_lost(id, error.to_string()),
+            }
         } else if is_wanted {
-            let reason = "the instance that was to take it over has ended".to_owned();
-            self.tell(Event::HandoverLost { id: id.clone(), reason });
+            self.report_state_lost(id, "the instance that was to take it over has ended");
         }
         // It took the place of what the instance here keeps.
         self.keep_again(id);
@@ -67,8 +66,7 @@ impl Node {
         if let Some((mark, bytes)) = found.filter(is_mark).zip(put.record.value) {
             self.follow(id, mark, bytes);
         } else {
-            let reason = "a later state stands in its place".to_owned();
-            self.tell(Event::HandoverLost { id: id.clone(), reason });
+            self.report_state_lost(id, "a later state stands in its place");
         }
     }
 }

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use super::local::{AfterExport, Phase};
 use crate::{
     id::{BootId, ChildId, Lineage},
     membership::{Expect, Put},
     node::{
-        Event, Node,
+        Event, ExitReason, Node, RunEnd,
         picture::Child,
+        runs::{AfterExport, Phase, StopCause},
         session::Purpose,
         wire::{StateRecord, state_key},
     },
@@ -17,12 +17,17 @@ use crate::{
 
 impl Node {
     /// Writes the state, if there is one, then goes on as `then` says.
-    pub(super) fn export(&mut self, id: &ChildId, state: Option<Bytes>, then: AfterExport) {
+    pub(in crate::node) fn export(
+        &mut self,
+        id: &ChildId,
+        state: Option<Bytes>,
+        then: AfterExport,
+    ) {
         let cap = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);
         let state = match state {
             Some(state) if state.len() > cap.min(STATE_BYTES) => {
                 let reason = format!("it has {} bytes, too many for the backend", state.len());
-                self.tell(Event::HandoverLost { id: id.clone(), reason });
+                self.report_state_lost(id, reason);
                 None
             }
             state => state,
@@ -33,17 +38,17 @@ impl Node {
         let Some(state) = state else {
             // State that no attempt has used yet is still where it was; or what stands there was used, and
             // the one that should have followed it is missing.
-            let unused = child.detail().unused_state();
+            let unused = child.unused_state();
             return self.after_export(id, then, unused);
         };
-        let lineage = child.detail().last_lineage.next();
-        child.detail_mut().last_lineage = lineage;
+        let lineage = child.detail_mut().state.next_lineage();
         let absorb_by = match then {
             AfterExport::Absorb { by } => Some(by),
             AfterExport::Release { .. } | AfterExport::Drop | AfterExport::Restart => None,
         };
         let Some(local) = child.local() else { return };
-        let (kind, is_kept) = (local.spec.kind.clone(), local.keeps && absorb_by.is_none());
+        let (kind, is_kept) =
+            (local.spec.kind.clone(), local.state.has_checkpoint() && absorb_by.is_none());
         let value = StateRecord { kind, lineage, absorb_by, state, is_kept };
         match value.pack() {
             Ok(bytes) => {
@@ -54,7 +59,7 @@ impl Node {
             }
             Err(garbage) => {
                 let reason = garbage.to_string();
-                self.tell(Event::HandoverLost { id: id.clone(), reason });
+                self.report_state_lost(id, reason);
                 self.after_export(id, then, None);
             }
         }
@@ -63,33 +68,38 @@ impl Node {
     pub(in crate::node) fn on_exported(&mut self, id: &ChildId) {
         let Some((then, lineage)) = self.exporting(id) else { return };
         if matches!(then, AfterExport::Absorb { by } if !self.members.is_live(by)) {
-            let reason = "the member that was to take it over is gone".to_owned();
-            self.tell(Event::HandoverLost { id: id.clone(), reason });
+            self.report_state_lost(id, "the member that was to take it over is gone");
         }
         let Some(child) = self.children.get(id) else { return };
-        if matches!(then, AfterExport::Absorb { .. }) || child.detail().has_state_by(self.boot) {
+        if matches!(then, AfterExport::Absorb { .. })
+            || child.detail().state.is_written_by(self.boot)
+        {
             return self.after_export(id, then, Some(lineage));
         }
         // Of two instances that hand over at once one can be followed.
-        let (stands, has_next) = (child.detail().state, child.wanted().is_some());
+        let (stands, has_next) = (child.detail().state.available(), child.wanted().is_some());
         if has_next {
-            self.tell_state_overwritten(id);
+            self.report_state_overwritten(id);
         }
         self.after_export(id, then, stands);
     }
 
-    pub(in crate::node) fn tell_state_overwritten(&mut self, id: &ChildId) {
-        let reason = "another instance handed over its own at the same time".to_owned();
-        self.tell(Event::HandoverLost { id: id.clone(), reason });
+    /// Emits [`Event::HandoverLost`].
+    pub(in crate::node) fn report_state_lost(&mut self, id: &ChildId, reason: impl Into<String>) {
+        self.tell(Event::HandoverLost { id: id.clone(), reason: reason.into() });
+    }
+
+    pub(super) fn report_state_overwritten(&mut self, id: &ChildId) {
+        self.report_state_lost(id, "another instance handed over its own at the same time");
     }
 
     pub(in crate::node) fn on_export_lost(&mut self, id: &ChildId, reason: &str) {
         let Some((then, lineage)) = self.exporting(id) else { return };
-        self.tell(Event::HandoverLost { id: id.clone(), reason: reason.to_owned() });
+        self.report_state_lost(id, reason);
         // What this instance was given it has used. Whatever refuses its state (a clock that is ahead)
         // may have refused that mark, too, so its successor is told to take nothing older.
         let local = self.children.get(id).and_then(Child::local);
-        let has_used = local.is_some_and(|local| local.was_ready && !local.keeps);
+        let has_used = local.is_some_and(|local| local.state.is_volatile());
         self.after_export(id, then, has_used.then_some(lineage));
     }
 
@@ -99,7 +109,7 @@ impl Node {
         let open: Vec<ChildId> = own.chain(self.outbox.followed().cloned()).collect();
         for id in open {
             let reason = "its member stopped before the backend had acknowledged it".to_owned();
-            self.tell(Event::HandoverLost { id, reason });
+            self.report_state_lost(&id, reason);
         }
     }
 
@@ -107,13 +117,13 @@ impl Node {
     pub(in crate::node) fn export_again(&mut self, id: &ChildId, put: Put) {
         let Some((then, _)) = self.exporting(id) else { return };
         let is_lost = |child: &Child| {
-            child.detail().state.is_some()
-                && !child.detail().has_state_by(self.boot)
+            child.detail().state.available().is_some()
+                && !child.detail().state.is_written_by(self.boot)
                 && child.wanted().is_some()
         };
         if self.children.get(id).is_some_and(is_lost) {
             // Its author takes what is above its own for that of an instance which was given it.
-            self.tell_state_overwritten(id);
+            self.report_state_overwritten(id);
         }
         let state = put
             .record
@@ -121,6 +131,32 @@ impl Node {
             .and_then(|bytes| StateRecord::unpack(&bytes).ok())
             .map(|value| value.state);
         self.export(id, state, then);
+    }
+
+    /// A child that failed while it was to hand over its state has lost it (R9).
+    pub(in crate::node) fn tell_lost_state(
+        &mut self,
+        id: &ChildId,
+        cause: &StopCause,
+        end: &RunEnd,
+    ) {
+        let hands_over = matches!(
+            cause,
+            StopCause::Replaced
+                | StopCause::RestartAsked
+                | StopCause::Moving { .. }
+                | StopCause::NobodyEligible
+                | StopCause::Superseded { .. }
+                | StopCause::NameTaken
+                | StopCause::SupervisorStopped
+        );
+        let broke = matches!(end.reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
+        let local = self.children.get(id).and_then(Child::local);
+        let keeps = local.is_some_and(|local| local.state.has_checkpoint());
+        if hands_over && broke && end.state.is_none() && !keeps {
+            let reason = end.reason.to_string();
+            self.report_state_lost(id, reason);
+        }
     }
 
     fn exporting(&self, id: &ChildId) -> Option<(AfterExport, Lineage)> {
@@ -152,7 +188,7 @@ impl Node {
             AfterExport::Restart => {
                 if let Some(child) = self.children.get_mut(id) {
                     // It is in the records, whether or not their feed has come as far.
-                    child.detail_mut().state = child.detail().state.max(lineage);
+                    child.detail_mut().state.announce(lineage);
                 }
                 self.restart_here(id);
             }
@@ -163,7 +199,8 @@ impl Node {
     /// be that is told what to read: the report may be gone before the state has arrived (R9).
     fn drop_handed_over(&mut self, id: &ChildId, lineage: Option<Lineage>) {
         let child = self.children.get(id);
-        let lineage = lineage.or_else(|| child.and_then(|child| child.detail().above_used_state()));
+        let lineage =
+            lineage.or_else(|| child.and_then(|child| child.detail().state.above_consumed()));
         let owner = child.and_then(Child::owner);
         match owner.filter(|owner| *owner != self.boot && lineage.is_some() && self.is_leaving()) {
             Some(to) => self.begin_release(id, to, lineage),
@@ -179,8 +216,8 @@ impl Node {
         lineage: Option<Lineage>,
     ) {
         let Some(child) = self.children.get(id) else { return };
-        let lineage = lineage.or_else(|| child.detail().above_used_state());
-        if child.detail().claim.is_none() {
+        let lineage = lineage.or_else(|| child.detail().state.above_consumed());
+        if child.detail().claim.token().is_none() {
             return self.release(id, to, lineage);
         }
         self.release_claim(id);
@@ -188,7 +225,7 @@ impl Node {
     }
 
     /// Says that `to` may take the child.
-    pub(super) fn release(&mut self, id: &ChildId, to: BootId, lineage: Option<Lineage>) {
+    pub(in crate::node) fn release(&mut self, id: &ChildId, to: BootId, lineage: Option<Lineage>) {
         self.set_phase(id, Phase::Released { to, lineage, until: None }, "released");
     }
 

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use super::local::Phase;
 use crate::{
     id::{ChildId, RunId},
     membership::{Expect, Put},
@@ -23,15 +22,9 @@ impl Node {
             let refusal = format!("it has {} bytes, too many for the backend", state.len());
             return self.tell_kept(id, run, number, Some(refusal));
         }
-        let Some(child) = self.children.get_mut(id) else { return };
-        let lineage = child.detail().last_lineage.next();
-        let Some(local) = child.local_mut().filter(|local| local.run == Some(run)) else {
-            return;
-        };
-        // The next attempt here has it from here, whatever the backend says.
-        local.inherited = Some(Box::new((lineage, state)));
-        local.keeps = true;
-        child.detail_mut().last_lineage = lineage;
+        let is_current = |child: &&mut Child| child.local().is_some_and(|it| it.run == Some(run));
+        let Some(child) = self.children.get_mut(id).filter(is_current) else { return };
+        child.set_checkpoint(state);
         self.outbox.forget_keeps(id);
         self.put_kept(id, Purpose::Keep(id.clone(), run, number));
     }
@@ -41,7 +34,7 @@ impl Node {
         let Some(local) = self.children.get(id).and_then(Child::local) else {
             return;
         };
-        let Some((lineage, state)) = local.inherited.as_deref().cloned() else { return };
+        let Some((lineage, state)) = local.state.latest().cloned() else { return };
         let kind = local.spec.kind.clone();
         let value = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
         let Ok(bytes) = value.pack() else { return self.bug("state that has no bytes") };
@@ -76,14 +69,11 @@ impl Node {
             return self.tell_kept(id, run, number, None);
         }
         let Some(child) = self.children.get_mut(id) else { return };
-        let lineage = child.detail().last_lineage.next();
-        let Some(local) = child.local_mut().filter(|local| local.run == Some(run)) else {
+        let local = child.local().filter(|local| local.run == Some(run));
+        let Some((_, state)) = local.and_then(|local| local.state.latest()).cloned() else {
             return;
         };
-        if let Some((known, _)) = local.inherited.as_deref_mut() {
-            *known = lineage;
-            child.detail_mut().last_lineage = lineage;
-        }
+        child.set_checkpoint(state);
         self.put_kept(id, Purpose::Keep(id.clone(), run, number));
     }
 
@@ -91,7 +81,7 @@ impl Node {
     /// handed over.
     pub(in crate::node) fn keep_again(&mut self, id: &ChildId) {
         let local = self.children.get(id).and_then(Child::local);
-        if local.is_some_and(|local| local.keeps) {
+        if local.is_some_and(|local| local.state.has_checkpoint()) {
             self.put_kept(id, Purpose::Fact);
         }
     }
@@ -105,16 +95,14 @@ impl Node {
     ) {
         self.emit(Output::Kept { child: id.clone(), run, number, refusal });
     }
+}
 
-    /// An instance gives way: notes since when another has run beside it.
-    pub(in crate::node) fn note_beside(&mut self, id: &ChildId) {
-        let Some(child) = self.children.get_mut(id) else { return };
-        let others = child.reports().filter(|seen| seen.is_running()).map(|seen| seen.since);
-        let Some(other) = others.min() else { return };
-        if let Some(local) = child.local_mut()
-            && let Phase::Running { since } = local.phase
-        {
-            local.beside = Some(since.max(other));
+impl Child {
+    /// Makes `state` the latest checkpoint of the local instance, under a new sequence number.
+    fn set_checkpoint(&mut self, state: Bytes) {
+        let lineage = self.detail_mut().state.next_lineage();
+        if let Some(local) = self.local_mut() {
+            local.state.checkpoint(lineage, state);
         }
     }
 }

@@ -1,13 +1,25 @@
 //! Claims: asked for, held, denied, in doubt, and given back (R18, R25).
 
-use super::local::{Local, Phase, StopCause};
 use crate::{
     id::{ChildId, FencingToken, MemberId},
     membership::ClaimOutcome,
     mutant::planted,
-    node::{Node, picture::Child},
+    node::{
+        Node,
+        picture::Child,
+        runs::{Local, Phase, StopCause},
+    },
     record::Key,
 };
+
+impl Child {
+    /// Forgets the last denial of the claim, so that the claim is requested again.
+    pub(in crate::node) fn forget_claim_denial(&mut self) {
+        if let Some(detail) = self.detail_if_any() {
+            detail.claim.forget_denial();
+        }
+    }
+}
 
 impl Node {
     /// Whether there is an instance that may run only while the claim is held.
@@ -16,7 +28,7 @@ impl Node {
     }
 
     /// Asks for the claim, unless it is being given back: that has to end first.
-    pub(super) fn acquire_claim(&mut self, id: &ChildId) {
+    pub(in crate::node) fn acquire_claim(&mut self, id: &ChildId) {
         if !self.is_claim_releasing(id) {
             self.outbox.acquire(id.clone());
         }
@@ -27,7 +39,7 @@ impl Node {
             // It is given back right after, and asked for anew then where it is needed.
             return;
         }
-        let held = self.children.get(id).and_then(|child| child.detail().claim);
+        let held = self.children.get(id).and_then(|child| child.detail().claim.token());
         match outcome {
             // It came into doubt while this answer was on its way. Another token tells that it was lost.
             ClaimOutcome::Held { token }
@@ -39,13 +51,13 @@ impl Node {
 
     fn on_claim_held(&mut self, id: &ChildId, token: FencingToken) {
         let Some(child) = self.children.edit(id) else { return };
-        child.detail_mut().claim_in_doubt = false;
-        let former = child.detail_mut().claim.replace(token);
+        let former = child.detail().claim.token();
+        child.detail_mut().claim.grant(token);
         if former.is_some_and(|former| former != token) {
             // It was lost and granted anew: the run still holds the former token.
             self.lose_ownership(id);
             if let Some(child) = self.children.edit(id) {
-                child.detail_mut().claim = Some(token);
+                child.detail_mut().claim.grant(token);
             }
             return;
         }
@@ -80,10 +92,10 @@ impl Node {
 
     fn on_claim_denied(&mut self, id: &ChildId, holder: &MemberId) {
         let Some(child) = self.children.edit(id) else { return };
-        child.change_rare(|it| it.claim_held_by = Some(holder.name.clone()));
+        child.detail_mut().claim.record_denial(holder.name.clone());
         // Its holder may hand it over before the feed has told of either (R9).
-        child.detail_mut().was_put_down = true;
-        let had_it = child.detail().claim.is_some();
+        child.detail_mut().state.holder_vanished();
+        let had_it = child.detail().claim.token().is_some();
         let prepares = child.local().is_some_and(|it| matches!(it.phase, Phase::Preparing(_)));
         if had_it {
             self.lose_ownership(id);
@@ -99,10 +111,10 @@ impl Node {
         for key in keys {
             let Ok(id) = ChildId::new(key.as_str()) else { continue };
             let Some(child) = self.children.edit(&id) else { continue };
-            child.change_rare(|it| it.claim_held_by = None);
+            child.forget_claim_denial();
             // Late news, or the truth: only asking again tells.
-            if child.detail().claim.is_some() && !child.detail().claim_releasing {
-                child.detail_mut().claim_in_doubt = true;
+            if child.detail().claim.needs_release() {
+                child.detail_mut().claim.doubt();
                 self.outbox.acquire(id);
             }
         }
@@ -117,19 +129,19 @@ impl Node {
         let is_asked =
             |local: &Local| matches!(local.phase, Phase::Preparing(needs) if needs.claim);
         let held = |child: &Child| {
-            (child.detail().claim.is_some() || child.local().is_some_and(is_asked))
-                && !child.detail().claim_releasing
+            (child.detail().claim.token().is_some() || child.local().is_some_and(is_asked))
+                && !child.detail().claim.is_releasing()
         };
         let ids: Vec<ChildId> =
             self.children.local().filter(|it| held(it.1)).map(|(id, _)| id.clone()).collect();
         for id in ids {
             let Some(child) = self.children.edit(&id) else { continue };
-            child.detail_mut().claim_in_doubt = true;
+            child.detail_mut().claim.doubt();
             let Some(local) = child.local_mut() else { continue };
             match &mut local.phase {
                 Phase::Preparing(needs) => {
                     needs.claim = true;
-                    child.detail_mut().claim = None;
+                    child.detail_mut().claim.lose();
                     self.outbox.acquire(id);
                 }
                 // One that stops may be followed by the next attempt, here. Whatever the answer, a claim
@@ -150,7 +162,7 @@ impl Node {
     /// The claim, lease or quorum under an instance is gone.
     pub(in crate::node) fn lose_ownership(&mut self, id: &ChildId) {
         let Some(child) = self.children.edit(id) else { return };
-        child.detail_mut().claim = None;
+        child.detail_mut().claim.lose();
         let Some(local) = child.local() else { return };
         match (&local.phase, local.run) {
             (Phase::Starting { .. } | Phase::Running { .. }, _) => {
@@ -164,35 +176,34 @@ impl Node {
     /// A claim without an instance that rests on it is given back (R25).
     pub(in crate::node) fn apply_claim(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
-        if child.detail().claim.is_none()
+        if child.detail().claim.token().is_none()
             || self.rests_on_its_claim(child)
             || planted("claim is kept")
         {
             return;
         }
         if let Some(child) = self.children.get_mut(id) {
-            child.detail_mut().claim = None;
+            child.detail_mut().claim.lose();
         }
         self.release_claim(id);
     }
 
-    pub(super) fn release_claim(&mut self, id: &ChildId) {
+    pub(in crate::node) fn release_claim(&mut self, id: &ChildId) {
         if let Some(child) = self.children.get_mut(id) {
-            child.detail_mut().claim_releasing = true;
+            child.detail_mut().claim.begin_release();
             self.outbox.release(id.clone());
         }
     }
 
     pub(in crate::node) fn is_claim_releasing(&self, id: &ChildId) -> bool {
-        self.children.get(id).is_some_and(|child| child.detail().claim_releasing)
+        self.children.get(id).is_some_and(|child| child.detail().claim.is_releasing())
     }
 
     /// Claims were given back.
     pub(in crate::node) fn on_claims_released(&mut self, ids: &[ChildId]) {
         for id in ids {
             let Some(child) = self.children.edit(id) else { continue };
-            child.detail_mut().claim = None;
-            child.detail_mut().claim_releasing = false;
+            child.detail_mut().claim.finish_release();
             let Some(local) = child.local() else { continue };
             match &local.phase {
                 Phase::Unclaiming { to, lineage } => {
