@@ -169,7 +169,7 @@ impl Node {
 
     /// The next effect; to be drained fully after each `handle`, in order.
     pub fn poll_output(&mut self) -> Option<Output> {
-        picture::pop(&mut self.outputs).or_else(|| self.next_change().map(Output::Event))
+        self.outputs.pop_front().or_else(|| self.next_change().map(Output::Event))
     }
 
     /// The earliest deadline; firing early or late is legal.

@@ -16,7 +16,11 @@ use super::{
 };
 use crate::{
     id::{BootId, ChildId, Kind},
-    node::wire::Report,
+    membership::OwnedUpdate,
+    node::{
+        Node,
+        wire::{OwnedKey, Report},
+    },
     placement::{ChildKey, MemberKey},
     time::Timestamp,
 };
@@ -57,18 +61,8 @@ impl Children {
     }
 
     /// Spares the search for the child that is worked on next, if it is still at this place.
-    pub(super) const fn turn_to(&mut self, place: usize) {
+    const fn turn_to(&mut self, place: usize) {
         self.at_hand = place;
-    }
-
-    /// Places to turn to for the children that are worked on next, which are at hand then: see [`Table::fetch`].
-    pub(super) fn fetch<'a>(&self, ids: impl Iterator<Item = &'a str>) -> [usize; AHEAD] {
-        self.table.fetch(ids)
-    }
-
-    /// So many records are about to be read.
-    pub(in crate::node) fn make_room(&mut self, records: usize) {
-        self.table.make_room(records);
     }
 
     pub(in crate::node) fn get(&self, id: &ChildId) -> Option<&Child> {
@@ -170,12 +164,16 @@ impl Children {
     }
 
     /// Those that a member owns, by id, with their places.
-    pub(in crate::node) fn owned_by(&self, owner: BootId) -> Vec<(ChildId, usize)> {
+    pub(in crate::node) fn owned_by(&self, owner: BootId) -> impl Iterator<Item = ChildId> {
+        self.rows_owned_by(owner).into_iter().map(|(id, _)| id)
+    }
+
+    fn rows_owned_by(&self, owner: BootId) -> Vec<(ChildId, usize)> {
         self.placed_among(self.table.columns.owned_by(owner), |child| child.owner() == Some(owner))
     }
 
     /// Those that a member reports, likewise; reads every child that several report.
-    pub(super) fn reported_by(&self, member: BootId) -> Vec<(ChildId, usize)> {
+    fn reported_by(&self, member: BootId) -> Vec<(ChildId, usize)> {
         let places = self.table.columns.reported_by(member);
         self.placed_among(places, |child| child.reporters().any(|by| by == member))
     }
@@ -249,7 +247,7 @@ impl Children {
         }
         let shift = self.pools.update(boot, members);
         if shift.lost {
-            for (id, place) in self.owned_by(boot) {
+            for (id, place) in self.rows_owned_by(boot) {
                 self.turn_to(place);
                 self.place(&id);
             }
@@ -341,7 +339,7 @@ impl Children {
     }
 
     pub(in crate::node) fn pop_dirty(&mut self) -> Option<ChildId> {
-        let (place, id) = pop(&mut self.dirty)?;
+        let (place, id) = self.dirty.pop_front()?;
         self.turn_to(place);
         if let Some(child) = self.get_mut(&id) {
             child.queued.dirty = false;
@@ -361,7 +359,7 @@ impl Children {
     }
 
     pub(in crate::node) fn pop_changed(&mut self) -> Option<ChildId> {
-        let (place, id) = pop(&mut self.changed)?;
+        let (place, id) = self.changed.pop_front()?;
         self.turn_to(place);
         if let Some(place) = self.take_up(&id)
             && let Some((_, child)) = self.table.rows.get_mut(place)
@@ -405,20 +403,40 @@ impl Children {
     }
 }
 
+/// Bulk iteration, which hides the row cursor and prefetching from callers.
+impl Node {
+    /// Calls `visit` for each child that `member` reports, in id order.
+    pub(super) fn for_each_reported_by(
+        &mut self,
+        member: BootId,
+        visit: impl Fn(&mut Self, &ChildId),
+    ) {
+        for (id, place) in self.children.reported_by(member) {
+            self.children.turn_to(place);
+            visit(self, &id);
+        }
+    }
+
+    /// Calls `visit` for each update, in order, after prefetching the child that it refers to.
+    pub(super) fn for_each_update(
+        &mut self,
+        updates: &[OwnedUpdate],
+        visit: impl Fn(&mut Self, &OwnedUpdate),
+    ) {
+        for updates in updates.chunks(AHEAD) {
+            let places =
+                self.children.table.fetch(updates.iter().map(|it| OwnedKey::child_in(&it.key)));
+            for (update, place) in updates.iter().zip(places) {
+                self.children.turn_to(place);
+                visit(self, update);
+            }
+        }
+    }
+}
+
 /// Puts a child into a queue unless it stands there.
 fn mark(is_marked: &mut bool, queue: &mut Queue, place: usize, id: &ChildId) {
     if !std::mem::replace(is_marked, true) {
         queue.push_back((place, id.clone()));
     }
-}
-
-/// The first of a queue; an empty one gives back the room that a burst took.
-pub(in crate::node) fn pop<T>(queue: &mut VecDeque<T>) -> Option<T> {
-    const USUAL_BYTES: usize = 128 * 1024;
-    if queue.is_empty() {
-        // It begins at the front of its room again: a ring would touch all of that in turn.
-        queue.clear();
-        queue.shrink_to(USUAL_BYTES / size_of::<T>().max(1));
-    }
-    queue.pop_front()
 }

@@ -67,11 +67,8 @@ impl Detail {
     }
 
     pub(in crate::node) fn note(&mut self, wall: WallTime, what: &'static str) {
-        match self.history.len() {
-            // Most are prepared, started and ready, and no more.
-            0 => self.history.reserve_exact(3),
-            HISTORY => drop(self.history.remove(0)),
-            _ => {}
+        if self.history.len() == HISTORY {
+            self.history.remove(0);
         }
         self.history.push((wall, what));
     }

@@ -20,7 +20,7 @@ pub use self::only::Only;
 pub(crate) use self::only::http_text;
 pub(in crate::node) use self::{
     child::Child,
-    children::{Children, pop},
+    children::Children,
     desired::Desired,
     members::{Member, Members},
     reports::Seen,

@@ -95,10 +95,7 @@ impl Node {
         if self.members.get(boot).is_none_or(|member| member.keeps() == kept) {
             return;
         }
-        for (id, place) in &self.children.reported_by(boot) {
-            self.children.turn_to(*place);
-            self.children.revisit(id);
-        }
+        self.for_each_reported_by(boot, |node, id| node.children.revisit(id));
     }
 
     pub(in crate::node) fn on_member_down(&mut self, id: &MemberId, reason: DownReason) {
@@ -109,10 +106,9 @@ impl Node {
         }
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
-        for (child, place) in &self.children.reported_by(boot) {
-            self.children.turn_to(*place);
-            self.on_reporter_down(child, &member.info.id, reason);
-        }
+        self.for_each_reported_by(boot, |node, child| {
+            node.on_reporter_down(child, &member.info.id, reason);
+        });
         for child in &member.wants {
             self.children.revisit(child);
         }

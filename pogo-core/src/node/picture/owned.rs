@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{reports::Seen, table::AHEAD};
+use super::reports::Seen;
 use crate::{
     id::{BootId, ChildId, MemberId},
     membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate},
@@ -23,18 +23,14 @@ impl Node {
         if member.boot == self.boot || !self.members.is_live(member.boot) {
             return;
         }
-        for updates in updates.chunks(AHEAD) {
-            let places = self.children.fetch(updates.iter().map(|it| OwnedKey::child_in(&it.key)));
-            for (update, place) in updates.iter().zip(places) {
-                self.children.turn_to(place);
-                // Where a member is asked for its children is for who asks.
-                if update.key.as_str() != CALLS_ADDRESS
-                    && let Err(garbage) = self.on_owned_update(member.boot, update)
-                {
-                    self.drop_garbage(&update.key, &garbage);
-                }
+        self.for_each_update(updates, |node, update| {
+            // The call router reads this address. The node does not need it.
+            if update.key.as_str() != CALLS_ADDRESS
+                && let Err(garbage) = node.on_owned_update(member.boot, update)
+            {
+                node.drop_garbage(&update.key, &garbage);
             }
-        }
+        });
     }
 
     fn on_owned_update(&mut self, by: BootId, update: &OwnedUpdate) -> Result<(), Garbage> {

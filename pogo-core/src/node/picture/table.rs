@@ -8,7 +8,7 @@ use std::hint::black_box;
 use hashbrown::HashTable;
 
 use super::{child::Child, columns::Columns};
-use crate::{id::ChildId, placement::ChildKey, room};
+use crate::{id::ChildId, placement::ChildKey};
 
 /// So many children are fetched together.
 pub(super) const AHEAD: usize = 32;
@@ -43,13 +43,6 @@ impl Table {
             black_box((spec.kind.as_str().len(), spec.labels.len(), spec.restart));
         }
         places
-    }
-
-    /// So many records are about to be read.
-    pub(super) fn make_room(&mut self, records: usize) {
-        let more = room::before_batch(self.rows.len(), records);
-        self.rows.reserve(more);
-        self.index.reserve(more, |it| self.columns.key(*it as usize).raw());
     }
 
     /// Adds a child that is not there; answers its place.
@@ -97,8 +90,6 @@ mod tests {
         for id in ids {
             table.push(ChildId::new(id).unwrap());
         }
-        table.make_room(1_000);
-        assert!(table.rows.capacity().min(table.index.capacity()) >= 1_000);
         assert_eq!(table.fetch(["c", "x", "a"].into_iter())[..4], [2, usize::MAX, 0, usize::MAX]);
     }
 

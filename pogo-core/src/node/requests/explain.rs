@@ -78,8 +78,8 @@ impl Node {
         let boot = self.members.by_name(name)?.info.id.boot;
         let mut plan =
             LeavePlan { member: name.clone(), moves: Vec::new(), unplaceable: Vec::new() };
-        for (id, _) in &self.children.owned_by(boot) {
-            let Some(child) = self.children.get(id) else { continue };
+        for id in self.children.owned_by(boot) {
+            let Some(child) = self.children.get(&id) else { continue };
             let others: Vec<_> = child
                 .pool
                 .into_iter()

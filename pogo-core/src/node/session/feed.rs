@@ -132,7 +132,6 @@ impl Node {
             membership::Event::MemberUp(info) => self.on_member_info(info),
             membership::Event::MemberDown(member, reason) => self.on_member_down(&member, reason),
             membership::Event::Shared(records) => {
-                self.children.make_room(records.len());
                 for (key, record) in records {
                     self.merge_shared(&key, record);
                 }

@@ -33,14 +33,6 @@ fn remote_child_needs_no_extra_memory_in_steady_state() {
 }
 
 #[test]
-fn output_queue_shrinks_after_a_burst() {
-    let mut solo = Solo::new();
-    let specs = (0..1_000).map(|number| spec(&format!("child/{number}"))).collect();
-    solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
-    assert!(solo.node.outputs.capacity() * size_of::<Output>() <= 128 * 1024);
-}
-
-#[test]
 fn crash_counts_are_freed_when_their_record_is_collected() {
     let mut solo = Solo::new();
     solo.join("b");
