@@ -5,8 +5,7 @@ use std::time::Duration;
 use axum::{Json, extract::State, http::StatusCode, response::IntoResponse};
 use pogo_core::{
     id::ChildId,
-    node::{LeavePlan, MemberView},
-    runtime::DrainOutcome,
+    node::{DrainReport, LeavePlan, MemberView},
 };
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +58,7 @@ struct Drained {
     moved: Vec<ChildId>,
     stopped: Vec<ChildId>,
     left_behind: Vec<ChildId>,
+    state_lost: Vec<ChildId>,
 }
 
 pub(super) async fn cordon(
@@ -90,8 +90,8 @@ pub(super) async fn drain(
 ) -> Result<impl IntoResponse, ApiError> {
     let within = query.within.as_deref().map_or_else(|| Ok(api.drain()), parse_duration)?;
     let member = name.to_string();
-    let outcome = api.supervisor()?.drain(&name, within).await?;
-    let DrainOutcome::Drained(drained) = outcome else {
+    let outcome = api.supervisor()?.drain_with_report(&name, within).await?;
+    let Some(DrainReport { children: drained, state_lost, .. }) = outcome else {
         // The drain continues asynchronously on the other member.
         let done = Done { member, result: "asked", children: None };
         return Ok((StatusCode::ACCEPTED, Json(done)));
@@ -100,6 +100,7 @@ pub(super) async fn drain(
         moved: drained.moved,
         stopped: drained.stopped,
         left_behind: drained.left_behind,
+        state_lost,
     };
     Ok((StatusCode::OK, Json(Done { member, result: "drained", children: Some(children) })))
 }

@@ -26,9 +26,9 @@ pub use pogo_core::{
     },
     membership::{DownReason, Health, MemberStatus, Membership, MembershipError},
     node::{
-        ChildInfo, Drained, Ending, Event, Exclusion, ExitReason, Explanation, LeavePlan, Listing,
-        MemberView, Only, PendingReason, RequestError, StartChildError, Started, Status,
-        StopReason, Terminated,
+        ChildInfo, DrainReport, Drained, Ending, Event, Exclusion, ExitReason, Explanation,
+        LeavePlan, Listing, MemberView, Only, PendingReason, RequestError, StartChildError,
+        Started, Status, StopReason, Terminated,
     },
     runtime::{
         Backend, BackendError, BackendUrl, Backends, Batch, Builder as BuilderOver, CallError,

@@ -78,6 +78,9 @@ struct Drained {
     moved: Vec<String>,
     stopped: Vec<String>,
     left_behind: Vec<String>,
+    /// Older agents omit this field.
+    #[serde(default)]
+    state_lost: Vec<String>,
 }
 
 pub(super) async fn cordon(
@@ -130,6 +133,15 @@ fn to_text(done: &Done, waited: bool) -> String {
     for id in &children.left_behind {
         text.extend(["        ", &printable(id), "\n"]);
     }
+    if !children.state_lost.is_empty() {
+        text.extend([
+            &format!("{:>7} ", children.state_lost.len()),
+            "lost their state (see the member's log)\n",
+        ]);
+    }
+    for id in &children.state_lost {
+        text.extend(["        ", &printable(id), "\n"]);
+    }
     text
 }
 
@@ -161,4 +173,20 @@ pub(super) async fn plan(client: &Client, member: &str) -> Result<Answered, Clie
         table(["CHILD", "WOULD MOVE TO"], &rows)
     })?;
     Ok(Answered::Done)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drain_output_lists_lost_state_and_accepts_older_agents() {
+        let mut response = serde_json::json!({"member": "a", "result": "drained", "moved": ["x"], "stopped": [], "left_behind": []});
+        let render = |response| to_text(&serde_json::from_value(response).unwrap(), false);
+        assert!(render(response.clone()).contains("1 moved"));
+        response["state_lost"] = serde_json::json!(["x"]);
+        assert!(
+            render(response).ends_with("1 lost their state (see the member's log)\n        x\n")
+        );
+    }
 }

@@ -82,6 +82,31 @@ pub enum Input {
     Contact(Contact),
     /// Stops every local child and leaves the cluster.
     Shutdown,
+    /// A run reports how it uses its state. A driver need not send this input.
+    ChildUsesState {
+        /// The child's id.
+        child: ChildId,
+        /// The run that reports.
+        run: RunId,
+        /// What the run did.
+        usage: StateUsage,
+    },
+}
+
+/// How a run uses its state. The node uses this to decide when state is consumed or lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StateUsage {
+    /// The run is about to become ready without having decoded its inherited state, so that state must be retained.
+    Unread,
+    /// The run has decoded its inherited state after becoming ready.
+    Decoded,
+    /// The run waits for the state of superseded instances in order to merge it.
+    Merges,
+    /// The run is about to exit with state that it could not hand over.
+    Unsaved,
+    /// The run is about to exit and never used state, so it has none to lose.
+    Stateless,
 }
 
 /// The lease deadline and peer probe results, which decide whether strict and quorum children may

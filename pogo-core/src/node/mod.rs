@@ -44,7 +44,7 @@ pub use self::{
     config::{Config, RestartPolicy},
     decision::{is_long_enough_a_lease, lease_margin},
     event::{Event, StopReason},
-    input::{Contact, ExitReason, Input, RunEnd},
+    input::{Contact, ExitReason, Input, RunEnd, StateUsage},
     inspect::{
         ChildInfo, Ending, Exclusion, Explanation, LeavePlan, Listing, MemberView, PendingReason,
         Status, View,
@@ -52,7 +52,8 @@ pub use self::{
     output::{Output, StartChild},
     picture::Only,
     request::{
-        Drained, Reply, Request, RequestError, StartChildError, StartMode, Started, Terminated,
+        DrainReport, Drained, Reply, Request, RequestError, StartChildError, StartMode, Started,
+        Terminated,
     },
     requests::Inspect,
 };
@@ -155,6 +156,7 @@ impl Node {
             Input::ChildKeeps { child, run, number, state } => {
                 self.on_keep(&child, run, number, state);
             }
+            Input::ChildUsesState { child, run, usage } => self.on_state_usage(&child, run, usage),
             Input::ChildExited { child, run, end } => self.on_exited(&child, run, end),
             Input::ChildStuck { child, run } => self.on_stuck(&child, run),
             Input::Contact(contact) => self.on_contact(contact),

@@ -72,6 +72,8 @@ pub enum Reply {
     Member(Result<(), RequestError>),
     /// The result of draining the local member.
     Drained(Drained),
+    /// [`Reply::Drained`] with details that the driver adds. The node itself never emits this.
+    DrainReport(Box<DrainReport>),
 }
 
 /// The result of a successful start request.
@@ -111,6 +113,16 @@ pub struct Drained {
     pub stopped: Vec<ChildId>,
     /// Children that were stopped because no member took them over by the deadline.
     pub left_behind: Vec<ChildId>,
+}
+
+/// The full result of draining this member.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DrainReport {
+    /// The children that moved, stopped or were left behind.
+    pub children: Drained,
+    /// The children for which this member emitted [`HandoverLost`](super::Event::HandoverLost) during the drain, sorted by id.
+    pub state_lost: Vec<ChildId>,
 }
 
 /// An error from starting or replacing a child.

@@ -22,8 +22,8 @@ use crate::{
 
 /// The received state could not be deserialized as this kind's state type.
 ///
-/// Inherited state is retained until an attempt becomes ready, so a fixed release can still read
-/// it.
+/// Inherited state is retained until an attempt has decoded it and is ready, so a fixed release
+/// can still read it.
 #[derive(Debug, thiserror::Error)]
 #[error("inherited state of {len} bytes does not match this kind's state type")]
 pub struct StateError {
@@ -56,7 +56,7 @@ pub enum KeepError {
     /// The state is too large or cannot be serialized.
     #[error(transparent)]
     State(#[from] HandOverError),
-    /// The backend rejected the checkpoint.
+    /// The backend rejected the checkpoint, or this instance has been superseded.
     #[error("the checkpoint was rejected: {reason}")]
     Refused {
         /// The reason for the rejection.
@@ -137,7 +137,8 @@ impl<S> ChildContext<S> {
         self.run.start.attempt
     }
 
-    /// Reports that the child is running, which lets the cluster discard the handed-over state.
+    /// Reports that the child is running. Handed-over state is deleted once the child is ready and
+    /// [`inherited`](Self::inherited) has decoded it, in either order.
     pub fn ready(&self) {
         self.run.ready(None);
     }
@@ -234,16 +235,20 @@ impl<S> ChildContext<S> {
 }
 
 impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
-    /// Returns the state left by a previous instance, if any. Every attempt receives handed-over
-    /// state until one becomes ready.
+    /// Returns the state that an earlier instance handed over or checkpointed, if any.
+    ///
+    /// Handed-over state is offered to every attempt until one has decoded it and is ready.
     ///
     /// # Errors
-    /// Returns [`StateError`] if the state cannot be deserialized as `S`. This includes values that
-    /// do not survive a JSON round trip, such as NaN or more than 127 levels of nesting. The stored
-    /// state is unchanged.
+    /// Returns [`StateError`] if the state is not a valid `S`, contained a NaN, or is nested more than
+    /// 127 levels deep. The stored state is unchanged.
     #[doc(alias("restore", "load"))]
     pub fn inherited(&self) -> Result<Option<S>, StateError> {
-        self.run.start.inherited.as_ref().map(decode).transpose()
+        let state = self.run.start.inherited.as_ref().map(decode).transpose();
+        if TypeId::of::<S>() != TypeId::of::<()>() {
+            self.run.record_read(matches!(state, Ok(Some(_))));
+        }
+        state
     }
 
     /// Waits for state handed over by an instance that this one superseded, for example after a
@@ -257,36 +262,42 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// This method is cancel safe.
     #[doc(alias = "merge")]
     pub async fn absorbed(&self) -> Result<S, StateError> {
+        self.run.record_merging();
         let state = self.run.until(|control| control.states().absorbed.pop_front()).await;
         decode(&state)
     }
 
-    /// Sets the state to pass to the next instance when this run ends. The last call wins.
+    /// Sets the state that the next instance inherits after a requested stop. A later call to this
+    /// method or to [`keep`](Self::keep) replaces it.
+    ///
+    /// The state is stored only when the run ends. If the run ends without a stop request or its member
+    /// lost ownership, the state is dropped and [`HandoverLost`](crate::node::Event::HandoverLost) is emitted.
     ///
     /// # Errors
-    /// Returns [`HandOverError`] if the state is too large or cannot be serialized. The previous
-    /// value is unchanged. Returning this error after a stop request does not count as a failure of
-    /// the child.
+    /// Returns [`HandOverError`] if the state is too large or cannot be serialized. Earlier state is
+    /// unchanged. Returning this error after a stop request does not count as a failure of the child.
     #[doc(alias = "handoff")]
     pub fn hand_over(&self, state: &S) -> Result<(), HandOverError> {
-        if let Some(state) = encode(state)? {
-            self.run.control().states().handed_over = Some(state);
-        }
+        let Some(state) = encode(state).transpose() else { return Ok(()) };
+        let mut control = self.run.control();
+        control.states().handover_failed = state.is_err();
+        control.states().handed_over = Some(state?);
         Ok(())
     }
 
-    /// Stores a checkpoint in the cluster, replacing the previous one. Every later start
-    /// [inherits](Self::inherited) the latest checkpoint or handed-over state, even after a member
-    /// crash.
+    /// Stores a checkpoint, replacing any earlier checkpoint or handover. Every later start
+    /// [inherits](Self::inherited) it, even after a member crash.
     ///
-    /// Returns once the checkpoint is as durable as an accepted start, which takes one round trip.
+    /// Resolves once the checkpoint is as durable as an accepted start, which takes a round trip.
     /// Waits while the backend is unavailable.
     ///
-    /// If the child runs on both sides of a partition, the last checkpoint wins.
+    /// If another instance has stored a newer checkpoint, for example while this member was paused,
+    /// this run is stopped with [`StopReason::Superseded`] and the child continues from that checkpoint.
+    /// Two kinds of children keep running instead, and the survivor's state wins: start-first children,
+    /// and children that call [`absorbed`](Self::absorbed) in available mode on gossip or libp2p.
     ///
     /// # Errors
-    /// Returns [`KeepError`] if the state is invalid or rejected. The previous checkpoint is
-    /// unchanged.
+    /// Returns [`KeepError`] if the state cannot be stored or this instance has been superseded.
     ///
     /// # Cancel safety
     /// If the future is dropped, the checkpoint may or may not be stored.

@@ -31,8 +31,8 @@ use crate::{
     id::{ChildId, MemberId, MemberName, RequestId},
     membership::{Capabilities, Event, Presence},
     node::{
-        ChildInfo, Input, Inspect, MemberView, MembershipRequest, Node, Output, Reply, Request,
-        StartChild,
+        ChildInfo, DrainReport, Input, Inspect, MemberView, MembershipRequest, Node, Output, Reply,
+        Request, StartChild,
     },
     spec::ChildSpec,
     time::{Clock, Now, Timestamp},
@@ -344,12 +344,19 @@ impl Driver {
             }
             Output::Absorb { run, state, .. } => self.runs.absorb(run, state),
             Output::Kept { run, number, refusal, .. } => self.runs.kept(run, number, refusal),
-            Output::Reply(id, reply) => {
+            Output::Reply(id, mut reply) => {
+                if let Reply::Drained(children) = reply {
+                    let state_lost = self.node.inspect().state_lost();
+                    reply = Reply::DrainReport(Box::new(DrainReport { children, state_lost }));
+                }
                 if let Some(asker) = self.inbox.replies.remove(&id) {
                     drop(asker.send(reply));
                 }
             }
             Output::Event(event) => {
+                if let crate::node::Event::HandoverLost { id, reason } = &event {
+                    tracing::warn!(child = %id, %reason, "child state was lost");
+                }
                 self.router.observe(&event);
                 self.tally.note(now.mono, &event, self.node.inspect());
                 self.observers.publish(event, self.node.inspect());

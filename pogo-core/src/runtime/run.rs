@@ -35,7 +35,7 @@ use super::{
 };
 use crate::{
     id::{MemberName, RunId},
-    node::{ExitReason, RunEnd, StartChild, StopReason},
+    node::{ExitReason, RunEnd, StartChild, StateUsage, StopReason},
     spec::Finding,
 };
 
@@ -51,6 +51,8 @@ pub(super) enum Notice {
     Found(RunId, Finding),
     /// The child requested a checkpoint, with a sequence number.
     Keeps(RunId, u64, Bytes),
+    /// How the child uses its state.
+    UsesState(RunId, StateUsage),
     /// The child's future has ended, and the tasks that it spawned are being aborted.
     Ending(RunId),
     /// The child's future and all its tasks have been dropped.
@@ -87,13 +89,35 @@ pub(super) struct Control {
     pub(super) finished: bool,
     /// Allocated lazily, because most children are stateless.
     states: Option<Box<States>>,
+    /// How far the child has got in reading its inherited state.
+    reading: Reading,
     stage: Stage,
     tasks: Option<JoinSet<()>>,
     /// Whether the child's future and all its tasks have been dropped.
     is_over: bool,
 }
 
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Reading {
+    #[default]
+    NotRequested,
+    Requested,
+    Decoded,
+}
+
 impl Control {
+    /// Returns what the node needs to know to decide whether this exit loses state.
+    fn usage_at_exit(&self, reason: &ExitReason) -> Option<StateUsage> {
+        let is_stateful = self.reading != Reading::NotRequested || self.states.is_some();
+        if self.states.as_ref().is_some_and(|it| it.handover_failed)
+            || (is_stateful && *reason == ExitReason::Aborted)
+        {
+            return Some(StateUsage::Unsaved);
+        }
+        let has_failed = matches!(reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
+        (has_failed && !is_stateful).then_some(StateUsage::Stateless)
+    }
+
     pub(super) fn states(&mut self) -> &mut States {
         self.states.get_or_insert_default()
     }
@@ -106,6 +130,10 @@ pub(super) struct States {
     pub(super) absorbed: VecDeque<Bytes>,
     /// The state to pass to the next instance.
     pub(super) handed_over: Option<Bytes>,
+    /// Whether the latest call to `hand_over` returned an error.
+    pub(super) handover_failed: bool,
+    /// Whether the child has called `absorbed`.
+    merges: bool,
     pub(super) keeping: Keeping,
 }
 
@@ -219,12 +247,38 @@ impl Run {
             let first = control.stage == Stage::Starting;
             if first {
                 control.stage = Stage::Ready;
+                if self.start.inherited.is_some() && control.reading != Reading::Decoded {
+                    self.report_usage(StateUsage::Unread);
+                }
             }
             first
         };
         if first || endpoint.is_some() {
             self.notify(Notice::Ready(self.start.run, endpoint));
         }
+    }
+
+    /// Records that the child requested its inherited state, and whether it decoded any.
+    pub(super) fn record_read(&self, is_decoded: bool) {
+        let reading = if is_decoded { Reading::Decoded } else { Reading::Requested };
+        let mut control = self.control();
+        if reading > control.reading {
+            control.reading = reading;
+            if is_decoded && control.stage == Stage::Ready {
+                self.report_usage(StateUsage::Decoded);
+            }
+        }
+    }
+
+    /// Records that the child merges the state of superseded instances.
+    pub(super) fn record_merging(&self) {
+        if !std::mem::replace(&mut self.control().states().merges, true) {
+            self.report_usage(StateUsage::Merges);
+        }
+    }
+
+    fn report_usage(&self, usage: StateUsage) {
+        self.notify(Notice::UsesState(self.start.run, usage));
     }
 
     pub(super) fn found(&self, finding: Finding) {
@@ -234,6 +288,10 @@ impl Run {
     /// Requests a checkpoint and returns its sequence number.
     pub(super) fn keep(&self, state: Bytes) -> u64 {
         let mut control = self.control();
+        // An earlier handover is written at exit, and would otherwise undo this checkpoint.
+        if let Some(handed_over) = &mut control.states().handed_over {
+            handed_over.clone_from(&state);
+        }
         let keeping = &mut control.states().keeping;
         keeping.last += 1;
         let number = keeping.last;
@@ -353,6 +411,9 @@ impl Drop for ExitNotice {
             control.is_over = true;
             // The waker would keep the task allocated for as long as any `ChildContext` exists.
             control.task = None;
+            if let Some(usage) = control.usage_at_exit(&self.reason) {
+                self.run.report_usage(usage);
+            }
             (control.finished, control.states.as_mut().and_then(|it| it.handed_over.take()))
         };
         self.run.mailbox.close();

@@ -199,6 +199,10 @@ impl Runs {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildKeeps { child, run, number, state })
             }
+            Notice::UsesState(run, usage) => {
+                let child = self.live.get(&run)?.run.start.child.clone();
+                Some(Input::ChildUsesState { child, run, usage })
+            }
             Notice::Ending(run) => {
                 let patience = self.live.get(&run)?.patience(now);
                 self.set_alarm(run, now + patience, Alarm::Stuck);

@@ -13,8 +13,8 @@ use crate::{
     backend::Backends,
     id::{ChildId, MemberName},
     node::{
-        Drained, MemberView, Reply, Request, RequestError, StartChildError, StartMode, Started,
-        Terminated,
+        DrainReport, Drained, MemberView, Reply, Request, RequestError, StartChildError, StartMode,
+        Started, Terminated,
     },
     spec::ChildSpec,
 };
@@ -271,12 +271,29 @@ impl<B> Supervisor<B> {
         member: &MemberName,
         within: Duration,
     ) -> Result<DrainOutcome, RequestError> {
+        let report = self.drain_with_report(member, within).await?;
+        Ok(report.map_or(DrainOutcome::Asked, |report| DrainOutcome::Drained(report.children)))
+    }
+
+    /// Like [`drain`](Self::drain), but also lists the children whose state was lost. Returns `None`
+    /// if `member` is another member, whose drain continues in the background.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`drain`](Self::drain).
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not cancel the drain.
+    pub async fn drain_with_report(
+        &self,
+        member: &MemberName,
+        within: Duration,
+    ) -> Result<Option<DrainReport>, RequestError> {
         let request = Request::Drain { member: member.clone(), deadline: within };
         let reply = self.inner.request(request).await?;
-        if let Reply::Drained(drained) = reply {
-            return Ok(DrainOutcome::Drained(drained));
+        if let Reply::DrainReport(report) = reply {
+            return Ok(Some(*report));
         }
-        of_member(reply).map(|()| DrainOutcome::Asked)
+        of_member(reply).map(|()| None)
     }
 
     /// Stops the local children, leaves the cluster and waits until the supervisor has exited.

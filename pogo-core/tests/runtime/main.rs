@@ -14,3 +14,4 @@ mod rejoining;
 mod scale;
 mod shutdown;
 mod starting;
+mod state;

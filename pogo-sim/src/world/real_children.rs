@@ -153,6 +153,7 @@ impl World {
                 "stuck"
             }
             Input::ChildKeeps { .. } => "keeps",
+            Input::ChildUsesState { .. } => "uses state",
             _ => return,
         };
         self.handle(host, label, input);

@@ -1,6 +1,9 @@
 //! Drains or shuts down the local member (R23).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use crate::{
     id::{ChildId, RequestId},
@@ -28,6 +31,8 @@ pub(in crate::node) struct Departure {
     /// The first child that was still running at the last check. No child starts during shutdown,
     /// so the next scan resumes here and the total work is linear.
     first_running: Option<ChildId>,
+    /// The children whose state was lost since this member began to leave.
+    pub(super) state_lost: BTreeSet<ChildId>,
 }
 
 /// A child's outcome in a drain. A later outcome replaces an earlier one.
@@ -87,6 +92,12 @@ impl Departure {
     fn note(&mut self, id: &ChildId, result: DrainResult) {
         if matches!(self.stage, Stage::Draining { .. }) {
             self.results.insert(id.clone(), result);
+        }
+    }
+
+    pub(in crate::node) fn note_state_lost(&mut self, id: &ChildId) {
+        if self.stage != Stage::Staying {
+            self.state_lost.insert(id.clone());
         }
     }
 

@@ -163,6 +163,11 @@ impl<'a> Inspect<'a> {
         self.0.children.get(id)?.local()?.beside
     }
 
+    /// Returns the children whose state was lost since this member began to leave, sorted by id.
+    pub fn state_lost(&self) -> Vec<ChildId> {
+        self.0.departure.state_lost.iter().cloned().collect()
+    }
+
     /// Returns a child's spec if the child should be running.
     pub fn wanted(&self, id: &ChildId) -> Option<Arc<ChildSpec>> {
         self.0.children.get(id)?.wanted().map(|(spec, _)| Arc::clone(spec))

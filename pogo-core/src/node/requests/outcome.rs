@@ -84,7 +84,8 @@ fn refusal_in(reply: &Reply) -> Option<String> {
         Reply::Terminated(Ok(_))
         | Reply::Restarted(Ok(true))
         | Reply::Member(_)
-        | Reply::Drained(_) => None,
+        | Reply::Drained(_)
+        | Reply::DrainReport(_) => None,
     }
 }
 

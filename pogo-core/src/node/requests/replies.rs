@@ -210,8 +210,10 @@ impl Node {
 fn started(reply: Reply) -> Vec<Result<Started, StartChildError>> {
     match reply {
         Reply::Started(results) => results,
-        Reply::Terminated(_) | Reply::Restarted(_) | Reply::Member(_) | Reply::Drained(_) => {
-            Vec::new()
-        }
+        Reply::Terminated(_)
+        | Reply::Restarted(_)
+        | Reply::Member(_)
+        | Reply::Drained(_)
+        | Reply::DrainReport(_) => Vec::new(),
     }
 }

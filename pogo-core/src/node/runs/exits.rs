@@ -74,6 +74,9 @@ impl Node {
         }
         let reason = end.reason.clone();
         self.tell(Event::RunExited { id: id.clone(), run, reason, completed });
+        if !completed {
+            self.check_state_at_exit(id, asked.as_ref(), &end);
+        }
         match asked {
             _ if completed => self.complete(id),
             Some(cause) => self.after_stop(id, &cause, end),
@@ -166,20 +169,15 @@ impl Node {
         let start_first = local.spec.handover == Handover::StartFirst;
         let same_kind = child.wanted().is_some_and(|(spec, _)| spec.kind == local.spec.kind);
         let has_owner = child.owner().is_some();
-        self.tell_lost_state(id, cause, &end);
+
         match *cause {
-            StopCause::Terminated => self.drop_local(id, "stopped"),
+            StopCause::Terminated | StopCause::NameTaken => self.drop_local(id, "stopped"),
             StopCause::OwnershipLost => {
                 self.drop_local(id, "stopped");
                 // It may have passed on meanwhile: the next attempt asks for it anew.
                 self.apply_claim(id);
             }
-            StopCause::NameTaken => {
-                if end.state.is_some() {
-                    self.report_state_lost(id, "another member has this one's name");
-                }
-                self.drop_local(id, "stopped");
-            }
+
             StopCause::StartTimeout => {
                 self.after_failure(id, &ExitReason::StartTimeout);
             }

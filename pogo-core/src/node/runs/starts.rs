@@ -220,6 +220,7 @@ impl Node {
             child.detail().claim.token().filter(|_| is_strict && !planted("start bears no token"));
         let Some(local) = child.local_mut() else { return };
         local.run = Some(run);
+        local.state.launch(self.hlc.last().max(wall.as_millis()));
         local.attempt = local.attempt.saturating_add(1);
         local.unsay();
         local.phase = Phase::Starting { since };

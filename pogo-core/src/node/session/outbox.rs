@@ -43,6 +43,8 @@ pub(in crate::node) enum Purpose {
     Follow(ChildId),
     /// A checkpoint of a running child, with its sequence number (R9).
     Keep(ChildId, RunId, u64),
+    /// Rewrites a checkpoint that the store lost or that older state replaced.
+    Restore(ChildId),
     /// The member crashes attributed to a starting child (R11).
     Strikes(ChildId),
     /// A client's cordon, uncordon or drain request.
@@ -57,7 +59,12 @@ impl Purpose {
     const fn is_mark(&self) -> bool {
         matches!(
             self,
-            Self::Spent(_) | Self::Done(_) | Self::Used(_) | Self::Strikes(_) | Self::Fact
+            Self::Spent(_)
+                | Self::Done(_)
+                | Self::Used(_)
+                | Self::Restore(_)
+                | Self::Strikes(_)
+                | Self::Fact
         )
     }
 
@@ -69,6 +76,7 @@ impl Purpose {
             | Self::Done(_)
             | Self::Export(_)
             | Self::Used(_)
+            | Self::Restore(_)
             | Self::Follow(_)
             | Self::Keep(..)
             | Self::Strikes(_)
@@ -423,6 +431,7 @@ impl Node {
             Purpose::Spent(id) => self.on_spent(&id, record),
             Purpose::Done(id) => self.on_done_told(&id),
             Purpose::Export(id) => self.on_exported(&id),
+            Purpose::Restore(id) => self.delete_state_if_ended(&id),
             Purpose::Keep(id, run, number) => self.on_kept(&id, run, number),
             Purpose::Strikes(id) => self.on_strikes_told(&id),
             Purpose::MemberChange(request) => self.on_member_change_written(request),
@@ -437,7 +446,8 @@ impl Node {
             // The completed version was deleted or replaced, so it needs no marker.
             Purpose::Done(id) => self.on_done_told(&id),
             Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
-            Purpose::Export(id) => self.export_again(&id, put),
+            Purpose::Export(id) => self.export_again(&id, put, found),
+            Purpose::Restore(id) => self.on_restore_stale(&id, &put, found),
             Purpose::Follow(id) => self.on_follow_stale(&id, put, found),
             Purpose::Keep(id, run, number) => self.on_keep_stale(&id, run, number, found),
             Purpose::Strikes(id) => self.put_strikes(&id),
@@ -510,6 +520,7 @@ impl Node {
             Purpose::Spent(_)
             | Purpose::Done(_)
             | Purpose::Used(_)
+            | Purpose::Restore(_)
             | Purpose::Strikes(_)
             | Purpose::Fact => {
                 self.tell(Event::Bug {

@@ -4,7 +4,7 @@ use super::*;
 use crate::node::wire::{StateRecord, state_key};
 
 /// Returns the state that the child inherits on a new node that reads the store of `left`.
-fn inherited_after(left: &Solo, child: &str) -> Option<bytes::Bytes> {
+pub(super) fn inherited_after(left: &Solo, child: &str) -> Option<bytes::Bytes> {
     let mut next = Solo::new();
     next.store.clone_from(&left.store);
     next.event(membership::Event::Shared(left.store.clone().into_iter().collect()));
@@ -57,7 +57,7 @@ fn termination_deletes_the_checkpoint() {
 
 /// Returns a newer state record from member `b`, addressed to `absorb_by` or else to the next
 /// start.
-fn left_elsewhere(solo: &Solo, absorb_by: Option<BootId>) -> Record {
+pub(super) fn left_elsewhere(solo: &Solo, absorb_by: Option<BootId>) -> Record {
     let kind = Kind::new("k").unwrap();
     let (lineage, state) = (crate::id::Lineage::new(9), bytes::Bytes::from_static(b"other"));
     let theirs = StateRecord { kind, lineage, absorb_by, state, is_kept: absorb_by.is_none() };
@@ -66,16 +66,6 @@ fn left_elsewhere(solo: &Solo, absorb_by: Option<BootId>) -> Record {
     let version = Version::of(newest + 5, boot("b"), bytes.as_deref());
     let stamp = crate::record::Stamp { version, stage: crate::record::Stage::Live };
     Record { stamp, value: bytes }
-}
-
-#[test]
-fn state_that_another_instance_left_meanwhile_gives_way_to_that_of_the_run_here() {
-    let mut solo = Solo::new();
-    solo.running("x");
-    solo.overtaken = Some(left_elsewhere(&solo, None));
-    solo.keeps("x", 1, b"mine");
-    assert_eq!(solo.kept, [(1, None)]);
-    assert_eq!(inherited_after(&solo, "x").as_deref(), Some(&b"mine"[..]));
 }
 
 #[test]
@@ -134,7 +124,7 @@ fn left_after_a_move(solo: &mut Solo, b_runs_it: bool) -> StateRecord {
     wire::from_packed(solo.store[&key].value.as_ref().unwrap()).unwrap()
 }
 
-fn losses(solo: &Solo) -> usize {
+pub(super) fn losses(solo: &Solo) -> usize {
     solo.events.iter().filter(|event| matches!(event, Event::HandoverLost { .. })).count()
 }
 
@@ -213,7 +203,10 @@ fn concurrent_handovers_report_one_loss() {
     solo.running(&child);
     solo.join("b");
     solo.want("b", &child);
-    solo.overtaken = Some(left_elsewhere(&solo, None));
+    let mut theirs = left_elsewhere(&solo, None);
+    let checkpoint = StateRecord::unpack(theirs.value.as_ref().unwrap()).unwrap();
+    theirs.value = Some(StateRecord { is_kept: false, ..checkpoint }.pack().unwrap());
+    solo.overtaken = Some(theirs);
     solo.leaves(&child, b"mine");
     let record = solo.store[&state_key(&id(&child))].clone();
     let stands: StateRecord = wire::from_packed(&record.value.unwrap()).unwrap();

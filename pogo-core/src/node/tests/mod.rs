@@ -5,6 +5,7 @@ mod claims;
 mod departing;
 mod eviction;
 mod failing;
+mod fencing;
 mod keeping;
 mod lifecycle;
 mod moving;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{
     id::ChildId,
-    membership::{Expect, Put},
+    membership::Put,
     node::{
         Node, Output,
         runs::Phase,
@@ -28,17 +28,15 @@ impl Node {
         let is_wanted = child.wanted().is_some();
         if let Some(run) = running.and_then(|local| local.run) {
             self.emit(Output::Absorb { child: id.clone(), run, state: value.state });
-        } else if heir.is_some() && is_wanted && !keeps {
+        } else if heir.is_some() && is_wanted && !keeps && !value.is_kept {
             let lineage = child.detail_mut().state.next_lineage();
             match (StateRecord { lineage, absorb_by: heir, ..value }).pack() {
                 Ok(bytes) => self.follow(id, left, bytes),
                 Err(error) => self.report_state_lost(id, error.to_string()),
             }
-        } else if is_wanted {
+        } else if is_wanted && (heir.is_some() || !value.is_kept) {
             self.report_state_lost(id, "the instance that was to take it over has ended");
         }
-        // It took the place of what the instance here keeps.
-        self.keep_again(id);
     }
 
     /// Writes `bytes` in the place of `left` and of nothing later: the feed may be behind, and the instance
@@ -46,8 +44,7 @@ impl Node {
     fn follow(&mut self, id: &ChildId, left: Stamp, bytes: Bytes) {
         let version = Version::of(left.version.hlc.saturating_add(1), self.boot, Some(&bytes));
         let record = Record { stamp: Stamp { version, ..left }, value: Some(bytes) };
-        let expect =
-            if self.session.has_compare_and_set() { Expect::Exactly(left) } else { Expect::Newer };
+        let expect = self.replacing(Some(left));
         self.outbox.put(Put { key: state_key(id), record, expect }, Purpose::Follow(id.clone()));
     }
 

@@ -1,13 +1,14 @@
-//! State that a run leaves while it goes on, so that it outlives its member (R9).
+//! Checkpoints: state that a run stores while it is running, so that it survives a crash.
 
 use bytes::Bytes;
 
 use crate::{
     id::{ChildId, RunId},
-    membership::{Expect, Put},
+    membership::Put,
     node::{
         Node, Output,
         picture::Child,
+        runs::{Local, Phase, StopCause},
         session::Purpose,
         wire::{StateRecord, state_key},
     },
@@ -17,47 +18,90 @@ use crate::{
 
 impl Node {
     pub(in crate::node) fn on_keep(&mut self, id: &ChildId, run: RunId, number: u64, state: Bytes) {
-        let most = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);
-        if state.len() > most {
-            let refusal = format!("it has {} bytes, too many for the backend", state.len());
-            return self.tell_kept(id, run, number, Some(refusal));
+        let Some(local) = self.instance_running(id, run) else { return };
+        let refusal =
+            self.size_error(&state).or_else(|| self.checkpoint_refusal(local).map(str::to_owned));
+        if refusal.is_some() {
+            return self.tell_kept(id, run, number, refusal);
         }
-        let is_current = |child: &&mut Child| child.local().is_some_and(|it| it.run == Some(run));
-        let Some(child) = self.children.get_mut(id).filter(is_current) else { return };
-        child.set_checkpoint(state);
+        if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
+            local.state.request(number);
+        }
         self.outbox.forget_keeps(id);
-        self.put_kept(id, Purpose::Keep(id.clone(), run, number));
+        self.write_checkpoint(
+            id,
+            state,
+            self.state_stamp(id),
+            Purpose::Keep(id.clone(), run, number),
+        );
     }
 
-    /// Writes what the instance here kept last.
-    fn put_kept(&mut self, id: &ChildId, purpose: Purpose) {
-        let Some(local) = self.children.get(id).and_then(Child::local) else {
-            return;
-        };
-        let Some((lineage, state)) = local.state.latest().cloned() else { return };
+    /// Returns an error message if `state` is too large to store.
+    pub(super) fn size_error(&self, state: &Bytes) -> Option<String> {
+        let limit = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);
+        let (len, limit) = (state.len(), limit.min(STATE_BYTES));
+        (len > limit)
+            .then(|| format!("the state has {len} bytes, but the backend allows at most {limit}"))
+    }
+
+    fn instance_running(&self, id: &ChildId, run: RunId) -> Option<&Local> {
+        self.children.get(id)?.local().filter(|local| local.run == Some(run))
+    }
+
+    /// Returns why the instance may not write a new checkpoint, if there is a reason.
+    fn checkpoint_refusal(&self, local: &Local) -> Option<&'static str> {
+        // A checkpoint from the losing duplicate would make the survivor outdated.
+        let is_loser =
+            matches!(local.phase, Phase::Stopping { cause: StopCause::Superseded { .. } })
+                && !self.allows_concurrent_writers(local);
+        self.fenced_reason(local)
+            .or_else(|| is_loser.then_some("another instance has superseded this one"))
+    }
+
+    /// Writes `state` over the record `current`. The next local attempt inherits it even if the write fails.
+    fn write_checkpoint(
+        &mut self,
+        id: &ChildId,
+        state: Bytes,
+        current: Option<Stamp>,
+        purpose: Purpose,
+    ) {
+        let Some(child) = self.children.get_mut(id) else { return };
+        let lineage = child.detail_mut().state.next_lineage();
+        let Some(local) = child.local_mut() else { return };
+        local.state.checkpoint(lineage, state.clone());
         let kind = local.spec.kind.clone();
         let value = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
-        let Ok(bytes) = value.pack() else { return self.bug("state that has no bytes") };
-        let record = self.new_record(Some(bytes));
-        self.outbox.put(Put { key: state_key(id), record, expect: Expect::Newer }, purpose);
+        let Ok(bytes) = value.pack() else { return self.bug("cannot serialize a checkpoint") };
+        let record = self.instance_record(id, Some(bytes));
+        self.outbox
+            .put(Put { key: state_key(id), record, expect: self.replacing(current) }, purpose);
     }
 
-    /// Whether a write is that of a run which has ended: its successor may have gone on by now.
+    /// Returns whether a write is a checkpoint that must not be retried: its run has ended or is outdated.
     pub(in crate::node) fn is_void(&self, purpose: &Purpose) -> bool {
         let Purpose::Keep(id, run, _) = purpose else { return false };
-        let local = self.children.get(id).and_then(Child::local);
-        local.is_none_or(|local| local.run != Some(*run))
+        self.instance_running(id, *run).is_none_or(|local| local.state.is_outdated())
     }
 
     pub(in crate::node) fn on_kept(&mut self, id: &ChildId, run: RunId, number: u64) {
-        if self.children.get(id).is_none_or(|child| child.wanted().is_none()) {
-            // The child has ended meanwhile: a later start under its id must not find it.
-            self.put_fact(state_key(id), None);
+        self.delete_state_if_ended(id);
+        let local = self.instance_running(id, run);
+        // An outdated run has already received its rejection.
+        if local.is_none_or(|local| !local.state.is_outdated()) {
+            let refusal = local.and_then(|local| self.fenced_reason(local)).map(str::to_owned);
+            self.tell_kept(id, run, number, refusal);
         }
-        self.tell_kept(id, run, number, None);
     }
 
-    /// Something newer stands there: this run's own, or what an instance elsewhere left.
+    /// Deletes state that was written after the child ended, so that a new child with its id starts empty.
+    pub(in crate::node) fn delete_state_if_ended(&mut self, id: &ChildId) {
+        if self.children.get(id).is_none_or(|child| child.wanted().is_none()) {
+            self.put_fact(state_key(id), None);
+        }
+    }
+
+    /// Retries a checkpoint that conflicted with `found`, unless that record made the run outdated.
     pub(in crate::node) fn on_keep_stale(
         &mut self,
         id: &ChildId,
@@ -65,27 +109,51 @@ impl Node {
         number: u64,
         found: Option<Stamp>,
     ) {
-        if found.is_some_and(|found| found.version.author == self.boot) {
-            return self.tell_kept(id, run, number, None);
+        // The response to a later checkpoint covers this one too.
+        let local =
+            self.instance_running(id, run).filter(|it| it.state.pending_request() == Some(number));
+        let Some(local) = local else { return };
+        if let Some(refusal) = self.checkpoint_refusal(local) {
+            self.tell_kept(id, run, number, Some(refusal.to_owned()));
+        } else if let Some((_, state)) = local.state.latest().cloned() {
+            self.write_checkpoint(id, state, found, Purpose::Keep(id.clone(), run, number));
         }
-        let Some(child) = self.children.get_mut(id) else { return };
-        let local = child.local().filter(|local| local.run == Some(run));
-        let Some((_, state)) = local.and_then(|local| local.state.latest()).cloned() else {
-            return;
-        };
-        child.set_checkpoint(state);
-        self.put_kept(id, Purpose::Keep(id.clone(), run, number));
     }
 
-    /// Writes it anew where the store came back with older data (R15), or has what another instance
-    /// handed over.
+    /// Rewrites the latest checkpoint after the store lost it or older state replaced it.
     pub(in crate::node) fn keep_again(&mut self, id: &ChildId) {
-        let local = self.children.get(id).and_then(Child::local);
-        if local.is_some_and(|local| local.state.has_checkpoint()) {
-            self.put_kept(id, Purpose::Fact);
+        self.restore_checkpoint(id, self.state_stamp(id));
+    }
+
+    /// Rewrites the latest checkpoint over the record `current`.
+    fn restore_checkpoint(&mut self, id: &ChildId, current: Option<Stamp>) {
+        let child = self.children.get(id).filter(|child| child.wanted().is_some());
+        let Some(local) = child.and_then(Child::local) else { return };
+        // What the instance has handed over is newer than its checkpoint.
+        let has_exported = !local.is_instance()
+            || matches!(local.phase, Phase::Exporting { .. } | Phase::Unclaiming { .. });
+        if !has_exported
+            && local.state.has_checkpoint()
+            && self.checkpoint_refusal(local).is_none()
+            && let Some((_, state)) = local.state.latest().cloned()
+        {
+            self.write_checkpoint(id, state, current, Purpose::Restore(id.clone()));
         }
     }
 
+    /// Retries a rewrite that conflicted with `found`, unless that is a later write by this member.
+    pub(in crate::node) fn on_restore_stale(
+        &mut self,
+        id: &ChildId,
+        put: &Put,
+        found: Option<Stamp>,
+    ) {
+        if !found.is_some_and(|it| it.version.author == self.boot && it > put.record.stamp) {
+            self.restore_checkpoint(id, found);
+        }
+    }
+
+    /// Responds to a run's checkpoint requests up to `number`.
     pub(in crate::node) fn tell_kept(
         &mut self,
         id: &ChildId,
@@ -93,16 +161,10 @@ impl Node {
         number: u64,
         refusal: Option<String>,
     ) {
-        self.emit(Output::Kept { child: id.clone(), run, number, refusal });
-    }
-}
-
-impl Child {
-    /// Makes `state` the latest checkpoint of the local instance, under a new sequence number.
-    fn set_checkpoint(&mut self, state: Bytes) {
-        let lineage = self.detail_mut().state.next_lineage();
-        if let Some(local) = self.local_mut() {
-            local.state.checkpoint(lineage, state);
+        let local = self.children.get_mut(id).and_then(Child::local_mut);
+        if let Some(local) = local.filter(|local| local.run == Some(run)) {
+            local.state.respond(number);
         }
+        self.emit(Output::Kept { child: id.clone(), run, number, refusal });
     }
 }

@@ -4,15 +4,15 @@ use bytes::Bytes;
 
 use crate::{
     id::{BootId, ChildId, Lineage},
-    membership::{Expect, Put},
+    membership::Put,
     node::{
-        Event, ExitReason, Node, RunEnd,
+        Event, ExitReason, Node, RunEnd, StateUsage,
         picture::Child,
         runs::{AfterExport, Phase, StopCause},
         session::Purpose,
         wire::{StateRecord, state_key},
     },
-    spec::limits::STATE_BYTES,
+    record::Stamp,
 };
 
 impl Node {
@@ -23,15 +23,32 @@ impl Node {
         state: Option<Bytes>,
         then: AfterExport,
     ) {
-        let cap = self.session.capabilities.as_ref().map_or(STATE_BYTES, |it| it.max_value_bytes);
-        let state = match state {
-            Some(state) if state.len() > cap.min(STATE_BYTES) => {
-                let reason = format!("it has {} bytes, too many for the backend", state.len());
-                self.report_state_lost(id, reason);
-                None
-            }
-            state => state,
+        let local = self.children.get(id).and_then(Child::local);
+        // A checkpoint that is still in flight could otherwise arrive after the successor's read.
+        let has_successor = !matches!(then, AfterExport::Absorb { .. });
+        let state = state.or_else(|| local.filter(|_| has_successor)?.state.unacknowledged());
+        self.export_over(id, state, then, self.state_stamp(id));
+    }
+
+    /// Like [`Self::export`], given the record that the write replaces.
+    fn export_over(
+        &mut self,
+        id: &ChildId,
+        mut state: Option<Bytes>,
+        then: AfterExport,
+        current: Option<Stamp>,
+    ) {
+        let local = self.children.get(id).and_then(Child::local);
+        let refusal = |state| {
+            local
+                .and_then(|it| self.fenced_reason(it))
+                .map(str::to_owned)
+                .or_else(|| self.size_error(state))
         };
+        if let Some(reason) = state.as_ref().and_then(refusal) {
+            self.report_state_lost(id, reason);
+            state = None;
+        }
         let Some(child) = self.children.get_mut(id) else { return };
         // A child that was terminated meanwhile has no next start.
         let state = state.filter(|_| child.wanted().is_some());
@@ -47,14 +64,17 @@ impl Node {
             AfterExport::Release { .. } | AfterExport::Drop | AfterExport::Restart => None,
         };
         let Some(local) = child.local() else { return };
-        let (kind, is_kept) =
-            (local.spec.kind.clone(), local.state.has_checkpoint() && absorb_by.is_none());
+        let (kind, is_kept) = (local.spec.kind.clone(), local.state.has_checkpoint());
         let value = StateRecord { kind, lineage, absorb_by, state, is_kept };
         match value.pack() {
             Ok(bytes) => {
                 self.set_phase(id, Phase::Exporting { then, lineage }, "stopped, handing over");
-                let record = self.new_record(Some(bytes));
-                let put = Put { key: state_key(id), record, expect: Expect::Newer };
+                let record = if is_kept {
+                    self.instance_record(id, Some(bytes))
+                } else {
+                    self.new_record(Some(bytes))
+                };
+                let put = Put { key: state_key(id), record, expect: self.replacing(current) };
                 self.outbox.put(put, Purpose::Export(id.clone()));
             }
             Err(garbage) => {
@@ -84,8 +104,9 @@ impl Node {
         self.after_export(id, then, stands);
     }
 
-    /// Emits [`Event::HandoverLost`].
+    /// Emits [`Event::HandoverLost`] and records the loss for the result of a drain.
     pub(in crate::node) fn report_state_lost(&mut self, id: &ChildId, reason: impl Into<String>) {
+        self.departure.note_state_lost(id);
         self.tell(Event::HandoverLost { id: id.clone(), reason: reason.into() });
     }
 
@@ -114,10 +135,14 @@ impl Node {
     }
 
     /// Another handover's state was there: writes above it, with a newer lineage.
-    pub(in crate::node) fn export_again(&mut self, id: &ChildId, put: Put) {
+    pub(in crate::node) fn export_again(&mut self, id: &ChildId, put: Put, found: Option<Stamp>) {
         let Some((then, _)) = self.exporting(id) else { return };
         let is_lost = |child: &Child| {
-            child.detail().state.available().is_some()
+            found.is_some()
+                && child
+                    .local()
+                    .is_some_and(|it| !it.state.is_outdated() && !it.state.has_checkpoint())
+                && child.detail().state.available().is_some()
                 && !child.detail().state.is_written_by(self.boot)
                 && child.wanted().is_some()
         };
@@ -130,31 +155,63 @@ impl Node {
             .value
             .and_then(|bytes| StateRecord::unpack(&bytes).ok())
             .map(|value| value.state);
-        self.export(id, state, then);
+        self.export_over(id, state, then, found);
     }
 
-    /// A child that failed while it was to hand over its state has lost it (R9).
-    pub(in crate::node) fn tell_lost_state(
+    /// Reports a loss if a run ended with state that its successor will not receive.
+    /// `cause` is `None` if the run was not asked to stop.
+    pub(in crate::node) fn check_state_at_exit(
         &mut self,
         id: &ChildId,
-        cause: &StopCause,
+        cause: Option<&StopCause>,
         end: &RunEnd,
     ) {
-        let hands_over = matches!(
-            cause,
-            StopCause::Replaced
+        let Some(local) = self.children.get(id).and_then(Child::local) else { return };
+        let state = &local.state;
+        let discarded_because = match cause {
+            Some(StopCause::Terminated) => return,
+            None if !self.is_leaving() => {
+                Some(format!("the run ended without a stop request: {}", end.reason))
+            }
+            Some(StopCause::StartTimeout) => {
+                Some("the run did not become ready in time".to_owned())
+            }
+            Some(StopCause::OwnershipLost) => {
+                Some("this member no longer owns the child".to_owned())
+            }
+            Some(StopCause::NameTaken) => {
+                Some("another process has taken this member's name".to_owned())
+            }
+            None
+            | Some(
+                StopCause::Replaced
                 | StopCause::RestartAsked
                 | StopCause::Moving { .. }
                 | StopCause::NobodyEligible
                 | StopCause::Superseded { .. }
-                | StopCause::NameTaken
-                | StopCause::SupervisorStopped
-        );
-        let broke = matches!(end.reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
-        let local = self.children.get(id).and_then(Child::local);
-        let keeps = local.is_some_and(|local| local.state.has_checkpoint());
-        if hands_over && broke && end.state.is_none() && !keeps {
-            let reason = end.reason.to_string();
+                | StopCause::SupervisorStopped,
+            ) => None,
+        };
+        let reason = if let Some(handed_over) = &end.state {
+            discarded_because.filter(|_| state.latest().is_none_or(|(_, it)| it != handed_over))
+        } else if discarded_because.is_some() || state.has_checkpoint() || state.is_outdated() {
+            None
+        } else {
+            match (state.usage(), &end.reason) {
+                (Some(StateUsage::Stateless), _) => None,
+                (_, ExitReason::Failed(_) | ExitReason::Panicked(_)) => {
+                    Some(end.reason.to_string())
+                }
+                (Some(StateUsage::Unsaved), ExitReason::Aborted) if state.is_volatile() => {
+                    Some("the grace period ended before the child called `hand_over`".to_owned())
+                }
+                (Some(StateUsage::Unsaved), ExitReason::Normal) => {
+                    Some("`hand_over` returned an error".to_owned())
+                }
+                _ => None,
+            }
+        };
+        if let Some(reason) = reason {
             self.report_state_lost(id, reason);
         }
     }

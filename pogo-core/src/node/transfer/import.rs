@@ -1,11 +1,11 @@
 //! Receives state records and passes their state to an instance that is starting.
 
 use crate::{
-    id::{ChildId, Lineage},
+    id::{ChildId, Lineage, RunId},
     membership::{Expect, Put},
     mutant::planted,
     node::{
-        Node,
+        Node, StateUsage,
         picture::Child,
         runs::Phase,
         session::{Lookup, Purpose},
@@ -36,7 +36,10 @@ impl Child {
 
     /// Returns whether newer state was stored since the previous local attempt read it.
     pub(in crate::node) fn has_newer_state(&self) -> bool {
-        self.local().zip(self.expected_state()).is_some_and(|(local, it)| local.state.lacks(it))
+        self.local().is_some_and(|local| {
+            local.state.is_outdated()
+                || self.expected_state().is_some_and(|it| local.state.lacks(it))
+        })
     }
 }
 
@@ -70,16 +73,20 @@ impl Node {
             stored.available().filter(|_| stored.is_written_by(self.boot) && !is_checkpointing);
         stored.replace(record.stamp, value.as_ref());
         let Some(value) = value else { return Ok(()) };
-        match value.absorb_by {
-            Some(by) if by == self.boot => self.absorb(id, record.stamp, value),
-            Some(_) => {}
-            None => {
-                // An author that had seen this member's state would have used a higher number.
-                if Some(value.lineage) <= own && record.stamp.version.author != self.boot {
-                    self.report_state_overwritten(id);
-                }
-                self.read_late_state(id, value.lineage);
+        if record.stamp.version.author != self.boot {
+            // An author that had seen this member's state would have used a higher number.
+            if value.absorb_by.is_none() && Some(value.lineage) <= own {
+                self.report_state_overwritten(id);
             }
+            self.on_foreign_state(id, record.stamp.version, &value);
+        } else if let Some(local) = child.local_mut() {
+            local.state.acknowledge(value.lineage);
+        }
+        if value.is_inheritable() {
+            self.read_late_state(id, value.lineage);
+        }
+        if value.absorb_by == Some(self.boot) {
+            self.absorb(id, record.stamp, value);
         }
         Ok(())
     }
@@ -117,13 +124,21 @@ impl Node {
         let stored = &mut child.detail_mut().state;
         stored.observe_lineage(expected.unwrap_or_default());
         // The state may have been consumed or replaced while the read was in flight.
-        let bytes = record.filter(|it| !stored.is_obsolete(it.stamp)).and_then(|it| it.value);
+        let record = record.filter(|it| !stored.is_obsolete(it.stamp));
         let Some(local) = child.local_mut() else { return };
-        let found = bytes.and_then(|bytes| StateRecord::unpack(&bytes).ok()).filter(|it| {
-            it.kind == local.spec.kind && it.absorb_by.is_none() && Some(it.lineage) >= expected
-        });
+        if local.state.take_read_overtaken() && record.is_none() {
+            return self.outbox.get(state_key(id), Lookup::State(id.clone()));
+        }
+        let found = record
+            .and_then(|it| Some((it.stamp.version, StateRecord::unpack(&it.value?).ok()?)))
+            .filter(|(_, it)| {
+                // A checkpoint stays valid even if a later handover was lost.
+                it.kind == local.spec.kind
+                    && it.is_inheritable()
+                    && (it.is_kept || Some(it.lineage) >= expected)
+            });
         // A late response to an earlier read may bring newer state, but never removes state.
-        let is_newer = found.as_ref().is_some_and(|it| local.state.lacks(it.lineage));
+        let is_newer = found.as_ref().is_some_and(|(_, it)| local.state.lacks(it.lineage));
         if let Phase::Preparing(needs) = &mut local.phase
             && (needs.state || is_newer)
         {
@@ -132,17 +147,32 @@ impl Node {
         }
     }
 
+    pub(in crate::node) fn on_state_usage(&mut self, id: &ChildId, run: RunId, usage: StateUsage) {
+        let local = self.children.get_mut(id).and_then(Child::local_mut);
+        let Some(local) = local.filter(|local| local.run == Some(run)) else { return };
+        local.state.record_usage(usage);
+        if usage == StateUsage::Decoded && matches!(local.phase, Phase::Running { .. }) {
+            self.consume_state(id);
+        }
+    }
+
     /// Deletes handed-over state that the run has taken over, so that it is not inherited twice.
     pub(in crate::node) fn consume_state(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         let Some(local) = child.local_mut() else { return };
+        if local.state.usage() == Some(StateUsage::Unread) {
+            return;
+        }
         local.state.consume();
         if local.state.is_volatile()
             && !planted("used state is kept")
             && child.detail_mut().state.consume()
         {
-            let put =
-                Put { key: state_key(id), record: self.new_record(None), expect: Expect::Newer };
+            let put = Put {
+                key: state_key(id),
+                record: self.instance_record(id, None),
+                expect: Expect::Newer,
+            };
             self.outbox.put(put, Purpose::Used(id.clone()));
         }
     }

@@ -1,17 +1,22 @@
 //! The application state that the local instance passes to each of its attempts.
 //!
-//! | State | `load` | `checkpoint` | `consume` |
-//! |---|---|---|---|
-//! | `Empty` | whatever was read | `Checkpoint` | `Empty` |
-//! | `Handover` | whatever was read | `Checkpoint` | `Empty` |
-//! | `Checkpoint` | whatever was read | `Checkpoint` | `Checkpoint` |
+//! | State | `load` | `checkpoint` | `consume` | `outdate` |
+//! |---|---|---|---|---|
+//! | `Empty` | whatever was read | `Checkpoint` | `Empty` | `Outdated` |
+//! | `Handover` | whatever was read | `Checkpoint` | `Empty` | `Outdated` |
+//! | `Checkpoint` | whatever was read | `Checkpoint` | `Checkpoint` | `Outdated` |
+//! | `Outdated` | whatever was read | `Outdated` | `Outdated` | `Outdated` |
 //!
 //! If `load` does not find state that was announced, that state is *missing* until `consume`.
-//! Older state is rejected meanwhile, and the loss is reported once.
+//! An older handover is rejected meanwhile, and the loss is reported once.
 
 use bytes::Bytes;
 
-use crate::{id::Lineage, node::wire::StateRecord};
+use crate::{
+    id::Lineage,
+    node::{StateUsage, wire::StateRecord},
+    record::Version,
+};
 
 /// The application state of one instance, across its attempts on this member.
 #[derive(Debug, Clone, Default)]
@@ -22,6 +27,27 @@ pub(in crate::node) struct InstanceState {
     has_unreported_loss: bool,
     /// Whether an attempt has become ready and so taken over its inherited state.
     has_consumed: bool,
+    /// Logical clock for this instance's writes. It starts at the launch time, in milliseconds.
+    clock: u64,
+    /// Allocated on first use, because most children are stateless.
+    progress: Option<Box<Progress>>,
+}
+
+/// What an instance has read from and written to the backend.
+#[derive(Debug, Clone, Copy, Default)]
+struct Progress {
+    /// Clock value of the record that the instance inherited.
+    inherited_at: Option<u64>,
+    /// The highest sequence number of this instance's state that is known to be stored.
+    acknowledged: Lineage,
+    has_written: bool,
+    /// Whether a checkpoint has arrived since the last read completed.
+    read_overtaken: bool,
+    /// The number of the run's latest checkpoint request, until it is answered.
+    pending_request: Option<u64>,
+    /// The run's latest report, other than [`StateUsage::Merges`].
+    usage: Option<StateUsage>,
+    merges: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -32,6 +58,8 @@ enum Value {
     Handover(Box<(Lineage, Bytes)>),
     /// Offered to every attempt until newer state replaces it.
     Checkpoint(Box<(Lineage, Bytes)>),
+    /// Another instance has stored newer state. This one may not write until it has read that.
+    Outdated,
 }
 
 impl InstanceState {
@@ -43,7 +71,7 @@ impl InstanceState {
     /// Returns the state that the next attempt inherits, and its sequence number.
     pub(in crate::node) fn latest(&self) -> Option<&(Lineage, Bytes)> {
         match &self.value {
-            Value::Empty => None,
+            Value::Empty | Value::Outdated => None,
             Value::Handover(state) | Value::Checkpoint(state) => Some(state),
         }
     }
@@ -64,14 +92,27 @@ impl InstanceState {
     /// Returns whether the next attempt should inherit the stored state with this sequence number.
     pub(super) fn lacks(&self, lineage: Lineage) -> bool {
         let latest = self.latest().map(|(lineage, _)| *lineage);
-        !self.has_consumed && Some(lineage) > latest && Some(lineage) >= self.missing
+        let accepts_state = !self.has_consumed || self.has_checkpoint();
+        self.is_outdated()
+            || (accepts_state && Some(lineage) > latest && Some(lineage) >= self.missing)
     }
 
     /// Applies the result of reading the state record.
-    pub(super) fn load(&mut self, found: Option<StateRecord>, expected: Option<Lineage>) {
-        self.missing = expected.filter(|_| found.is_none());
+    pub(super) fn load(
+        &mut self,
+        found: Option<(Version, StateRecord)>,
+        expected: Option<Lineage>,
+    ) {
+        self.progress = found.as_ref().map(|(version, it)| {
+            Box::new(Progress {
+                inherited_at: Some(version.hlc),
+                acknowledged: it.lineage,
+                ..Progress::default()
+            })
+        });
+        self.missing = expected.filter(|_| found.as_ref().map(|(_, it)| it.lineage) < expected);
         self.has_unreported_loss = self.missing.is_some();
-        self.value = match found {
+        self.value = match found.map(|(_, it)| it) {
             None => Value::Empty,
             Some(it) if it.is_kept => Value::Checkpoint(Box::new((it.lineage, it.state))),
             Some(it) => Value::Handover(Box::new((it.lineage, it.state))),
@@ -79,16 +120,112 @@ impl InstanceState {
     }
 
     pub(super) fn checkpoint(&mut self, lineage: Lineage, state: Bytes) {
-        self.value = Value::Checkpoint(Box::new((lineage, state)));
+        if !self.is_outdated() {
+            self.value = Value::Checkpoint(Box::new((lineage, state)));
+            self.progress_mut().has_written = true;
+        }
     }
 
     /// Records that the run has taken over its inherited state.
     pub(super) fn consume(&mut self) {
         self.has_consumed = true;
         self.missing = None;
-        if !self.has_checkpoint() {
+        if matches!(self.value, Value::Handover(_)) {
             self.value = Value::Empty;
         }
+    }
+
+    /// Discards the state because another instance has stored a newer checkpoint.
+    pub(super) fn outdate(&mut self) {
+        self.value = Value::Outdated;
+        self.has_consumed = false;
+        self.progress_mut().read_overtaken = true;
+    }
+
+    pub(super) const fn is_outdated(&self) -> bool {
+        matches!(self.value, Value::Outdated)
+    }
+
+    /// Returns `true` once if a checkpoint arrived while a read may have been in flight.
+    pub(super) fn take_read_overtaken(&mut self) -> bool {
+        self.progress.as_mut().is_some_and(|it| std::mem::take(&mut it.read_overtaken))
+    }
+
+    /// Starts a run at the hybrid clock time `now`. Only the first run sets the logical clock: a
+    /// retry on an isolated member must not outrank that member's successor.
+    pub(in crate::node) fn launch(&mut self, now: u64) {
+        if self.clock == 0 {
+            self.clock = now;
+        }
+        if let Some(progress) = &mut self.progress {
+            (progress.pending_request, progress.usage) = (None, None);
+        }
+    }
+
+    /// Returns the clock value for a write that replaces a record with the clock value `known`.
+    pub(super) fn tick(&mut self, known: u64) -> u64 {
+        self.clock = self.clock.max(known).saturating_add(1);
+        self.clock
+    }
+
+    /// Returns whether the instance inherited this record or a later one.
+    pub(super) fn is_based_on(&self, version: Version) -> bool {
+        Some(version.hlc) <= self.progress().inherited_at
+    }
+
+    pub(super) fn acknowledged(&self) -> Lineage {
+        self.progress().acknowledged
+    }
+
+    pub(super) fn acknowledge(&mut self, lineage: Lineage) {
+        self.progress_mut().acknowledged = lineage;
+    }
+
+    /// Returns the latest checkpoint if it is not known to be stored.
+    pub(super) fn unacknowledged(&self) -> Option<Bytes> {
+        self.latest()
+            .filter(|(lineage, _)| *lineage > self.acknowledged())
+            .map(|(_, state)| state.clone())
+    }
+
+    pub(super) fn has_written(&self) -> bool {
+        self.progress().has_written
+    }
+
+    pub(super) fn pending_request(&self) -> Option<u64> {
+        self.progress().pending_request
+    }
+
+    pub(super) fn request(&mut self, number: u64) {
+        self.progress_mut().pending_request = Some(number);
+    }
+
+    pub(super) fn respond(&mut self, number: u64) {
+        self.progress_mut().pending_request.take_if(|pending| *pending <= number);
+    }
+
+    pub(super) fn usage(&self) -> Option<StateUsage> {
+        self.progress().usage
+    }
+
+    pub(super) fn merges(&self) -> bool {
+        self.progress().merges
+    }
+
+    pub(super) fn record_usage(&mut self, usage: StateUsage) {
+        if usage == StateUsage::Merges {
+            self.progress_mut().merges = true;
+        } else {
+            self.progress_mut().usage = Some(usage);
+        }
+    }
+
+    fn progress(&self) -> Progress {
+        self.progress.as_deref().copied().unwrap_or_default()
+    }
+
+    fn progress_mut(&mut self) -> &mut Progress {
+        self.progress.get_or_insert_default()
     }
 
     /// Returns `true` once after a read that did not find the announced state.
@@ -99,13 +236,16 @@ impl InstanceState {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::stored::tests::record, *};
+    use super::{
+        super::stored::tests::{record, stamp},
+        *,
+    };
 
     #[test]
     fn consuming_drops_a_handover_but_not_a_checkpoint() {
         for is_checkpoint in [false, true] {
             let mut state = InstanceState::default();
-            state.load(Some(record(3, is_checkpoint)), None);
+            state.load(Some((stamp(1).version, record(3, is_checkpoint))), None);
             assert!(state.lacks(Lineage::new(4)) && !state.lacks(Lineage::new(3)));
             state.consume();
             assert_eq!(state.latest().is_some(), is_checkpoint);
@@ -113,6 +253,17 @@ mod tests {
             state.checkpoint(Lineage::new(4), "new".into());
             assert_eq!(state.latest(), Some(&(Lineage::new(4), "new".into())));
         }
+    }
+
+    #[test]
+    fn outdated_instance_recovers_only_by_reading() {
+        let mut state = InstanceState::default();
+        state.outdate();
+        state.checkpoint(Lineage::new(9), "stale".into());
+        state.consume();
+        assert!(state.is_outdated() && state.latest().is_none() && state.lacks(Lineage::new(1)));
+        state.load(Some((stamp(1).version, record(3, true))), None);
+        assert!(state.has_checkpoint() && state.unacknowledged().is_none());
     }
 
     #[test]

@@ -6,11 +6,12 @@
 //!
 //! The other modules connect them to the backend: `import` reads state before a start,
 //! `checkpoint` writes it during a run, `export` writes it after a stop, and `absorb` delivers it
-//! to an instance that is already running.
+//! to an instance that is already running. `fencing` decides which instance may write.
 
 mod absorb;
 mod checkpoint;
 mod export;
+mod fencing;
 mod import;
 mod instance;
 mod stored;

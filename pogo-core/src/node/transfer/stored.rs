@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `replace`: a newer record arrives | its state, if a start may inherit it | `Unused` |
 //! | `announce`: state is known to be written | the higher sequence number | |
-//! | `consume`: the local instance took the state | nothing | `Consumed`, if state was available |
+//! | `consume`: the local instance took a handover (not a checkpoint) | nothing | `Consumed`, if state was available |
 //! | `refuse_delete`: the backend rejects the tombstone | | `Consumed` becomes `DeleteRefused` |
 //! | `roll_back`: the store shows an older record | | `Unused` becomes `Consumed` |
 //! | `discard`: the child ended | nothing | |
@@ -27,6 +27,8 @@ pub(in crate::node) struct StoredState {
     available: Option<Lineage>,
     /// The highest sequence number seen or issued.
     highest: Lineage,
+    /// Whether the record is a checkpoint, which is never consumed.
+    is_checkpoint: bool,
     /// Whether the previous holder may have written state that this member has not heard of.
     may_be_unannounced: bool,
 }
@@ -46,6 +48,7 @@ impl StoredState {
         usage: Usage::Unused,
         available: None,
         highest: Lineage::new(0),
+        is_checkpoint: false,
         may_be_unannounced: false,
     };
 
@@ -106,7 +109,8 @@ impl StoredState {
     pub(super) fn replace(&mut self, stamp: Stamp, value: Option<&StateRecord>) {
         self.stamp = Some(Box::new(stamp));
         self.usage = Usage::Unused;
-        self.available = value.filter(|it| it.absorb_by.is_none()).map(|it| it.lineage);
+        self.is_checkpoint = value.is_some_and(|it| it.is_kept);
+        self.available = value.filter(|it| it.is_inheritable()).map(|it| it.lineage);
         self.observe_lineage(value.map(|it| it.lineage).unwrap_or_default());
     }
 
@@ -118,7 +122,7 @@ impl StoredState {
 
     /// Marks the available state as consumed. Returns whether there is a record to delete.
     pub(super) fn consume(&mut self) -> bool {
-        let was_available = self.available.take().is_some();
+        let was_available = !self.is_checkpoint && self.available.take().is_some();
         if was_available {
             self.usage = self.usage.max(Usage::Consumed);
         }
@@ -140,6 +144,7 @@ impl StoredState {
     /// Forgets a record that the backend no longer has.
     pub(in crate::node) fn forget(&mut self) {
         self.stamp = None;
+        self.is_checkpoint = false;
         self.available = None;
         self.usage = self.usage.min(Usage::Consumed);
     }

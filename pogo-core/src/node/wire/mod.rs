@@ -139,6 +139,12 @@ pub(super) struct StateRecord {
 }
 
 impl StateRecord {
+    /// Returns whether a new instance may inherit this state. A checkpoint addressed to a running
+    /// instance qualifies too, because it has replaced the only other copy.
+    pub(super) const fn is_inheritable(&self) -> bool {
+        self.absorb_by.is_none() || self.is_kept
+    }
+
     pub(super) fn pack(&self) -> Result<Bytes, Garbage> {
         let record = to_packed(self)?;
         Ok(if self.is_kept { [&record[..], &[1]].concat().into() } else { record })
