@@ -21,8 +21,6 @@ use crate::{
 
 /// The first byte of every packed record.
 const PACKED_VERSION: u8 = 1;
-/// Room in which most records are written without growing. What is kept is a copy without the rest of it.
-const USUAL_BYTES: usize = 512;
 
 /// A record that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -300,9 +298,8 @@ impl ViewRecord {
 }
 
 pub(super) fn to_json<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
-    let mut bytes = Vec::with_capacity(USUAL_BYTES);
-    serde_json::to_writer(&mut bytes, value).map_err(|e| Garbage::Json(e.to_string()))?;
-    Ok(Bytes::copy_from_slice(&bytes))
+    let bytes = serde_json::to_vec(value).map_err(|e| Garbage::Json(e.to_string()))?;
+    Ok(bytes.into_boxed_slice().into())
 }
 
 pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage> {
@@ -312,10 +309,8 @@ pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage>
 }
 
 pub(super) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
-    let mut bytes = Vec::with_capacity(USUAL_BYTES);
-    bytes.push(PACKED_VERSION);
-    postcard::to_extend(value, bytes)
-        .map(|bytes| Bytes::copy_from_slice(&bytes))
+    postcard::to_extend(value, vec![PACKED_VERSION])
+        .map(|bytes| bytes.into_boxed_slice().into())
         .map_err(|e| Garbage::Bytes(e.to_string()))
 }
 
