@@ -1,13 +1,13 @@
-//! The node's own laws (S12), checked in simulation after every step.
+//! Internal consistency checks (S12), which the simulator runs after every step.
 
 use super::{Node, Violation, runs::Phase, timers::Timer};
 use crate::placement::ChildKey;
 
 impl Node {
-    /// Checks the node's own laws (S12).
+    /// Checks that the node's internal state is consistent.
     ///
     /// # Errors
-    /// The first that is broken.
+    /// Returns the first violated invariant.
     pub fn check_invariants(&self) -> Result<(), Violation> {
         let violation = |what: String| Err(Violation { law: "S12", what });
         for (id, child) in self.children.iter() {
@@ -30,21 +30,27 @@ impl Node {
                 }
             }
             if child.detail().claim.needs_release() && !self.rests_on_its_claim(child) {
-                return violation(format!("{id}: a claim without an instance that rests on it"));
+                return violation(format!("{id}: a claim is held without a strict instance"));
             }
             if child.detail().wanted_here != self.moves.wants(id) {
-                return violation(format!("{id}: whether it is wanted here is told in two ways"));
+                return violation(format!(
+                    "{id}: the handover request flag disagrees with the move queue"
+                ));
             }
             if child.detail().wanted_here && child.local().is_some_and(|it| it.run.is_some()) {
-                return violation(format!("{id}: it runs here and is asked for"));
+                return violation(format!(
+                    "{id}: a handover is requested although the child runs here"
+                ));
             }
             if let Some(due) = child.detail().due
                 && !self.timers.has(&Timer::Child(id.clone()), due)
             {
-                return violation(format!("{id}: its deadline is not in the table"));
+                return violation(format!("{id}: its deadline is missing from the timer queue"));
             }
             if child.wanted().is_some() != child.pool.is_some() {
-                return violation(format!("{id}: wanted and placed disagree"));
+                return violation(format!(
+                    "{id}: a child must have a pool exactly if it has a spec"
+                ));
             }
             if let (Some(owner), Some(pool)) = (child.owner(), child.pool)
                 && !self.children.pools.is_eligible(pool, owner)
@@ -55,12 +61,12 @@ impl Node {
                 .pool
                 .and_then(|pool| self.children.pools.owner(pool, ChildKey::new(id.as_str())));
             if child.pool.is_some() && best != child.owner() {
-                return violation(format!("{id}: its owner is not the first in its order"));
+                return violation(format!("{id}: its owner is not the highest-ranked member"));
             }
         }
         let due = self.children.iter().filter(|(_, child)| child.detail().due.is_some()).count();
         if due != self.timers.subjects().filter(|it| matches!(it, Timer::Child(_))).count() {
-            return violation("a deadline without its child".to_owned());
+            return violation("a child timer has no matching child".to_owned());
         }
         Ok(())
     }

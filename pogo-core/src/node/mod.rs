@@ -1,4 +1,4 @@
-//! The sans-IO node: who runs what, and when (R1-R28).
+//! The sans-IO state machine that decides which member runs each child (R1-R28).
 //!
 //! ```text
 //!            Input                                   Output
@@ -6,17 +6,23 @@
 //!                                                replies, events
 //! ```
 //!
-//! Four kinds of method: [`Node::handle`] takes inputs, [`Node::poll_output`] is drained fully
-//! after each of them, [`Node::poll_timeout`] names the one deadline, and [`Node::inspect`] reads.
+//! Pass each input to [`Node::handle`], then call [`Node::poll_output`] until it returns `None`.
+//! [`Node::poll_timeout`] returns the next deadline, and [`Node::inspect`] gives read-only access.
 //! Time and randomness are arguments.
 //!
-//! Inputs change the picture (members, desired specs, reports, local instances) and mark the
-//! children that they bear on; `plan` then compares desired with actual for those alone. The
-//! slow sweep is the safety net, never the mechanism.
+//! Inputs update the local copy of the cluster state and mark the affected children. Only those
+//! children are reconciled. A periodic sweep over all children is a safety net.
 //!
-//! Beside this file stands what others rely on: what goes in and comes out, and the records that
-//! members read of each other. The folders hold the rest: the `picture`, the `decision`, the `runs`
-//! on this member, the `requests` of users, and the `session` with the backend.
+//! | Private module | Responsibility |
+//! |---|---|
+//! | `cluster` | Local copy of members, specs and reports |
+//! | `decision` | Reconciliation |
+//! | `runs` | Life cycle of local instances |
+//! | `claim` | Locks for strict children |
+//! | `transfer` | Handovers and checkpoints |
+//! | `requests` | User requests |
+//! | `session` | Communication with the backend |
+//! | `wire` | Record keys and formats |
 
 pub mod config;
 pub mod event;
@@ -64,7 +70,7 @@ use self::{
     session::{Outbox, Publisher, Session},
     timers::{Timer, Timers},
 };
-/// What the node asks of its session, and the answer.
+/// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
 use crate::{
     id::{BootId, RunId},
@@ -93,23 +99,23 @@ pub struct Node {
     tenure: Tenure,
     losses: Losses,
     last_run: RunId,
-    /// The gates that observers know of.
+    /// The start conditions that subscribers were last notified of.
     told_gates: Gates,
     outputs: VecDeque<Output>,
 }
 
-/// A law that a node found broken in itself.
+/// A violation of one of the node's internal invariants.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{law}: {what}")]
 pub struct Violation {
-    /// The law's id.
+    /// The id of the invariant, such as `S12`.
     pub law: &'static str,
-    /// What was found.
+    /// A description of the violation.
     pub what: String,
 }
 
 impl Node {
-    /// A node that has not joined; `seed` spreads its delays.
+    /// Creates a node that has not joined yet. `seed` determines the jitter of its delays.
     pub fn new(config: Config, boot: BootId, seed: u64, now: Now) -> Self {
         let mut timers = Timers::default();
         timers.arm(Timer::Sync, now.mono + config.sync_interval);
@@ -136,9 +142,9 @@ impl Node {
         }
     }
 
-    /// Takes an input. Total: any input in any state, never panics, never blocks.
+    /// Processes an input. Accepts any input in any state, and never panics or blocks.
     pub fn handle(&mut self, now: Now, input: Input) {
-        // What was not asked for yet is told as it was before this input.
+        // Queue unpolled change events now, so that they show the state before this input.
         while let Some(change) = self.next_change() {
             self.tell(change);
         }
@@ -169,17 +175,17 @@ impl Node {
         self.note_gates();
     }
 
-    /// The next effect; to be drained fully after each `handle`, in order.
+    /// Returns the next effect to execute. After each `handle`, call this until it returns `None`.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front().or_else(|| self.next_change().map(Output::Event))
     }
 
-    /// The earliest deadline; firing early or late is legal.
+    /// Returns when to send [`Input::Timeout`]. Sending it early or late is allowed.
     pub fn poll_timeout(&self) -> Option<Timestamp> {
         self.timers.next()
     }
 
-    /// A read-only look.
+    /// Returns a read-only view of the node.
     pub const fn inspect(&self) -> Inspect<'_> {
         Inspect::new(self)
     }
@@ -192,7 +198,7 @@ impl Node {
         self.emit(Output::Event(event));
     }
 
-    /// Something that cannot be: told, and the safe choice taken by the caller.
+    /// Reports an impossible state. The caller continues with a safe fallback.
     fn bug(&mut self, what: &str) {
         debug_assert!(false, "{what}");
         self.tell(Event::Bug { what: what.to_owned() });
@@ -219,7 +225,7 @@ impl Node {
 
     fn on_sync(&mut self) {
         let each = if crate::mutant::planted("looks again and again") { 500 } else { 1 };
-        // One that is due at once would fire for ever.
+        // A zero interval would fire in an endless loop.
         let pause = (self.config.sync_interval / each).max(Duration::from_millis(1));
         self.timers.arm(Timer::Sync, self.now.mono + pause);
         self.sweep();

@@ -1,33 +1,33 @@
-//! What the node waits for.
+//! The node's timers.
 
 use crate::{
     id::{ChildId, RequestId},
     time::Deadlines,
 };
 
-/// What a deadline is for.
+/// The purpose of a timer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// The next slice of the slow full pass.
+    /// Runs the next batch of the periodic sweep.
     Sync,
-    /// An addition to the view has settled (R6).
+    /// Ends the wait for membership views to agree (R6).
     Settle,
-    /// A hold after a mass loss is over (R22).
+    /// Ends the failover delay after a mass loss (R22).
     MassLoss,
-    /// Repeat what the backend did not take.
+    /// Retries failed backend requests.
     Retry,
-    /// Something about a child is due; reconcile finds out what.
+    /// Reconciles one child.
     Child(ChildId),
-    /// A user's request has waited long enough.
+    /// Times out a user request.
     Request(RequestId),
-    /// A run would have to stop, or something waits to begin: lease and contacts are to be read (R16,
-    /// R17).
+    /// Reads the lease and probe results, because a run's deadline is due or a start is waiting
+    /// (R16, R17).
     Tenure,
-    /// The moves that were begun last take long (R7).
+    /// Lets queued moves begin if the current batch is slow (R7).
     Moves,
-    /// The drain's deadline, or the end of waiting for a last export.
+    /// Times out a drain, the final state writes or the leave request.
     Leaving,
 }
 
-/// The node's deadlines; each child remembers its own.
+/// The node's timer queue. Each child also stores its own deadline.
 pub(super) type Timers = Deadlines<Timer>;

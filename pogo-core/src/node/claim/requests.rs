@@ -1,4 +1,4 @@
-//! Claims: asked for, held, denied, in doubt, and given back (R18, R25).
+//! Acquires, confirms and releases claims through the backend (R18, R25).
 
 use crate::{
     id::{ChildId, FencingToken, MemberId},
@@ -22,12 +22,14 @@ impl Child {
 }
 
 impl Node {
-    /// Whether there is an instance that may run only while the claim is held.
+    /// Returns whether the child has a local strict instance, which may run only while the claim is
+    /// held.
     pub(in crate::node) fn rests_on_its_claim(&self, child: &Child) -> bool {
         child.local().is_some_and(|local| self.is_strict(&local.spec))
     }
 
-    /// Asks for the claim, unless it is being given back: that has to end first.
+    /// Requests the claim. If a release is pending, the request is made when that release
+    /// completes.
     pub(in crate::node) fn acquire_claim(&mut self, id: &ChildId) {
         if !self.is_claim_releasing(id) {
             self.outbox.acquire(id.clone());
@@ -36,12 +38,14 @@ impl Node {
 
     pub(in crate::node) fn on_claim_outcome(&mut self, id: &ChildId, outcome: ClaimOutcome) {
         if self.is_claim_releasing(id) {
-            // It is given back right after, and asked for anew then where it is needed.
+            // The pending release undoes this result. The claim is requested again afterwards if
+            // needed.
             return;
         }
         let held = self.children.get(id).and_then(|child| child.detail().claim.token());
         match outcome {
-            // It came into doubt while this answer was on its way. Another token tells that it was lost.
+            // The claim came into doubt while this response was in flight, so wait for the next
+            // one. A different token, however, proves that the claim was lost.
             ClaimOutcome::Held { token }
                 if self.outbox.will_acquire(id) && held.is_none_or(|held| held == token) => {}
             ClaimOutcome::Held { token } => self.on_claim_held(id, token),
@@ -54,14 +58,16 @@ impl Node {
         let former = child.detail().claim.token();
         child.detail_mut().claim.grant(token);
         if former.is_some_and(|former| former != token) {
-            // It was lost and granted anew: the run still holds the former token.
+            // The claim was lost and granted again. The run still uses the old token, so it must
+            // stop.
             self.lose_ownership(id);
             if let Some(child) = self.children.edit(id) {
                 child.detail_mut().claim.grant(token);
             }
             return;
         }
-        // A death counts against it only once the others know that it waits no more (R11).
+        // Publish that the wait is over before launching. Otherwise peers would not attribute a
+        // member crash to this start (R11).
         let was_refused = child.local().is_some_and(|local| local.words().waits_for.is_some());
         self.tell_wait(id, None);
         self.meet(id, |_, needs| {
@@ -71,7 +77,7 @@ impl Node {
         self.publisher.report_changed(id);
     }
 
-    /// The store grants no claims now: whoever looks at a child that waits for one is told why.
+    /// Publishes the backend error that keeps a starting child from getting its claim.
     pub(in crate::node) fn on_claim_refused(&mut self, id: &ChildId, reason: &str) {
         self.tell_wait(id, Some(reason));
     }
@@ -93,16 +99,16 @@ impl Node {
     fn on_claim_denied(&mut self, id: &ChildId, holder: &MemberId) {
         let Some(child) = self.children.edit(id) else { return };
         child.detail_mut().claim.record_denial(holder.name.clone());
-        // Its holder may hand it over before the feed has told of either (R9).
+        // The holder may hand over state before the feed shows either the holder or the state.
         child.detail_mut().state.holder_vanished();
         let had_it = child.detail().claim.token().is_some();
         let prepares = child.local().is_some_and(|it| matches!(it.phase, Phase::Preparing(_)));
         if had_it {
             self.lose_ownership(id);
         } else if prepares {
-            self.drop_local(id, "its claim is held elsewhere");
+            self.drop_local(id, "dropped: another member holds the claim");
         }
-        // `ClaimFree` tells sooner; this is for a feed that missed it.
+        // Retry later in case the feed misses the `ClaimFree` event.
         let at = self.now.mono + self.config.sync_interval;
         self.wait_until(id, Some(at));
     }
@@ -112,7 +118,7 @@ impl Node {
             let Ok(id) = ChildId::new(key.as_str()) else { continue };
             let Some(child) = self.children.edit(&id) else { continue };
             child.forget_claim_denial();
-            // Late news, or the truth: only asking again tells.
+            // The event may predate this member's grant. Request the claim again to find out.
             if child.detail().claim.needs_release() {
                 child.detail_mut().claim.doubt();
                 self.outbox.acquire(id);
@@ -120,12 +126,13 @@ impl Node {
         }
     }
 
-    /// Claims that may have passed on are asked for again; nothing begins before they are granted.
+    /// Requests all local claims again, because they may have expired. No run starts until its
+    /// claim is confirmed.
     pub(in crate::node) fn doubt_claims(&mut self) {
         if planted("claims are not doubted after a gap") {
             return;
         }
-        // A grant that is on its way may be as old.
+        // A grant that is still in flight may have expired too.
         let is_asked =
             |local: &Local| matches!(local.phase, Phase::Preparing(needs) if needs.claim);
         let held = |child: &Child| {
@@ -144,8 +151,8 @@ impl Node {
                     child.detail_mut().claim.lose();
                     self.outbox.acquire(id);
                 }
-                // One that stops may be followed by the next attempt, here. Whatever the answer, a claim
-                // that is held stays known: it has to be given back.
+                // Even a stopping run may be followed by another local attempt. Keep the token,
+                // because the claim must be released whatever the response is.
                 Phase::Backoff { .. }
                 | Phase::Quarantined { .. }
                 | Phase::Starting { .. }
@@ -159,7 +166,7 @@ impl Node {
         }
     }
 
-    /// The claim, lease or quorum under an instance is gone.
+    /// Stops or drops the local instance because its claim, lease or quorum is gone.
     pub(in crate::node) fn lose_ownership(&mut self, id: &ChildId) {
         let Some(child) = self.children.edit(id) else { return };
         child.detail_mut().claim.lose();
@@ -173,7 +180,7 @@ impl Node {
         }
     }
 
-    /// A claim without an instance that rests on it is given back (R25).
+    /// Releases the claim if no local instance needs it (R25).
     pub(in crate::node) fn apply_claim(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
         if child.detail().claim.token().is_none()
@@ -199,7 +206,7 @@ impl Node {
         self.children.get(id).is_some_and(|child| child.detail().claim.is_releasing())
     }
 
-    /// Claims were given back.
+    /// Handles the backend's confirmation that these claims are released.
     pub(in crate::node) fn on_claims_released(&mut self, ids: &[ChildId]) {
         for id in ids {
             let Some(child) = self.children.edit(id) else { continue };

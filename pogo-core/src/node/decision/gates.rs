@@ -1,11 +1,12 @@
-//! What keeps a member from starting children (R6, R12, R22), and when views have settled.
+//! Member-wide conditions that block starts: joining, too few members, a mass loss or unsettled
+//! membership views (R6, R12, R22).
 
 use std::time::Duration;
 
 use crate::node::{Node, PendingReason, timers::Timer};
 
-/// What keeps this member from taking children over and from starting those that nobody reports,
-/// and how often its members have changed.
+/// The reason that blocks all takeovers, the reason that blocks starts of children without a
+/// holder, and the membership change counter.
 pub(in crate::node) type Gates = (Option<PendingReason>, Option<PendingReason>, u64);
 
 impl Node {
@@ -31,13 +32,14 @@ impl Node {
         }
     }
 
-    /// How long news takes to be everywhere; unknown before the first session.
+    /// Returns how long a membership change may take to reach every member, or `None` if that is
+    /// not known yet.
     pub(super) fn view_settle(&self) -> Option<Duration> {
         let from_backend = self.session.capabilities.as_ref().map(|it| it.view_settle);
         self.config.view_settle.or(from_backend)
     }
 
-    /// Starts of unreported children wait from now on (R6).
+    /// Delays starts of children without a holder until membership views settle (R6).
     pub(in crate::node) fn begin_settling(&mut self) {
         let Some(settle) = self.view_settle() else { return };
         let until = self.members.begin_settling(self.now.mono, settle);
@@ -50,12 +52,13 @@ impl Node {
             self.session.settled_once = true;
             self.children.unblock();
         } else if self.members.is_settling() && !self.session.is_live() {
-            // The session's end interrupted it; the next one begins anew.
+            // The session ended. The next session restarts the settling period.
             self.timers.disarm(&Timer::Settle);
         }
     }
 
-    /// What children wait for as a whole; where it has changed, so has what is said of them.
+    /// Returns the current start conditions. When they change, the status of pending children
+    /// changes too.
     pub(in crate::node) fn gates(&self) -> Gates {
         (self.takeover_gate(), self.orphan_gate(), self.members.changes())
     }

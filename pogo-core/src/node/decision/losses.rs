@@ -1,5 +1,5 @@
-//! Members that are gone without having left: how long others wait before they start quorum
-//! children that those may still run (R17).
+//! Tracks members that disappeared without leaving. They may still run quorum children, so
+//! successors must wait for them (R17).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,16 +17,17 @@ use crate::{
     time::Timestamp,
 };
 
-/// A lost member is counted no longer than its tombstones are kept (R19).
+/// How long a lost member is remembered. Equal to the longest tombstone retention (R19).
 const KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The members that were lost, and what the others' views say of them.
+/// The lost members, and how many peers agree that they are lost.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Losses {
     lost: BTreeMap<BootId, Loss>,
-    /// Since when the views of so many members name nobody whom this one does not see.
+    /// Entry `n` is the time since which `n + 1` members have listed no member that is unknown
+    /// here.
     known: Vec<Timestamp>,
-    /// Whether one was lost before this member could learn who it is.
+    /// Whether a member was lost before this member learned its identity.
     misses_a_stranger: bool,
 }
 
@@ -34,23 +35,24 @@ pub(in crate::node) struct Losses {
 struct Loss {
     name: MemberName,
     at: Timestamp,
-    /// Since when the views of so many members lack it.
+    /// Entry `n` is the time since which the lost member has been absent from `n + 1` members'
+    /// views.
     lacked: Vec<Timestamp>,
 }
 
-/// What an orphan that needs a quorum waits for.
+/// How long a quorum child without a holder must wait before it starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// Nothing.
+    /// The child can start now.
     None,
-    /// Those that were lost have stopped it by then.
+    /// Lost members will have stopped the child by this time.
     Until(Timestamp),
-    /// Too few members hold this one to be lost, or there are too many members.
+    /// The wait has no known end yet, because too few members agree on the membership.
     Blocked(PendingReason),
 }
 
 impl Wait {
-    /// Whether nothing is waited for any more.
+    /// Returns whether the wait has ended.
     pub(super) fn is_over(&self, now: Timestamp) -> bool {
         match self {
             Self::None => true,
@@ -61,17 +63,18 @@ impl Wait {
 }
 
 impl Losses {
-    /// Views count afresh, as nobody knows whom this member has missed.
+    /// Restarts the wait for unknown members, because this member may have missed joins.
     pub(in crate::node) fn meet_strangers(&mut self) {
         self.known.clear();
     }
 
-    /// Somebody may be there besides all who can be: this member may have taken its place.
+    /// Records that an unidentified member was lost. It may still run children even if the cluster
+    /// looks complete.
     pub(in crate::node) const fn miss_a_stranger(&mut self) {
         self.misses_a_stranger = true;
     }
 
-    /// How long a child with this shutdown waits for the members that are known to be lost.
+    /// Returns how long a child with this shutdown policy must wait for known lost members.
     pub(super) fn wait_for_lost(
         &self,
         size: NonZeroU32,
@@ -89,7 +92,8 @@ impl Losses {
         last.map_or(Wait::None, |since| Wait::Until(since + stopped_within(shutdown, window)))
     }
 
-    /// How long it waits for all who may still run it, strangers too.
+    /// Returns how long a child must wait for every member that may still run it, including unknown
+    /// ones.
     pub(super) fn wait(
         &self,
         size: NonZeroU32,
@@ -98,7 +102,7 @@ impl Losses {
         all_are_here: bool,
     ) -> Wait {
         let wait = self.wait_for_lost(size, shutdown, window);
-        // Where everybody there can be is here, nobody is a stranger.
+        // If the cluster has its maximum size, there can be no unknown member.
         if (all_are_here && !self.misses_a_stranger) || planted("lost members are not waited for") {
             return wait;
         }
@@ -111,7 +115,7 @@ impl Losses {
         }
     }
 
-    /// Whether more members exist than `size` is a majority of.
+    /// Returns the member count, including lost members, if `size` is not a majority of it.
     pub(super) fn are_too_many(&self, size: NonZeroU32, members: &Members) -> Option<u32> {
         let missing: BTreeSet<_> = self
             .lost
@@ -124,20 +128,20 @@ impl Losses {
     }
 }
 
-/// How long a lost member may go on running a child. One without an end, or nearly so, is waited for as long as there
-/// is time.
+/// Returns how long a lost member may keep running a child, with 1 % added for clock drift.
+/// Saturates for unbounded grace periods.
 fn stopped_within(shutdown: Shutdown, window: Duration) -> Duration {
     let within = window.saturating_add(grace(shutdown));
     within.saturating_add(within / 100)
 }
 
-/// The time since when each number of members has agreed: grows and shrinks with how many do.
+/// Updates `since` to one entry per agreeing member. New entries get the time `now`.
 fn count(since: &mut Vec<Timestamp>, agree: usize, now: Timestamp) {
     since.resize(agree, now);
 }
 
 impl Node {
-    /// A member is gone.
+    /// Records that a member is gone. It counts as lost unless it left gracefully.
     pub(in crate::node) fn note_lost(&mut self, member: &MemberId, reason: DownReason) {
         if reason == DownReason::Left {
             self.losses.lost.remove(&member.boot);
@@ -149,9 +153,11 @@ impl Node {
         self.recount_losses();
     }
 
-    /// A member that was lost is found once it is known what it runs, and what it will. Its view comes after its
-    /// reports. But while it is seen joining it owns nothing here, and may own children by its own view already: to
-    /// it, views from before its loss agree with that.
+    /// Stops treating a member as lost once it has published its view and finished joining.
+    ///
+    /// The view follows its reports, so its children are known by then. A member that still appears
+    /// to be joining may already consider itself an owner, because views from before its loss agree
+    /// with its own.
     pub(in crate::node) fn note_if_found(&mut self, boot: BootId) {
         let is_found = self
             .members
@@ -162,7 +168,7 @@ impl Node {
         }
     }
 
-    /// What views say of those who are lost has changed.
+    /// Recounts how many members agree on each loss, after a view has changed.
     pub(in crate::node) fn recount_losses(&mut self) {
         if !self.tenure.is_about_quorum() {
             return;

@@ -1,4 +1,4 @@
-//! What the node concludes from its picture: the one next step of each child.
+//! Reconciliation: decides and executes the next step for each child.
 
 mod gates;
 mod losses;

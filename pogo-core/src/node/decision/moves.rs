@@ -1,7 +1,7 @@
-//! How many children this member asks of their holders at once (R7).
+//! Limits the number of concurrent handovers to this member (R7).
 //!
-//! A child that moves runs nowhere for as long as all that move with it take. So few are asked for at a time, and the
-//! next as these end. Moves that last, for a slow child or a far store, keep no others waiting.
+//! A moving child is down until its whole batch has been processed, so batches are small. Slow
+//! moves, caused by a slow child or a distant store, stop counting towards the batch.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,18 +15,18 @@ use crate::{
     time::Timestamp,
 };
 
-/// So many moves are begun together, or as many more as [`ROUNDS`] needs.
+/// Minimum batch size. [`ROUNDS`] raises it for a long queue.
 const TOGETHER: usize = 32;
-/// Of those that wait, one in so many is asked for at least.
+/// A batch holds at least the queue length divided by this number.
 const ROUNDS: usize = 16;
-/// A move that takes longer waits for something else than the processor.
+/// A move that takes longer than this is not CPU-bound and no longer counts towards the batch.
 const BRIEF: Duration = Duration::from_millis(20);
 
-/// Planned moves towards this member: those asked for, and those that wait for room.
+/// Planned moves to this member, both requested and queued.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Moves {
     wanted: BTreeSet<ChildId>,
-    /// Those of them that may be brief, and since when they are asked for.
+    /// The requested moves that count towards the current batch, with their request times.
     fresh: BTreeMap<ChildId, Timestamp>,
     waiting: BTreeSet<ChildId>,
 }
@@ -44,14 +44,14 @@ impl Moves {
         self.waiting.len()
     }
 
-    /// Whether one more may begin, beside which so many `others` wait.
+    /// Returns whether the batch can take another move, given the number of other queued moves.
     fn is_due(&self, others: usize) -> bool {
         self.fresh.len() < TOGETHER.max(others / ROUNDS)
     }
 }
 
 impl Node {
-    /// Asks for the child, or asks no more.
+    /// Requests a handover of the child from its holder, or withdraws the request.
     pub(super) fn apply_want(&mut self, id: &ChildId, want: bool) {
         self.moves.waiting.remove(id);
         if want == self.moves.wants(id) || (!want && planted("want is never taken back")) {
@@ -73,7 +73,7 @@ impl Node {
         self.publisher.want_changed(id);
     }
 
-    /// Has the next of those that wait looked at, where there is room for it; whether there was one.
+    /// Schedules the next queued move for reconciliation if limits allow. Returns whether it did.
     pub(super) fn let_a_move_begin(&mut self) -> bool {
         if self.moves.waiting.is_empty() || self.has_most_moves() {
             return false;
@@ -85,7 +85,7 @@ impl Node {
         self.moves.waiting.pop_first().inspect(|next| self.children.revisit(next)).is_some()
     }
 
-    /// Moves that last hold no others back any more.
+    /// Removes slow moves from the current batch, so that queued moves can begin.
     pub(in crate::node) fn on_moves_due(&mut self) {
         self.moves.fresh.retain(|_, since| *since + BRIEF > self.now.mono);
     }

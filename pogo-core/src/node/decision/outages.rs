@@ -1,4 +1,5 @@
-//! Outages of the backend: where over half of the members are gone after one, reassignment waits (R22).
+//! Delays failover if most members disappear during a backend outage, because they are probably
+//! still running (R22).
 
 use crate::{
     membership::Health,
@@ -7,7 +8,8 @@ use crate::{
 };
 
 impl Node {
-    /// Holds reassignment where over half of the members went at once after a degraded spell (R22).
+    /// Delays failover if more than half of the members have disappeared during or just after an
+    /// outage.
     pub(in crate::node) fn note_loss(&mut self) {
         let Some(window) = self.session.capabilities.as_ref().map(|it| it.detection) else {
             return;
@@ -27,7 +29,7 @@ impl Node {
         self.children.unblock();
     }
 
-    /// Whether the backend does not serve this member, or did not within the last window.
+    /// Returns whether the backend is degraded, or was within the last detection window.
     fn is_degraded_lately(&self) -> bool {
         let window = self.session.capabilities.as_ref().map(|it| it.detection);
         let ended = self.session.degraded_at.zip(window);
@@ -35,15 +37,15 @@ impl Node {
             || ended.is_some_and(|(at, window)| self.now.mono.since(at) <= window)
     }
 
-    /// The backend does not serve this member from now on: whom it knows counts until that ends, and
-    /// one window longer. Spells that follow each other that closely are one.
+    /// Records the member count at the start of an outage. Outages less than one detection window
+    /// apart count as one.
     fn begin_degraded_spell(&mut self) {
         let before = self.is_degraded_lately().then_some(self.session.members_when_degraded);
         self.session.members_when_degraded = self.members.len().max(before.unwrap_or(0));
     }
 
-    /// A store has ended this member's stay. It may have done so to all, and who is back first sees
-    /// nobody: the spell lasts until the next session has begun (R22).
+    /// Treats an eviction by a store as an outage that lasts until the next session. The store may
+    /// have evicted every member, and the first to rejoin would see an empty cluster.
     pub(in crate::node) fn begin_eviction(&mut self) {
         let has_lease = self.session.capabilities.as_ref().is_some_and(|it| it.lease_ttl.is_some());
         if has_lease && self.session.health == Health::Healthy {
@@ -52,8 +54,8 @@ impl Node {
         self.session.is_evicted_by_store = has_lease;
     }
 
-    /// A session has begun, and so the backend serves this member: a former session may have ended
-    /// before it could say so.
+    /// Marks the backend as healthy when a session begins. The previous session may have ended
+    /// before it could report recovery.
     pub(in crate::node) fn end_eviction(&mut self) {
         if std::mem::take(&mut self.session.is_evicted_by_store) {
             self.session.degraded_at = Some(self.now.mono);

@@ -1,7 +1,7 @@
-//! The decision: from what is desired and what is reported to the one next step of a child.
+//! Computes a child's next step from its desired and reported state.
 //!
-//! Pure, and level-triggered: it is given the picture and no reason, so it gives the same answer
-//! however the picture came about, and running it again changes nothing.
+//! Planning is pure and level-triggered: the result depends on the current cluster state, not on
+//! the events that led to it.
 
 use std::{borrow::Cow, time::Duration};
 
@@ -24,42 +24,42 @@ use crate::{
     time::Timestamp,
 };
 
-/// A child that strikes have quarantined, and that runs for so long beside a member that lives, was not to
-/// blame: twice the time for which a death counts against it (R11).
+/// A child quarantined for member crashes is cleared after running this long. This is twice the
+/// period in which a crash is attributed to a start (R11).
 const TRIAL: Duration = Duration::from_secs(2);
 
-/// The one next step of a child.
+/// The next action to take for a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Step {
-    /// All is as it should be.
+    /// No action is needed.
     Nothing,
-    /// Look again then.
+    /// Reconcile again at this time.
     WaitUntil(Timestamp),
-    /// A gate is closed; look again when it opens.
+    /// Reconcile again when the blocking condition changes.
     Blocked(PendingReason),
-    /// Begin an instance.
+    /// Create a local instance.
     Prepare,
-    /// Its run may begin.
+    /// Start the run of the prepared instance.
     Launch,
-    /// Its delay is over: begin another attempt.
+    /// Prepare another attempt.
     Retry,
-    /// Ask its holder for it (R7).
+    /// Request a handover from the current holder (R7).
     Want,
-    /// Its temporary run is over (R5).
+    /// Mark a temporary child as complete, because its only run has ended (R5).
     MarkDone,
-    /// What the good end of its run means is known by now (R4).
+    /// Complete or hand over a transient child whose run exited normally (R4).
     Conclude,
-    /// Tell its run to stop.
+    /// Ask the run to stop.
     Stop(StopCause),
-    /// Give it up, no run being there (R7).
+    /// Release an instance that has no run to another member (R7).
     Release { to: BootId },
-    /// Drop what is left of it here.
+    /// Remove the local instance.
     Drop(DropWhy),
-    /// It has been healthy long enough (R11).
+    /// Reset the failure counters after a long enough healthy run (R11).
     ClearFailures,
 }
 
-/// Why what is left of an instance is dropped.
+/// The reason for removing a local instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DropWhy {
     NotWanted,
@@ -74,7 +74,7 @@ pub(super) enum DropWhy {
     Cordoned,
 }
 
-/// The next step of `child`.
+/// Returns the next step for `child`.
 pub(super) fn plan(id: &ChildId, child: &Child, scene: &Scene<'_>) -> Step {
     match (child.wanted(), child.local()) {
         (None, None) => Step::Nothing,
@@ -87,7 +87,7 @@ pub(super) fn plan(id: &ChildId, child: &Child, scene: &Scene<'_>) -> Step {
     }
 }
 
-/// It was terminated, is complete, or its record is gone.
+/// Plans for a local instance whose child was terminated, has completed or has no spec record.
 fn plan_unwanted(local: &Local, scene: &Scene<'_>) -> Step {
     match &local.phase {
         Phase::Running { .. } if planted("termination stops nothing") => Step::Nothing,
@@ -107,7 +107,7 @@ fn plan_unwanted(local: &Local, scene: &Scene<'_>) -> Step {
     }
 }
 
-/// The instance runs another version than the one desired.
+/// Plans for a local instance whose spec version is not the desired one.
 fn plan_other_version(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
     match &local.phase {
         Phase::Starting { .. } | Phase::Running { .. } => {
@@ -119,8 +119,8 @@ fn plan_other_version(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
         | Phase::Exporting { .. }
         | Phase::Unclaiming { .. }
         | Phase::Stuck { .. } => Step::Nothing,
-        // Whoever it was released to may be about to begin it, cordoned or not, and its state is still
-        // good (R7, R9).
+        // Keep the release. Its receiver may be about to start the child, even if cordoned, and
+        // needs the state.
         Phase::Released { to, until, .. }
             if child.owner() == Some(*to)
                 || (may_run_alike(child, local) && scene.can_run(*to, child)) =>
@@ -135,14 +135,15 @@ fn plan_other_version(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
     }
 }
 
-/// Whether the version desired may run wherever that of an instance might.
+/// Returns whether the desired spec has the same kind and placement constraints as the local
+/// instance.
 fn may_run_alike(child: &Child, local: &Local) -> bool {
     let alike =
         |spec: &ChildSpec| spec.kind == local.spec.kind && spec.placement == local.spec.placement;
     child.wanted().is_some_and(|(spec, _)| alike(spec))
 }
 
-/// The instance runs the desired version.
+/// Plans for a local instance of the desired spec version.
 fn plan_local(
     id: &ChildId,
     child: &Child,
@@ -202,8 +203,8 @@ fn plan_leave(local: &Local) -> Step {
     }
 }
 
-/// Another start is this member now: nothing runs here. What was only prepared is that one's to
-/// start; what else has no run is judged after the next snapshot, by what is wanted and reported then.
+/// Plans for an instance after another process has taken this member's name. Runs stop, and
+/// unstarted instances are left to that process. The rest are decided after the next snapshot.
 fn plan_name_taken(local: &Local, scene: &Scene<'_>) -> Step {
     match local.run {
         Some(_) => Step::Stop(StopCause::NameTaken),
@@ -215,7 +216,7 @@ fn plan_name_taken(local: &Local, scene: &Scene<'_>) -> Step {
 
 fn plan_released(child: &Child, to: BootId, until: Option<Timestamp>, scene: &Scene<'_>) -> Step {
     let taken_up = child.report_by(to).is_some_and(|seen| seen.is_holder());
-    // Its receiver leaves, too, and there is nobody else: a whole cluster stops.
+    // The receiver is leaving too and no member is eligible, as when the whole cluster shuts down.
     let in_vain =
         scene.leaving != Leaving::No && child.owner().is_none() && !scene.members.is_active(to);
     if taken_up {
@@ -223,8 +224,8 @@ fn plan_released(child: &Child, to: BootId, until: Option<Timestamp>, scene: &Sc
     } else if in_vain {
         Step::Drop(DropWhy::NobodyEligible)
     } else if scene.leaving == Leaving::Now && !child.is_held_elsewhere() {
-        // Nobody here waits for that, and the others count the time themselves. Were it taken back
-        // before this member has left, its successor might hear of neither release nor state (R9).
+        // Keep the release published until this member has left. Otherwise the successor might see
+        // neither the release nor the state. Peers time it out themselves.
         Step::Nothing
     } else if (until.is_some_and(|until| until <= scene.now) && !planted("release never runs out"))
         || !scene.members.is_live(to)
@@ -235,7 +236,8 @@ fn plan_released(child: &Child, to: BootId, until: Option<Timestamp>, scene: &Sc
     }
 }
 
-/// Another instance survives (R8); in a start-first move that is how the old one ends (R7).
+/// Plans for an instance that loses to a duplicate (R8). This also ends the old instance of a
+/// start-first move.
 fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &Seen) -> Step {
     if local.run.is_none() {
         return Step::Drop(DropWhy::Superseded);
@@ -249,7 +251,7 @@ fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &Seen) -> 
     })
 }
 
-/// The child belongs elsewhere (R7, R23).
+/// Plans the move of a child that this member no longer owns (R7, R23).
 fn plan_move(
     id: &ChildId,
     child: &Child,
@@ -260,12 +262,13 @@ fn plan_move(
     let draining = scene.leaving == Leaving::Drain;
     match child.owner() {
         Some(owner) if owner == scene.me => None,
-        // A cordon keeps what is there, whether or not anybody else may own it.
+        // A cordoned member keeps its children, even if another member is eligible.
         _ if scene.cordoned && !draining => {
             only_waits_for_its_claim(child, local).then_some(Step::Drop(DropWhy::Cordoned))
         }
         _ if spec.restart == Restart::Temporary => None,
-        // Whoever released it here keeps saying so until it has seen it held here.
+        // Publish the report first. The previous holder keeps its release until it sees that
+        // report.
         _ if matches!(&local.phase, Phase::Preparing(needs) if needs.report) => None,
         Some(to) if scene.members.wants(to, id) => {
             if local.run.is_none() {
@@ -283,18 +286,19 @@ fn plan_move(
     }
 }
 
-/// Whether nothing of it was begun here, taken or handed over: all that there is of it is a claim
-/// that the backend has not granted yet, which may take a lease time.
+/// Returns whether the instance is only waiting for its claim, which can take a full lease period.
+/// It has no attempt, start marker or state to lose.
 fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
     let waits = matches!(&local.phase, Phase::Preparing(needs) if needs.claim && !needs.report);
     let is_unused = child.unused_state().is_none();
     waits && local.attempt == 0 && local.spec.restart != Restart::Temporary && is_unused
 }
 
-/// Whether the run may begin here. What belongs elsewhere by now waits to be wanted there: it
-/// would be started only to be stopped. An instance that others tell of since the decision and
-/// that is about to end, or is stuck, is waited for; what was there before a restart in place is R8's. A
-/// draining member starts nothing (R23), but for a child whose one start is already taken.
+/// Returns whether a prepared run may start on this member.
+///
+/// A first attempt waits for stopping or stuck instances elsewhere. It also waits if the owner has
+/// changed, because it would be stopped again at once. A draining member starts only temporary
+/// children, whose single start is already reserved (R23).
 fn may_launch(child: &Child, local: &Local, scene: &Scene<'_>) -> bool {
     if local.attempt == 0 && child.reports().any(|seen| seen.is_ending() || seen.is_stuck()) {
         return false;
@@ -305,10 +309,10 @@ fn may_launch(child: &Child, local: &Local, scene: &Scene<'_>) -> bool {
     is_temporary || stays
 }
 
-/// The instance stays; its own deadlines are what is left.
+/// Plans the launch, timeouts and retries of an instance that stays on this member.
 fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
     match &local.phase {
-        // Its claim went while something else was waited for.
+        // The claim was lost while the instance waited for another prerequisite.
         Phase::Preparing(needs)
             if needs.is_met()
                 && !child.detail().claim.is_confirmed()
@@ -356,7 +360,7 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
     }
 }
 
-/// The child is desired and nothing of it is here.
+/// Plans for a desired child that has no local instance.
 fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<'_>) -> Step {
     if let Some(boot) = child.desired().and_then(Desired::spent_by)
         && spec.restart == Restart::Temporary
@@ -382,17 +386,17 @@ fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<
     }
 }
 
-/// Why this member takes no child of `spec`, if so.
+/// Returns why this member cannot take over a child with this spec, if there is a reason.
 fn gate(spec: &ChildSpec, scene: &Scene<'_>) -> Option<PendingReason> {
     let gate = scene.takeover_gate.clone();
     gate.or_else(|| scene.tenure_gate(spec)).or_else(|| scene.quorum_gate(spec))
 }
 
-/// A child that belongs elsewhere is taken only where it was released to this member, and as soon as it may be. That
-/// is most children, and all is decided for them without reading their spec.
+/// Plans for a child owned by another member, which is started here only if it was released to this
+/// member. This is the common case, so it avoids reading the spec.
 fn plan_anothers(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<'_>) -> Step {
     let is_offered = child.releases().any(|report| report.released_to() == Some(scene.me));
-    // What was released may have been replaced since by what cannot run here.
+    // Since the release, the spec may have been replaced by one that cannot run here.
     if !is_offered || !scene.can_run(scene.me, child) {
         return Step::Nothing;
     }
@@ -410,7 +414,7 @@ fn plan_anothers(child: &Child, spec: &ChildSpec, version: Version, scene: &Scen
     }
 }
 
-/// What the reports say of a child that is not here.
+/// The status of a child with no local instance, according to other members' reports.
 enum Standing<'a> {
     Held(Cow<'a, Seen>),
     Completing,
@@ -429,7 +433,7 @@ fn standing<'a>(
     for seen in child.reports() {
         match &seen.report.phase {
             ReportPhase::Done if seen.report.version == version => return Standing::Completing,
-            // The completion of a former version bears on nothing.
+            // The completion of another spec version is irrelevant.
             ReportPhase::Done => {}
             ReportPhase::Released { to, .. } if *to == scene.me => {
                 if !scene.is_release_void(spec, &seen) {
@@ -460,7 +464,8 @@ fn standing<'a>(
         }
     }
     match child.rare().passed_on.as_ref() {
-        // As far as anybody knows it was taken up: that news comes another way, and may be slower.
+        // The release is gone, so its receiver probably took over. That member's report may still
+        // be in flight.
         Some((to, since))
             if matches!(standing, Standing::Orphan)
                 && *to != scene.me
@@ -475,12 +480,12 @@ fn standing<'a>(
 
 fn plan_held(child: &Child, spec: &ChildSpec, holder: &Seen, scene: &Scene<'_>) -> Step {
     let keeps = scene.members.get(holder.by).is_some_and(Member::keeps);
-    // Beside one that does not end nothing begins, whoever else holds the child.
+    // Never start next to a stuck instance, whichever member holds the child.
     let stuck = child.reports().any(|seen| seen.is_stuck());
     if keeps || stuck || spec.restart == Restart::Temporary {
         return Step::Nothing;
     }
-    // A move waits for views to settle like a start: it is a join's most common follower.
+    // Moves usually follow a join, so they wait for views to settle just as starts do.
     if let Some(gate) = &scene.orphan_gate {
         return Step::Blocked(gate.clone());
     }
@@ -508,7 +513,7 @@ fn plan_orphan(child: &Child, spec: &ChildSpec, scene: &Scene<'_>) -> Step {
     plan_claim(child)
 }
 
-/// The step of waiting for those who are lost, unless that is over.
+/// Converts a wait for lost members into a step. Returns `None` if the wait is over.
 fn waiting(wait: Wait, scene: &Scene<'_>) -> Option<Step> {
     match wait {
         Wait::Until(at) if at > scene.now => Some(Step::WaitUntil(at)),
@@ -517,7 +522,7 @@ fn waiting(wait: Wait, scene: &Scene<'_>) -> Option<Step> {
     }
 }
 
-/// Nothing is in the way but perhaps its claim.
+/// Prepares the child unless another member is known to hold its claim.
 fn plan_claim(child: &Child) -> Step {
     match child.detail().claim.other_holder() {
         Some(by) => Step::Blocked(PendingReason::ClaimHeld { by: by.clone() }),

@@ -1,4 +1,4 @@
-//! Carrying out the step that a plan names.
+//! The reconcile loop, which executes planned steps.
 
 use super::plan::{DropWhy, Step, plan};
 use crate::{
@@ -13,13 +13,13 @@ use crate::{
     time::Timestamp,
 };
 
-/// Children looked at in one slice of the slow full pass.
+/// Number of children checked by each periodic sweep.
 const SWEEP: usize = 10_000;
 
 impl Node {
-    /// Looks at every child that something bore on, until nothing is left to do.
+    /// Reconciles changed children until no step remains.
     pub(in crate::node) fn reconcile(&mut self) {
-        // Each child settles in a handful of steps; more is a fault that must not hang the member.
+        // Each child needs only a few steps. The budget keeps a bug from hanging the member.
         let mut budget = 1_000 + 16 * self.children.len();
         while let Some(id) = self.next_to_reconcile() {
             self.expire_prior_grace(&id);
@@ -30,7 +30,7 @@ impl Node {
             }
             budget -= 1;
             if budget == 0 {
-                self.bug("reconcile does not come to an end");
+                self.bug("reconciliation did not converge");
                 return;
             }
         }
@@ -45,8 +45,7 @@ impl Node {
         }
     }
 
-    /// Whether carrying out `step` would change nothing: what most children are met with most of
-    /// the time.
+    /// Returns whether executing `step` would change nothing, which is the common case.
     fn is_carried_out(&self, child: &Child, step: &Step) -> bool {
         let due = match step {
             Step::Nothing => None,
@@ -70,7 +69,7 @@ impl Node {
             && !child.is_blank()
     }
 
-    /// The safety net: looks at a slice of all children, whether or not anything bears on them.
+    /// Checks the next batch of children, changed or not, as a safety net against missed updates.
     pub(in crate::node) fn sweep(&mut self) {
         let scene = self.scene();
         let (off, next) = self
@@ -96,7 +95,7 @@ impl Node {
             Step::Conclude => self.conclude(id),
             Step::Stop(cause) => self.stop(id, cause),
             Step::Release { to } => {
-                // What no attempt has used yet goes with it.
+                // Pass on state that no attempt has consumed.
                 let unused = self.children.get(id).and_then(Child::unused_state);
                 self.begin_release(id, to, unused);
             }
@@ -107,7 +106,8 @@ impl Node {
         self.children.forget_blank(id);
     }
 
-    /// Looks again when a gate opens. `ClaimFree` tells of claims; a feed may have missed it.
+    /// Parks a blocked child. If its claim is held elsewhere, also sets a timer in case the feed
+    /// misses `ClaimFree`.
     fn wait_for_gate(&mut self, id: &ChildId, gate: &PendingReason) {
         self.children.block(id);
         let waits = self.children.get(id).is_some_and(|child| child.detail().due.is_some());
@@ -121,16 +121,16 @@ impl Node {
 
     fn apply_drop(&mut self, id: &ChildId, why: DropWhy) {
         let note = match why {
-            DropWhy::NotWanted => "dropped: not wanted any more",
+            DropWhy::NotWanted => "dropped: the child was stopped or has completed",
             DropWhy::OtherVersion => "dropped: another spec version is desired",
             DropWhy::TakenUp => {
                 self.departure.note_moved(id);
-                "taken up by another member"
+                "taken over by another member"
             }
             DropWhy::NotTakenUp => {
                 self.departure.note_left_behind(id);
                 self.resume_quarantine(id);
-                "released, but not taken up"
+                "released, but no member took over"
             }
             DropWhy::Superseded => "dropped: another instance survives",
             DropWhy::QuorumLost => {
@@ -138,16 +138,17 @@ impl Node {
             }
             DropWhy::NobodyEligible => {
                 self.departure.note_stopped(id);
-                "dropped: nobody may run it"
+                "dropped: no eligible member"
             }
-            DropWhy::Leaving => "dropped: this member leaves",
-            DropWhy::DoneTold => "completion told",
+            DropWhy::Leaving => "dropped: this member is leaving",
+            DropWhy::DoneTold => "completion published",
             DropWhy::Cordoned => "dropped: cordoned before its claim was granted",
         };
         self.drop_local(id, note);
     }
 
-    /// A child that was released from its quarantine in vain is in it again, should it begin here next (R11).
+    /// Restores the quarantine of a child whose release was not accepted, in case it next starts
+    /// here (R11).
     fn resume_quarantine(&mut self, id: &ChildId) {
         let policy = &self.config.restart;
         let local = self.children.get_mut(id).and_then(Child::local_mut);
@@ -156,7 +157,7 @@ impl Node {
         }
     }
 
-    /// Nothing of the child is left here; whether it starts anew is decided afresh.
+    /// Removes the local instance. Reconciliation then decides whether to create a new one.
     pub(in crate::node) fn drop_local(&mut self, id: &ChildId, note: &'static str) {
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
@@ -182,7 +183,7 @@ impl Node {
         }
     }
 
-    /// Sets the phase of the local instance and has it reported.
+    /// Sets the phase of the local instance and queues its report for publishing.
     pub(in crate::node) fn set_phase(&mut self, id: &ChildId, phase: Phase, note: &'static str) {
         let wall = self.now.wall;
         let Some(child) = self.children.edit(id) else { return };
@@ -193,12 +194,12 @@ impl Node {
         self.publisher.report_changed(id);
     }
 
-    /// Tells the run to stop.
+    /// Asks the child's run to stop.
     pub(in crate::node) fn stop(&mut self, id: &ChildId, cause: StopCause) {
         let Some(child) = self.children.get(id) else { return };
         let Some(local) = child.local() else { return };
         let Some(run) = local.run else {
-            return self.bug("told to stop what does not run");
+            return self.bug("cannot stop an instance that has no run");
         };
         let shutdown = match cause {
             StopCause::StartTimeout => Shutdown::Immediate,
@@ -219,12 +220,12 @@ impl Node {
             self.note_beside(id);
             self.tell(Event::Superseded { id: id.clone(), by });
         }
-        self.set_phase(id, Phase::Stopping { cause }, "told to stop");
+        self.set_phase(id, Phase::Stopping { cause }, "stop requested");
         self.tell(Event::RunStopping { id: id.clone(), run, reason: reason.clone() });
         self.emit(Output::StopChild { child: id.clone(), run, reason, shutdown });
     }
 
-    /// An instance gives way: notes since when another has run beside it.
+    /// Records when a superseded instance began to overlap with its duplicate.
     fn note_beside(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         let others = child.reports().filter(|seen| seen.is_running()).map(|seen| seen.since);
@@ -248,15 +249,15 @@ impl Node {
         self.publisher.report_changed(id);
     }
 
-    /// Some deadline of the child has come; the plan knows which.
+    /// Schedules a child for reconciliation when its timer fires.
     pub(in crate::node) fn on_child_due(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         child.detail_mut().due = None;
         if child.detail().claim.other_holder().is_none() && child.rare().not_before.is_none() {
             self.children.revisit(id);
         } else if let Some(child) = self.children.edit(id) {
-            // Whether its claim is still held elsewhere, only asking tells; a wait that is over is
-            // told to observers.
+            // Request a denied claim again. `edit` also notifies subscribers that the wait has
+            // ended.
             child.forget_claim_denial();
         }
     }

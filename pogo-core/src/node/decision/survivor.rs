@@ -1,7 +1,7 @@
-//! Which of two instances of one child survives (R8).
+//! Chooses which of two instances of a child survives (R8).
 //!
-//! Read from the two reports, never from the view: both sides of a healed division judge the same
-//! two reports and so name the same survivor. A running best never stops, so one always stays.
+//! The choice depends on the two reports, not on membership views, so both sides of a healed
+//! partition agree. This rule never stops the highest-ranked running instance.
 
 use std::{borrow::Cow, cmp::Ordering};
 
@@ -20,7 +20,7 @@ use crate::{
     spec::{Handover, Restart},
 };
 
-/// What R8 compares, the lowest member of the order last.
+/// The properties by which duplicate instances are ranked, most significant first.
 #[derive(Debug, Clone, Copy)]
 struct Rank {
     version: Version,
@@ -28,7 +28,7 @@ struct Rank {
     by: BootId,
 }
 
-/// The report that this member's instance gives way to, if there is one.
+/// Returns the report of an instance that supersedes the local one, if any.
 pub(super) fn yields_to<'a>(
     child: &'a Child,
     local: &Local,
@@ -59,15 +59,16 @@ fn gives_way(child: &Child, local: &Local, theirs: &Seen, better: bool, scene: &
     if theirs.report.version < local.version || !theirs.is_holder() {
         return false;
     }
-    // In a start-first move two instances are meant to be: until this one runs it yields to
-    // nothing that runs, or a drained holder that placement prefers would never be relieved.
+    // A start-first move overlaps on purpose. If the new instance yielded before it was ready, it
+    // could never replace the old one.
     let moving_here =
         local.spec.handover == Handover::StartFirst && child.owner() == Some(scene.me);
     match &local.phase {
         Phase::Running { .. } if planted("gives way to what only starts") => better,
         Phase::Running { .. } => theirs.is_running() && better,
         Phase::Starting { .. } => theirs.is_running() && !moving_here,
-        // Where no run is at stake the better report is enough, whatever it says.
+        // With no local run to lose, yield to a higher-ranked instance even if that is not running
+        // yet.
         Phase::Preparing(_) | Phase::Backoff { .. } | Phase::Quarantined { .. } => {
             let alive = matches!(
                 theirs.report.phase,
@@ -88,8 +89,8 @@ fn gives_way(child: &Child, local: &Local, theirs: &Seen, better: bool, scene: &
     }
 }
 
-/// Beside an instance that does not end nothing begins, whatever its version, as where it was seen
-/// before the decision. The one start of a temporary child is taken by then, so that waits (R5).
+/// Returns whether a stuck instance cancels the local start. A temporary child has already reserved
+/// its single start, so it waits for a stuck older version instead (R5).
 fn stands_in_the_way(local: &Local, theirs: &Seen) -> bool {
     theirs.is_stuck()
         && (local.spec.restart != Restart::Temporary || theirs.report.version >= local.version)
@@ -109,13 +110,13 @@ fn compare(a: Rank, b: Rank, local: &Local, scene: &Scene<'_>) -> Ordering {
         .then(a.by.cmp(&b.by))
 }
 
-/// Whether it leaves: its start-first children give way to their successors wherever placement
-/// would rather have them (R7). A member's status reaches the others ahead of its later reports.
+/// Returns whether a member is draining. Its start-first children then yield to their successors
+/// regardless of placement score (R7). Peers receive a member's status before its later reports.
 fn is_draining(boot: BootId, members: &Members) -> bool {
     members.get(boot).is_some_and(|it| it.info.status == MemberStatus::Draining)
 }
 
-/// The holders' own names and weights decide, whether or not they may own anything just now.
+/// Compares two holders by placement score, even if they are currently ineligible.
 fn by_placement(key: ChildKey, a: BootId, b: BootId, members: &Members) -> Ordering {
     let (Some(a), Some(b)) = (members.get(a), members.get(b)) else { return Ordering::Equal };
     let (a, b) = (candidate(a), candidate(b));

@@ -1,4 +1,4 @@
-//! A child in a node: what is desired of it, who is to run it, and the way to all else that is known of it.
+//! The per-child entry in the local copy of the cluster state.
 
 use std::sync::Arc;
 
@@ -16,32 +16,32 @@ use crate::{
     time::Timestamp,
 };
 
-/// Everything that a node knows of one child. Every member has one for every child, so only what a calm child of
-/// another member needs is held in place.
+/// Everything that a node knows about one child. Every member stores one per child, so only the
+/// fields needed for a remote child in steady state are inline.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Child {
-    /// The spec record, tombstones and completed ones too.
+    /// The spec record, which may be a tombstone or completed.
     desired: Option<Desired>,
-    /// Where the members that may own it are listed; none while it is not wanted.
+    /// The pool of eligible members, or `None` if the child should not run.
     pub(in crate::node) pool: Option<PoolId>,
-    /// The member that placement names.
+    /// The member chosen by placement.
     owner: Option<Arc<BootId>>,
-    /// Its one report, where that is the usual one.
+    /// The child's only report, if it fits the compact form.
     pub(super) usual: Option<Usual>,
-    /// Since when that says so.
+    /// When the compact report entered its current phase.
     pub(super) since: Timestamp,
-    /// Whether an instance of it was ready since it was asked for.
+    /// Whether any instance has become ready since the child was created.
     pub(in crate::node) has_run: bool,
     pub(super) queued: Queued,
     detail: Option<Box<Detail>>,
 }
 
-/// What a child waits for in the queues of [`Children`](super::Children).
+/// The queues of [`Children`](super::Children) that contain a child.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Queued {
-    /// To be reconciled.
+    /// Queued for reconciliation.
     pub(super) dirty: bool,
-    /// To be told to observers.
+    /// Queued for a change event.
     pub(super) changed: bool,
 }
 
@@ -67,22 +67,23 @@ impl Child {
         self.detail.as_deref().unwrap_or(&NONE)
     }
 
-    /// Takes room for it, until [`Child::tidy`] finds it empty.
+    /// Returns the details, allocating them if needed. [`Child::tidy`] frees them once they are
+    /// empty.
     pub(in crate::node) fn detail_mut(&mut self) -> &mut Detail {
         self.detail.get_or_insert_with(|| Box::new(Detail::new()))
     }
 
-    /// For changes that leave an empty one as it is.
+    /// Returns the details without allocating them.
     pub(in crate::node) fn detail_if_any(&mut self) -> Option<&mut Detail> {
         self.detail.as_deref_mut()
     }
 
-    /// Gives back the room that it does not need.
+    /// Frees the details if they are empty.
     pub(super) fn tidy(&mut self) {
         self.detail.take_if(|detail| detail.is_empty());
     }
 
-    /// This member's instance, or what is left of it.
+    /// Returns the local instance, which may be released or completed.
     pub(in crate::node) fn local(&self) -> Option<&Local> {
         self.detail.as_ref()?.local.as_deref()
     }
@@ -96,7 +97,7 @@ impl Child {
         self.detail().rare.as_deref().unwrap_or(&NONE)
     }
 
-    /// Changes what is rare, which takes room only while there is any.
+    /// Modifies the rarely used fields, which are allocated only while one of them is set.
     pub(in crate::node) fn change_rare<T>(&mut self, change: impl FnOnce(&mut Rare) -> T) -> T {
         let mut first = Rare::NONE;
         let known = self.detail_if_any().and_then(|detail| detail.rare.as_deref_mut());
@@ -109,13 +110,13 @@ impl Child {
         answer
     }
 
-    /// The spec that should run, and its version.
+    /// Returns the spec that should run, and its version.
     pub(in crate::node) fn wanted(&self) -> Option<(&Arc<ChildSpec>, Version)> {
         let desired = self.desired()?;
         desired.spec().map(|spec| (spec, desired.version))
     }
 
-    /// Whether it is wanted, and nobody holds it.
+    /// Returns whether the child should run but no member has an instance.
     pub(super) fn is_pending(&self) -> bool {
         let is_here = self.local().is_some_and(Local::is_instance);
         !is_here && !self.is_held_elsewhere() && self.wanted().is_some()
@@ -125,7 +126,7 @@ impl Child {
         self.wanted().is_some_and(|(spec, _)| spec.restart == Restart::Temporary)
     }
 
-    /// Whether nothing is known of it that is worth keeping.
+    /// Returns whether the entry holds no information and can be removed.
     pub(in crate::node) fn is_blank(&self) -> bool {
         let Detail { local, claim, state, strikes, .. } = self.detail();
         self.desired.is_none()

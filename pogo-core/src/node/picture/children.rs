@@ -25,26 +25,26 @@ use crate::{
     time::Timestamp,
 };
 
-/// Children, each with the place that it had then.
+/// A queue of child ids, each with its row index at the time it was queued.
 type Queue = VecDeque<(usize, ChildId)>;
 
-/// Children by id, with what must be looked at again.
+/// The table of children and its work queues.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Children {
-    /// What is acted on is sorted by id first.
+    /// Rows are unsorted. Bulk operations sort by id, to keep their effects deterministic.
     table: Table,
-    /// Where the child is that was worked on last: one step looks it up many times.
+    /// The most recently used row. One step looks up the same child many times.
     at_hand: usize,
     pub(in crate::node) pools: Pools,
-    /// Children with something of them here.
+    /// Children with a local instance.
     local: BTreeSet<ChildId>,
-    /// To be reconciled; each is marked, so that it stands here once.
+    /// Children to reconcile. A flag on each child prevents duplicate entries.
     dirty: Queue,
-    /// Held up by a closed gate.
+    /// Children whose start is blocked by a member-wide condition.
     blocked: BTreeSet<ChildId>,
-    /// To be told to observers; marked likewise.
+    /// Children that need a change event, without duplicates.
     changed: Queue,
-    /// Where the slow full pass stands.
+    /// The row at which the next periodic sweep starts.
     sweep_from: usize,
 }
 
@@ -54,13 +54,13 @@ impl Children {
         if is_at_hand { Some(self.at_hand) } else { self.table.place_of(id) }
     }
 
-    /// The place of a child that is worked on from now on.
+    /// Moves the cursor to a child and returns its row index.
     fn take_up(&mut self, id: &ChildId) -> Option<usize> {
         self.at_hand = self.place_of(id)?;
         Some(self.at_hand)
     }
 
-    /// Spares the search for the child that is worked on next, if it is still at this place.
+    /// Hints at the row of the next lookup. A wrong hint only costs a hash lookup.
     const fn turn_to(&mut self, place: usize) {
         self.at_hand = place;
     }
@@ -69,7 +69,7 @@ impl Children {
         self.table.rows.get(self.place_of(id)?).map(|(_, child)| child)
     }
 
-    /// For changes that bear on nothing but the child; it is reconciled and told to observers.
+    /// Returns a child for modification, and queues it for reconciliation and a change event.
     pub(in crate::node) fn edit(&mut self, id: &ChildId) -> Option<&mut Child> {
         let place = self.take_up(id)?;
         let (_, child) = self.table.rows.get_mut(place)?;
@@ -79,13 +79,14 @@ impl Children {
         Some(child)
     }
 
-    /// As [`Children::edit`], but without any consequence.
+    /// Like [`Children::edit`], but does not queue the child.
     pub(in crate::node) fn get_mut(&mut self, id: &ChildId) -> Option<&mut Child> {
         let place = self.take_up(id)?;
         self.table.rows.get_mut(place).map(|(_, child)| child)
     }
 
-    /// Takes something out of a child's detail, without any consequence but that its room may go.
+    /// Clears part of a child's details and frees them if they become empty. Does not queue the
+    /// child.
     pub(super) fn clear_detail(&mut self, id: &ChildId, clear: impl FnOnce(&mut Detail)) {
         let Some(child) = self.get_mut(id) else { return };
         if let Some(detail) = child.detail_if_any() {
@@ -94,25 +95,25 @@ impl Children {
         }
     }
 
-    /// As [`Children::edit`], the child being made where it is not known.
+    /// Like [`Children::edit`], but inserts the child if it is unknown.
     pub(in crate::node) fn entry(&mut self, id: &ChildId) -> Option<&mut Child> {
         self.at_hand = self.place_of(id).unwrap_or_else(|| self.table.push(id.clone()));
         self.edit(id)
     }
 
-    /// All, in no order that means anything.
+    /// Iterates over all children in unspecified order.
     pub(in crate::node) fn iter(&self) -> impl Iterator<Item = (&ChildId, &Child)> {
         self.table.rows.iter().map(|(id, child)| (id, child))
     }
 
-    /// All, by id.
+    /// Iterates over all children in id order.
     pub(in crate::node) fn sorted(&self) -> impl Iterator<Item = (ChildId, &Child)> {
         let mut all: Vec<_> = self.iter().map(|(id, child)| (id.clone(), child)).collect();
         all.sort_by(|(one, _), (other, _)| one.cmp(other));
         all.into_iter()
     }
 
-    /// Those at these places of which `is_meant` holds, by id.
+    /// Returns the sorted ids of the given rows that match the predicate.
     fn among(
         &self,
         places: impl IntoIterator<Item = usize>,
@@ -121,13 +122,13 @@ impl Children {
         self.placed_among(places, is_meant).into_iter().map(|(id, _)| id).collect()
     }
 
-    /// The same with their places.
+    /// Returns the ids and row indexes of the given rows that match the predicate, sorted by id.
     fn placed_among(
         &self,
         places: impl IntoIterator<Item = usize>,
         is_meant: impl Fn(&Child) -> bool,
     ) -> Vec<(ChildId, usize)> {
-        // In a loop that does nothing else the processor waits for several rows at once.
+        // Filtering in a separate tight loop lets the CPU overlap cache misses.
         let mut places = Vec::from_iter(places);
         places.retain(|place| self.table.rows.get(*place).is_some_and(|(_, it)| is_meant(it)));
         let with_id = |place: usize| Some((self.table.rows.get(place)?.0.clone(), place));
@@ -145,12 +146,12 @@ impl Children {
         self.among(0..self.len(), |_| true)
     }
 
-    /// Children with something of them here.
+    /// Iterates over children with a local instance.
     pub(in crate::node) fn local(&self) -> impl Iterator<Item = (&ChildId, &Child)> {
         self.local.iter().filter_map(|id| Some((id, self.get(id)?)))
     }
 
-    /// Those of them from `from` on, in order of ids.
+    /// Iterates over children with a local instance in id order, starting at `from`.
     pub(in crate::node) fn local_from(
         &self,
         from: Option<ChildId>,
@@ -163,7 +164,7 @@ impl Children {
         self.local.iter().cloned().collect()
     }
 
-    /// Those that a member owns, by id, with their places.
+    /// Returns the children that a member owns, in id order.
     pub(in crate::node) fn owned_by(&self, owner: BootId) -> impl Iterator<Item = ChildId> {
         self.rows_owned_by(owner).into_iter().map(|(id, _)| id)
     }
@@ -172,13 +173,14 @@ impl Children {
         self.placed_among(self.table.columns.owned_by(owner), |child| child.owner() == Some(owner))
     }
 
-    /// Those that a member reports, likewise; reads every child that several report.
+    /// Returns the ids and rows of the children that a member reports. Also scans every child with
+    /// several reports.
     fn reported_by(&self, member: BootId) -> Vec<(ChildId, usize)> {
         let places = self.table.columns.reported_by(member);
         self.placed_among(places, |child| child.reporters().any(|by| by == member))
     }
 
-    /// Those that each member reports, by id, in one pass.
+    /// Groups child ids by reporting member in one pass. Each group is sorted.
     pub(in crate::node) fn by_reporter(&self) -> BTreeMap<BootId, Vec<ChildId>> {
         let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (id, child) in self.iter() {
@@ -190,12 +192,12 @@ impl Children {
         all
     }
 
-    /// Those that the death of this process counts against.
+    /// Returns the children to which the crash of this process is attributed.
     pub(super) fn struck_by(&self, boot: BootId) -> Vec<ChildId> {
         self.among(self.table.columns.troubled(), |child| child.detail().strikes.names(boot))
     }
 
-    /// Sets the spec record and places the child anew.
+    /// Sets the spec record and recomputes the child's owner.
     pub(super) fn set_desired(
         &mut self,
         id: &ChildId,
@@ -204,7 +206,7 @@ impl Children {
     ) {
         let Some(child) = self.entry(id) else { return };
         child.set_desired(desired);
-        // A new spec is a new start: who died or held on under the old one bears on it no more.
+        // A claim denied under the old spec must not block the new one.
         child.forget_claim_denial();
         let spec = child.wanted().map(|(spec, _)| std::sync::Arc::clone(spec));
         let pool = spec.map(|spec| self.pools.intern(&spec, members));
@@ -214,7 +216,7 @@ impl Children {
         self.place(id);
     }
 
-    /// Takes the local instance's coming and going.
+    /// Updates the index after a local instance was created or removed.
     pub(in crate::node) fn index_local(&mut self, id: &ChildId) {
         if self.get(id).is_some_and(|child| child.local().is_some()) {
             self.local.insert(id.clone());
@@ -239,7 +241,7 @@ impl Children {
         }
     }
 
-    /// Places anew what a changed member lost or gained.
+    /// Recomputes the owners affected by a change to one member.
     pub(super) fn replace_member(&mut self, boot: BootId, members: &Members) {
         let regrouped = self.pools.learn(boot, members);
         if !regrouped.is_empty() {
@@ -257,8 +259,8 @@ impl Children {
         }
     }
 
-    /// Looks for the pools of all children of these kinds again, and places those that have another: a
-    /// member names values that none did before.
+    /// Recomputes the pools and owners of children of these kinds, after an allow-list has
+    /// introduced new values.
     fn regroup(&mut self, kinds: &BTreeSet<Kind>, members: &Members) {
         let mut moved = Vec::new();
         for (id, child) in &mut self.table.rows {
@@ -277,7 +279,7 @@ impl Children {
         }
     }
 
-    /// One pass over all children with the newcomer alone.
+    /// Assigns to a newly eligible member every child for which it outranks the current owner.
     fn offer(&mut self, boot: BootId, key: MemberKey, times: u16) {
         let contested = self.table.columns.contested(key, times);
         for (id, place) in self.placed_among(contested, |child| child.pool.is_some()) {
@@ -310,7 +312,7 @@ impl Children {
         self.table.columns.set_owner(place, owner.as_deref().copied(), score);
         let Some(child) = self.get_mut(id) else { return };
         child.set_owner(owner);
-        // Observers hear of an owner only as what a child waits for.
+        // The owner appears in events only as part of a pending child's status.
         if child.is_pending() {
             self.edit(id);
         } else {
@@ -318,7 +320,7 @@ impl Children {
         }
     }
 
-    /// To be reconciled.
+    /// Queues a child for reconciliation.
     pub(in crate::node) fn revisit(&mut self, id: &ChildId) {
         if let Some(place) = self.take_up(id)
             && let Some((_, child)) = self.table.rows.get_mut(place)
@@ -331,7 +333,7 @@ impl Children {
         self.blocked.insert(id.clone());
     }
 
-    /// A gate may have opened: what it held up is looked at again.
+    /// Queues all blocked children for reconciliation, because a start condition may have changed.
     pub(in crate::node) fn unblock(&mut self) {
         for id in std::mem::take(&mut self.blocked) {
             self.revisit(&id);
@@ -348,7 +350,8 @@ impl Children {
         Some(id)
     }
 
-    /// What children that nobody holds wait for has changed: they are told to observers.
+    /// Queues a change event for every pending child, because its reason for waiting may have
+    /// changed.
     pub(in crate::node) fn tell_pending(&mut self) {
         let is_untold = |child: &Child| !child.queued.changed && child.is_pending();
         for (id, place) in self.placed_among(self.table.columns.troubled(), is_untold) {
@@ -373,7 +376,8 @@ impl Children {
         Some(id)
     }
 
-    /// Those among the next `count` children of the slow full pass that are off, and where the slice after them begins.
+    /// Checks the next `count` rows of the sweep. Returns the matching ids and the row at which to
+    /// continue.
     pub(in crate::node) fn slice(
         &self,
         count: usize,
@@ -391,7 +395,7 @@ impl Children {
         self.sweep_from = from;
     }
 
-    /// Drops a child of which nothing is known any more; of another, the room that it does not need.
+    /// Frees a child's empty details, and removes the child if its entry holds no information.
     pub(in crate::node) fn forget_blank(&mut self, id: &ChildId) {
         let Some(child) = self.get_mut(id) else { return };
         child.tidy();
@@ -434,7 +438,7 @@ impl Node {
     }
 }
 
-/// Puts a child into a queue unless it stands there.
+/// Adds a child to a queue unless it is already queued.
 fn mark(is_marked: &mut bool, queue: &mut Queue, place: usize, id: &ChildId) {
     if !std::mem::replace(is_marked, true) {
         queue.push_back((place, id.clone()));

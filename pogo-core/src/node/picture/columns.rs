@@ -1,38 +1,38 @@
-//! What a change of the members asks of every child, in dense rows beside the children: a pass over a million reads
-//! megabytes, where one over the children themselves would read a hundred megabytes.
+//! Columnar copies of the child fields that a membership change must scan. For a million children,
+//! a scan reads a few megabytes instead of a hundred.
 
 use crate::{
     id::BootId,
     placement::{ChildKey, Keys, Lanes, MemberKey, RoughScore},
 };
 
-/// Values that are passed over together.
+/// Number of values tested together in a scan.
 const BLOCK: usize = 64;
-/// In place of a hash.
+/// Reserved hash values for no member and for several members.
 const NOBODY: u16 = 0;
 const SEVERAL: u16 = 1;
-/// In place of an owner's score: any newcomer reaches the first, and hardly one the second.
+/// Sentinel scores. Every new member reaches `UNOWNED`, and almost none reaches `UNWANTED`.
 pub(super) const UNOWNED: RoughScore = RoughScore::of(0);
 pub(super) const UNWANTED: RoughScore = RoughScore::of(u32::MAX);
 
-/// One entry for each child, at the child's place in its table. Each search may name more than it looks for.
+/// One entry per child, indexed by table row. Searches may return false positives.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Columns {
     keys: Keys<ChildKey>,
-    /// The score that a newcomer has to reach.
+    /// The owner's placement score, which a new member must reach to take over.
     scores: Vec<RoughScore>,
     /// A hash of the owner.
     owners: Vec<u16>,
-    /// A hash of the other member that reports it.
+    /// A hash of the remote member that reports the child.
     reporters: Vec<u16>,
-    /// Whether it may wait for a holder, or have strikes.
+    /// Whether the child may be pending or have member crashes attributed to it.
     troubled: Vec<bool>,
-    /// Of how many that holds: mostly of none.
+    /// Number of rows flagged in `troubled`, which is usually zero.
     troubles: usize,
 }
 
 impl Columns {
-    /// Adds a child that is not wanted.
+    /// Appends a row for a child that has no spec yet.
     pub(super) fn push(&mut self, key: ChildKey) {
         self.keys.push(key);
         self.scores.push(UNWANTED);
@@ -49,7 +49,7 @@ impl Columns {
         self.scores.get(place).copied().unwrap_or(UNWANTED)
     }
 
-    /// The last child takes the place of this one.
+    /// Removes a row by moving the last row into its position.
     pub(super) fn swap_remove(&mut self, place: usize) {
         self.keys.swap_remove(place);
         self.scores.swap_remove(place);
@@ -91,7 +91,8 @@ impl Columns {
         places_of(&self.troubled, |it| it).take(self.troubles)
     }
 
-    /// Those that a newcomer may take which weighs at most `times` as much as any owner.
+    /// Returns the rows that a new member might win, if its weight is at most `times` that of any
+    /// owner.
     pub(super) fn contested(&self, newcomer: MemberKey, times: u16) -> Vec<usize> {
         Lanes::default().contested(newcomer, times, &self.keys, &self.scores)
     }
@@ -107,7 +108,7 @@ fn places_of<T: Copy>(
     column: &[T],
     is_meant: impl Fn(T) -> bool + Copy,
 ) -> impl Iterator<Item = usize> {
-    // Without a branch a block takes a few instructions.
+    // The branch-free fold lets the compiler vectorize each block.
     let has_it = move |block: &[T]| block.iter().fold(false, |has, it| has | is_meant(*it));
     let blocks = column.chunks(BLOCK).enumerate().filter(move |(_, block)| has_it(block));
     let entries = blocks.flat_map(|(number, block)| (number * BLOCK..).zip(block));

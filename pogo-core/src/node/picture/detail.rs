@@ -1,5 +1,4 @@
-//! What a node knows of a child beyond its spec, its owner and that it runs there. Of most children of others that is
-//! nothing.
+//! Per-child fields that are allocated on demand. Most remote children need none of them.
 
 use std::sync::Arc;
 
@@ -15,24 +14,25 @@ use crate::{
     time::{Timestamp, WallTime},
 };
 
-/// Transitions kept for `explain`.
+/// Number of transitions retained for `explain`.
 const HISTORY: usize = 10;
 
-/// What not every child has.
+/// The fields that a remote child in steady state does not need.
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Detail {
-    /// Who else reports it, by boot id, unless that is the usual report alone.
+    /// Other members' reports, sorted by boot id. Empty if the only report is stored in compact
+    /// form.
     pub(super) reports: Vec<Seen>,
-    /// This member's instance, or what is left of it.
+    /// The local instance, which may be released or completed.
     pub(in crate::node) local: Option<Box<Local>>,
     /// Metadata of the record that holds its application state.
     pub(in crate::node) state: StoredState,
     pub(in crate::node) strikes: Strikes,
     pub(in crate::node) claim: Claim,
-    /// Whether this member asks for it (R7).
+    /// Whether this member has requested a handover of the child (R7).
     pub(in crate::node) wanted_here: bool,
     pub(in crate::node) history: Vec<(WallTime, &'static str)>,
-    /// Its deadline in the table, while it has one.
+    /// The deadline of the child's timer, if one is set.
     pub(in crate::node) due: Option<Timestamp>,
     pub(super) rare: Option<Box<Rare>>,
 }
@@ -74,16 +74,16 @@ impl Detail {
     }
 }
 
-/// What few children have.
+/// Rarely used per-child fields, which are allocated separately.
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Rare {
-    /// What a terminated child was, until its last run has ended.
+    /// The last spec of a terminated child, retained until its last run ends.
     pub(in crate::node) terminated: Option<Arc<ChildSpec>>,
-    /// Failures of a dropped instance of this member, which its next one is charged with.
+    /// The failure history that the next local instance inherits.
     pub(in crate::node) former: Option<Box<Former>>,
-    /// Its crashed member is waited for until then (R14).
+    /// The end of the failover delay after the child's member crashed (R14).
     pub(in crate::node) not_before: Option<Timestamp>,
-    /// Who was released it last by a report that is gone, and since when (R7).
+    /// The receiver of the last withdrawn release, and the time of the withdrawal (R7).
     pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
 }
 

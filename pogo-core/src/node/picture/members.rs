@@ -1,4 +1,4 @@
-//! The members as this one sees them, and whether they see the same (R6).
+//! The local membership view, and whether other members agree with it (R6).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,18 +17,18 @@ use crate::{
     time::Timestamp,
 };
 
-/// Above this many members, agreement is not waited for, only the time (R6).
+/// In clusters larger than this, settling waits for its timeout instead of for agreement (R6).
 const AGREEMENT_MEMBERS: usize = 50;
 
-/// One member as this one sees it.
+/// The local information about one member.
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Member {
     pub(in crate::node) info: MemberInfo,
-    /// Which children of its kinds it runs, where it does not run all (R28).
+    /// The member's allow-lists (R28).
     pub(super) allowed: Allowed,
-    /// What it last told of its own view.
+    /// The membership view that the member last published.
     pub(in crate::node) view: Option<ViewRecord>,
-    /// The children that it wants (R7).
+    /// The children for which the member has requested a handover (R7).
     pub(super) wants: BTreeSet<ChildId>,
 }
 
@@ -38,7 +38,8 @@ impl Member {
         Self { info, allowed, view: None, wants: BTreeSet::new() }
     }
 
-    /// Whether it keeps what it has although others own that: until it is uncordoned or leaves (R23).
+    /// Returns whether the member retains children that it does not own, because it is cordoned and
+    /// not leaving (R23).
     pub(in crate::node) fn keeps(&self) -> bool {
         self.is_cordoned() && self.info.status == MemberStatus::Active
     }
@@ -47,19 +48,19 @@ impl Member {
         self.view.as_ref().is_some_and(ViewRecord::is_cordoned)
     }
 
-    /// How often it was cordoned and uncordoned, as it says.
+    /// Returns the member's published count of cordon and uncordon operations.
     pub(super) fn cordons(&self) -> u32 {
         self.view.as_ref().map_or(0, |view| view.cordons)
     }
 
-    /// Whether it may own children at all.
+    /// Returns whether the member may own any children.
     pub(super) fn is_candidate(&self) -> bool {
         self.info.status == MemberStatus::Active
             && !self.is_cordoned()
             && self.info.metadata.weight > 0
     }
 
-    /// Why it may not own children of `spec`, if so.
+    /// Returns why the member may not own a child with this spec, if there is a reason.
     pub(in crate::node) fn exclusion(&self, spec: &ChildSpec) -> Option<Exclusion> {
         match self.info.status {
             MemberStatus::Joining => return Some(Exclusion::Joining),
@@ -75,7 +76,8 @@ impl Member {
         self.mismatch(spec)
     }
 
-    /// What of `spec` it can never give, if anything.
+    /// Returns the first requirement of `spec` that the member does not meet: kind, label or
+    /// allow-list.
     pub(in crate::node) fn mismatch(&self, spec: &ChildSpec) -> Option<Exclusion> {
         let metadata = &self.info.metadata;
         if !metadata.kinds.contains(&spec.kind) {
@@ -112,29 +114,29 @@ impl Member {
     }
 }
 
-/// The members, and how far their views agree.
+/// The live members, and whether their membership views agree.
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Members {
     me: BootId,
     by_boot: BTreeMap<BootId, Member>,
-    /// Until when an addition settles at the latest; `None` once settled.
+    /// The deadline of the current settling period, or `None` once settled.
     settling_until: Option<Timestamp>,
     /// Whether the last settling ended because views agreed.
     agreed: bool,
-    /// The most active members ever seen at once (R12).
+    /// The highest number of simultaneously active members seen (R12).
     most_seen: usize,
-    /// Counts what bears on placement and starts.
+    /// Number of membership changes that affected placement or starts.
     changes: u64,
 }
 
-/// How a change to the members bears on placement and starts.
+/// The effect of a membership change on placement and starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ViewChange {
-    /// Not at all.
+    /// The change has no effect.
     None,
-    /// Members may own less than before: needs no agreement.
+    /// A member lost eligibility. Starts need not wait for agreement.
     Removal,
-    /// Members may own more than before: starts wait until views agree (R6).
+    /// A member gained eligibility. Starts wait until views agree (R6).
     Addition,
 }
 
@@ -186,7 +188,8 @@ impl Members {
         self.by_boot.keys().copied().collect()
     }
 
-    /// What nobody allows of `spec`, where that alone is why no member could ever run it (R28).
+    /// Returns a pending reason if allow-lists are all that prevents any member from running `spec`
+    /// (R28).
     pub(in crate::node) fn refusal(&self, spec: &ChildSpec) -> Option<PendingReason> {
         let mut refusal = None;
         for member in self.iter() {
@@ -201,12 +204,12 @@ impl Members {
         refusal
     }
 
-    /// Whether `boot` wants `child` (R7).
+    /// Returns whether the member `boot` has requested a handover of `child`.
     pub(in crate::node) fn wants(&self, boot: BootId, child: &ChildId) -> bool {
         self.by_boot.get(&boot).is_some_and(|member| member.wants.contains(child))
     }
 
-    /// Takes what the feed says of a member; what it reported before stays.
+    /// Inserts or updates a member, keeping the records that it has published.
     pub(super) fn upsert(&mut self, info: MemberInfo) -> ViewChange {
         let boot = info.id.boot;
         let before = self.by_boot.get(&boot).map(Self::standing);
@@ -225,7 +228,7 @@ impl Members {
         self.count(before, boot)
     }
 
-    /// Takes a member's own word about its view.
+    /// Stores the membership view that a member published.
     pub(super) fn set_view(&mut self, boot: BootId, view: Option<ViewRecord>) -> ViewChange {
         let before = self.by_boot.get(&boot).map(Self::standing);
         if let Some(member) = self.by_boot.get_mut(&boot) {
@@ -245,12 +248,13 @@ impl Members {
         change
     }
 
-    /// Grows with every change that bears on placement and starts.
+    /// Returns a counter that increases with every change that affects placement or starts.
     pub(in crate::node) const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// What R6 compares: being active, and everything that placement reads.
+    /// Returns the properties that affect placement: whether the member is active, whether it may
+    /// own children, and its metadata.
     fn standing(member: &Member) -> (bool, bool, MemberInfo) {
         (member.info.status == MemberStatus::Active, member.is_candidate(), member.info.clone())
     }
@@ -287,7 +291,7 @@ impl Members {
         self.by_boot.len()
     }
 
-    /// This member's view, to be published.
+    /// Builds this member's view record for publishing.
     pub(in crate::node) fn view(&self, cordons: u32) -> ViewRecord {
         let mut read = Vec::with_capacity(64 * self.len());
         let mut members = Vec::with_capacity(self.len());
@@ -312,7 +316,8 @@ impl Members {
         ViewRecord { members, digest: xxh3_64(&read), cordons, inactive }
     }
 
-    /// Starts of unreported children wait from now on (R6).
+    /// Starts a settling period, during which children without a holder do not start. Returns its
+    /// deadline (R6).
     pub(in crate::node) fn begin_settling(
         &mut self,
         now: Timestamp,
@@ -329,11 +334,11 @@ impl Members {
         self.settling_until.is_some()
     }
 
-    /// Ends settling where the time is over or every active member's view is this one's; answers
-    /// whether it ended now, or views agree only now.
+    /// Ends the settling period if it has timed out or all active members agree. Returns whether it
+    /// just ended or views just came to agree.
     pub(in crate::node) fn try_settle(&mut self, now: Timestamp) -> bool {
         let Some(until) = self.settling_until else {
-            // The time ran out; quorum children wait for the agreement still (R17).
+            // Even after the timeout, quorum children still wait for agreement (R17).
             let is_new = !self.agreed && self.views_agree();
             self.agreed |= is_new;
             return is_new;
@@ -346,12 +351,12 @@ impl Members {
         false
     }
 
-    /// Whether all views were equal when the last addition had settled.
+    /// Returns whether all views have agreed since a member last gained eligibility.
     pub(in crate::node) const fn have_agreed(&self) -> bool {
         self.agreed && self.settling_until.is_none()
     }
 
-    /// Whether there are more members than agree in good time.
+    /// Returns whether the cluster is too large to wait for views to agree.
     pub(in crate::node) fn are_many(&self) -> bool {
         self.active().nth(AGREEMENT_MEMBERS).is_some()
     }
@@ -360,8 +365,8 @@ impl Members {
         if self.are_many() {
             return false;
         }
-        // Who has read its snapshot before this one came does not know it yet, and may start what
-        // this one does.
+        // A joining member may have read its snapshot before this member joined, and could start
+        // the same children.
         let joins = |member: &Member| {
             member.info.id.boot != self.me && member.info.status == MemberStatus::Joining
         };
@@ -378,7 +383,7 @@ impl Members {
     }
 }
 
-/// Lengths keep neighbouring texts apart.
+/// Appends a length-prefixed string, so that adjacent strings hash unambiguously.
 fn add_text(read: &mut Vec<u8>, text: &str) {
     read.extend_from_slice(&(text.len() as u64).to_le_bytes());
     read.extend_from_slice(text.as_bytes());

@@ -1,4 +1,4 @@
-//! What the node knows of the cluster: its members, its children, and who reports which of them.
+//! The local copy of the cluster state: members, children and the reports of their instances.
 
 mod child;
 mod children;

@@ -1,4 +1,4 @@
-//! News of members: they come, change and go.
+//! Handles members joining, changing and leaving.
 
 use super::members::{Member, ViewChange};
 use crate::{
@@ -11,9 +11,9 @@ use crate::{
 impl Node {
     pub(in crate::node) fn on_member_info(&mut self, info: MemberInfo) {
         let boot = info.id.boot;
-        // A snapshot names who took a name over before its end tells that the former one is gone:
-        // two of one name would own the same children (R13). Where clocks went back meanwhile, the
-        // later one of two sessions may have the lower incarnation.
+        // A snapshot lists a name's new process before it reveals that the old one is gone. Remove
+        // the old one now, or both would own the same children (R13). If the clock went backwards,
+        // the new process may have the lower incarnation.
         let former = self.members.by_name(&info.id.name).map(|member| member.info.id.clone());
         let is_successor = |former: &MemberId| {
             let is_left_over = self.session.diff.lacks(former.boot);
@@ -36,7 +36,7 @@ impl Node {
             && info.status == MemberStatus::Joining
             && self.members.get(boot).is_some_and(has_joined)
         {
-            // It joins again, and the end of its former stay was never heard here (R17).
+            // The member is rejoining, and this member missed the end of its previous session.
             self.note_lost(&info.id, DownReason::Failed);
         }
         let kept = self.keeps(boot);
@@ -55,7 +55,7 @@ impl Node {
         let (before, kept) = (cordons(self), self.keeps(boot));
         let change = self.members.set_view(boot, view);
         if change == ViewChange::None {
-            // It was cordoned and uncordoned before this member heard of either.
+            // The member was cordoned and uncordoned between two updates.
             if cordons(self) != before {
                 self.publisher.view_changed();
             }
@@ -73,7 +73,7 @@ impl Node {
             self.tell(Event::Member(view));
         }
         if change == ViewChange::None {
-            // One that joined may have become one that leaves.
+            // A joining member may have started to drain, so that it no longer delays settling.
             return self.try_settle();
         }
         self.children.replace_member(boot, &self.members);
@@ -89,8 +89,8 @@ impl Node {
         self.members.get(boot).is_some_and(Member::keeps)
     }
 
-    /// What a member holds may be asked for once it keeps it no longer, and no more once it does. Their
-    /// owners stay the same, so nothing else would look at these children (R23).
+    /// Reconciles a member's children when it starts or stops retaining them under a cordon. Their
+    /// owners may not change, so nothing else would trigger this (R23).
     fn after_keeping(&mut self, boot: BootId, kept: bool) {
         if self.members.get(boot).is_none_or(|member| member.keeps() == kept) {
             return;

@@ -1,8 +1,7 @@
-//! Which children of a kind a member runs (R28).
+//! Allow-lists, which restrict the children of a kind that a member runs (R28).
 //!
-//! What members say of themselves has a fixed form on every wire, so this is told among the kinds
-//! that they offer, in further texts: `command program=` and hashes of the values. To a release
-//! that does not read them they are kinds that no child has.
+//! Member metadata has a fixed wire format, so allow-lists are encoded as extra kind names:
+//! `command program=` followed by hashes of the values. Older releases treat them as unused kinds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,19 +12,19 @@ use crate::{
     spec::{Args, ChildSpec},
 };
 
-/// Letters of a hash in a text.
+/// Length of an encoded hash, in hex digits.
 const HASH_LETTERS: usize = 12;
 
-/// Texts of one kind at most, so that what a member says of itself stays below some 4 KiB.
+/// Maximum number of encoded entries per kind, which keeps member metadata below about 4 KiB.
 const TEXTS: usize = 64;
 
-/// Which children of a kind a member runs: those whose arguments, a JSON object, have one of these
-/// texts in this field.
+/// An allow-list on one argument. The member runs a child only if that field of its JSON arguments
+/// is one of the listed strings.
 ///
-/// The others are told, and such children go where they are allowed. A list that is too long is not
-/// told: of more than 256 values where kind and field have up to 14 letters together, of fewer where
-/// they have more (none above 50). The member then counts as one that runs all, and what it refuses
-/// fails there.
+/// The list is published, so that placement chooses members that allow the child. At most 256
+/// values can be published if the kind and field names total up to 14 bytes. Longer names allow
+/// fewer values, and none above 50 bytes. If the list is too long, placement ignores it, and
+/// disallowed children fail on the member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Only {
     field: &'static str,
@@ -33,12 +32,12 @@ pub struct Only {
 }
 
 impl Only {
-    /// Only children with one of `values` in `field`; with no values, none.
+    /// Allows only children whose argument `field` is one of `values`. An empty list allows none.
     pub fn new(field: &'static str, values: impl IntoIterator<Item = String>) -> Self {
         Self { field, values: values.into_iter().collect() }
     }
 
-    /// The texts that tell it among the kinds; none where it cannot be told.
+    /// Encodes the list as extra kind names. Returns an empty vector if it cannot be encoded.
     pub fn to_kinds(&self, kind: &Kind) -> Vec<Kind> {
         let head = format!("{kind} {}=", self.field);
         let hashes: BTreeSet<_> = self.values.iter().map(|value| hash(value)).collect();
@@ -52,7 +51,7 @@ impl Only {
         if texts.is_empty() {
             texts.push(head);
         }
-        // A field that would be read as another one is not told.
+        // Do not publish a field name that would be parsed differently.
         let is_read = |text: &String| {
             parse(text).is_some_and(|it| it.kind == kind.as_str() && it.field == self.field)
         };
@@ -63,12 +62,12 @@ impl Only {
     }
 }
 
-/// What a member says of the children that it runs, by kind and field: the hashes of the values.
+/// A member's allow-lists: the hashes of the allowed values, by kind and field.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Allowed(BTreeMap<(Kind, String), BTreeSet<String>>);
 
 impl Allowed {
-    /// Reads it out of the kinds that a member offers.
+    /// Decodes the allow-lists from a member's kind names.
     pub(super) fn of(kinds: &BTreeSet<Kind>) -> Self {
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
         for text in kinds {
@@ -79,7 +78,7 @@ impl Allowed {
         Self(all)
     }
 
-    /// The field and its value for which the member does not run `spec`, if so.
+    /// Returns the field and value of `spec` that are not allowed, if any.
     pub(super) fn refuses(&self, spec: &ChildSpec) -> Option<(String, String)> {
         self.of_kind(&spec.kind).find_map(|(field, allowed)| {
             let value = text_in(&spec.args, field);
@@ -94,7 +93,7 @@ impl Allowed {
         all.map(|((_, field), hashes)| (field.as_str(), hashes))
     }
 
-    /// Adds what `other` says; answers of which kinds that was news.
+    /// Merges `other` into these lists and returns the kinds that changed.
     pub(super) fn extend(&mut self, other: &Self) -> BTreeSet<Kind> {
         let mut news = BTreeSet::new();
         for ((kind, field), hashes) in &other.0 {
@@ -110,8 +109,8 @@ impl Allowed {
         news
     }
 
-    /// What sets `spec` apart from others of its kind, where these are all that members allow: for
-    /// each field its value, or none where nobody names that.
+    /// Returns the key by which children of one kind are grouped into pools. It has the hashed
+    /// value of each restricted field, or `None` if no member lists that value.
     pub(super) fn class(&self, spec: &ChildSpec) -> Vec<Option<String>> {
         self.of_kind(&spec.kind)
             .map(|(field, known)| {
@@ -122,19 +121,19 @@ impl Allowed {
     }
 }
 
-/// The kinds among what a member offers, for people.
+/// Returns a member's real kind names, without the encoded metadata entries.
 pub(super) fn names(kinds: &BTreeSet<Kind>) -> BTreeSet<Kind> {
     let is_kind = |text: &&Kind| read(text, kinds).is_none() && url_in(text).is_none();
     kinds.iter().filter(is_kind).cloned().collect()
 }
 
-/// The text that tells among the kinds where a member answers over HTTP.
+/// Encodes a member's HTTP URL as an extra kind name.
 #[cfg(any(feature = "runtime", test))]
 pub(crate) fn http_text(url: &str) -> Result<Kind, crate::id::IdError> {
     Kind::new(format!("@{url}"))
 }
 
-/// Where a member answers over HTTP, as it tells among its kinds.
+/// Decodes a member's HTTP URL from its kind names.
 pub(super) fn http_url(kinds: &BTreeSet<Kind>) -> Option<String> {
     kinds.iter().find_map(url_in).map(str::to_owned)
 }
@@ -143,13 +142,14 @@ fn url_in(text: &Kind) -> Option<&str> {
     text.as_str().strip_prefix('@').filter(|url| url.starts_with("http") && url.contains("://"))
 }
 
-/// What a text says of a kind that stands beside it, if it is no kind itself.
+/// Parses `text` as an allow-list entry for one of `kinds`. Returns `None` for an ordinary kind
+/// name.
 fn read<'a>(text: &'a Kind, kinds: &'a BTreeSet<Kind>) -> Option<(&'a Kind, Told<'a>)> {
     let told = parse(text.as_str())?;
     kinds.get(told.kind).map(|kind| (kind, told))
 }
 
-/// A text that tells of a kind.
+/// A parsed allow-list entry.
 #[derive(Debug, Clone, Copy)]
 struct Told<'a> {
     kind: &'a str,
@@ -172,13 +172,13 @@ fn parse(text: &str) -> Option<Told<'_>> {
     (fits && !field.is_empty()).then_some(Told { kind, field, hashes })
 }
 
-/// 48 bits of it: among a thousand values two are taken for one once in 500 million lists, and then
-/// the member that is to run the child refuses it.
+/// Returns a 48-bit hash in hex. One in 500 million lists of 1,000 values has a collision, and the
+/// member then still rejects a disallowed child when it starts.
 fn hash(value: &str) -> String {
     format!("{:012x}", xxh3_64(value.as_bytes()) >> 16)
 }
 
-/// The text in a field of arguments that are a JSON object.
+/// Returns the string value of a top-level field of the JSON arguments.
 fn text_in(args: &Args, field: &str) -> Option<String> {
     let args: serde_json::Value = args.decode().ok()?;
     args.get(field)?.as_str().map(str::to_owned)

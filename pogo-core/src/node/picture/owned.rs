@@ -1,4 +1,4 @@
-//! Owned records of other members: reports, wants and views.
+//! Applies the records that other members publish: instance reports, handover requests and views.
 
 use std::borrow::Cow;
 
@@ -14,11 +14,12 @@ use crate::{
     },
 };
 
-/// A member that dies this soon after a child was ready counts as dead of its start (R11).
+/// A member crash this soon after a child became ready is attributed to that child (R11).
 const JUST_STARTED: std::time::Duration = std::time::Duration::from_secs(1);
 
 impl Node {
-    /// Takes a batch whole before anything is decided: what it says together is true together.
+    /// Applies a member's whole batch of updates before reconciling, because the batch is
+    /// consistent only as a whole.
     pub(in crate::node) fn on_owned(&mut self, member: &MemberId, updates: &[OwnedUpdate]) {
         if member.boot == self.boot || !self.members.is_live(member.boot) {
             return;
@@ -73,14 +74,14 @@ impl Node {
         }
     }
 
-    /// Whoever held a quarantined child back, or released it, says no more of it, as where a drain has no
-    /// time: should it be started here next, the quarantine goes on (R11).
+    /// Remembers the quarantine in a report that is being withdrawn, for example when a drain times
+    /// out. It continues if the child next starts here (R11).
     fn inherit_failures(&mut self, id: &ChildId, by: BootId) {
         let Some(child) = self.children.get(id) else { return };
         let Some(seen) = child.report_by(by) else { return };
         let report = &seen.report;
         let waits = match &report.phase {
-            // A release may run out, and a member may end before it has published one.
+            // A release can expire, and a member can exit before publishing one.
             ReportPhase::Released { .. }
             | ReportPhase::Moving { .. }
             | ReportPhase::Backoff { .. }
@@ -101,8 +102,8 @@ impl Node {
         }
     }
 
-    /// A member died while this one was joining. What it was starting counts as if that had been seen
-    /// (R11), and what it ran may still run (R17).
+    /// Handles a member that failed while this one was joining. The crash is attributed to the
+    /// children it was starting (R11), and its children may still be running (R17).
     pub(in crate::node) fn on_lost_unseen(&mut self, member: &MemberId, updates: &[OwnedUpdate]) {
         if self.members.is_live(member.boot) {
             return;
@@ -120,7 +121,7 @@ impl Node {
         self.note_lost(member, DownReason::Failed);
     }
 
-    /// The member that reported `id` is gone.
+    /// Updates a child after a member that reported it has left or failed.
     pub(super) fn on_reporter_down(&mut self, id: &ChildId, member: &MemberId, reason: DownReason) {
         let boot = member.boot;
         let now = self.now.mono;
@@ -145,7 +146,7 @@ impl Node {
             if let Some(ReportPhase::Released { lineage: Some(lineage), .. }) =
                 report.map(|seen| seen.report.phase)
             {
-                // Its state is in the records, whether or not their feed has come as far.
+                // The state is stored, even if the feed has not delivered it yet.
                 child.detail_mut().state.announce(Some(lineage));
             }
             if crashed && !delay.is_zero() {
@@ -156,15 +157,16 @@ impl Node {
             self.on_report_withdrawn(id, boot);
         }
         self.children.set_report(id, boot, None, now);
-        // Its next start may be by that member's next process, which knows nothing of this one, and of
-        // which nobody can know when it comes. Who was first at an earlier death may have died with it.
+        // Store the crash, because the member's next process may start the child without knowing of
+        // it. The first active member writes. Others write too if an earlier crash is still
+        // unrecorded, since its writer may have crashed as well.
         let is_first = self.members.active().next().is_some_and(|it| it.info.id.boot == self.boot);
         if struck && (is_first || is_behind) {
             self.put_strikes(id);
         }
     }
 
-    /// A member that was held to be dead is there: it died of nothing (R11).
+    /// Withdraws the crash attributions for a member that was declared failed but is alive (R11).
     pub(super) fn absolve(&mut self, boot: BootId) {
         let now = self.now.mono;
         for id in self.children.struck_by(boot) {
@@ -182,7 +184,8 @@ impl Node {
         }
     }
 
-    /// Drops what a snapshot no longer names of a live member, which has `reports`.
+    /// Removes a live member's records that are absent from a snapshot. `reports` lists the
+    /// children it reported before.
     pub(in crate::node) fn sweep_owned(
         &mut self,
         boot: BootId,

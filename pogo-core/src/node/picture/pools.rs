@@ -1,8 +1,7 @@
-//! Which members may own which children.
+//! Pools of members that are eligible for the same children.
 //!
-//! Each distinct demand (kind, required labels, and what members allow of the kind) is kept once with
-//! its list of eligible members, so that a change of the view costs a pass over demands, not over
-//! children x members.
+//! Children with the same requirements (kind, labels and allow-listed values) share one pool. A
+//! membership change therefore checks each pool instead of each child.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,12 +16,12 @@ use crate::{
     spec::{ChildSpec, Labels},
 };
 
-/// A demand's place in [`Pools`].
+/// The index of a pool in [`Pools`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::node) struct PoolId(NonZeroU32);
 
 impl PoolId {
-    /// Memory ends long before the numbers do.
+    /// Converts an index to an id. Memory would be exhausted long before this saturates.
     fn at(place: usize) -> Self {
         Self(NonZeroU32::MIN.saturating_add(u32::try_from(place).unwrap_or(u32::MAX)))
     }
@@ -32,29 +31,29 @@ impl PoolId {
     }
 }
 
-/// All demands and who meets them.
+/// The eligible members for each distinct set of requirements.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Pools {
     all: Vec<Pool>,
     index: BTreeMap<Demand, PoolId>,
-    /// All that members ever allowed: children of one kind differ in no other value (R28).
+    /// The union of all allow-lists seen. No other argument value can affect eligibility (R28).
     allowed: Allowed,
     lanes: Lanes,
 }
 
-/// What members are chosen by: kind, labels, and the values that some members allow.
+/// A child's placement requirements: kind, labels and allow-listed argument values.
 type Demand = (Kind, Labels, Vec<Option<String>>);
 
 #[derive(Debug, Clone)]
 struct Pool {
-    /// A spec with this demand, to ask members about.
+    /// A representative spec, used to test whether a member is eligible.
     example: ChildSpec,
     eligible: BTreeMap<BootId, Eligible>,
-    /// The same by their weight: among equals the score alone decides.
+    /// The eligible members grouped by weight. Within a group, the score alone decides.
     ranks: BTreeMap<u16, Rank>,
 }
 
-/// Members of one weight, by name and then boot id: the order among those of equal scores.
+/// Members of equal weight, sorted by name and boot id to break ties between scores.
 #[derive(Debug, Clone, Default)]
 struct Rank {
     members: Vec<(MemberName, BootId)>,
@@ -71,7 +70,7 @@ impl Pool {
         self.eligible.insert(boot, member);
     }
 
-    /// Answers whether it was there.
+    /// Removes a member and returns whether it was in the pool.
     fn remove(&mut self, boot: BootId) -> bool {
         let Some(Eligible { name, weight, .. }) = self.eligible.remove(&boot) else { return false };
         if let Some(rank) = self.ranks.get_mut(&weight)
@@ -87,7 +86,7 @@ impl Pool {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Eligible {
-    /// Shared with the children that it owns.
+    /// Shared with the children that this member owns, to save memory.
     boot: Arc<BootId>,
     name: MemberName,
     key: MemberKey,
@@ -101,7 +100,7 @@ impl Eligible {
 }
 
 impl Pools {
-    /// The pool of members for `spec`.
+    /// Returns the pool for `spec`, creating it if needed.
     pub(super) fn intern(&mut self, spec: &ChildSpec, members: &Members) -> PoolId {
         let class = self.allowed.class(spec);
         let demand = (spec.kind.clone(), spec.placement.require.clone(), class);
@@ -121,13 +120,14 @@ impl Pools {
         id
     }
 
-    /// Takes note of what a member allows; answers the kinds whose children may be in other pools now.
+    /// Records a member's allow-lists. Returns the kinds whose children may now belong to other
+    /// pools.
     pub(super) fn learn(&mut self, boot: BootId, members: &Members) -> BTreeSet<Kind> {
         let member = members.get(boot);
         member.map(|member| self.allowed.extend(&member.allowed)).unwrap_or_default()
     }
 
-    /// Takes a change of one member; answers whether it lost or gained anything.
+    /// Updates every pool after a member changed, and returns how its eligibility changed.
     pub(super) fn update(&mut self, boot: BootId, members: &Members) -> Shift {
         let mut shift = Shift::default();
         for pool in &mut self.all {
@@ -145,7 +145,7 @@ impl Pools {
         shift
     }
 
-    /// The owner of a child of this pool.
+    /// Returns the member of the pool that placement chooses for a child.
     pub(in crate::node) fn owner(&self, pool: PoolId, child: ChildKey) -> Option<BootId> {
         let mut first: Option<(BootId, Candidate<'_>)> = None;
         for (weight, rank) in &self.all.get(pool.place())?.ranks {
@@ -159,7 +159,7 @@ impl Pools {
         first.map(|(boot, _)| boot)
     }
 
-    /// A member of this pool as its children hold it, and the score of this one on it.
+    /// Returns a pool member's shared boot id and its placement score for the child.
     pub(super) fn seat(
         &self,
         pool: PoolId,
@@ -170,7 +170,7 @@ impl Pools {
         Some((Arc::clone(&owner.boot), RoughScore::of(score(child, owner.key))))
     }
 
-    /// Whether `boot` takes the child from `owner`, on which it has that score.
+    /// Returns whether the member `boot` outranks the child's current owner, given with its score.
     pub(super) fn takes(
         &self,
         pool: PoolId,
@@ -181,12 +181,12 @@ impl Pools {
         let Some(newcomer) = self.candidate(pool, boot) else { return false };
         let Some((holder, held)) = owner else { return true };
         let offered = RoughScore::of(score(child, newcomer.key()));
-        // Among members of one weight the owner need not be looked up.
+        // If all weights are equal, comparing scores is enough.
         if offered != held && self.all.get(pool.place()).is_some_and(|it| it.ranks.len() == 1) {
             return offered > held;
         }
         match self.candidate(pool, holder) {
-            // Two starts of one name are equal to placement; the lower boot id is first, as in `owner`.
+            // Two processes with the same name tie. The lower boot id wins, as in `owner`.
             Some(owner) if boot < holder => !precedes(child, &owner, &newcomer),
             Some(owner) => precedes(child, &newcomer, &owner),
             None => true,
@@ -197,7 +197,7 @@ impl Pools {
         self.candidate(pool, boot).is_some()
     }
 
-    /// The eligible members with what placement needs of them.
+    /// Iterates over the pool's members as placement candidates.
     pub(in crate::node) fn candidates(
         &self,
         pool: PoolId,
@@ -214,11 +214,12 @@ impl Pools {
     }
 }
 
-/// What one member lost and gained over all pools.
+/// The change in one member's eligibility across all pools.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Shift {
     pub(super) lost: bool,
-    /// Its key, and how many times as much as another it weighs at most.
+    /// If the member joined a pool: its key, and an upper bound on the ratio of its weight to any
+    /// other.
     pub(super) gained: Option<(MemberKey, u16)>,
 }
 

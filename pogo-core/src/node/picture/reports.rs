@@ -1,7 +1,7 @@
-//! What other members report of a child.
+//! The instance reports that other members publish for a child.
 //!
-//! Usually there is one report: its owner's, that the version which is desired starts or runs, and no more. That
-//! one is held as its phase and its time, and is written out when something else is to be said.
+//! Usually the only report is the owner's, saying that the desired version is starting or running.
+//! That report is stored in compact form, as a phase and a time, and expanded on demand.
 
 use std::borrow::Cow;
 
@@ -15,29 +15,30 @@ use crate::{
     time::Timestamp,
 };
 
-/// Another member's report, and since when it says so.
+/// A report received from another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) struct Seen {
     pub(in crate::node) by: BootId,
     pub(in crate::node) report: Report,
-    /// Since when its phase is this one, here.
+    /// When this member first saw the report in its current phase.
     pub(in crate::node) since: Timestamp,
-    /// Whether this member saw it become ready: a report learnt anew is not a young run (R11).
+    /// Whether this member saw the run become ready. If not, `since` says nothing about the run's
+    /// age.
     pub(super) saw_ready: bool,
 }
 
 impl Seen {
-    /// Whether it names an instance, as against a release or a completion.
+    /// Returns whether the report describes a live instance rather than a release or completion.
     pub(in crate::node) const fn is_holder(&self) -> bool {
         !matches!(self.report.phase, ReportPhase::Released { .. } | ReportPhase::Done)
     }
 
-    /// Whether it names an instance that was told to stop.
+    /// Returns whether the instance was asked to stop.
     pub(in crate::node) const fn is_ending(&self) -> bool {
         matches!(self.report.phase, ReportPhase::Stopping | ReportPhase::Moving { .. })
     }
 
-    /// Whether it names an instance that was aborted and does not end.
+    /// Returns whether the instance was aborted but has not exited.
     pub(in crate::node) const fn is_stuck(&self) -> bool {
         matches!(self.report.phase, ReportPhase::Stuck)
     }
@@ -47,7 +48,7 @@ impl Seen {
     }
 }
 
-/// What the usual report says.
+/// The compact form of the owner's report.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Usual {
     Starting,
@@ -55,7 +56,7 @@ pub(super) enum Usual {
 }
 
 impl Child {
-    /// Who else reports it, by boot id.
+    /// Iterates over other members' reports, ordered by boot id.
     pub(in crate::node) fn reports(&self) -> impl Iterator<Item = Cow<'_, Seen>> {
         let others = self.detail().reports.iter().map(Cow::Borrowed);
         self.usual_report().map(Cow::Owned).into_iter().chain(others)
@@ -65,7 +66,7 @@ impl Child {
         self.reports().find(|seen| seen.by == boot)
     }
 
-    /// The members of its reports.
+    /// Iterates over the other members that report this child.
     pub(super) fn reporters(&self) -> impl Iterator<Item = BootId> {
         let others = self.detail().reports.iter().map(|seen| seen.by);
         self.usual.and_then(|_| self.owner()).into_iter().chain(others)
@@ -75,18 +76,18 @@ impl Child {
         self.usual.is_some() || !self.detail().reports.is_empty()
     }
 
-    /// Whether another member reports an instance.
+    /// Returns whether another member reports an instance.
     pub(in crate::node) fn is_held_elsewhere(&self) -> bool {
         self.usual.is_some() || self.detail().reports.iter().any(Seen::is_holder)
     }
 
-    /// The reports that release it.
+    /// Iterates over the reports that release this child to a successor.
     pub(in crate::node) fn releases(&self) -> impl Iterator<Item = &Report> {
         let reports = self.detail().reports.iter().map(|seen| &seen.report);
         reports.filter(|report| report.released_to().is_some())
     }
 
-    /// The status that the usual report gives it, where it has that: its owner says no more than this.
+    /// Returns the child's status if its only report is in compact form.
     pub(in crate::node) fn usual_status(&self) -> Option<Status> {
         self.usual.map(|usual| match usual {
             Usual::Starting => Status::Starting,
@@ -94,7 +95,7 @@ impl Child {
         })
     }
 
-    /// Its reports, where it has not the usual one.
+    /// Returns the reports that are stored in full.
     pub(in crate::node) fn unusual_reports(&self) -> &[Seen] {
         &self.detail().reports
     }
@@ -114,7 +115,7 @@ impl Child {
         Some(Seen { by: self.owner()?, report, since, saw_ready })
     }
 
-    /// Holds `seen` as the usual report, where it is that; answers whether it is.
+    /// Stores `seen` in compact form if that loses nothing. Returns whether it did.
     fn fold(&mut self, seen: &Seen) -> bool {
         let saw_ready = seen.saw_ready;
         let usual = if seen.is_running() { Usual::Running { saw_ready } } else { Usual::Starting };
@@ -125,7 +126,7 @@ impl Child {
         is_usual
     }
 
-    /// Folds the list, where the usual report is all that it has.
+    /// Compacts the list of reports if it has a single entry that qualifies.
     fn fold_list(&mut self) {
         let is_alone = |list: &&mut Vec<Seen>| list.len() == 1;
         let list = self.detail_if_any().map(|it| &mut it.reports).filter(is_alone);
@@ -136,7 +137,7 @@ impl Child {
         }
     }
 
-    /// Changes its owner or what is desired; the reports say what they said.
+    /// Changes the owner or spec without altering the compact report, which is derived from both.
     pub(super) fn keeping_reports(&mut self, change: impl FnOnce(&mut Self)) {
         let usual = self.usual_report();
         self.usual = None;
@@ -147,7 +148,7 @@ impl Child {
         }
     }
 
-    /// There must be none by its member.
+    /// Adds a report. The child must not already have one from that member.
     fn add_report(&mut self, seen: Seen) {
         if !self.is_reported() && self.fold(&seen) {
             return;
@@ -168,9 +169,9 @@ impl Child {
         Some(list.remove(list.iter().position(|seen| seen.by == by)?))
     }
 
-    /// A member says no more of it, and has not crashed.
+    /// Records that a member withdrew its report without crashing, and so may have stored state.
     pub(super) fn note_put_down(&mut self, by: BootId) {
-        // Another version may have been terminated, and its state with it.
+        // Another spec version may have been terminated, which deletes its state.
         let wanted = self.wanted().map(|(_, version)| version);
         let held_it = |seen: Cow<'_, Seen>| {
             let is_unheard = |to| self.report_by(to).is_none();

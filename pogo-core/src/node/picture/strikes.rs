@@ -1,4 +1,4 @@
-//! Deaths of members while a child started (R11): three of them quarantine it.
+//! Counts members that crashed while starting a child. Three crashes quarantine the child (R11).
 
 use std::collections::BTreeSet;
 
@@ -8,22 +8,22 @@ use crate::{
     record::{Stamp, Version},
 };
 
-/// Members that may die while a child starts before it is quarantined.
+/// Number of member crashes at which a child is quarantined.
 const MOST: usize = 3;
-/// So many further deaths each make its quarantine longer.
+/// Maximum number of further crashes that each extend the quarantine.
 const LONGER: u32 = 6;
 
-/// Processes that died while a child started (R11).
+/// The member processes that crashed while starting a child.
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Strikes(Option<Box<Deaths>>);
 
 #[derive(Debug, Clone, Default)]
 struct Deaths {
-    /// The write that they died of: a new one starts afresh.
+    /// The spec version that was starting. A new version resets the count.
     version: Option<Version>,
-    /// Those that this member saw die.
+    /// Crashes that this member observed.
     seen: BTreeSet<BootId>,
-    /// Those in the shared record.
+    /// Crashes listed in the shared record.
     recorded: BTreeSet<BootId>,
     stamp: Option<Stamp>,
 }
@@ -31,17 +31,17 @@ struct Deaths {
 impl Strikes {
     pub(super) const NONE: Self = Self(None);
 
-    /// Whether nothing was ever counted or read.
+    /// Returns whether no crash or crash record has ever been seen.
     pub(super) const fn is_untouched(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Counts a death that this member saw.
+    /// Counts a crash that this member observed.
     pub(super) fn add(&mut self, version: Version, boot: BootId) {
         self.of(version).seen.insert(boot);
     }
 
-    /// Takes the shared record, unless a newer one was taken.
+    /// Applies the shared record unless a newer one is known.
     pub(super) fn merge(&mut self, stamp: Stamp, record: Option<StrikesRecord>) {
         let deaths = self.0.get_or_insert_default();
         if deaths.stamp >= Some(stamp) {
@@ -63,7 +63,7 @@ impl Strikes {
         deaths
     }
 
-    /// What the shared record should say.
+    /// Returns the value for the shared record, or `None` if there are no crashes.
     pub(in crate::node) fn to_record(&self) -> Option<StrikesRecord> {
         let deaths = self.0.as_ref()?;
         let boots: BTreeSet<_> = deaths.seen.union(&deaths.recorded).copied().collect();
@@ -71,12 +71,12 @@ impl Strikes {
         Some(StrikesRecord { version, boots })
     }
 
-    /// A process that is seen again did not die; answers whether the record says that it did.
+    /// Removes a process that turned out to be alive. Returns whether the shared record lists it.
     pub(super) fn absolve(&mut self, boot: BootId) -> bool {
         self.absolve_all(|other| other == boot)
     }
 
-    /// As [`Strikes::absolve`], for every process of which `is_there` holds.
+    /// Like [`Strikes::absolve`], for every process that matches the predicate.
     pub(super) fn absolve_all(&mut self, is_there: impl Fn(BootId) -> bool) -> bool {
         let Some(deaths) = &mut self.0 else { return false };
         let before = deaths.recorded.len();
@@ -89,19 +89,19 @@ impl Strikes {
         self.absolve_all(|_| true);
     }
 
-    /// How many bear on this write.
+    /// Returns the number of crashes attributed to this spec version.
     pub(in crate::node) fn against(&self, version: Version) -> usize {
         let deaths = self.0.as_ref().filter(|it| it.version == Some(version));
         deaths.map_or(0, |it| it.seen.union(&it.recorded).count())
     }
 
-    /// Whether they quarantine this write.
+    /// Returns whether this spec version has enough crashes to be quarantined.
     pub(in crate::node) fn are_too_many(&self, version: Version) -> bool {
         self.against(version) >= MOST
     }
 
-    /// How many turns later than others of its quarantine this write is tried: the one to blame has killed
-    /// again since, and must not do so before they have had their trial.
+    /// Returns the number of extra delays before the next retry. The real culprit accumulates more
+    /// crashes, so innocent children that started with it are retried first.
     pub(in crate::node) fn turn(&self, version: Version) -> u32 {
         u32::try_from(self.against(version).saturating_sub(MOST)).unwrap_or(LONGER).min(LONGER)
     }

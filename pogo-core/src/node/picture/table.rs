@@ -1,7 +1,7 @@
-//! Children by place and by id.
+//! Storage for children, addressed by row index or id.
 //!
-//! The index holds places alone, and its hashes are the keys that placement needs anyway: a map that stores a hash and
-//! a word for each would take as much again as a calm child does beside its spec.
+//! The hash index stores only row numbers and reuses the placement keys as hashes. An ordinary map
+//! would double the memory that a steady-state child needs besides its spec.
 
 use std::hint::black_box;
 
@@ -10,10 +10,10 @@ use hashbrown::HashTable;
 use super::{child::Child, columns::Columns};
 use crate::{id::ChildId, placement::ChildKey};
 
-/// So many children are fetched together.
+/// Number of children prefetched together.
 pub(super) const AHEAD: usize = 32;
 
-/// Children in an order that follows from what happened, never from hashes; fewer than 2^32 of them.
+/// Up to 2^32 children. Row order depends on insertions and removals, never on hashes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
     pub(super) rows: Vec<(ChildId, Child)>,
@@ -27,8 +27,8 @@ impl Table {
         self.index.find(ChildKey::new(id.as_str()).raw(), is_it).map(|place| *place as usize)
     }
 
-    /// Where these children probably are, of [`AHEAD`] at most. Each is three reads of memory away from its spec, and
-    /// mostly none is in a cache: in loops that do nothing else the processor waits for those of all at once.
+    /// Prefetches up to [`AHEAD`] children and returns their probable rows. Reaching a spec takes
+    /// three dependent memory reads, and separate tight loops let the CPU overlap the cache misses.
     pub(super) fn fetch<'a>(&self, ids: impl Iterator<Item = &'a str>) -> [usize; AHEAD] {
         let mut places = [usize::MAX; AHEAD];
         for (place, id) in places.iter_mut().zip(ids) {
@@ -45,7 +45,7 @@ impl Table {
         places
     }
 
-    /// Adds a child that is not there; answers its place.
+    /// Appends a child that is not in the table and returns its row index.
     pub(super) fn push(&mut self, id: ChildId) -> usize {
         let (place, key) = (self.rows.len(), ChildKey::new(id.as_str()));
         self.rows.push((id, Child::default()));
@@ -55,7 +55,7 @@ impl Table {
         place
     }
 
-    /// The last child takes the place of this one, which must be there.
+    /// Removes an existing row by moving the last row into its position.
     pub(super) fn swap_remove(&mut self, place: usize) {
         let last = self.rows.len() - 1;
         let hash = |place| self.columns.key(place).raw();

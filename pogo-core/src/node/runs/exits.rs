@@ -1,4 +1,4 @@
-//! What follows the end of a run (R4, R9, R11).
+//! Handles the exit of a run: completion, restart or handover (R4, R9, R11).
 
 use std::time::Duration;
 
@@ -15,12 +15,12 @@ use crate::{
     time::Timestamp,
 };
 
-/// How long after the good end of its last run a child is complete. Whoever ends a whole service tells
-/// its member and its children at once, and the member may hear of it last.
+/// Delay between a transient child's normal exit and its completion. A service manager may signal
+/// the member and its programs together, and such an exit must not count as completion.
 const AFTERTHOUGHT: Duration = Duration::from_secs(1);
 
-/// How long a completion is reported after its mark is acknowledged, so that nobody sees an
-/// orphan in between (R4).
+/// How long a completion is still reported after it is stored, so that a lagging member does not
+/// restart the child (R4).
 const DONE_TOLD: Duration = Duration::from_secs(60);
 
 impl Node {
@@ -32,7 +32,7 @@ impl Node {
             return;
         }
         local.run = None;
-        // What it wanted to keep and nobody has taken yet would come after what its successor keeps.
+        // An unsent checkpoint could otherwise be written after those of the next run.
         self.outbox.forget_keeps(id);
         let Some(local) = self.children.edit(id).and_then(Child::local_mut) else {
             return;
@@ -62,7 +62,7 @@ impl Node {
         };
         if outcome == Outcome::Held {
             let until = self.now.mono + AFTERTHOUGHT;
-            self.set_phase(id, Phase::Ended { run, state: end.state, until }, "ended well");
+            self.set_phase(id, Phase::Ended { run, state: end.state, until }, "exited normally");
             return self.rejoin_when_clear();
         }
         let completed = outcome == Outcome::Complete;
@@ -86,7 +86,8 @@ impl Node {
         self.rejoin_when_clear();
     }
 
-    /// The run of a transient child ended well a while ago, or something has come between.
+    /// Completes a transient child that exited normally, or hands it over if this member is now
+    /// leaving.
     pub(in crate::node) fn conclude(&mut self, id: &ChildId) {
         let Some(local) = self.children.get(id).and_then(Child::local) else {
             return;
@@ -104,7 +105,8 @@ impl Node {
         }
     }
 
-    /// A child whose run ended as its member leaves goes on elsewhere, with the state that it left.
+    /// Stores the state of an exited run and releases the child to its owner, if that is another
+    /// member.
     fn pass_on(&mut self, id: &ChildId, state: Option<Bytes>) {
         let Some(child) = self.children.get(id) else { return };
         match child.owner() {
@@ -119,7 +121,7 @@ impl Node {
         }
     }
 
-    /// The child is complete: marks exactly the version that ran, so that a newer spec stands.
+    /// Marks the spec version that ran as complete. A newer version is not affected.
     pub(in crate::node) fn complete(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
         let desired = child.desired().map(|it| it.version);
@@ -128,7 +130,7 @@ impl Node {
             return self.drop_local(id, "completed, but another spec version is desired");
         }
         let Some(record) = self.staged_record(id, Stage::Done) else {
-            return self.drop_local(id, "completed, its record being gone");
+            return self.drop_local(id, "completed, but the spec record no longer exists");
         };
         let key = spec_key(id);
         self.merge_shared(&key, record.clone());
@@ -145,7 +147,7 @@ impl Node {
         }
     }
 
-    /// A failure: another attempt after a while, or quarantine (R11).
+    /// Records a failure and puts the child into backoff or quarantine (R11).
     fn after_failure(&mut self, id: &ChildId, reason: &ExitReason) {
         let now = self.now.mono;
         let policy = self.config.restart;
@@ -162,7 +164,7 @@ impl Node {
         }
     }
 
-    /// What a stop was for decides what becomes of the child and its state.
+    /// Decides what happens to a stopped child and its state, based on why it was stopped.
     fn after_stop(&mut self, id: &ChildId, cause: &StopCause, end: RunEnd) {
         let Some(child) = self.children.get(id) else { return };
         let Some(local) = child.local() else { return };
@@ -174,7 +176,8 @@ impl Node {
             StopCause::Terminated | StopCause::NameTaken => self.drop_local(id, "stopped"),
             StopCause::OwnershipLost => {
                 self.drop_local(id, "stopped");
-                // It may have passed on meanwhile: the next attempt asks for it anew.
+                // Another member may have the claim by now, so the next attempt must request it
+                // again.
                 self.apply_claim(id);
             }
 
@@ -183,14 +186,14 @@ impl Node {
             }
             StopCause::RestartAsked => self.export(id, end.state, AfterExport::Restart),
             StopCause::Replaced if !same_kind => self.drop_local(id, "replaced"),
-            // Somebody may be eligible by now.
+            // A member may have become eligible while the child was stopping.
             StopCause::Replaced | StopCause::SupervisorStopped | StopCause::NobodyEligible => {
                 self.pass_on(id, end.state);
             }
             StopCause::Moving { to } if start_first => {
                 self.export(id, end.state, AfterExport::Absorb { by: to });
             }
-            // It was cordoned while the child stopped, which may take any time (R23).
+            // The receiver was cordoned while the child was stopping (R23).
             StopCause::Moving { to } if has_owner && self.keeps(to) => self.pass_on(id, end.state),
             StopCause::Moving { to } => {
                 self.export(id, end.state, AfterExport::Release { to });
@@ -202,7 +205,7 @@ impl Node {
         }
     }
 
-    /// The delay before the next attempt of a failing child.
+    /// Returns the time of a failing child's next attempt.
     fn retry_at(&mut self, id: &ChildId) -> Timestamp {
         let random = self.rng.next_u64();
         let now = self.now.mono;
@@ -212,8 +215,7 @@ impl Node {
             .map_or(now, |local| now + local.failures.next_delay(&self.config.restart, random))
     }
 
-    /// Quarantined children are tried again after this time, spread so that they do not all come
-    /// at once.
+    /// Returns the end of a quarantine that starts now, with jitter to spread out retries.
     pub(super) fn quarantine_until(&mut self) -> Timestamp {
         let full = self.config.restart.quarantine_retry;
         let spread = u64::try_from((full / 4).as_nanos()).unwrap_or(u64::MAX).saturating_add(1);
@@ -221,18 +223,19 @@ impl Node {
     }
 }
 
-/// What the end of a run that nobody had told to stop means for its child (R4).
+/// The effect of a run's exit on its child (R4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// It is complete.
+    /// The child is complete.
     Complete,
-    /// It is, unless its member turns out to leave.
+    /// The child completes after a short delay, unless its member starts to leave.
     Held,
-    /// It goes on.
+    /// The child is not complete and may run again.
     Ended,
 }
 
-/// Where its member leaves, whoever ends that may have told the child to end, too.
+/// Classifies an unrequested exit. On a leaving member a normal exit is not a completion, because
+/// the child may have received the same shutdown signal.
 fn outcome(restart: Restart, end: &RunEnd, leaves: bool) -> Outcome {
     let is_last = end.finished || restart == Restart::Temporary;
     let is_well = restart == Restart::Transient && end.reason == ExitReason::Normal;
@@ -245,7 +248,7 @@ fn outcome(restart: Restart, end: &RunEnd, leaves: bool) -> Outcome {
     }
 }
 
-/// What the last run of a child has failed of, if it has.
+/// Returns the reason why a child's final run failed, if it did.
 fn failure_of<'a>(end: &'a RunEnd, asked: Option<&StopCause>) -> Option<&'a ExitReason> {
     match asked {
         None => Some(&end.reason).filter(|reason| **reason != ExitReason::Normal),

@@ -1,4 +1,4 @@
-//! Failures of a child on this member, and when they are too many (R11).
+//! Failure counters that determine a child's backoff and quarantine (R11).
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -9,10 +9,11 @@ use crate::{
     time::Timestamp,
 };
 
-/// As failures of a released child: it has failed for too long wherever it goes.
+/// Sentinel failure count in a report: the child has failed for so long that it stays quarantined
+/// after a move.
 const FOR_LONG: u32 = u32::MAX;
 
-/// Failures that still count against a child (R11). Most children have none.
+/// A child's recent failures. Allocated on the first failure.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Failures(Option<Box<Counted>>);
 
@@ -21,13 +22,13 @@ struct Counted {
     backoff: Backoff,
     recent: VecDeque<Timestamp>,
     restarts: u32,
-    /// How it ended last; never empty once it has failed.
+    /// The reason for the latest failure. Never empty after a failure.
     last: String,
-    /// Since when it fails, never healthy in between.
+    /// When the current series of failures began.
     since: Option<Timestamp>,
-    /// Whether that is too long: it is quarantined after each failure until it is healthy.
+    /// Whether the series has lasted too long. Each further failure then leads to quarantine.
     fails_long: bool,
-    /// Whether it failed last because this member cannot run it, which says nothing of others.
+    /// Whether the latest failure was specific to this member, which cannot start the child at all.
     is_refused: bool,
 }
 
@@ -52,7 +53,7 @@ impl Failures {
         })
     }
 
-    /// Takes over the counters that came with a released child.
+    /// Copies the failure counters from the previous holder's report.
     pub(super) fn inherit(&mut self, report: &Report, policy: &RestartPolicy, now: Timestamp) {
         if self.0.is_none() && report.restarts == 0 && report.failures == 0 {
             return;
@@ -69,7 +70,7 @@ impl Failures {
             .unwrap_or_else(|| "it failed on the member that ran it before".to_owned());
     }
 
-    /// Counts a failure and the restart that follows it; answers whether the child has had too many.
+    /// Counts a failure and its restart. Returns whether the child must be quarantined.
     pub(super) fn record(
         &mut self,
         policy: &RestartPolicy,
@@ -90,12 +91,12 @@ impl Failures {
         self.is_excessive(policy)
     }
 
-    /// Says why it is held back, where no run here has failed.
+    /// Sets the reason for a quarantine that no local failure caused.
     pub(super) fn blame(&mut self, policy: &RestartPolicy, why: String) {
         self.counted(policy).last = why;
     }
 
-    /// The delay before its next attempt.
+    /// Returns the backoff delay before the next attempt.
     pub(super) fn next_delay(&mut self, policy: &RestartPolicy, random: u64) -> Duration {
         self.counted(policy).backoff.next_delay(random)
     }
@@ -104,7 +105,7 @@ impl Failures {
         self.0.as_ref().map_or(0, |it| it.restarts)
     }
 
-    /// How it ended last.
+    /// Returns the reason for the latest failure.
     pub(super) fn last(&self) -> String {
         self.0.as_ref().map(|it| it.last.clone()).unwrap_or_default()
     }
@@ -115,7 +116,7 @@ impl Failures {
         (are_many || counted.fails_long) && !planted("nothing is quarantined")
     }
 
-    /// What of it bears on the child wherever it goes.
+    /// Returns the failure count to publish, which the next holder inherits.
     pub(super) fn told(&self) -> u32 {
         match self.0.as_deref() {
             None | Some(Counted { is_refused: true, .. }) => 0,
@@ -128,7 +129,7 @@ impl Failures {
         self.0.as_ref().is_none_or(|it| it.recent.is_empty() && it.backoff.tries() == 0)
     }
 
-    /// Forgets after a stretch of health.
+    /// Resets the failure history after a healthy period.
     pub(in crate::node) fn clear(&mut self) {
         let Some(counted) = &mut self.0 else { return };
         counted.recent.clear();

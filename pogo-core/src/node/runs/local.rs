@@ -1,4 +1,4 @@
-//! This member's instance of a child, or what is left of it.
+//! The local instance of a child and the phases of its life cycle.
 
 use std::sync::Arc;
 
@@ -23,38 +23,38 @@ pub(in crate::node) struct Local {
     pub(in crate::node) version: Version,
     pub(in crate::node) spec: Arc<ChildSpec>,
     pub(in crate::node) phase: Phase,
-    /// The run that exists, if one does.
+    /// The current run, if any.
     pub(in crate::node) run: Option<RunId>,
     pub(in crate::node) attempt: u32,
-    /// Made when there is something to say.
+    /// Optional report fields, allocated on first use.
     words: Option<Box<Words>>,
     /// The application state that its next attempt inherits.
     pub(in crate::node) state: InstanceState,
-    /// Since when another instance has run beside it, once it gives way.
+    /// For a superseded instance, when it began to overlap with its duplicate.
     pub(in crate::node) beside: Option<Timestamp>,
     pub(in crate::node) failures: Failures,
-    /// How often this member had come into a quorum when it took the child (R17).
+    /// How many times this member had gained a quorum when it created the instance (R17).
     pub(in crate::node) returns: u64,
-    /// When it took the child.
+    /// When this member created the instance.
     pub(in crate::node) taken: Timestamp,
 }
 
-/// What is said of an instance beside its phase.
+/// The optional fields of an instance's report.
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Words {
     pub(super) endpoint: Option<String>,
-    /// What the run tells of what it does.
+    /// The application-defined status.
     pub(super) finding: Option<Finding>,
-    /// What a child that is complete failed of, where it did.
+    /// The error with which a completed child ended, if any.
     pub(in crate::node) failure: Option<String>,
-    /// Why one that starts gets no claim.
+    /// The backend error that keeps a starting child from getting its claim.
     pub(in crate::node) waits_for: Option<String>,
 }
 
-/// What an instance does.
+/// The life-cycle phase of an instance.
 #[derive(Debug, Clone)]
 pub(in crate::node) enum Phase {
-    /// Reported as starting; the run begins once nothing is needed any more.
+    /// Waiting for the prerequisites of a run. Reported as starting.
     Preparing(Needs),
     Starting {
         since: Timestamp,
@@ -65,12 +65,12 @@ pub(in crate::node) enum Phase {
     Stopping {
         cause: StopCause,
     },
-    /// Its run ended; its state is being written.
+    /// The run has exited and its state is being written.
     Exporting {
         then: AfterExport,
         lineage: Lineage,
     },
-    /// Its run ended; its claim is being released.
+    /// The run has exited and its claim is being released.
     Unclaiming {
         to: BootId,
         lineage: Option<Lineage>,
@@ -81,43 +81,45 @@ pub(in crate::node) enum Phase {
     Quarantined {
         until: Timestamp,
     },
-    /// Given up for `to`, until that reports it or the time is over, which counts from when the backend has the
-    /// release (R7).
+    /// Released to the member `to`, until that member reports the child or `until` passes. The
+    /// timeout starts when the release is published (R7).
     Released {
         to: BootId,
         lineage: Option<Lineage>,
         until: Option<Timestamp>,
     },
-    /// Its run ended well; then it is complete, unless this member leaves first (R4).
+    /// The run exited normally. The child completes at `until` unless this member starts to leave
+    /// (R4).
     Ended {
         run: RunId,
         state: Option<Bytes>,
         until: Timestamp,
     },
-    /// Complete; reported until 60 s after the mark is acknowledged (R4).
+    /// Complete. Reported until 60 s after the completion is stored (R4).
     Done {
         until: Option<Timestamp>,
     },
-    /// Aborted without effect; without a cause it ended of itself, and something of it blocks.
+    /// Aborted but still blocking a thread. `cause` is `None` if the run ended by itself and one of
+    /// its tasks blocks.
     Stuck {
         cause: Option<StopCause>,
     },
 }
 
-/// What an instance waits for before its run begins.
+/// The unmet prerequisites of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "a set: each need is met on its own")]
 pub(in crate::node) struct Needs {
-    /// Its `Starting` report is not yet with the backend (R11: a child that kills its member must
-    /// have been seen starting).
+    /// The `Starting` report is not published yet. Peers need it to detect a child that crashes its
+    /// member (R11).
     pub(in crate::node) report: bool,
-    /// Its one start is not yet marked as taken (R5).
+    /// The single start of a temporary child is not reserved yet (R5).
     pub(super) spent: bool,
-    /// Its claim is not yet held.
+    /// The claim is not held yet.
     pub(in crate::node) claim: bool,
-    /// Its state is not yet read.
+    /// The state record has not been read yet.
     pub(in crate::node) state: bool,
-    /// New strikes are not yet recorded.
+    /// Member crashes attributed to the child are not stored yet.
     pub(super) strikes: bool,
 }
 
@@ -127,7 +129,7 @@ impl Needs {
     }
 }
 
-/// Why a run was told to stop, and so what follows its end.
+/// The reason for stopping a run, which determines what happens after it exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::node) enum StopCause {
     Terminated,
@@ -163,32 +165,33 @@ impl StopCause {
     }
 }
 
-/// What follows an export.
+/// The action to take once an instance's state is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::node) enum AfterExport {
-    /// The successor may take the child.
+    /// Release the child to its successor.
     Release { to: BootId },
-    /// Nothing more: the state is for the next start, wherever that is.
+    /// Remove the instance. The next start on any member inherits the state.
     Drop,
-    /// The next attempt, here: that is what a restart asks for.
+    /// Restart the child on this member.
     Restart,
-    /// Nothing more: the state is for the instance that survives.
+    /// Remove the instance. The surviving duplicate receives the state.
     Absorb { by: BootId },
 }
 
-/// What still counts against a child of which nothing else is left here (R11).
+/// The failure history of a child that no longer has a local instance (R11).
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Former {
     version: Version,
     failures: Failures,
-    /// The delay or the quarantine that it was in.
+    /// The backoff or quarantine that the instance was in.
     waits: Option<Phase>,
-    /// Whether that was on another member: it may have run well elsewhere since.
+    /// Whether the history comes from another member, in which case the child may have recovered
+    /// since.
     was_elsewhere: bool,
 }
 
 impl Former {
-    /// What is kept of an instance that is dropped, if anything counts against it.
+    /// Returns the failure history of a removed instance, if it has any.
     pub(in crate::node) fn of(local: Local) -> Option<Box<Self>> {
         let Local { version, failures, phase, .. } = local;
         let waits = Some(phase).filter(|it| it.retries_at().is_some());
@@ -196,7 +199,7 @@ impl Former {
             .then(|| Box::new(Self { version, failures, waits, was_elsewhere: false }))
     }
 
-    /// The quarantine that a child is in by the last report of another member, if it is.
+    /// Returns the history from another member's report if that implies a quarantine.
     pub(in crate::node) fn reported(
         report: &Report,
         policy: &RestartPolicy,
@@ -211,7 +214,7 @@ impl Former {
         })
     }
 
-    /// Makes it bear on the next instance; answers what that one has to wait for first.
+    /// Applies the history to a new instance. Returns the backoff or quarantine to resume, if any.
     pub(super) fn bear_on(self, local: &mut Local, now: Timestamp) -> Option<Phase> {
         let waits = self.waits.filter(|it| it.retries_at() > Some(now));
         if self.version != local.version || (self.was_elsewhere && waits.is_none()) {
@@ -223,7 +226,7 @@ impl Former {
 }
 
 impl Phase {
-    /// When the next attempt is due, in back-off and quarantine.
+    /// Returns the time of the next attempt during backoff or quarantine.
     const fn retries_at(&self) -> Option<Timestamp> {
         match self {
             Self::Backoff { until } | Self::Quarantined { until } => Some(*until),
@@ -274,14 +277,14 @@ impl Local {
         }
     }
 
-    /// Takes back what a former run has told.
+    /// Clears the endpoint and status that the previous run published.
     pub(super) fn unsay(&mut self) {
         if let Some(words) = &mut self.words {
             (words.endpoint, words.finding) = (None, None);
         }
     }
 
-    /// What this member reports of it.
+    /// Builds the report that this member publishes for the instance.
     pub(in crate::node) fn to_report(
         &self,
         token: Option<FencingToken>,
@@ -304,7 +307,7 @@ impl Local {
             Phase::Done { .. } => ReportPhase::Done,
             Phase::Stuck { .. } => ReportPhase::Stuck,
         };
-        // Whoever takes a released one may have to say why it is quarantined.
+        // The successor needs the last failure to explain an inherited quarantine.
         let is_charged = matches!(phase, ReportPhase::Released { .. }) && self.failures.told() > 0;
         let Words { endpoint, finding, failure, waits_for } = self.words();
         let failure = if phase == ReportPhase::Starting {
@@ -326,24 +329,25 @@ impl Local {
         }
     }
 
-    /// Whether nothing of it has begun, been taken or been handed over.
+    /// Returns whether the instance has no attempt, reserved start or announced state to lose.
     pub(super) fn is_only_decided(&self) -> bool {
         self.is_unbegun() && self.state.missing().is_none()
     }
 
-    /// Whether its first attempt is being prepared, and another member could make that as well.
+    /// Returns whether the first attempt is still being prepared and another member could make it
+    /// instead.
     pub(in crate::node) fn is_unbegun(&self) -> bool {
         matches!(self.phase, Phase::Preparing(_))
             && self.attempt == 0
             && self.spec.restart != Restart::Temporary
     }
 
-    /// Whether its one start is being marked as taken (R5).
+    /// Returns whether the single start of a temporary child is being reserved (R5).
     pub(super) const fn takes_its_start(&self) -> bool {
         matches!(self.phase, Phase::Preparing(Needs { spent: true, .. }))
     }
 
-    /// The member that it moves to, while it does.
+    /// Returns the destination member during a move.
     pub(in crate::node) const fn moving_to(&self) -> Option<BootId> {
         match &self.phase {
             Phase::Stopping { cause: StopCause::Moving { to } }
@@ -363,7 +367,7 @@ impl Local {
         }
     }
 
-    /// Whether it is an instance, as against what is left of one.
+    /// Returns whether this member still holds the child, which is neither released nor complete.
     pub(in crate::node) const fn is_instance(&self) -> bool {
         !matches!(self.phase, Phase::Released { .. } | Phase::Done { .. })
     }

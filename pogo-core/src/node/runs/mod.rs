@@ -1,4 +1,4 @@
-//! What runs here: each instance, from the decision to start it until nothing of it is left.
+//! The life cycle of local instances, from preparation to removal.
 
 mod exits;
 mod failures;

@@ -1,4 +1,4 @@
-//! What is heard of a run until it ends: that it is ready, what it does, that it blocks its thread.
+//! Handles status updates from a run: readiness, application status and being stuck.
 
 use super::local::Phase;
 use crate::{
@@ -17,7 +17,7 @@ impl Node {
             return;
         }
         if matches!(local.phase, Phase::Running { .. }) && endpoint.is_some() {
-            // A running child tells a new address: one that was ready at its first poll its first.
+            // The run is already ready and is only setting or changing its endpoint.
             local.set_endpoint(endpoint);
             self.publisher.report_changed(id);
             return;
@@ -31,14 +31,16 @@ impl Node {
         self.consume_state(id);
     }
 
-    /// An address that no backend takes would hold up every report of this member.
+    /// Drops an oversized endpoint. The backend would reject it and block all of this member's
+    /// reports.
     fn short_enough(&mut self, id: &ChildId, endpoint: Option<String>) -> Option<String> {
         let len = endpoint.as_ref().map_or(0, String::len);
         if len <= ENDPOINT_BYTES {
             return endpoint;
         }
         let key = OwnedKey::Report(id.clone()).to_key().as_str().to_owned();
-        let reason = format!("its address has {len} bytes, at most {ENDPOINT_BYTES} are told");
+        let reason =
+            format!("the endpoint has {len} bytes; shorten it to at most {ENDPOINT_BYTES}");
         self.tell(Event::GarbageDropped { key, reason });
         None
     }

@@ -1,7 +1,7 @@
-//! From the decision to start a child to its readiness.
+//! Prepares and launches runs.
 //!
-//! A start may need several things first: its `Starting` report with the backend (R11), its one
-//! start marked as taken (R5), its claim (R18), its state (R9). They are asked for side by side.
+//! A run may first need a published `Starting` report (R11), an at-most-once start marker (R5), a
+//! claim (R18) and its state (R9). These are requested concurrently.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::{
 };
 
 impl Node {
-    /// Begins an instance: asks for everything that its run needs.
+    /// Creates a local instance and requests the prerequisites of its run.
     pub(in crate::node) fn prepare(&mut self, id: &ChildId) {
         let former =
             self.children.get_mut(id).and_then(|child| child.change_rare(|it| it.former.take()));
@@ -35,7 +35,7 @@ impl Node {
         if let Some(report) = released.filter(|_| !planted("release forgets failures")) {
             local.failures.inherit(report, &self.config.restart, self.now.mono);
             excessive = local.failures.is_excessive(&self.config.restart);
-            // Where it failed there, too, its delay here still holds.
+            // Resume the local backoff only if the child also failed on the previous holder.
             waits = waits.filter(|_| report.failures > 0);
         }
         local.state = InstanceState::expecting(child.released_state());
@@ -50,11 +50,12 @@ impl Node {
         let struck_out = child.detail().strikes.are_too_many(version);
         if struck_out {
             let why = format!(
-                "{} members died while it started",
+                "{} members crashed while starting this child",
                 child.detail().strikes.against(version)
             );
             local.failures.blame(&self.config.restart, why);
-            // Those that started beside the one to blame have its strikes: each is tried at a time of its own.
+            // Children that started together share the blame for a crash, so retry them at
+            // different times.
             let later = (self.config.restart.quarantine_retry / 3)
                 .saturating_mul(child.detail().strikes.turn(version));
             waits = Some(Phase::Quarantined { until: self.quarantine_until() + later });
@@ -66,9 +67,10 @@ impl Node {
         local.phase = waits.unwrap_or(Phase::Preparing(needs));
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
-            child
-                .detail_mut()
-                .note(wall, if begins { "preparing" } else { "held back: it failed before" });
+            child.detail_mut().note(
+                wall,
+                if begins { "preparing" } else { "delayed because of earlier failures" },
+            );
             child.change_rare(|it| it.not_before = None);
             child.forget_claim_denial();
             child.detail_mut().local = Some(Box::new(local));
@@ -83,8 +85,8 @@ impl Node {
         }
     }
 
-    /// A store has ended this member's stay: what it was about to start, others may run by the time of
-    /// the next one, which decides anew (R22).
+    /// Cancels prepared starts after an eviction. Other members may run those children before this
+    /// one rejoins (R22).
     pub(in crate::node) fn undo_decided_starts(&mut self) {
         let decided = self
             .children
@@ -92,11 +94,11 @@ impl Node {
             .filter(|(_, child)| child.local().is_some_and(Local::is_only_decided));
         let decided: Vec<ChildId> = decided.map(|(id, _)| id.clone()).collect();
         for id in decided {
-            self.drop_local(&id, "decided before its member's stay ended");
+            self.drop_local(&id, "start cancelled: this member was evicted");
         }
     }
 
-    /// Begins the instance of a newer version where the older one ran, cordoned or not.
+    /// Starts the new spec version on this member, even if it is cordoned.
     pub(in crate::node) fn restart_here(&mut self, id: &ChildId) {
         let wanted = self.children.get(id).is_some_and(|child| child.wanted().is_some());
         if wanted {
@@ -106,22 +108,22 @@ impl Node {
         }
     }
 
-    /// Begins another attempt of a child that is held here.
+    /// Prepares another attempt of the local instance.
     pub(in crate::node) fn prepare_again(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
         let Some(local) = child.local() else { return };
         let needs = Needs {
-            // Strikes may have held it back before its first attempt (R5).
+            // A quarantine for member crashes may have postponed the first attempt.
             spent: child.is_temporary()
                 && child.desired().is_some_and(|it| it.spent_by().is_none()),
-            // An attempt may kill its member too. During an outage nobody can be told, and the
-            // child is not to wait for that.
+            // A retry can crash the member too, so report it first. During an outage, restart
+            // without waiting.
             report: self.session.is_live() && self.session.health == Health::Healthy,
             claim: self.is_strict(&local.spec) && !child.detail().claim.is_confirmed(),
             state: child.has_newer_state(),
             strikes: false,
         };
-        self.set_phase(id, Phase::Preparing(needs), "another attempt");
+        self.set_phase(id, Phase::Preparing(needs), "retrying");
         self.ask_for_needs(id, needs);
     }
 
@@ -137,7 +139,7 @@ impl Node {
         }
     }
 
-    /// Marks the one start of a temporary child as taken (R5).
+    /// Writes the at-most-once start marker of a temporary child (R5).
     fn take_the_one_start(&mut self, id: &ChildId) {
         let Some(record) = self.staged_record(id, Stage::Spent(self.boot)) else { return };
         let expect = if self.session.has_compare_and_set() {
@@ -150,8 +152,8 @@ impl Node {
         self.outbox.put(put, Purpose::Spent(id.clone()));
     }
 
-    /// Two members asked for the same child at one moment, and the other one's write stands: what runs
-    /// here, or is complete, goes on as that (R3).
+    /// Adopts the winning version after two members concurrently wrote the same spec, so that the
+    /// child does not run again (R3).
     pub(in crate::node) fn go_on_as_desired(&mut self, id: &ChildId, former: Stamp) {
         let Some(child) = self.children.edit(id) else { return };
         let Some((_, version)) = child.wanted() else { return };
@@ -168,12 +170,12 @@ impl Node {
         }
     }
 
-    /// The record is not what the start was to be taken of: what is there now decides. An instance of
-    /// another version waits for an answer of its own.
+    /// Drops the instance of version `of` after its start marker was rejected, and reconciles
+    /// again. An instance of another version awaits its own response.
     pub(in crate::node) fn drop_unspent(&mut self, id: &ChildId, of: Version) {
         let local = self.children.get(id).and_then(Child::local);
         if local.is_some_and(|it| it.version == of && it.takes_its_start()) {
-            self.drop_local(id, "its one start could not be taken");
+            self.drop_local(id, "dropped: could not reserve the temporary child's single start");
         }
         self.children.revisit(id);
     }
@@ -191,7 +193,7 @@ impl Node {
         self.meet(id, |_, needs| needs.strikes = false);
     }
 
-    /// Takes note that a preparing instance has one need less.
+    /// Updates the prerequisites of an instance that is being prepared.
     pub(in crate::node) fn meet(&mut self, id: &ChildId, met: impl FnOnce(Version, &mut Needs)) {
         let Some(child) = self.children.edit(id) else { return };
         let Some(local) = child.local_mut() else { return };
@@ -200,14 +202,15 @@ impl Node {
         }
     }
 
-    /// Begins the run.
+    /// Starts the run of a prepared instance.
     pub(in crate::node) fn launch(&mut self, id: &ChildId) {
         self.last_run = self.last_run.next();
         let run = self.last_run;
         let since = self.now.mono;
         let wall = self.now.wall;
         let is_strict = self.children.get(id).is_some_and(|child| self.rests_on_its_claim(child));
-        // Observers know that it starts; only what a former attempt had told is taken back.
+        // Subscribers already see the child as starting. Only a retry needs an event, because it
+        // clears the previous endpoint and status.
         let is_first =
             self.children.get(id).and_then(Child::local).is_some_and(|it| it.attempt == 0);
         self.children.revisit(id);
@@ -215,7 +218,7 @@ impl Node {
         let Some(child) = child else { return };
         child.detail_mut().note(wall, "started");
         child.detail_mut().state.holder_known();
-        // A claim that came late, when the child was not strict any more, is on its way back.
+        // A claim granted after the child stopped being strict is about to be released.
         let token =
             child.detail().claim.token().filter(|_| is_strict && !planted("start bears no token"));
         let Some(local) = child.local_mut() else { return };
@@ -244,7 +247,7 @@ impl Node {
     }
 }
 
-/// The report that gives this version to `me`, or else one that gave it to another member in vain.
+/// Returns the report that releases this version, preferring a release to `me`.
 fn last_release(child: &Child, version: Version, me: BootId) -> Option<&Report> {
     child
         .releases()

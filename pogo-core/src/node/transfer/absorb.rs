@@ -1,4 +1,4 @@
-//! State that an instance left for another one as it gave way to that (R8, R9).
+//! Delivers the state of a superseded instance to the surviving one (R8, R9).
 
 use bytes::Bytes;
 
@@ -15,8 +15,8 @@ use crate::{
 };
 
 impl Node {
-    /// Gives `value` to the instance here, for which the write `left` left it. Where that has gone on elsewhere
-    /// meanwhile its state follows it, but not to its author, whose report may be older than the state.
+    /// Delivers the state record stamped `left` to the local run, or forwards it if the child has
+    /// moved. It is never forwarded to its author, whose report may be out of date.
     pub(in crate::node) fn absorb(&mut self, id: &ChildId, left: Stamp, value: StateRecord) {
         let by = left.version.author;
         let Some(child) = self.children.get_mut(id) else { return };
@@ -35,12 +35,15 @@ impl Node {
                 Err(error) => self.report_state_lost(id, error.to_string()),
             }
         } else if is_wanted && (heir.is_some() || !value.is_kept) {
-            self.report_state_lost(id, "the instance that was to take it over has ended");
+            self.report_state_lost(
+                id,
+                "the instance that should have received the state is no longer running",
+            );
         }
     }
 
-    /// Writes `bytes` in the place of `left` and of nothing later: the feed may be behind, and the instance
-    /// that they follow may have handed over its own state by now.
+    /// Forwards state, replacing only the record stamped `left`. The feed may lag, and the survivor
+    /// may have stored newer state by now.
     fn follow(&mut self, id: &ChildId, left: Stamp, bytes: Bytes) {
         let version = Version::of(left.version.hlc.saturating_add(1), self.boot, Some(&bytes));
         let record = Record { stamp: Stamp { version, ..left }, value: Some(bytes) };
@@ -48,7 +51,8 @@ impl Node {
         self.outbox.put(Put { key: state_key(id), record, expect }, Purpose::Follow(id.clone()));
     }
 
-    /// Something later stands there. The mark that a state was used may be replaced, a state may not.
+    /// Handles a conflict while forwarding state. A tombstone may be overwritten, but newer state
+    /// may not.
     pub(in crate::node) fn on_follow_stale(
         &mut self,
         id: &ChildId,
@@ -63,7 +67,7 @@ impl Node {
         if let Some((mark, bytes)) = found.filter(is_mark).zip(put.record.value) {
             self.follow(id, mark, bytes);
         } else {
-            self.report_state_lost(id, "a later state stands in its place");
+            self.report_state_lost(id, "newer state has already been stored");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Giving a child up: its state first, then its claim, then the word that it is free (R7).
+//! Hands a child over: writes its state, releases its claim, then publishes the release (R7).
 
 use bytes::Bytes;
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl Node {
-    /// Writes the state, if there is one, then goes on as `then` says.
+    /// Writes the final state, if there is any, and then performs `then`.
     pub(in crate::node) fn export(
         &mut self,
         id: &ChildId,
@@ -50,11 +50,11 @@ impl Node {
             state = None;
         }
         let Some(child) = self.children.get_mut(id) else { return };
-        // A child that was terminated meanwhile has no next start.
+        // A terminated child has no successor to inherit the state.
         let state = state.filter(|_| child.wanted().is_some());
         let Some(state) = state else {
-            // State that no attempt has used yet is still where it was; or what stands there was used, and
-            // the one that should have followed it is missing.
+            // Announce the state that no attempt consumed, even if it is missing, so that the
+            // successor accepts nothing older.
             let unused = child.unused_state();
             return self.after_export(id, then, unused);
         };
@@ -88,7 +88,7 @@ impl Node {
     pub(in crate::node) fn on_exported(&mut self, id: &ChildId) {
         let Some((then, lineage)) = self.exporting(id) else { return };
         if matches!(then, AfterExport::Absorb { by } if !self.members.is_live(by)) {
-            self.report_state_lost(id, "the member that was to take it over is gone");
+            self.report_state_lost(id, "the member that should have received the state is gone");
         }
         let Some(child) = self.children.get(id) else { return };
         if matches!(then, AfterExport::Absorb { .. })
@@ -96,7 +96,7 @@ impl Node {
         {
             return self.after_export(id, then, Some(lineage));
         }
-        // Of two instances that hand over at once one can be followed.
+        // A concurrent handover has replaced this one.
         let (stands, has_next) = (child.detail().state.available(), child.wanted().is_some());
         if has_next {
             self.report_state_overwritten(id);
@@ -111,30 +111,32 @@ impl Node {
     }
 
     pub(super) fn report_state_overwritten(&mut self, id: &ChildId) {
-        self.report_state_lost(id, "another instance handed over its own at the same time");
+        self.report_state_lost(id, "another instance handed over its state at the same time");
     }
 
     pub(in crate::node) fn on_export_lost(&mut self, id: &ChildId, reason: &str) {
         let Some((then, lineage)) = self.exporting(id) else { return };
         self.report_state_lost(id, reason);
-        // What this instance was given it has used. Whatever refuses its state (a clock that is ahead)
-        // may have refused that mark, too, so its successor is told to take nothing older.
+        // The backend may also have refused to delete the consumed state, for example because this
+        // clock is ahead. Announce the lost state, so that the successor accepts nothing older.
         let local = self.children.get(id).and_then(Child::local);
         let has_used = local.is_some_and(|local| local.state.is_volatile());
         self.after_export(id, then, has_used.then_some(lineage));
     }
 
-    /// This member waits no longer for the states that it is writing (R9).
+    /// Reports all unacknowledged state writes as lost, because this member is about to leave.
     pub(in crate::node) fn tell_open_exports(&mut self) {
         let own = self.children.local_ids().into_iter().filter(|id| self.exporting(id).is_some());
         let open: Vec<ChildId> = own.chain(self.outbox.followed().cloned()).collect();
         for id in open {
-            let reason = "its member stopped before the backend had acknowledged it".to_owned();
+            let reason =
+                "the member shut down before the backend acknowledged the state".to_owned();
             self.report_state_lost(&id, reason);
         }
     }
 
-    /// Another handover's state was there: writes above it, with a newer lineage.
+    /// Retries a handover that conflicted with the record `found`, unless that made the instance
+    /// outdated.
     pub(in crate::node) fn export_again(&mut self, id: &ChildId, put: Put, found: Option<Stamp>) {
         let Some((then, _)) = self.exporting(id) else { return };
         let is_lost = |child: &Child| {
@@ -147,7 +149,8 @@ impl Node {
                 && child.wanted().is_some()
         };
         if self.children.get(id).is_some_and(is_lost) {
-            // Its author takes what is above its own for that of an instance which was given it.
+            // The other author will assume that this write builds on its state, so report the loss
+            // here.
             self.report_state_overwritten(id);
         }
         let state = put
@@ -238,13 +241,13 @@ impl Node {
             AfterExport::Release { to } => self.begin_release(id, to, lineage),
             AfterExport::Absorb { .. } => {
                 self.departure.note_moved(id);
-                self.drop_local(id, "gave way to another instance");
+                self.drop_local(id, "superseded by another instance");
             }
             AfterExport::Drop => self.drop_handed_over(id, lineage),
             AfterExport::Restart if self.is_leaving() => self.drop_handed_over(id, lineage),
             AfterExport::Restart => {
                 if let Some(child) = self.children.get_mut(id) {
-                    // It is in the records, whether or not their feed has come as far.
+                    // The state is stored, even if the feed has not delivered it yet.
                     child.detail_mut().state.announce(lineage);
                 }
                 self.restart_here(id);
@@ -252,8 +255,8 @@ impl Node {
         }
     }
 
-    /// Drops a child whose state was handed over to whoever starts it next. Who is known by now to
-    /// be that is told what to read: the report may be gone before the state has arrived (R9).
+    /// Removes an instance after its handover. If this member is leaving and a successor is known,
+    /// publishes a release instead, because the report could vanish before the state arrives.
     fn drop_handed_over(&mut self, id: &ChildId, lineage: Option<Lineage>) {
         let child = self.children.get(id);
         let lineage =
@@ -265,7 +268,7 @@ impl Node {
         }
     }
 
-    /// Gives back the claim, if there is one, then the child.
+    /// Releases the claim, if one is held, and then the child.
     pub(in crate::node) fn begin_release(
         &mut self,
         id: &ChildId,
@@ -278,15 +281,15 @@ impl Node {
             return self.release(id, to, lineage);
         }
         self.release_claim(id);
-        self.set_phase(id, Phase::Unclaiming { to, lineage }, "giving back its claim");
+        self.set_phase(id, Phase::Unclaiming { to, lineage }, "releasing the claim");
     }
 
-    /// Says that `to` may take the child.
+    /// Publishes that the member `to` may take over the child.
     pub(in crate::node) fn release(&mut self, id: &ChildId, to: BootId, lineage: Option<Lineage>) {
         self.set_phase(id, Phase::Released { to, lineage, until: None }, "released");
     }
 
-    /// The backend has the release: its time begins.
+    /// Starts the handover timeout once the release is published.
     pub(in crate::node) fn on_release_told(&mut self, id: &ChildId) {
         let local = self.children.get(id).and_then(Child::local);
         let Some(local) = local else { return };

@@ -185,6 +185,6 @@ impl Node {
     }
 
     pub(in crate::node) fn report_state_missing(&mut self, id: &ChildId) {
-        self.report_state_lost(id, "the backend does not have it");
+        self.report_state_lost(id, "the handed-over state was not found in the backend");
     }
 }

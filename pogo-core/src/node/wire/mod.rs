@@ -1,9 +1,8 @@
-//! What the node writes into records, and the keys that it writes under.
+//! The keys and formats of the node's records.
 //!
-//! Specs, strikes and member records are JSON, so that an operator can read them in a store;
-//! owned records and state are
-//! postcard behind a version byte, because there are many and they are large. Garbage is an error
-//! that the caller counts and drops.
+//! Specs, crash counts and member records are JSON, so that operators can read them in a store.
+//! Owned records and state are numerous or large, so they use postcard after a version byte.
+//! Callers report and drop records that cannot be decoded.
 
 mod spec_record;
 
@@ -19,34 +18,34 @@ use crate::{
     spec::Finding,
 };
 
-/// The first byte of every packed record.
+/// The format version, which is the first byte of every postcard record.
 const PACKED_VERSION: u8 = 1;
 
-/// A record that cannot be read.
+/// The error for a record that cannot be decoded or encoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Garbage {
-    #[error("not the expected JSON: {0}")]
+    #[error("invalid JSON record: {0}")]
     Json(String),
-    #[error("not the expected bytes: {0}")]
+    #[error("invalid binary record: {0}")]
     Bytes(String),
-    #[error("format {0} is not known here")]
+    #[error("unsupported record format {0}; this member may need an upgrade")]
     Format(u8),
     #[error(transparent)]
     Id(#[from] IdError),
-    #[error("key is not one of this version's")]
+    #[error("unknown record key; this member may need an upgrade")]
     Key,
 }
 
-/// A shared record's subject.
+/// The parsed key of a shared record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum SharedKey {
-    /// `spec/<id>`: what is desired.
+    /// `spec/<id>`: the desired spec of a child.
     Spec(ChildId),
-    /// `state/<id>`: state being handed over.
+    /// `state/<id>`: a child's handed-over state or checkpoint.
     State(ChildId),
-    /// `strikes/<id>`: members that died while the child started (R11).
+    /// `strikes/<id>`: members that crashed while starting the child (R11).
     Strikes(ChildId),
-    /// `member/<name>`: cordon and drain asked for from elsewhere.
+    /// `member/<name>`: cordon and drain requests for a member.
     Member(MemberName),
 }
 
@@ -83,15 +82,15 @@ pub(super) fn claim_key(id: &ChildId) -> Key {
     Key::new(id.as_str())
 }
 
-/// An owned record's subject. In key order reports come before the view (R6): what a member
-/// started before it knew another is told no later than that it knows it.
+/// The parsed key of a record that one member publishes. Reports sort before the view, so a new
+/// peer learns of existing instances before it sees agreement (R6).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum OwnedKey {
-    /// `r/<id>`: a report.
+    /// `r/<id>`: the status of an instance.
     Report(ChildId),
-    /// `v`: the view.
+    /// `v`: the member's membership view.
     View,
-    /// `w/<id>`: a want (R7).
+    /// `w/<id>`: a handover request (R7).
     Want(ChildId),
 }
 
@@ -107,7 +106,8 @@ impl OwnedKey {
         }
     }
 
-    /// The id in the key of a report or a want, unchecked; of another key, any text.
+    /// Returns the child id in a key without validating it. The result is meaningless for keys that
+    /// have no id.
     pub(super) fn child_in(key: &Key) -> &str {
         key.as_str().get("r/".len()..).unwrap_or_default()
     }
@@ -124,14 +124,14 @@ impl OwnedKey {
 /// The value of `state/<id>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StateRecord {
-    /// Whose state it is: a child of another kind has no use for it.
+    /// The kind that wrote the state. A child of another kind does not inherit it.
     pub(super) kind: Kind,
     pub(super) lineage: Lineage,
-    /// Given to a running instance of this process (R8), not to the next start.
+    /// The member whose running instance should receive the state (R8).
     pub(super) absorb_by: Option<BootId>,
     pub(super) state: Bytes,
-    /// Whether it stays when the next instance is ready, as the child keeps its state with the cluster
-    /// (R9). Members of 617b2b3 do not look at this: it travels behind the rest, where it is so.
+    /// Whether this is a checkpoint, which is retained after the next instance is ready. Encoded as
+    /// an optional trailing byte, which early 0.1.0 ignores.
     #[serde(skip)]
     pub(super) is_kept: bool,
 }
@@ -154,10 +154,10 @@ impl StateRecord {
     }
 }
 
-/// The value of `strikes/<id>`: the processes that died while the child started.
+/// The value of `strikes/<id>`: the member processes that crashed while starting the child.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StrikesRecord {
-    /// The write that they died of.
+    /// The spec version that was starting.
     pub(super) version: Version,
     pub(super) boots: BTreeSet<BootId>,
 }
@@ -167,11 +167,11 @@ pub(super) struct StrikesRecord {
 #[serde(rename_all = "kebab-case")]
 pub(super) struct MemberRecord {
     pub(super) cordoned: bool,
-    /// A drain asked of one process, so that its successor under the name is not drained too.
+    /// A drain request. It names one process, so that a restarted member is not drained again.
     pub(super) drain: Option<DrainOrder>,
 }
 
-/// A drain asked for from elsewhere.
+/// A drain requested by another member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct DrainOrder {
@@ -186,21 +186,22 @@ pub(super) struct Report {
     pub(super) phase: ReportPhase,
     /// Restarts of this spec after failures.
     pub(super) restarts: u32,
-    /// Failures that still count (R11).
+    /// Recent failures that count towards quarantine (R11).
     pub(super) failures: u32,
     pub(super) token: Option<FencingToken>,
     pub(super) endpoint: Option<String>,
-    /// What members of 617b2b3 do not look at: it travels behind the rest, where there is any.
+    /// Optional fields, encoded after the rest. Early 0.1.0 ignores them.
     #[serde(skip)]
     pub(super) more: Option<Box<More>>,
 }
 
-/// What a report has said since 617b2b3. A later field gets a struct of its own behind this one.
+/// Report fields added in 0.1.0. Future fields need a further struct appended after this one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct More {
-    /// What the child tells of what it does.
+    /// The application-defined status.
     pub(super) finding: Option<Finding>,
-    /// Of a completed or released one: what it failed of, where it did. Of one that starts: why it gets no claim.
+    /// The last failure of a completed or released child, or the reason why a starting child cannot
+    /// get its claim.
     pub(super) failure: Option<String>,
 }
 
@@ -222,24 +223,24 @@ impl Report {
         Ok(report)
     }
 
-    /// See [`More::failure`].
+    /// Returns the failure message. See [`More::failure`].
     pub(super) fn failure(&self) -> Option<&String> {
         self.more.as_ref()?.failure.as_ref()
     }
 
-    /// Whether a run may just be beginning: not one that says why it gets no claim (R11).
+    /// Returns whether the child's code may be starting, rather than waiting after a claim error.
     pub(super) fn may_be_starting(&self) -> bool {
         self.phase == ReportPhase::Starting && self.failure().is_none()
     }
 
-    /// Whom the child is released to.
+    /// Returns the member to which the child is released, if any.
     pub(super) const fn released_to(&self) -> Option<BootId> {
         let ReportPhase::Released { to, .. } = self.phase else { return None };
         Some(to)
     }
 }
 
-/// What a reported instance does.
+/// The phase of a reported instance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum ReportPhase {
     Starting,
@@ -255,43 +256,43 @@ pub(super) enum ReportPhase {
         last: String,
     },
     Stuck,
-    /// Given up for this process to take, its state under this lineage (R7).
+    /// Released to the member `to`. `lineage` is the sequence number of the handed-over state (R7).
     Released {
         to: BootId,
         lineage: Option<Lineage>,
     },
-    /// Complete; the mark is on its way (R4).
+    /// The child is complete, but its spec record may not show that yet (R4).
     Done,
 }
 
-/// The value of `v`.
+/// A member's published membership view, stored under the key `v`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ViewRecord {
     pub(super) members: Vec<BootId>,
     pub(super) digest: u64,
-    /// How often this member has begun to refuse new children, or ceased to: odd while it does. Its
-    /// own word, not the record that asked for it: only so do others learn of its last start before
-    /// they stop counting on it. A count, so that a view from before a cordon that was taken back is
-    /// not taken for one from after it (R6).
+    /// Number of cordon and uncordon operations applied. Odd while the member is cordoned.
+    ///
+    /// The member publishes this itself, so that peers see its last start before they stop placing
+    /// children on it. A counter distinguishes views from before and after a reverted cordon (R6).
     pub(super) cordons: u32,
-    /// Who else is seen, and is not active (R17).
+    /// The visible members that are joining or draining (R17).
     pub(super) inactive: Vec<BootId>,
 }
 
 impl ViewRecord {
-    /// Whether this member refuses new children.
+    /// Returns whether the member is cordoned.
     pub(super) const fn is_cordoned(&self) -> bool {
         self.cordons % 2 == 1
     }
 
-    /// Whether it names nobody but these, which are in ascending order as its own are.
+    /// Returns whether every member in this view is in `boots`, which must be sorted.
     pub(super) fn is_within(&self, boots: &[BootId]) -> bool {
         let mut rest = boots.iter();
         self.members.iter().all(|boot| rest.any(|it| it == boot))
             && self.inactive.iter().all(|boot| boots.contains(boot))
     }
 
-    /// Whether this member is seen.
+    /// Returns whether the view contains the member `boot`.
     pub(super) fn names(&self, boot: BootId) -> bool {
         self.members.binary_search(&boot).is_ok() || self.inactive.contains(&boot)
     }
@@ -303,7 +304,7 @@ pub(super) fn to_json<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
 }
 
 pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage> {
-    // At once: the reader of bytes would check each text in them by itself.
+    // Validate UTF-8 once. `from_slice` would validate each string separately.
     let text = str::from_utf8(bytes).map_err(|e| Garbage::Json(e.to_string()))?;
     serde_json::from_str(text).map_err(|e| Garbage::Json(e.to_string()))
 }
@@ -314,12 +315,12 @@ pub(super) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
         .map_err(|e| Garbage::Bytes(e.to_string()))
 }
 
-/// What stands behind the value is a later release's, and passed over.
+/// Decodes a postcard record, ignoring trailing bytes added by newer releases.
 pub(super) fn from_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage> {
     take_packed(bytes).map(|(value, _)| value)
 }
 
-/// The value, and what stands behind it.
+/// Decodes a postcard record and also returns its trailing bytes.
 fn take_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Garbage> {
     match bytes.split_first() {
         Some((&PACKED_VERSION, rest)) => {
@@ -358,7 +359,7 @@ mod tests {
 
     #[test]
     fn members_of_617b2b3_read_reports_that_say_more_and_are_read() {
-        /// The report as it was.
+        /// The report format of early 0.1.0.
         #[derive(Debug, PartialEq, Serialize, Deserialize)]
         struct Former {
             version: Version,
@@ -392,7 +393,7 @@ mod tests {
 
     #[test]
     fn members_of_617b2b3_read_state_that_is_kept_and_are_read() {
-        /// The record as it was.
+        /// The state record format of early 0.1.0.
         #[derive(Debug, PartialEq, Serialize, Deserialize)]
         struct Former {
             kind: Kind,
