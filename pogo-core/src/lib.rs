@@ -2,6 +2,8 @@
 
 #[cfg(feature = "runtime")]
 pub mod backend;
+#[doc(hidden)]
+pub mod capacity;
 pub mod codec;
 pub mod id;
 pub mod membership;
@@ -11,8 +13,6 @@ pub mod node;
 pub mod placement;
 pub mod random;
 pub mod record;
-#[doc(hidden)]
-pub mod room;
 #[cfg(feature = "runtime")]
 pub mod runtime;
 pub mod spec;
@@ -22,3 +22,7 @@ pub mod time;
 
 /// The `tracing` target of all log messages from this crate.
 const LOG: &str = "pogo::supervisor";
+
+// The name in 0.1.0.
+#[doc(hidden)]
+pub use self::capacity as room;

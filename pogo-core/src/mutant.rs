@@ -1,13 +1,13 @@
 //! Mutation testing: deliberate bugs that verify that tests and simulator invariants can fail.
 //!
-//! Mutants exist only in builds with `--cfg pogo_mutants`. Otherwise [`planted`] is a constant
+//! Mutants exist only in builds with `--cfg pogo_mutants`. Otherwise [`is_mutated`] is a constant
 //! `false`, and the compiler removes the guarded code. This is not a cargo feature, because any
 //! dependent crate could enable a feature for the whole build.
 
 /// Returns whether the named mutant is enabled.
 #[cfg(not(pogo_mutants))]
 #[inline]
-pub const fn planted(_name: &str) -> bool {
+pub const fn is_mutated(_name: &str) -> bool {
     false
 }
 
@@ -28,10 +28,14 @@ mod plant {
     }
 
     /// Returns whether the named mutant is enabled.
-    pub fn planted(name: &str) -> bool {
+    pub fn is_mutated(name: &str) -> bool {
         PLANTED.get() == Some(name) || EVERYWHERE.as_deref() == Some(name)
     }
 }
 
 #[cfg(pogo_mutants)]
-pub use plant::{plant, planted};
+pub use plant::{is_mutated, plant};
+
+// The name in 0.1.0.
+#[doc(hidden)]
+pub use self::is_mutated as planted;

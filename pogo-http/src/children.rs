@@ -10,9 +10,9 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use pogo_core::{
+    capacity::list_for,
     id::ChildId,
     node::{ChildInfo, Explanation, Listing, StartChildError, Started, Status, Terminated},
-    room::list_for,
     runtime::{Batch, Stopped},
     spec::ChildSpec,
 };

@@ -8,8 +8,8 @@ use axum::{
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, body::Body as _};
 use pogo_core::{
+    capacity::list_for,
     id::{ChildId, MemberName},
-    room::list_for,
 };
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;

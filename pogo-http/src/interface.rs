@@ -17,7 +17,7 @@ use futures_util::{FutureExt, future::BoxFuture};
 use pogo_core::node::Event;
 use pogo_core::{
     membership::MemberStatus,
-    runtime::{EventItem, Sieve, Snapshot, Stopped, Supervisor},
+    runtime::{EventFilter, EventItem, Snapshot, Stopped, Supervisor},
 };
 use tokio::{net::TcpListener, sync::watch};
 
@@ -163,7 +163,7 @@ struct Inner {
 #[derive(Debug)]
 struct HistoryRecorder(Arc<History>);
 
-impl Sieve for HistoryRecorder {
+impl EventFilter for HistoryRecorder {
     fn begin(&mut self, snapshot: &Snapshot) {
         self.0.compare(&snapshot.children);
     }

@@ -83,7 +83,7 @@ impl Connection {
         let mut options = ConnectOptions::new()
             .with_connect_timeout(request_timeout)
             .with_require_leader(true)
-            .with_auto_token_refresh(!pogo_core::mutant::planted("login is not renewed"));
+            .with_auto_token_refresh(!pogo_core::mutant::is_mutated("login is not renewed"));
         if let Some((user, password)) = &config.credentials {
             options = options.with_user(user, password);
         }

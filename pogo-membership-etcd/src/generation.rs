@@ -53,7 +53,7 @@ impl StoreState {
             .iter()
             .zip(found)
             .any(|((_, at), stored)| stored.is_none_or(|stored| stored.mod_revision() < *at));
-        let lacks = lacks && !pogo_core::mutant::planted("raised revision hides a loss");
+        let lacks = lacks && !pogo_core::mutant::is_mutated("raised revision hides a loss");
         let is_other = memory.life.is_some_and(|(_, id)| id != cluster);
         Ok(Self { current, cluster, is_older: is_other || revision < memory.revision || lacks })
     }

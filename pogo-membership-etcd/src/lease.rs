@@ -41,7 +41,7 @@ impl<'a> Renewals<'a> {
         for _ in 0..TRIES {
             let sent = shared.clock.now().mono;
             let is_acknowledged = match self.send_keep_alive().await {
-                Ok(()) if pogo_core::mutant::planted("etcd's word proves a renewal") => {
+                Ok(()) if pogo_core::mutant::is_mutated("etcd's word proves a renewal") => {
                     shared.renewed.acknowledge(sent);
                     return Ok(());
                 }

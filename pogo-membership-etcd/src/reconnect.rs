@@ -37,7 +37,7 @@ pub(crate) async fn run(
 ) {
     tokio::select! {
         () = maintain(&shared, feed, connection, mark) => {}
-        never = renew_as_fallback(&shared), if !pogo_core::mutant::planted("no stand-in on etcd") => match never {},
+        never = renew_as_fallback(&shared), if !pogo_core::mutant::is_mutated("no stand-in on etcd") => match never {},
     }
 }
 
@@ -141,7 +141,7 @@ async fn take_over(
         let refused = match response {
             Ok(response) if response.succeeded() => return Ok(()),
             Ok(_gone) => return Err(Disconnect::Ended),
-            Err(Failure::Full) if pogo_core::mutant::planted("full etcd ends a stay") => {
+            Err(Failure::Full) if pogo_core::mutant::is_mutated("full etcd ends a stay") => {
                 return Err(Disconnect::Ended);
             }
             Err(refused @ (Failure::Full | Failure::Refused(_))) => refused,

@@ -71,7 +71,7 @@ fn in_sequence(reply: Value, after: i64) -> Result<Option<Vec<Entry>>, Failure> 
         let number =
             id.split('-').next().and_then(|number| number.parse().ok()).unwrap_or_default();
         if number != after + 1 + i64::try_from(entries.len()).unwrap_or(i64::MAX)
-            && !pogo_core::mutant::planted("gap in the log is passed over")
+            && !pogo_core::mutant::is_mutated("gap in the log is passed over")
         {
             return Ok(None);
         }

@@ -80,7 +80,7 @@ pub(crate) async fn is_intact(
     memory: &RetainedState,
 ) -> Result<bool, Failure> {
     let state = StoreState::at(connection, keys, memory).await?;
-    let is_older = state.is_older && !pogo_core::mutant::planted("replica is taken to know all");
+    let is_older = state.is_older && !pogo_core::mutant::is_mutated("replica is taken to know all");
     Ok(state.life == Some(entered.life) && !is_older)
 }
 

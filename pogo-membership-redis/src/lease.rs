@@ -53,7 +53,7 @@ pub(crate) async fn keep_alive(
             Ok(heartbeat) => heartbeat,
             Err(failure) => return failure,
         };
-        if shared.oom.is_full() && !pogo_core::mutant::planted("full Redis is full for ever") {
+        if shared.oom.is_full() && !pogo_core::mutant::is_mutated("full Redis is full for ever") {
             // Probe with an empty append. It changes nothing but fails while the server is out of
             // memory.
             let key = shared.keys.last(&shared.me.name);

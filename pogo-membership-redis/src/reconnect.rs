@@ -31,7 +31,7 @@ pub(crate) async fn run(
 ) {
     tokio::select! {
         () = maintain(&shared, feed, connection, mark) => {}
-        never = renew_as_fallback(&shared), if !pogo_core::mutant::planted("no stand-in on Redis") => match never {},
+        never = renew_as_fallback(&shared), if !pogo_core::mutant::is_mutated("no stand-in on Redis") => match never {},
     }
 }
 

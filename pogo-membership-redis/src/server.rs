@@ -59,7 +59,7 @@ impl Server {
             }
         }
         if let Some(policy) = field("maxmemory_policy").filter(|policy| *policy != "noeviction")
-            && !pogo_core::mutant::planted("server that evicts is taken")
+            && !pogo_core::mutant::is_mutated("server that evicts is taken")
         {
             return Err(misconfigured(format!(
                 "the server evicts keys when its memory is full (maxmemory-policy {policy}), which can delete members \

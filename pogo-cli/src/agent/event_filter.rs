@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use pogo::{ChildId, ChildInfo, Event, MemberName, Status};
-use pogo_core::runtime::{Sieve, Snapshot};
+use pogo_core::runtime::{EventFilter, Snapshot};
 
 #[derive(Debug, Default)]
-pub(super) struct EventFilter {
+pub(super) struct LogFilter {
     /// Children quarantined on their current member. All of their events pass the filter.
     quarantined: BTreeMap<ChildId, Option<MemberName>>,
 }
 
-impl EventFilter {
+impl LogFilter {
     /// Records a child's new state and returns whether the logger needs the event.
     fn take(&mut self, child: &ChildInfo) -> bool {
         if let Status::Quarantined { .. } = child.status {
@@ -27,7 +27,7 @@ impl EventFilter {
     }
 }
 
-impl Sieve for EventFilter {
+impl EventFilter for LogFilter {
     fn begin(&mut self, snapshot: &Snapshot) {
         self.quarantined.clear();
         for child in &snapshot.children {
@@ -70,13 +70,13 @@ mod tests {
             Event::RunStarted { id: id.clone(), run: RunId::new(1), attempt: 1 },
             child("m", "running"),
         ];
-        let mut sieve = EventFilter::default();
+        let mut filter = LogFilter::default();
         for end in [child("n", "starting"), Event::ChildGone { id }] {
-            assert!(sieve.passes(&child("m", "backoff")));
-            assert!(!routine.iter().any(|it| sieve.passes(it)));
-            assert!(sieve.passes(&child("m", "quarantined")));
-            assert!(routine.iter().all(|it| sieve.passes(it)));
-            assert_eq!([sieve.passes(&end), sieve.passes(&end)], [true, false]);
+            assert!(filter.passes(&child("m", "backoff")));
+            assert!(!routine.iter().any(|it| filter.passes(it)));
+            assert!(filter.passes(&child("m", "quarantined")));
+            assert!(routine.iter().all(|it| filter.passes(it)));
+            assert_eq!([filter.passes(&end), filter.passes(&end)], [true, false]);
         }
     }
 }

@@ -14,7 +14,7 @@ use pogo::{
 };
 use tokio::time::{Instant, sleep_until};
 
-use super::{event_filter::EventFilter, log::TARGET};
+use super::{event_filter::LogFilter, log::TARGET};
 
 /// Maximum number of similar messages logged individually per [`WINDOW`].
 const BURST: usize = 10;
@@ -29,7 +29,7 @@ const MAX_REASON_CHARS: usize = 500;
 
 /// Logs notable events until the supervisor stops.
 pub(super) async fn follow(events: Events) {
-    let mut events = events.through(EventFilter::default());
+    let mut events = events.through(LogFilter::default());
     let mut logger = EventLogger::default();
     loop {
         let due = logger.failures.due().into_iter().chain(logger.quarantines.due()).min();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo::{DrainOutcome, Drained, Event, EventItem, MemberStatus, MemberView, Supervisor};
-use pogo_core::runtime::Sieve;
+use pogo_core::runtime::EventFilter;
 
 use super::shutdown::ShutdownSignal;
 
@@ -103,7 +103,7 @@ fn drains(member: &MemberView) -> bool {
 #[derive(Debug)]
 struct Drain;
 
-impl Sieve for Drain {
+impl EventFilter for Drain {
     fn passes(&mut self, event: &Event) -> bool {
         matches!(event, Event::Member(member) if drains(member))
     }

@@ -29,7 +29,7 @@ impl Node {
                     return violation(format!("{id}: a strict run without a claim"));
                 }
             }
-            if child.detail().claim.needs_release() && !self.rests_on_its_claim(child) {
+            if child.detail().claim.needs_release() && !self.needs_claim(child) {
                 return violation(format!("{id}: a claim is held without a strict instance"));
             }
             if child.detail().wanted_here != self.moves.wants(id) {

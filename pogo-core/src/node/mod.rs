@@ -32,9 +32,9 @@ pub mod output;
 pub mod request;
 
 mod claim;
+mod cluster;
 mod decision;
 mod invariants;
-mod picture;
 mod requests;
 mod runs;
 mod session;
@@ -45,8 +45,9 @@ mod wire;
 use std::{collections::VecDeque, time::Duration};
 
 #[cfg(feature = "runtime")]
-pub(crate) use self::picture::http_text;
+pub(crate) use self::cluster::http_text;
 pub use self::{
+    cluster::Only,
     config::{Config, RestartPolicy},
     decision::{is_long_enough_a_lease, lease_margin},
     event::{Event, StopReason},
@@ -56,7 +57,6 @@ pub use self::{
         Status, View,
     },
     output::{Output, StartChild},
-    picture::Only,
     request::{
         DrainReport, Drained, Reply, Request, RequestError, StartChildError, StartMode, Started,
         Terminated,
@@ -64,8 +64,8 @@ pub use self::{
     requests::Inspect,
 };
 use self::{
-    decision::{Gates, Losses, Moves, Tenure},
-    picture::{Children, Members},
+    cluster::{Children, Members},
+    decision::{Gates, LostMembers, Moves, Validity},
     requests::{Departure, Requests},
     session::{Outbox, Publisher, Session},
     timers::{Timer, Timers},
@@ -96,11 +96,11 @@ pub struct Node {
     requests: Requests,
     departure: Departure,
     timers: Timers,
-    tenure: Tenure,
-    losses: Losses,
+    validity: Validity,
+    losses: LostMembers,
     last_run: RunId,
     /// The start conditions that subscribers were last notified of.
-    told_gates: Gates,
+    notified_gates: Gates,
     outputs: VecDeque<Output>,
 }
 
@@ -134,10 +134,10 @@ impl Node {
             requests: Requests::default(),
             departure: Departure::default(),
             timers,
-            tenure: Tenure::default(),
-            losses: Losses::default(),
+            validity: Validity::default(),
+            losses: LostMembers::default(),
             last_run: RunId::default(),
-            told_gates: Gates::default(),
+            notified_gates: Gates::default(),
             outputs: VecDeque::new(),
         }
     }
@@ -146,7 +146,7 @@ impl Node {
     pub fn handle(&mut self, now: Now, input: Input) {
         // Queue unpolled change events now, so that they show the state before this input.
         while let Some(change) = self.next_change() {
-            self.tell(change);
+            self.emit_event(change);
         }
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
         self.fire_timers();
@@ -160,7 +160,7 @@ impl Node {
             Input::ChildReady { child, run, endpoint } => self.on_ready(&child, run, endpoint),
             Input::ChildFound { child, run, finding } => self.on_finding(&child, run, finding),
             Input::ChildKeeps { child, run, number, state } => {
-                self.on_keep(&child, run, number, state);
+                self.on_checkpoint(&child, run, number, state);
             }
             Input::ChildUsesState { child, run, usage } => self.on_state_usage(&child, run, usage),
             Input::ChildExited { child, run, end } => self.on_exited(&child, run, end),
@@ -194,14 +194,14 @@ impl Node {
         self.outputs.push_back(output);
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit_event(&mut self, event: Event) {
         self.emit(Output::Event(event));
     }
 
     /// Reports an impossible state. The caller continues with a safe fallback.
     fn bug(&mut self, what: &str) {
         debug_assert!(false, "{what}");
-        self.tell(Event::Bug { what: what.to_owned() });
+        self.emit_event(Event::Bug { what: what.to_owned() });
     }
 
     fn fire_timers(&mut self) {
@@ -216,7 +216,7 @@ impl Node {
                 }
                 Timer::Child(id) => self.on_child_due(&id),
                 Timer::Request(request) => self.on_request_due(request),
-                Timer::Tenure => self.on_tenure_due(),
+                Timer::Validity => self.on_validity_due(),
                 Timer::Moves => self.on_moves_due(),
                 Timer::Leaving => self.on_departure_due(),
             }
@@ -224,7 +224,7 @@ impl Node {
     }
 
     fn on_sync(&mut self) {
-        let each = if crate::mutant::planted("looks again and again") { 500 } else { 1 };
+        let each = if crate::mutant::is_mutated("looks again and again") { 500 } else { 1 };
         // A zero interval would fire in an endless loop.
         let pause = (self.config.sync_interval / each).max(Duration::from_millis(1));
         self.timers.arm(Timer::Sync, self.now.mono + pause);

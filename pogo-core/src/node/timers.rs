@@ -22,7 +22,7 @@ pub(super) enum Timer {
     Request(RequestId),
     /// Reads the lease and probe results, because a run's deadline is due or a start is waiting
     /// (R16, R17).
-    Tenure,
+    Validity,
     /// Lets queued moves begin if the current batch is slow (R7).
     Moves,
     /// Times out a drain, the final state writes or the leave request.

@@ -10,11 +10,11 @@ use std::{
 
 use tokio::{sync::watch, task::coop::consume_budget};
 
-use super::sieve::SharedSieve;
+use super::filter::SharedFilter;
 use crate::node::Event;
 
 /// Minimum capacity of a reader's queue, in events.
-const KEPT: usize = 4096;
+const MIN_CAPACITY: usize = 4096;
 /// Maximum number of events in a batch.
 const BATCH: usize = 256;
 
@@ -31,14 +31,14 @@ struct Backlog {
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     unsent: Vec<Event>,
-    readers: Vec<Tap>,
+    readers: Vec<Subscriber>,
 }
 
 /// The writer's handle to one reader.
 #[derive(Debug)]
-struct Tap {
+struct Subscriber {
     backlog: Weak<Mutex<Backlog>>,
-    sieve: Option<SharedSieve>,
+    filter: Option<SharedFilter>,
     sent: watch::Sender<()>,
 }
 
@@ -57,10 +57,10 @@ pub(super) struct Missed(pub(super) u64);
 
 impl Writer {
     /// Creates a reader that receives all unsent and future events.
-    pub(super) fn reader(&mut self, sieve: Option<SharedSieve>) -> Reader {
+    pub(super) fn reader(&mut self, filter: Option<SharedFilter>) -> Reader {
         let (backlog, (sender, sent)) = (Arc::default(), watch::channel(()));
-        self.readers.retain(Tap::is_read);
-        self.readers.push(Tap { backlog: Arc::downgrade(&backlog), sieve, sent: sender });
+        self.readers.retain(Subscriber::is_alive);
+        self.readers.push(Subscriber { backlog: Arc::downgrade(&backlog), filter, sent: sender });
         Reader { batch: Arc::default(), taken: 0, backlog, sent }
     }
 
@@ -78,28 +78,29 @@ impl Writer {
         if self.unsent.is_empty() {
             return;
         }
-        self.readers.retain(Tap::is_read);
+        self.readers.retain(Subscriber::is_alive);
         for reader in &self.readers {
-            let Some(mut sieve) = reader.sieve.as_deref().map(lock) else { continue };
-            sieve.see(&self.unsent);
+            let Some(mut filter) = reader.filter.as_deref().map(lock) else { continue };
+            filter.see(&self.unsent);
             let passed: Vec<_> =
-                self.unsent.iter().filter(|it| sieve.passes(it)).cloned().collect();
+                self.unsent.iter().filter(|it| filter.passes(it)).cloned().collect();
             if !passed.is_empty() {
                 reader.send(Arc::new(passed), children);
             }
         }
-        let mut of_all = self.readers.iter().filter(|reader| reader.sieve.is_none()).peekable();
-        if of_all.peek().is_none() {
+        let mut unfiltered =
+            self.readers.iter().filter(|reader| reader.filter.is_none()).peekable();
+        if unfiltered.peek().is_none() {
             return self.unsent.clear();
         }
-        let room = Vec::with_capacity(self.unsent.len());
-        let batch = Arc::new(std::mem::replace(&mut self.unsent, room));
-        of_all.for_each(|reader| reader.send(Arc::clone(&batch), children));
+        let next_batch = Vec::with_capacity(self.unsent.len());
+        let batch = Arc::new(std::mem::replace(&mut self.unsent, next_batch));
+        unfiltered.for_each(|reader| reader.send(Arc::clone(&batch), children));
     }
 }
 
-impl Tap {
-    fn is_read(&self) -> bool {
+impl Subscriber {
+    fn is_alive(&self) -> bool {
         self.backlog.strong_count() > 0
     }
 
@@ -107,7 +108,7 @@ impl Tap {
         let Some(backlog) = self.backlog.upgrade() else { return };
         let mut backlog = lock(&backlog);
         backlog.events = backlog.events.saturating_add(batch.len());
-        backlog.is_dropped |= backlog.events > KEPT.max(children);
+        backlog.is_dropped |= backlog.events > MIN_CAPACITY.max(children);
         if backlog.is_dropped {
             backlog.batches = VecDeque::new();
         } else {
@@ -123,13 +124,13 @@ impl Reader {
     /// dropped and the queue is empty. Cancel safe.
     pub(super) async fn find(
         &mut self,
-        mut is_meant: impl FnMut(&Event) -> bool,
+        mut predicate: impl FnMut(&Event) -> bool,
     ) -> Result<Option<Event>, Missed> {
         loop {
             consume_budget().await;
             while let Some(event) = self.batch.get(self.taken) {
                 self.taken += 1;
-                if is_meant(event) {
+                if predicate(event) {
                     return Ok(Some(event.clone()));
                 }
             }
@@ -159,7 +160,7 @@ pub(super) fn lock<T: ?Sized>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::Sieve;
+    use crate::runtime::EventFilter;
 
     fn event(number: usize) -> Event {
         Event::Bug { what: number.to_string() }
@@ -179,7 +180,7 @@ mod tests {
 
     #[tokio::test]
     async fn reader_within_the_bound_gets_all_in_order_after_the_writer_is_gone() {
-        for (events, children) in [(KEPT, 0), (10_000, 10_000)] {
+        for (events, children) in [(MIN_CAPACITY, 0), (10_000, 10_000)] {
             let mut reader = reader_behind(events, children);
             for number in 0..events {
                 assert_eq!(reader.find(|_| true).await, Ok(Some(event(number))));
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reader_is_shown_each_event_once_and_given_those_that_it_means() {
+    async fn predicate_sees_each_event_once() {
         let (mut reader, mut shown) = (reader_behind(1_000, 0), 0);
         for meant in [Some(event(300)), Some(event(301)), None] {
             let found = reader.find(|it| {
@@ -205,7 +206,7 @@ mod tests {
     #[derive(Debug)]
     struct Only(Event, usize);
 
-    impl Sieve for Only {
+    impl EventFilter for Only {
         fn see(&mut self, events: &[Event]) {
             self.1 += events.len();
         }
@@ -216,31 +217,31 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_sieve_holds_back_neither_wakes_its_reader_nor_is_taken_from_others() {
-        let (mut writer, last) = (Writer::default(), 2 * KEPT);
-        let sieve = Arc::new(Mutex::new(Only(event(last), 0)));
+    async fn filtered_events_wake_only_other_readers() {
+        let (mut writer, last) = (Writer::default(), 2 * MIN_CAPACITY);
+        let filter = Arc::new(Mutex::new(Only(event(last), 0)));
         let mut whole = writer.reader(None);
-        let mut sifted = writer.reader(Some(Arc::<Mutex<Only>>::clone(&sieve)));
+        let mut filtered = writer.reader(Some(Arc::<Mutex<Only>>::clone(&filter)));
         for number in 0..=last {
             writer.push(event(number));
             writer.send(0);
-            assert_eq!(sifted.sent.has_changed().unwrap(), number == last);
+            assert_eq!(filtered.sent.has_changed().unwrap(), number == last);
             assert_eq!(whole.find(|_| true).await, Ok(Some(event(number))));
         }
-        assert_eq!(sifted.find(|_| true).await, Ok(Some(event(last))));
+        assert_eq!(filtered.find(|_| true).await, Ok(Some(event(last))));
 
-        drop(sifted);
+        drop(filtered);
         writer.push(event(0));
         writer.send(0);
         assert_eq!(
-            Arc::into_inner(sieve).map(|it| lock(&it).1),
+            Arc::into_inner(filter).map(|it| lock(&it).1),
             Some(last + 1),
             "it goes with its reader"
         );
     }
 
     #[tokio::test]
-    async fn reader_beyond_the_bound_holds_nothing_and_is_told_the_count() {
+    async fn overflow_frees_the_queue_and_reports_the_count() {
         let mut reader = reader_behind(5_000, 10);
         assert!(lock(&reader.backlog).batches.is_empty());
         assert_eq!(reader.find(|_| true).await, Err(Missed(5_000)));

@@ -9,8 +9,8 @@ use super::{
     supervisor::{Batch, Inner},
 };
 use crate::{
+    capacity::list_for,
     node::{Reply, Request, RequestError, StartChildError, StartMode, Started},
-    room::list_for,
     spec::ChildSpec,
 };
 

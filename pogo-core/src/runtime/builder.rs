@@ -12,7 +12,7 @@ use super::{
     error::StartError,
     kind::{Closure, Kinds, Runnable, Typed},
     launch::{Plan, launch},
-    session::Joining,
+    session::Joiner,
     supervisor::Supervisor,
 };
 use crate::{
@@ -347,9 +347,9 @@ impl<B: Backends> Builder<B> {
             within: self.join_timeout,
             clock: Arc::<SystemClock>::clone(&clock),
         };
-        let joining = Joining { membership: backend.membership, join, seed };
+        let joiner = Joiner { membership: backend.membership, join, seed };
         Ok(Plan {
-            joining,
+            joiner,
             config: self.config,
             kinds,
             children: self.children,
@@ -398,7 +398,7 @@ impl<B: Backends> Builder<B> {
                 .and_then(|()| Ok(child.fits(self.config.exclusivity)?))
                 .map_err(|source| StartError::Child { id: child.id.clone(), source })?;
         }
-        self.config.metadata.kinds = kinds.told();
+        self.config.metadata.kinds = kinds.advertised();
         if let Some(url) = &self.http {
             self.config.metadata.kinds.insert(http_text(url)?);
         }
@@ -423,12 +423,12 @@ impl<B: Backends> Builder<B> {
             Guarantee::BestEffort => self.config.accept_best_effort_claims,
             Guarantee::None => false,
         };
-        let (backend, told) = (membership.name(), membership.capabilities());
+        let (backend, capabilities) = (membership.name(), membership.capabilities());
         let wanted = std::iter::once(self.config.exclusivity)
             .chain(self.children.iter().filter_map(|child| child.exclusivity));
         for exclusivity in wanted {
-            match (exclusivity, told.lease_ttl) {
-                (Exclusivity::Quorum { .. }, ttl) if ttl.is_none() && !told.contacts => {
+            match (exclusivity, capabilities.lease_ttl) {
+                (Exclusivity::Quorum { .. }, ttl) if ttl.is_none() && !capabilities.contacts => {
                     return Err(StartError::QuorumNotOffered { backend });
                 }
                 (Exclusivity::Strict, _) if !enough => {

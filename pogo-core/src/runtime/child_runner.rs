@@ -206,7 +206,7 @@ impl ChildRunner {
 
     /// Returns the pending inputs for the node, in order.
     pub fn take_inputs(&mut self, now: Timestamp) -> Vec<Input> {
-        let mut inputs = self.runs.ring(now);
+        let mut inputs = self.runs.fire_alarms(now);
         let first = self.next.take();
         let rest = std::iter::from_fn(|| self.notices.try_recv().ok());
         for notice in first.into_iter().chain(rest) {

@@ -305,7 +305,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     pub async fn keep(&self, state: &S) -> Result<(), KeepError> {
         let Some(state) = encode(state)? else { return Ok(()) };
         let number = self.run.keep(state);
-        let outcome = self.run.until(|control| control.states().keeping.outcome(number)).await;
+        let outcome = self.run.until(|control| control.states().checkpoints.outcome(number)).await;
         outcome.map_err(|reason| KeepError::Refused { reason })
     }
 }

@@ -19,11 +19,11 @@ use super::{
     clock::SystemClock,
     events::{Observers, Subscription},
     fence::Fence,
-    metrics::{Metrics, Tally},
+    filter::SharedFilter,
+    metrics::{Metrics, MetricsCollector},
     run::Notice,
     runs::Runs,
-    session::{FromSession, Line},
-    sieve::SharedSieve,
+    session::{SessionInput, SessionManager},
     stop_deadline::StopDeadline,
 };
 use crate::{
@@ -42,7 +42,7 @@ use crate::{
 const BURST: Duration = Duration::from_millis(5);
 
 /// Timeout for fetching member addresses. After it, members are listed without addresses.
-const ADDRESSES_WITHIN: Duration = Duration::from_secs(1);
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A message from a supervisor handle to the driver.
 pub(super) enum Command {
@@ -60,7 +60,7 @@ pub(super) enum Command {
     /// their own runtime's clock, which then skips ahead.
     Wake(Duration, oneshot::Sender<()>),
     /// Subscribes to events, starting with a snapshot.
-    Subscribe(Option<SharedSieve>, oneshot::Sender<Subscription>),
+    Subscribe(Option<SharedFilter>, oneshot::Sender<Subscription>),
     /// Watches the status of one child.
     Watch(ChildId, oneshot::Sender<watch::Receiver<Option<ChildInfo>>>),
     /// Opens a stream to the named member, if it exists.
@@ -75,7 +75,7 @@ pub(super) struct Driver {
     pub(super) clock: Arc<SystemClock>,
     pub(super) capabilities: Capabilities,
     pub(super) me: MemberId,
-    pub(super) line: Line,
+    pub(super) sessions: SessionManager,
     pub(super) runs: Runs,
     /// The listener for calls from other members, if the backend supports streams.
     pub(super) listener: Option<Listener>,
@@ -85,7 +85,7 @@ pub(super) struct Driver {
     pub(super) notices: mpsc::UnboundedReceiver<Notice>,
     pub(super) inbox: Inbox,
     pub(super) observers: Observers,
-    pub(super) tally: Tally,
+    pub(super) collector: MetricsCollector,
     pub(super) ready: watch::Sender<bool>,
 }
 
@@ -105,7 +105,7 @@ impl Inbox {
 }
 
 enum Wake {
-    Session(FromSession),
+    Session(SessionInput),
     Notice(Notice),
     Command(Command),
     /// The last handle was dropped.
@@ -121,14 +121,18 @@ impl Driver {
     pub(super) async fn run(mut self) -> watch::Sender<bool> {
         let mut stopped = self.joined();
         while !stopped {
-            stopped = self.ring(self.clock.now().mono)
+            stopped = self.fire_alarms(self.clock.now().mono)
                 || match self.wait().await {
-                    Wake::Session(came) => self.in_a_burst(came, Self::came, Self::on_session),
-                    Wake::Notice(notice) => self.in_a_burst(notice, Self::notice, Self::on_notice),
+                    Wake::Session(session_input) => {
+                        self.process_burst(session_input, Self::session_input, Self::on_session)
+                    }
+                    Wake::Notice(notice) => {
+                        self.process_burst(notice, Self::notice, Self::on_notice)
+                    }
                     Wake::Command(command) => self.on_command(command),
                     Wake::Abandoned => self.handle(Input::Shutdown),
                     Wake::Leave(id) => {
-                        self.line.request(id, MembershipRequest::Leave);
+                        self.sessions.request(id, MembershipRequest::Leave);
                         false
                     }
                     Wake::Timer => false,
@@ -150,7 +154,7 @@ impl Driver {
             }
         };
         tokio::select! {
-            came = self.line.next() => Wake::Session(came),
+            session_input = self.sessions.next() => Wake::Session(session_input),
             Some(notice) = self.notices.recv() => Wake::Notice(notice),
             command = self.inbox.commands.recv(), if self.inbox.open => {
                 self.inbox.open = command.is_some();
@@ -163,9 +167,9 @@ impl Driver {
 
     /// Fires expired timers. Called between inputs, because under load a timer that is recreated
     /// for every wait would never win the `select!`.
-    fn ring(&mut self, now: Timestamp) -> bool {
+    fn fire_alarms(&mut self, now: Timestamp) -> bool {
         let mut stopped = false;
-        for input in self.runs.ring(now) {
+        for input in self.runs.fire_alarms(now) {
             stopped |= self.handle(input);
         }
         if self.node.poll_timeout().is_some_and(|at| at <= now) {
@@ -174,21 +178,21 @@ impl Driver {
         stopped
     }
 
-    fn on_session(&mut self, came: FromSession) -> bool {
-        match came {
-            FromSession::Joined(me) => {
+    fn on_session(&mut self, session_input: SessionInput) -> bool {
+        match session_input {
+            SessionInput::Joined(me) => {
                 self.me = me;
                 self.joined()
             }
-            FromSession::NameTaken => self.handle(Input::NameTaken),
-            FromSession::Event(event) => self.handle(Input::Membership(event)),
-            FromSession::Ended => self.handle(Input::Membership(Event::Evicted)),
-            FromSession::Answer(request, answer) => self.handle(Input::Answer(request, answer)),
+            SessionInput::NameTaken => self.handle(Input::NameTaken),
+            SessionInput::Event(event) => self.handle(Input::Membership(event)),
+            SessionInput::Ended => self.handle(Input::Membership(Event::Evicted)),
+            SessionInput::Answer(request, answer) => self.handle(Input::Answer(request, answer)),
         }
     }
 
     fn joined(&mut self) -> bool {
-        let streams = self.line.presence().and_then(|presence| presence.incoming_streams());
+        let streams = self.sessions.presence().and_then(|presence| presence.incoming_streams());
         let runs = &self.runs;
         self.listener =
             streams.map(|streams| Listener::open(runs.local_runs(), streams, runs.runtime()));
@@ -198,10 +202,10 @@ impl Driver {
 
     /// Processes an input and those queued behind it, then publishes their changes as one batch.
     /// Publishing each change separately would wake every member each time.
-    fn in_a_burst<T>(
+    fn process_burst<T>(
         &mut self,
         first: T,
-        at_hand: fn(&mut Self) -> Option<T>,
+        try_next: fn(&mut Self) -> Option<T>,
         take: fn(&mut Self, T) -> bool,
     ) -> bool {
         let until = self.clock.now().mono + BURST;
@@ -209,8 +213,8 @@ impl Driver {
         let mut stopped = take(self, first);
         while !stopped {
             let now = self.clock.now().mono;
-            stopped = self.ring(now);
-            let next = if stopped || now >= until { None } else { at_hand(self) };
+            stopped = self.fire_alarms(now);
+            let next = if stopped || now >= until { None } else { try_next(self) };
             let Some(next) = next else { break };
             stopped = take(self, next);
         }
@@ -218,8 +222,8 @@ impl Driver {
         stopped || self.handle(Input::Timeout)
     }
 
-    fn came(&mut self) -> Option<FromSession> {
-        self.line.next().now_or_never()
+    fn session_input(&mut self) -> Option<SessionInput> {
+        self.sessions.next().now_or_never()
     }
 
     fn notice(&mut self) -> Option<Notice> {
@@ -243,19 +247,19 @@ impl Driver {
             // Send errors below are ignored: the caller is no longer waiting.
             Command::Members(reply) => {
                 let members = self.node.inspect().members();
-                tokio::spawn(tell_members(members, self.line.presence(), reply));
+                tokio::spawn(reply_with_members(members, self.sessions.presence(), reply));
             }
             Command::Metrics(reply) => {
                 let now = self.clock.now().mono;
-                let mut metrics = self.tally.read(now, self.node.inspect());
-                metrics.backend_requests = self.line.times().clone();
+                let mut metrics = self.collector.read(now, self.node.inspect());
+                metrics.backend_requests = self.sessions.times().clone();
                 drop(reply.send(metrics));
             }
             Command::StopDeadline(spec, reply) => drop(reply.send(self.stop_deadline(&spec))),
             Command::Wake(after, reply) => drop(tokio::spawn(wake(after, reply))),
             Command::Connect(member, reply) => drop(reply.send(self.connect(&member))),
-            Command::Subscribe(sieve, reply) => {
-                drop(reply.send(self.observers.subscribe(sieve, self.node.inspect())));
+            Command::Subscribe(filter, reply) => {
+                drop(reply.send(self.observers.subscribe(filter, self.node.inspect())));
             }
             Command::Watch(id, reply) => {
                 drop(reply.send(self.observers.watch(id, self.node.inspect())));
@@ -265,7 +269,7 @@ impl Driver {
     }
 
     fn stop_deadline(&self, spec: &ChildSpec) -> Option<StopDeadline> {
-        let (stop_at, grace) = self.node.stop_deadline(spec, self.line.contact())?;
+        let (stop_at, grace) = self.node.stop_deadline(spec, self.sessions.contact())?;
         let now = self.clock.now().mono;
         // Zero means that there is no lease or quorum at all. It is not a time to count the grace period from.
         let kill_at = if stop_at == Timestamp::ZERO { stop_at } else { stop_at + grace };
@@ -275,23 +279,23 @@ impl Driver {
     fn connect(&self, member: &MemberName) -> Option<PendingStream> {
         let members = self.node.inspect().members();
         let member = members.into_iter().find(|it| !it.is_me && it.id.name == *member)?;
-        Some(self.line.presence()?.open_stream(&member.id))
+        Some(self.sessions.presence()?.open_stream(&member.id))
     }
 
     /// Starts a run. A strict run is fenced by the lease of the session that holds its claim.
     fn start_child(&mut self, start: StartChild) {
         let ttl = self.capabilities.lease_ttl.filter(|_| start.token.is_some());
         let clock = || Arc::<SystemClock>::clone(&self.clock);
-        let fence = ttl.map(|ttl| Fence::new(self.line.presence(), clock(), ttl));
+        let fence = ttl.map(|ttl| Fence::new(self.sessions.presence(), clock(), ttl));
         self.runs.start(self.me.name.clone(), start, fence);
     }
 
     /// Drains incoming calls and then leaves. Some backends close all connections with the session, which would leave
     /// the outcome of calls in flight unknown.
     fn leave(&mut self, id: RequestId) {
-        self.warn_of_forgotten();
+        self.warn_if_children_are_lost();
         let Some(listener) = self.listener.take() else {
-            return self.line.request(id, MembershipRequest::Leave);
+            return self.sessions.request(id, MembershipRequest::Leave);
         };
         self.leaving.spawn(async move {
             listener.close().await;
@@ -300,7 +304,7 @@ impl Driver {
     }
 
     /// Logs a warning if child specs will be lost when this member leaves.
-    fn warn_of_forgotten(&self) {
+    fn warn_if_children_are_lost(&self) {
         let children = self.node.inspect().forgotten_by_leaving();
         if children > 0 {
             tracing::warn!(
@@ -331,13 +335,13 @@ impl Driver {
     fn execute(&mut self, now: Now, output: Output) -> bool {
         match output {
             Output::Membership(id, MembershipRequest::Leave) => self.leave(id),
-            Output::Membership(id, request) => self.line.request(id, request),
+            Output::Membership(id, request) => self.sessions.request(id, request),
             Output::ReadContact => {
-                let contact = self.line.contact();
+                let contact = self.sessions.contact();
                 return contact.is_some_and(|contact| self.handle(Input::Contact(contact)));
             }
-            Output::ProbeAll(on) => self.line.probe_all(on),
-            Output::Rejoin => self.line.rejoin(),
+            Output::ProbeAll(on) => self.sessions.probe_all(on),
+            Output::Rejoin => self.sessions.rejoin(),
             Output::StartChild(start) => self.start_child(start),
             Output::StopChild { run, reason, shutdown, .. } => {
                 self.runs.stop(now.mono, run, reason, shutdown);
@@ -358,7 +362,7 @@ impl Driver {
                     tracing::warn!(child = %id, %reason, "child state was lost");
                 }
                 self.router.observe(&event);
-                self.tally.note(now.mono, &event, self.node.inspect());
+                self.collector.note(now.mono, &event, self.node.inspect());
                 self.observers.publish(event, self.node.inspect());
             }
             Output::Stopped => return true,
@@ -368,13 +372,13 @@ impl Driver {
 }
 
 /// Fills in the members' addresses and sends the list to the caller.
-async fn tell_members(
+async fn reply_with_members(
     mut members: Vec<MemberView>,
     presence: Option<Arc<dyn Presence>>,
     reply: oneshot::Sender<Vec<MemberView>>,
 ) {
     if let Some(presence) = presence {
-        let addresses = timeout(ADDRESSES_WITHIN, presence.addresses()).await.unwrap_or_default();
+        let addresses = timeout(ADDRESS_TIMEOUT, presence.addresses()).await.unwrap_or_default();
         let addresses: BTreeMap<_, _> = addresses.into_iter().collect();
         for member in &mut members {
             member.address = addresses.get(&member.id.boot).cloned();

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::{
     backlog::{Missed, Reader, Writer, lock},
     driver::Command,
-    sieve::{SharedSieve, Sieve},
+    filter::{EventFilter, SharedFilter},
 };
 use crate::{
     id::ChildId,
@@ -80,7 +80,7 @@ pub(super) struct Subscription {
 #[derive(Debug)]
 pub struct Events {
     commands: mpsc::WeakUnboundedSender<Command>,
-    sieve: Option<SharedSieve>,
+    filter: Option<SharedFilter>,
     state: State,
 }
 
@@ -93,15 +93,15 @@ enum State {
 
 impl Events {
     pub(super) const fn new(commands: mpsc::WeakUnboundedSender<Command>) -> Self {
-        Self { commands, sieve: None, state: State::Idle }
+        Self { commands, filter: None, state: State::Idle }
     }
 
     /// Restarts the stream with a filter that runs on the driver thread. Rejected events neither
     /// wake the reader nor count towards its lag.
     #[doc(hidden)]
     #[must_use]
-    pub fn through(self, sieve: impl Sieve) -> Self {
-        Self { sieve: Some(Arc::new(Mutex::new(sieve))), ..Self::new(self.commands) }
+    pub fn through(self, filter: impl EventFilter) -> Self {
+        Self { filter: Some(Arc::new(Mutex::new(filter))), ..Self::new(self.commands) }
     }
 
     /// Waits for the next item. Returns `None` once the supervisor has stopped.
@@ -118,14 +118,14 @@ impl Events {
     ///
     /// # Cancel safety
     /// This method is cancel safe: no matching event is lost.
-    pub async fn find(&mut self, mut is_meant: impl FnMut(&Event) -> bool) -> Option<EventItem> {
+    pub async fn find(&mut self, mut predicate: impl FnMut(&Event) -> bool) -> Option<EventItem> {
         loop {
             match &mut self.state {
                 State::Idle => {
                     let (reply, asked) = oneshot::channel();
                     self.commands
                         .upgrade()?
-                        .send(Command::Subscribe(self.sieve.clone(), reply))
+                        .send(Command::Subscribe(self.filter.clone(), reply))
                         .ok()?;
                     self.state = State::Asked(asked);
                 }
@@ -134,7 +134,7 @@ impl Events {
                     self.state = State::Live(events);
                     return Some(EventItem::Snapshot(snapshot));
                 }
-                State::Live(events) => match events.find(&mut is_meant).await {
+                State::Live(events) => match events.find(&mut predicate).await {
                     Ok(event) => return event.map(EventItem::Event),
                     Err(Missed(missed)) => {
                         self.state = State::Idle;
@@ -224,7 +224,7 @@ impl Observers {
 
     pub(super) fn subscribe(
         &mut self,
-        sieve: Option<SharedSieve>,
+        filter: Option<SharedFilter>,
         node: Inspect<'_>,
     ) -> Subscription {
         self.flush(node);
@@ -233,10 +233,10 @@ impl Observers {
             children: node.children(Listing::Global),
             health: node.health().clone(),
         };
-        if let Some(sieve) = &sieve {
-            lock(sieve).begin(&snapshot);
+        if let Some(filter) = &filter {
+            lock(filter).begin(&snapshot);
         }
-        Subscription { snapshot, events: self.events.reader(sieve) }
+        Subscription { snapshot, events: self.events.reader(filter) }
     }
 
     pub(super) fn watch(

@@ -141,7 +141,7 @@ mod tests {
     use std::{sync::atomic::AtomicU32, task::Waker};
 
     use super::*;
-    use crate::runtime::tests::hands::Hands;
+    use crate::runtime::tests::manual_clock::ManualClock;
 
     fn seconds(seconds: u64) -> u64 {
         seconds * 1_000_000_000
@@ -149,9 +149,10 @@ mod tests {
 
     #[test]
     fn child_is_not_polled_past_the_deadline_of_its_session() {
-        let hands = Arc::<Hands>::default();
-        hands.lease.store(seconds(10), Ordering::SeqCst);
-        let (presence, clock) = (Arc::<Hands>::clone(&hands), Arc::<Hands>::clone(&hands));
+        let manual_clock = Arc::<ManualClock>::default();
+        manual_clock.lease.store(seconds(10), Ordering::SeqCst);
+        let (presence, clock) =
+            (Arc::<ManualClock>::clone(&manual_clock), Arc::<ManualClock>::clone(&manual_clock));
         let fence = Fence::new(Some(presence), clock, Duration::from_secs(10));
         assert_eq!(fence.valid_for(), Duration::from_secs(9));
         let polls = AtomicU32::new(0);
@@ -162,32 +163,33 @@ mod tests {
         let mut child = Fenced::new(Some(&fence), child);
         let mut poll = || Pin::new(&mut child).poll(&mut Context::from_waker(Waker::noop()));
         assert!(poll().is_pending());
-        hands.now.store(seconds(9) - 1, Ordering::SeqCst);
+        manual_clock.now.store(seconds(9) - 1, Ordering::SeqCst);
         assert!(poll().is_pending());
-        hands.now.store(seconds(9), Ordering::SeqCst);
+        manual_clock.now.store(seconds(9), Ordering::SeqCst);
         assert_eq!(poll(), Poll::Ready(None));
         assert_eq!(polls.load(Ordering::SeqCst), 2);
         // A renewal extends the deadline.
-        hands.lease.store(seconds(12), Ordering::SeqCst);
+        manual_clock.lease.store(seconds(12), Ordering::SeqCst);
         assert!(poll().is_pending());
     }
 
     #[test]
     fn child_of_a_session_that_ended_has_until_its_last_deadline_to_stop() {
-        let hands = Arc::<Hands>::default();
-        hands.lease.store(seconds(10), Ordering::SeqCst);
-        let (presence, clock) = (Arc::<Hands>::clone(&hands), Arc::<Hands>::clone(&hands));
+        let manual_clock = Arc::<ManualClock>::default();
+        manual_clock.lease.store(seconds(10), Ordering::SeqCst);
+        let (presence, clock) =
+            (Arc::<ManualClock>::clone(&manual_clock), Arc::<ManualClock>::clone(&manual_clock));
         let fence = Fence::new(Some(presence), clock, Duration::from_secs(10));
-        hands.lease.store(0, Ordering::SeqCst);
-        hands.now.store(seconds(4), Ordering::SeqCst);
+        manual_clock.lease.store(0, Ordering::SeqCst);
+        manual_clock.now.store(seconds(4), Ordering::SeqCst);
         assert_eq!(fence.valid_for(), Duration::from_secs(5));
-        hands.now.store(seconds(9), Ordering::SeqCst);
+        manual_clock.now.store(seconds(9), Ordering::SeqCst);
         assert!(fence.is_past());
     }
 
     #[test]
     fn strict_child_without_a_session_is_never_polled() {
-        let fence = Fence::new(None, Arc::<Hands>::default(), Duration::from_secs(10));
+        let fence = Fence::new(None, Arc::<ManualClock>::default(), Duration::from_secs(10));
         let mut child = Fenced::new(Some(&fence), std::future::ready(()));
         let polled = Pin::new(&mut child).poll(&mut Context::from_waker(Waker::noop()));
         assert_eq!(polled, Poll::Ready(None));

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_bucket_counts_all_that_took_no_longer() {
+    fn buckets_are_cumulative() {
         let mut times = Histogram::default();
         for time in [Duration::ZERO, Duration::from_millis(1), Duration::from_secs(3600)] {
             times.take(time);

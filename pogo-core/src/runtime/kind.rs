@@ -54,7 +54,7 @@ impl Kinds {
     }
 
     /// Returns the kind names and encoded allow-lists to advertise to other members (R28).
-    pub(super) fn told(&self) -> BTreeSet<Kind> {
+    pub(super) fn advertised(&self) -> BTreeSet<Kind> {
         let limits = self.0.iter().filter_map(|(kind, code)| Some(code.only()?.to_kinds(kind)));
         self.names().cloned().chain(limits.flatten()).collect()
     }

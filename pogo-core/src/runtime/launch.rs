@@ -16,9 +16,9 @@ use super::{
     error::StartError,
     events::Observers,
     kind::Kinds,
-    metrics::Tally,
+    metrics::MetricsCollector,
     runs::Runs,
-    session::{Joining, Line},
+    session::{Joiner, SessionManager},
     supervisor::Inner,
 };
 use crate::{
@@ -31,7 +31,7 @@ use crate::{
 
 /// The validated settings for starting a supervisor.
 pub(super) struct Plan {
-    pub(super) joining: Joining,
+    pub(super) joiner: Joiner,
     pub(super) config: Config,
     pub(super) kinds: Kinds,
     pub(super) children: Vec<ChildSpec>,
@@ -74,7 +74,7 @@ fn drive(plan: Plan, report: Report) {
 
 async fn serve(plan: Plan, mut report: Report) -> Option<watch::Sender<bool>> {
     let joined = tokio::select! {
-        joined = plan.joining.first() => joined,
+        joined = plan.joiner.first() => joined,
         () = report.closed() => return None,
     };
     let (driver, inner) = match joined {
@@ -91,7 +91,7 @@ async fn serve(plan: Plan, mut report: Report) -> Option<watch::Sender<bool>> {
 
 fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     let me = session.me.clone();
-    let (boot, seed) = (plan.joining.join.boot, plan.joining.seed);
+    let (boot, seed) = (plan.joiner.join.boot, plan.joiner.seed);
     let (command_sender, commands) = mpsc::unbounded_channel();
     let (notice_sender, notices) = mpsc::unbounded_channel();
     let (ready_sender, ready) = watch::channel(false);
@@ -108,9 +108,9 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
     let driver = Driver {
         node: Node::new(plan.config, boot, seed, plan.clock.now()),
         clock: plan.clock,
-        capabilities: plan.joining.membership.capabilities(),
+        capabilities: plan.joiner.membership.capabilities(),
         me,
-        line: Line::new(plan.joining, session),
+        sessions: SessionManager::new(plan.joiner, session),
         runs,
         listener: None,
         router: Arc::clone(&router),
@@ -118,7 +118,7 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         notices,
         inbox: Inbox::new(commands),
         observers: Observers::new(),
-        tally: Tally::default(),
+        collector: MetricsCollector::default(),
         ready: ready_sender,
     };
     (driver, Inner { commands: command_sender, ready, kinds: plan.kinds, router })

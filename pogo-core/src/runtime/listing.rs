@@ -216,7 +216,7 @@ impl<B> Supervisor<B> {
         }
     }
 
-    /// Runs a closure on the driver thread, to read data collected by a [`Sieve`](super::Sieve).
+    /// Runs a closure on the driver thread, to read data collected by a [`EventFilter`](super::Sieve).
     /// Locking that data from another thread could block the driver. The closure must not block or
     /// panic.
     ///

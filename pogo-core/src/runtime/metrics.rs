@@ -13,9 +13,9 @@ use crate::{
 };
 
 /// How long a failed member counts as missing.
-const MISSED_FOR: Duration = Duration::from_secs(60 * 60);
+const MISSING_FOR: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of missing members tracked. The oldest are dropped first.
-const MOST_MISSED: usize = 256;
+const MAX_MISSING: usize = 256;
 
 /// A snapshot of a member's metrics. `Display` writes the Prometheus text format. Counters start at
 /// zero when the supervisor starts.
@@ -56,18 +56,18 @@ pub struct Metrics {
 
 /// Collects metrics from the node's events.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct MetricsCollector {
     /// The counters and histograms. Gauges are computed on each read.
     counted: Metrics,
     /// The failure time of each member that has not returned.
     missing: BTreeMap<MemberName, Timestamp>,
     /// The time at which each previously running child stopped running.
-    away: FxHashMap<ChildId, Timestamp>,
+    down_since: FxHashMap<ChildId, Timestamp>,
     /// The time at which each superseded local instance began to overlap with another.
     beside: BTreeMap<ChildId, Timestamp>,
 }
 
-impl Tally {
+impl MetricsCollector {
     pub(super) fn note(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
         self.note_times(now, event, node);
         let counted = &mut self.counted;
@@ -77,8 +77,8 @@ impl Tally {
         } else if let Event::RunStopping { reason: StopReason::Moving { .. }, .. } = event {
             counted.moves_away += 1;
         } else if let Event::RunExited { reason, .. } = event {
-            let is_well = *reason == ExitReason::Normal;
-            *(if is_well { &mut counted.runs_ended } else { &mut counted.runs_failed }) += 1;
+            let is_normal = *reason == ExitReason::Normal;
+            *(if is_normal { &mut counted.runs_ended } else { &mut counted.runs_failed }) += 1;
         } else if let Event::Superseded { .. } = event {
             counted.superseded += 1;
         } else if let Event::Member(member) = event {
@@ -94,15 +94,15 @@ impl Tally {
             if child.status != Status::Running {
                 // The wait before a child's first run is not downtime.
                 if node.has_run(&child.id) {
-                    self.away.entry(child.id.clone()).or_insert(now);
+                    self.down_since.entry(child.id.clone()).or_insert(now);
                 }
-            } else if let Some(since) = self.away.remove(&child.id)
+            } else if let Some(since) = self.down_since.remove(&child.id)
                 && child.member.as_ref() == node.me().map(|me| &me.name)
             {
                 self.counted.gaps.take(now.since(since));
             }
         } else if let Event::ChildGone { id } = event {
-            self.away.remove(id);
+            self.down_since.remove(id);
         } else if let Event::Superseded { id, .. } = event {
             if let Some(since) = node.beside(id) {
                 self.beside.insert(id.clone(), since);
@@ -116,7 +116,7 @@ impl Tally {
 
     fn miss(&mut self, now: Timestamp, name: MemberName) {
         self.missing.insert(name, now);
-        if self.missing.len() > MOST_MISSED {
+        if self.missing.len() > MAX_MISSING {
             let first = self.missing.iter().min_by_key(|(_, since)| **since);
             if let Some(name) = first.map(|(name, _)| name.clone()) {
                 self.missing.remove(&name);
@@ -130,7 +130,7 @@ impl Tally {
         // A new incarnation may have joined before the old one was declared failed.
         let is_here = |name: &MemberName| seen.iter().any(|member| member.id.name == *name);
         let is_missing = |(name, since): &(&MemberName, &Timestamp)| {
-            now.since(**since) <= MISSED_FOR && !is_here(name)
+            now.since(**since) <= MISSING_FOR && !is_here(name)
         };
         let statuses = [MemberStatus::Joining, MemberStatus::Active, MemberStatus::Draining];
         let mut members: BTreeMap<_, _> = statuses.map(|status| (of_member(status), 0)).into();

@@ -25,6 +25,7 @@ mod driver;
 mod error;
 mod events;
 mod fence;
+mod filter;
 mod gate;
 mod histogram;
 mod kind;
@@ -34,7 +35,6 @@ mod metrics;
 mod run;
 mod runs;
 mod session;
-mod sieve;
 mod stop_deadline;
 mod supervisor;
 #[cfg(test)]
@@ -43,7 +43,7 @@ mod tests;
 #[doc(hidden)]
 pub use self::calls::{ClusterView as Lookout, fuzz, fuzz as laws};
 #[doc(hidden)]
-pub use self::sieve::Sieve;
+pub use self::filter::{EventFilter, EventFilter as Sieve};
 /// Used by a [`Builder`] to open a backend from a URL.
 pub use crate::backend::{
     Backend, BackendError, BackendUrl, Backends, MemoryOnly, Naming, percent_decode,

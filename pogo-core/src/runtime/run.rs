@@ -48,9 +48,9 @@ pub(super) enum Notice {
     /// The child is ready, with an optional endpoint.
     Ready(RunId, Option<String>),
     /// The child published an application-defined status.
-    Found(RunId, Finding),
+    Status(RunId, Finding),
     /// The child requested a checkpoint, with a sequence number.
-    Keeps(RunId, u64, Bytes),
+    Checkpoint(RunId, u64, Bytes),
     /// How the child uses its state.
     UsesState(RunId, StateUsage),
     /// The child's future has ended, and the tasks that it spawned are being aborted.
@@ -134,12 +134,12 @@ pub(super) struct States {
     pub(super) handover_failed: bool,
     /// Whether the child has called `absorbed`.
     merges: bool,
-    pub(super) keeping: Keeping,
+    pub(super) checkpoints: Checkpoints,
 }
 
 /// Tracks the results of a run's checkpoint requests.
 #[derive(Debug, Default)]
-pub(super) struct Keeping {
+pub(super) struct Checkpoints {
     /// The sequence number of the latest request.
     last: u64,
     /// The highest sequence number that was stored.
@@ -148,7 +148,7 @@ pub(super) struct Keeping {
     refused: Option<(u64, String)>,
 }
 
-impl Keeping {
+impl Checkpoints {
     /// Returns the result of checkpoint `number`, or `None` while it is pending.
     pub(super) fn outcome(&self, number: u64) -> Option<Result<(), String>> {
         if self.kept >= number {
@@ -204,7 +204,7 @@ impl Run {
 
     /// Returns whether the run may still reply to calls: it has not exited and, if strict, its
     /// lease is valid.
-    pub(super) fn may_speak(&self) -> bool {
+    pub(super) fn may_reply(&self) -> bool {
         !self.is_over() && !self.fence.as_ref().is_some_and(Fence::is_past)
     }
 
@@ -214,7 +214,7 @@ impl Run {
     }
 
     /// Updates the control state and wakes the run.
-    pub(super) fn tell(&self, change: impl FnOnce(&mut Control)) {
+    pub(super) fn update(&self, change: impl FnOnce(&mut Control)) {
         let task = {
             let mut control = self.control();
             change(&mut control);
@@ -282,7 +282,7 @@ impl Run {
     }
 
     pub(super) fn found(&self, finding: Finding) {
-        self.notify(Notice::Found(self.start.run, finding));
+        self.notify(Notice::Status(self.start.run, finding));
     }
 
     /// Requests a checkpoint and returns its sequence number.
@@ -292,11 +292,11 @@ impl Run {
         if let Some(handed_over) = &mut control.states().handed_over {
             handed_over.clone_from(&state);
         }
-        let keeping = &mut control.states().keeping;
-        keeping.last += 1;
-        let number = keeping.last;
+        let checkpoints = &mut control.states().checkpoints;
+        checkpoints.last += 1;
+        let number = checkpoints.last;
         // Send while holding the lock, so that sequence numbers arrive in order.
-        self.notify(Notice::Keeps(self.start.run, number, state));
+        self.notify(Notice::Checkpoint(self.start.run, number, state));
         number
     }
 

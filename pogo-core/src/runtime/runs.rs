@@ -35,7 +35,7 @@ use crate::{
 const STUCK_AFTER: Duration = Duration::from_secs(1);
 
 /// Maximum number of runs spawned in one batch.
-const TOGETHER: usize = 128;
+const SPAWN_BATCH: usize = 128;
 
 /// The runs that have not exited.
 #[derive(Debug)]
@@ -123,7 +123,7 @@ impl Runs {
         self.registry.begin(Arc::clone(&run));
         self.prepared.push(run.prepare(code));
         self.live.insert(id, Live { run, alarm: None, stops_until: Timestamp::MAX });
-        if self.prepared.len() >= TOGETHER {
+        if self.prepared.len() >= SPAWN_BATCH {
             self.launch();
         }
     }
@@ -149,7 +149,7 @@ impl Runs {
         shutdown: Shutdown,
     ) {
         let Some(live) = self.live.get_mut(&id) else { return };
-        live.run.tell(|control| {
+        live.run.update(|control| {
             control.stop.get_or_insert(reason);
         });
         match shutdown {
@@ -173,14 +173,14 @@ impl Runs {
     /// Delivers the state of a superseded instance to a run.
     pub(super) fn absorb(&self, id: RunId, state: Bytes) {
         if let Some(live) = self.live.get(&id) {
-            live.run.tell(|control| control.states().absorbed.push_back(state));
+            live.run.update(|control| control.states().absorbed.push_back(state));
         }
     }
 
     /// Delivers the result of a checkpoint request to a run.
     pub(super) fn kept(&self, id: RunId, number: u64, refusal: Option<String>) {
         if let Some(live) = self.live.get(&id) {
-            live.run.tell(|control| control.states().keeping.answer(number, refusal));
+            live.run.update(|control| control.states().checkpoints.answer(number, refusal));
         }
     }
 
@@ -191,11 +191,11 @@ impl Runs {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildReady { child, run, endpoint })
             }
-            Notice::Found(run, finding) => {
+            Notice::Status(run, finding) => {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildFound { child, run, finding })
             }
-            Notice::Keeps(run, number, state) => {
+            Notice::Checkpoint(run, number, state) => {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildKeeps { child, run, number, state })
             }
@@ -204,8 +204,8 @@ impl Runs {
                 Some(Input::ChildUsesState { child, run, usage })
             }
             Notice::Ending(run) => {
-                let patience = self.live.get(&run)?.patience(now);
-                self.set_alarm(run, now + patience, Alarm::Stuck);
+                let stuck_timeout = self.live.get(&run)?.stuck_timeout(now);
+                self.set_alarm(run, now + stuck_timeout, Alarm::Stuck);
                 None
             }
             Notice::Exited(run, end) => {
@@ -225,7 +225,7 @@ impl Runs {
     }
 
     /// Fires expired timers and returns the resulting node inputs.
-    pub(super) fn ring(&mut self, now: Timestamp) -> Vec<Input> {
+    pub(super) fn fire_alarms(&mut self, now: Timestamp) -> Vec<Input> {
         let mut stuck = Vec::new();
         while let Some(&(_, run)) = self.alarms.first().filter(|(at, _)| *at <= now) {
             self.alarms.pop_first();
@@ -251,9 +251,9 @@ impl Runs {
         if live.run.control().abort {
             return;
         }
-        live.run.tell(|control| control.abort = true);
-        let patience = live.patience(now);
-        self.set_alarm(id, now + patience, Alarm::Stuck);
+        live.run.update(|control| control.abort = true);
+        let stuck_timeout = live.stuck_timeout(now);
+        self.set_alarm(id, now + stuck_timeout, Alarm::Stuck);
     }
 
     /// Enforces `abort_past_deadline` for a stuck run. If the deadline is still ahead, sets a timer
@@ -296,7 +296,7 @@ impl Live {
     }
 
     /// Returns how long an aborted or ended run may take to exit before it counts as stuck.
-    fn patience(&self, now: Timestamp) -> Duration {
+    fn stuck_timeout(&self, now: Timestamp) -> Duration {
         let fence = self.run.fence.as_ref();
         fence.map_or(STUCK_AFTER, |fence| fence.deadline().since(now).clamp(KILL, STUCK_AFTER))
     }
@@ -306,7 +306,7 @@ impl Drop for Runs {
     /// Aborts all runs, so that none continues unsupervised.
     fn drop(&mut self) {
         for live in self.live.values() {
-            live.run.tell(|control| control.abort = true);
+            live.run.update(|control| control.abort = true);
             // Callers share this table. A strict run left in it would keep the session's lease
             // alive.
             self.registry.end(&live.run);

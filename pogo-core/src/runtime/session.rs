@@ -33,13 +33,13 @@ const MARGIN: Duration = Duration::from_secs(1);
 
 /// The backend and parameters used to join and rejoin.
 #[derive(Debug, Clone)]
-pub(super) struct Joining {
+pub(super) struct Joiner {
     pub(super) membership: Arc<dyn Membership>,
     pub(super) join: Join,
     pub(super) seed: u64,
 }
 
-impl Joining {
+impl Joiner {
     /// Joins for the first time, retrying transient errors until the join timeout.
     pub(super) async fn first(&self) -> Result<Session, StartError> {
         let mut last = None;
@@ -53,7 +53,7 @@ impl Joining {
                 sleep(backoff.next_delay(self.seed)).await;
             }
         };
-        let joined = self.patiently(self.join.within, tries).await;
+        let joined = self.with_join_timeout(self.join.within, tries).await;
         let backend = self.membership.name();
         match joined {
             Some(outcome) => outcome.map_err(|source| StartError::Join { backend, source }),
@@ -63,7 +63,11 @@ impl Joining {
 
     /// Applies the join timeout plus a margin, because a backend may form a new cluster just as the
     /// timeout expires. There is no timeout if the backend is configured to wait for other members.
-    async fn patiently<T>(&self, within: Duration, join: impl Future<Output = T>) -> Option<T> {
+    async fn with_join_timeout<T>(
+        &self,
+        within: Duration,
+        join: impl Future<Output = T>,
+    ) -> Option<T> {
         if self.membership.waits_for_others() {
             return Some(join.await);
         }
@@ -81,16 +85,16 @@ impl Joining {
         // expire.
         let lease = self.membership.capabilities().lease_ttl.unwrap_or_default();
         let within = self.join.within.max(lease);
-        let mut is_told = false;
+        let mut is_reported = false;
         let mut backoff = Self::backoff();
         loop {
-            match self.patiently(within, self.membership.join(self.join.clone())).await {
+            match self.with_join_timeout(within, self.membership.join(self.join.clone())).await {
                 Some(Ok(session)) => {
                     drop(former);
                     return session;
                 }
                 Some(Err(MembershipError::NameTaken { name })) => {
-                    if !std::mem::replace(&mut is_told, true) {
+                    if !std::mem::replace(&mut is_reported, true) {
                         tracing::warn!(
                             target: LOG,
                             backend,
@@ -125,7 +129,7 @@ impl Joining {
 
 /// An event or response from the backend session.
 #[derive(Debug)]
-pub(super) enum FromSession {
+pub(super) enum SessionInput {
     /// A new session began.
     Joined(MemberId),
     /// Rejoining is blocked because another member has this name.
@@ -139,8 +143,8 @@ pub(super) enum FromSession {
 }
 
 /// The current session or rejoin attempt, with its pending requests.
-pub(super) struct Line {
-    joining: Joining,
+pub(super) struct SessionManager {
+    joiner: Joiner,
     state: State,
     running: FuturesUnordered<BoxFuture<'static, (RequestId, Answer)>>,
     /// The start time of each pending request.
@@ -156,7 +160,7 @@ pub(super) struct Line {
 
 enum State {
     Joined(Session),
-    Joining {
+    Rejoining {
         join: BoxFuture<'static, Session>,
         name_taken: Arc<Notify>,
     },
@@ -164,10 +168,10 @@ enum State {
     Ended,
 }
 
-impl Line {
-    pub(super) fn new(joining: Joining, session: Session) -> Self {
+impl SessionManager {
+    pub(super) fn new(joiner: Joiner, session: Session) -> Self {
         Self {
-            joining,
+            joiner,
             state: State::Joined(session),
             running: FuturesUnordered::new(),
             open: BTreeMap::new(),
@@ -182,20 +186,20 @@ impl Line {
     ///
     /// # Cancel safety
     /// This method is cancel safe.
-    pub(super) async fn next(&mut self) -> FromSession {
+    pub(super) async fn next(&mut self) -> SessionInput {
         if let Some(request) = self.failed.pop_front() {
-            return FromSession::Answer(request, Answer::Failed(MembershipError::SessionEnded));
+            return SessionInput::Answer(request, Answer::Failed(MembershipError::SessionEnded));
         }
-        let came = tokio::select! {
-            Some((request, answer)) = self.running.next() => FromSession::Answer(request, answer),
-            came = self.state.next() => came,
+        let session_input = tokio::select! {
+            Some((request, answer)) = self.running.next() => SessionInput::Answer(request, answer),
+            session_input = self.state.next() => session_input,
         };
-        match came {
-            FromSession::Answer(request, _) => self.answered(request),
-            FromSession::Ended => self.end(),
-            FromSession::Joined(_) | FromSession::NameTaken | FromSession::Event(_) => {}
+        match session_input {
+            SessionInput::Answer(request, _) => self.answered(request),
+            SessionInput::Ended => self.end(),
+            SessionInput::Joined(_) | SessionInput::NameTaken | SessionInput::Event(_) => {}
         }
-        came
+        session_input
     }
 
     /// Executes a request of the node.
@@ -245,8 +249,8 @@ impl Line {
         let former = std::mem::replace(&mut self.state, State::Ended);
         self.end();
         let name_taken = Arc::new(Notify::new());
-        let join = self.joining.clone().again(former, Arc::clone(&name_taken)).boxed();
-        self.state = State::Joining { join, name_taken };
+        let join = self.joiner.clone().again(former, Arc::clone(&name_taken)).boxed();
+        self.state = State::Rejoining { join, name_taken };
     }
 
     fn answered(&mut self, request: RequestId) {
@@ -274,20 +278,24 @@ impl Line {
 }
 
 impl State {
-    async fn next(&mut self) -> FromSession {
+    async fn next(&mut self) -> SessionInput {
         let joined = match self {
             Self::Joined(session) => {
-                return session.events.next().await.map_or(FromSession::Ended, FromSession::Event);
+                return session
+                    .events
+                    .next()
+                    .await
+                    .map_or(SessionInput::Ended, SessionInput::Event);
             }
-            Self::Joining { join, name_taken } => tokio::select! {
+            Self::Rejoining { join, name_taken } => tokio::select! {
                 joined = join => joined,
-                () = name_taken.notified() => return FromSession::NameTaken,
+                () = name_taken.notified() => return SessionInput::NameTaken,
             },
             Self::Ended => future::pending().await,
         };
         let me = joined.me.clone();
         *self = Self::Joined(joined);
-        FromSession::Joined(me)
+        SessionInput::Joined(me)
     }
 }
 

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use pogo_core::{
     id::{ChildId, Kind},
     node::{ChildInfo, Event, Listing, PendingReason, Status},
-    runtime::{Batch, ChildContext, EventItem, Events, Sieve, Snapshot, Stopped, WaitError},
+    runtime::{Batch, ChildContext, EventFilter, EventItem, Events, Snapshot, Stopped, WaitError},
     spec::{Exclusivity, Labels},
 };
 use tokio::{sync::mpsc, task::coop};
@@ -84,7 +84,7 @@ async fn lagging_reader_is_told_and_gets_a_new_snapshot() {
 #[derive(Debug)]
 struct RecordingFilter(mpsc::UnboundedSender<EventItem>);
 
-impl Sieve for RecordingFilter {
+impl EventFilter for RecordingFilter {
     fn begin(&mut self, snapshot: &Snapshot) {
         self.0.send(EventItem::Snapshot(snapshot.clone())).unwrap();
     }

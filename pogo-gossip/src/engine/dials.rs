@@ -93,7 +93,7 @@ impl<A: Address> Engine<A> {
             self.dials.flaps.entry(peer).or_insert_with(|| Backoff::new(INITIAL_BACKOFF, longest));
         let is_first = flaps.tries() == 0;
         let pause = flaps.next_delay(random);
-        if is_first || pogo_core::mutant::planted("flapping link is dialled at once") {
+        if is_first || pogo_core::mutant::is_mutated("flapping link is dialled at once") {
             self.link_to(peer);
         } else if let Some(addr) = self.swim.peer(peer).map(|it| it.addr.clone()) {
             self.timers.arm(Timer::Dial(Target::Peer(addr)), self.now.mono + pause);

@@ -83,7 +83,7 @@ impl<A: Address> Engine<A> {
         let (mut dead, mut silent) = (Vec::new(), Vec::new());
         for (link, idle) in self.links.idle_states() {
             idle.tick();
-            if idle.is_timed_out() && !pogo_core::mutant::planted("silent link is kept") {
+            if idle.is_timed_out() && !pogo_core::mutant::is_mutated("silent link is kept") {
                 dead.push(link);
             } else if idle.needs_keepalive(timeout) {
                 silent.push(link);

@@ -15,7 +15,7 @@ impl<A: Address> Engine<A> {
     /// Notes whether the sender of `hello` may belong to a separately formed cluster.
     pub(super) fn detect_cluster_merge(&mut self, hello: &Hello<A>) {
         if self.is_from_other_cluster(hello)
-            && !pogo_core::mutant::planted("clusters meet in silence")
+            && !pogo_core::mutant::is_mutated("clusters meet in silence")
         {
             let alive = hello.peers.iter().filter(|it| it.life < Life::Dead);
             self.view.merges.insert(hello.peer, alive.map(|it| it.addr.clone()).collect());

@@ -45,7 +45,7 @@ impl<A: Address> Engine<A> {
     /// Checks the source address of a peer's datagram to detect a proxy.
     pub(super) fn note_source(&mut self, peer: PeerId, from: &A) {
         match self.swim.peer(peer) {
-            Some(_) if pogo_core::mutant::planted("proxy refuses for its peer") => false,
+            Some(_) if pogo_core::mutant::is_mutated("proxy refuses for its peer") => false,
             Some(held) if held.life < Life::Dead && held.addr != *from => {
                 self.refusals.proxied.insert(peer)
             }
@@ -93,7 +93,7 @@ impl<A: Address> Engine<A> {
             let is_mesh = self.is_mesh();
             let may_know = |it: &PeerId| {
                 *it != peer
-                    && !pogo_core::mutant::planted("nobody is asked about a refusal")
+                    && !pogo_core::mutant::is_mutated("nobody is asked about a refusal")
                     && !requesters.contains(it)
                     && !self.refusals.refused.contains(it)
                     && (is_mesh || self.links.to(*it).is_some())

@@ -125,6 +125,6 @@ impl<A: Address> Engine<A> {
         self.alive().next().is_none()
             || (self.is_mesh()
                 && misses_one()
-                && !pogo_core::mutant::planted("only the lonely look for more"))
+                && !pogo_core::mutant::is_mutated("only the lonely look for more"))
     }
 }

@@ -241,7 +241,7 @@ impl<A: Address> Engine<A> {
     /// immediately and returns `None`.
     fn await_acks(&mut self, waiter: Waiter, payload: Payload) -> Option<u64> {
         let mut missing = self.expected_responders();
-        if pogo_core::mutant::planted("write accepted in one's own hands") {
+        if pogo_core::mutant::is_mutated("write accepted in one's own hands") {
             missing.clear();
         }
         let mut acked = BTreeSet::new();

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use indexmap::{IndexMap, map::Entry};
-use pogo_core::room;
+use pogo_core::capacity;
 use rustc_hash::FxBuildHasher;
 
 use super::{
@@ -146,7 +146,7 @@ impl Replica {
         let mut updates = if from == 0 { self.replace(&arrivals, to) } else { Vec::new() };
         let dropped = updates.len();
         updates.reserve(arrivals.len());
-        self.slots.reserve(room::before_batch(self.slots.len(), arrivals.len()));
+        self.slots.reserve(capacity::before_batch(self.slots.len(), arrivals.len()));
         // In version order, each change is a constant-time append to the log.
         arrivals.sort_by_key(|it| it.number);
         for Arrival { key, number, value, proof } in arrivals {

@@ -31,7 +31,7 @@ impl DeletionMarkers {
     /// Stores a marker for a tombstone that is being collected.
     pub(super) fn add(&mut self, place: KeyHash, version: Version) -> DeletionMarker {
         let marker = DeletionMarker { place: place.bits(), version };
-        if !pogo_core::mutant::planted("tombstone dropped at GC") {
+        if !pogo_core::mutant::is_mutated("tombstone dropped at GC") {
             self.put(marker);
         }
         marker

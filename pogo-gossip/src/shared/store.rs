@@ -9,9 +9,9 @@ use std::{
 
 use bytes::Bytes;
 use pogo_core::{
+    capacity,
     id::Scope,
     record::{Key, Record, Stamp},
-    room,
 };
 use slab::Slab;
 
@@ -131,7 +131,7 @@ impl SharedStore {
 
     /// Reserves capacity for a batch of `records` merges.
     pub(crate) fn reserve(&mut self, records: usize) {
-        self.entries.reserve(room::before_batch(self.len(), records));
+        self.entries.reserve(capacity::before_batch(self.len(), records));
     }
 
     /// Inserts a record under a new key, or restores the key's collected tombstone if that is

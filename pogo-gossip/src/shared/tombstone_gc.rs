@@ -39,7 +39,7 @@ impl SharedStore {
         let seen_by_all =
             known.iter().map(|peer| self.watermarks_for(*peer).mine).min().unwrap_or(u64::MAX);
         let unit =
-            if pogo_core::mutant::planted("tombstone dropped at GC") { 1_000_000 } else { 1 };
+            if pogo_core::mutant::is_mutated("tombstone dropped at GC") { 1_000_000 } else { 1 };
         let age = |hlc: u64| wall.as_millis().saturating_sub(hlc).saturating_mul(unit);
         let gone: Vec<ScopedKey> = self
             .tombstones

@@ -317,7 +317,7 @@ impl<A: Address> Swim<A> {
         }
         match told.life {
             Life::Alive => self.me.refutation = told.refutation,
-            Life::Suspect | Life::Dead if pogo_core::mutant::planted("nobody contradicts") => {}
+            Life::Suspect | Life::Dead if pogo_core::mutant::is_mutated("nobody contradicts") => {}
             Life::Suspect | Life::Dead => {
                 self.me.refutation = told.refutation.saturating_add(1);
                 self.local_health.worsen(1);
@@ -352,7 +352,7 @@ impl<A: Address> Swim<A> {
     /// sender that was isolated will have declared every peer failed.
     fn downgrade_failure(&self, update: Update<A>) -> Update<A> {
         let living = self.peers.get(update.peer).is_some_and(|held| is_living(held.life));
-        let is_doubtful = living && !pogo_core::mutant::planted("who was away is believed");
+        let is_doubtful = living && !pogo_core::mutant::is_mutated("who was away is believed");
         let life =
             if is_doubtful && update.life == Life::Dead { Life::Suspect } else { update.life };
         Update { life, ..update }

@@ -31,7 +31,7 @@ impl Suspicion {
     /// Returns the time until the next step. A second-hand suspicion triggers a probe shortly
     /// before it expires, in case the refutation was lost.
     pub(super) fn duration(&self, timing: &Timing) -> Duration {
-        if pogo_core::mutant::planted("suspicion is death") {
+        if pogo_core::mutant::is_mutated("suspicion is death") {
             return Duration::ZERO;
         }
         let whole = self.evidence.duration(timing);

@@ -33,7 +33,8 @@ impl AddressBook {
     pub(super) fn learn(&mut self, address_record: AddressRecord) -> MergeResult {
         let known = self.places.get(&address_record.peer);
         if known.is_some_and(|it| {
-            it.version >= address_record.version || pogo_core::mutant::planted("first place stays")
+            it.version >= address_record.version
+                || pogo_core::mutant::is_mutated("first place stays")
         }) {
             return MergeResult::Known;
         }
@@ -74,7 +75,7 @@ impl AddressBook {
     pub(super) fn observed_addresses(&self, peer: Identity) -> Vec<Multiaddr> {
         let Some(met) = self.met.get(&peer) else { return Vec::new() };
         let (direct, _) = self.addrs(peer);
-        let is_any = pogo_core::mutant::planted("any address proves a death");
+        let is_any = pogo_core::mutant::is_mutated("any address proves a death");
         direct.into_iter().filter(|addr| is_any || addr.ip_addr() == Some(*met)).collect()
     }
 }

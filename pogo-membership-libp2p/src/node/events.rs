@@ -145,7 +145,7 @@ impl Node {
         let links = self.links.iter().map(|(link, open)| (*link, open.peer));
         let links: Vec<(LinkId, Identity)> = links.collect();
         for (link, peer) in links {
-            if !self.admits(peer) && !pogo_core::mutant::planted("who is off the list stays") {
+            if !self.admits(peer) && !pogo_core::mutant::is_mutated("who is off the list stays") {
                 tracing::warn!(target: LOG, %peer, "a peer is no longer on the allow-list");
                 self.on_link_failed(link);
             }

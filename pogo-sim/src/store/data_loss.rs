@@ -4,7 +4,7 @@
 //! etcd's `--bump-revision` shows neither. Only clients that miss a change they wrote or saw can
 //! detect it.
 
-use pogo_core::{mutant::planted, time::Timestamp};
+use pogo_core::{mutant::is_mutated, time::Timestamp};
 
 use super::server::{Backup, Server};
 
@@ -46,7 +46,7 @@ impl Server {
         let is_kept = |end: &CommitId| {
             let is_there = commit_id.revision <= end.revision;
             commit_id.generation == end.generation
-                && (is_there || planted("restored store above is not noticed"))
+                && (is_there || is_mutated("restored store above is not noticed"))
         };
         commit_id.generation == self.generation || self.past.iter().any(is_kept)
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pogo_core::{
     id::MemberName,
     membership::{DownReason, Event, Health},
-    mutant::planted,
+    mutant::is_mutated,
     time::Timestamp,
 };
 
@@ -59,7 +59,7 @@ impl StoreModel {
         let back = at + client.sampler.one_way(&timing);
         let is_hanging = self.faults.is_hanging(session);
         self.reached.unconfirmed |= is_hanging;
-        if is_hanging && !planted("renewal counts without its confirmation") {
+        if is_hanging && !is_mutated("renewal counts without its confirmation") {
             // A hung server acknowledges without extending the lease, and the confirming read
             // hangs.
             let there = client.sampler.one_way(&timing);

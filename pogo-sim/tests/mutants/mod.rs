@@ -137,7 +137,7 @@ fn collect(dir: &Path, planted: &mut BTreeSet<String>) {
         if path.is_dir() {
             collect(&path, planted);
         } else if let Ok(text) = fs::read_to_string(&path) {
-            let names = text.split("planted(\"").skip(1);
+            let names = text.split("is_mutated(\"").skip(1);
             planted.extend(names.filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())));
         }
     }

@@ -3,10 +3,10 @@
 use crate::{
     id::{ChildId, FencingToken, MemberId},
     membership::ClaimOutcome,
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         Node,
-        picture::Child,
+        cluster::Child,
         runs::{Local, Phase, StopCause},
     },
     record::Key,
@@ -24,7 +24,7 @@ impl Child {
 impl Node {
     /// Returns whether the child has a local strict instance, which may run only while the claim is
     /// held.
-    pub(in crate::node) fn rests_on_its_claim(&self, child: &Child) -> bool {
+    pub(in crate::node) fn needs_claim(&self, child: &Child) -> bool {
         child.local().is_some_and(|local| self.is_strict(&local.spec))
     }
 
@@ -68,8 +68,8 @@ impl Node {
         }
         // Publish that the wait is over before launching. Otherwise peers would not attribute a
         // member crash to this start (R11).
-        let was_refused = child.local().is_some_and(|local| local.words().waits_for.is_some());
-        self.tell_wait(id, None);
+        let was_refused = child.local().is_some_and(|local| local.extras().waits_for.is_some());
+        self.publish_claim_error(id, None);
         self.meet(id, |_, needs| {
             needs.claim = false;
             needs.report |= was_refused;
@@ -79,19 +79,19 @@ impl Node {
 
     /// Publishes the backend error that keeps a starting child from getting its claim.
     pub(in crate::node) fn on_claim_refused(&mut self, id: &ChildId, reason: &str) {
-        self.tell_wait(id, Some(reason));
+        self.publish_claim_error(id, Some(reason));
     }
 
-    fn tell_wait(&mut self, id: &ChildId, reason: Option<&str>) {
+    fn publish_claim_error(&mut self, id: &ChildId, reason: Option<&str>) {
         let Some(local) = self.children.get(id).and_then(Child::local) else {
             return;
         };
         let waits = matches!(&local.phase, Phase::Preparing(needs) if needs.claim);
-        if !waits || local.words().waits_for.as_deref() == reason {
+        if !waits || local.extras().waits_for.as_deref() == reason {
             return;
         }
         if let Some(local) = self.children.edit(id).and_then(Child::local_mut) {
-            local.words_mut().waits_for = reason.map(str::to_owned);
+            local.extras_mut().waits_for = reason.map(str::to_owned);
             self.publisher.report_changed(id);
         }
     }
@@ -129,7 +129,7 @@ impl Node {
     /// Requests all local claims again, because they may have expired. No run starts until its
     /// claim is confirmed.
     pub(in crate::node) fn doubt_claims(&mut self) {
-        if planted("claims are not doubted after a gap") {
+        if is_mutated("claims are not doubted after a gap") {
             return;
         }
         // A grant that is still in flight may have expired too.
@@ -184,8 +184,8 @@ impl Node {
     pub(in crate::node) fn apply_claim(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
         if child.detail().claim.token().is_none()
-            || self.rests_on_its_claim(child)
-            || planted("claim is kept")
+            || self.needs_claim(child)
+            || is_mutated("claim is kept")
         {
             return;
         }

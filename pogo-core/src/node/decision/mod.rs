@@ -1,17 +1,17 @@
 //! Reconciliation: decides and executes the next step for each child.
 
+mod context;
 mod gates;
-mod losses;
+mod lost_members;
 mod moves;
 mod outages;
 mod plan;
 mod prior_grace;
-mod scene;
 mod steps;
 mod survivor;
-mod tenure;
+mod validity;
 
-pub use self::tenure::{is_long_enough_a_lease, lease_margin};
+pub use self::validity::{is_long_enough_a_lease, lease_margin};
 pub(in crate::node) use self::{
-    gates::Gates, losses::Losses, moves::Moves, scene::Leaving, tenure::Tenure,
+    context::Leaving, gates::Gates, lost_members::LostMembers, moves::Moves, validity::Validity,
 };

@@ -10,17 +10,17 @@ use std::{
 
 use crate::{
     id::ChildId,
-    mutant::planted,
+    mutant::is_mutated,
     node::{Node, timers::Timer},
     time::Timestamp,
 };
 
-/// Minimum batch size. [`ROUNDS`] raises it for a long queue.
-const TOGETHER: usize = 32;
+/// Minimum batch size. [`QUEUE_DIVISOR`] raises it for a long queue.
+const MIN_BATCH: usize = 32;
 /// A batch holds at least the queue length divided by this number.
-const ROUNDS: usize = 16;
+const QUEUE_DIVISOR: usize = 16;
 /// A move that takes longer than this is not CPU-bound and no longer counts towards the batch.
-const BRIEF: Duration = Duration::from_millis(20);
+const SLOW_MOVE: Duration = Duration::from_millis(20);
 
 /// Planned moves to this member, both requested and queued.
 #[derive(Debug, Clone, Default)]
@@ -46,7 +46,7 @@ impl Moves {
 
     /// Returns whether the batch can take another move, given the number of other queued moves.
     fn is_due(&self, others: usize) -> bool {
-        self.fresh.len() < TOGETHER.max(others / ROUNDS)
+        self.fresh.len() < MIN_BATCH.max(others / QUEUE_DIVISOR)
     }
 }
 
@@ -54,13 +54,13 @@ impl Node {
     /// Requests a handover of the child from its holder, or withdraws the request.
     pub(super) fn apply_want(&mut self, id: &ChildId, want: bool) {
         self.moves.waiting.remove(id);
-        if want == self.moves.wants(id) || (!want && planted("want is never taken back")) {
+        if want == self.moves.wants(id) || (!want && is_mutated("want is never taken back")) {
             return;
         }
         if !want {
             self.moves.wanted.remove(id);
             self.moves.fresh.remove(id);
-        } else if self.has_most_moves() || !self.moves.is_due(self.moves.waiting.len()) {
+        } else if self.is_at_move_limit() || !self.moves.is_due(self.moves.waiting.len()) {
             self.moves.waiting.insert(id.clone());
             return;
         } else {
@@ -74,12 +74,12 @@ impl Node {
     }
 
     /// Schedules the next queued move for reconciliation if limits allow. Returns whether it did.
-    pub(super) fn let_a_move_begin(&mut self) -> bool {
-        if self.moves.waiting.is_empty() || self.has_most_moves() {
+    pub(super) fn admit_queued_move(&mut self) -> bool {
+        if self.moves.waiting.is_empty() || self.is_at_move_limit() {
             return false;
         }
         if !self.moves.is_due(self.moves.waiting.len() - 1) {
-            self.timers.arm_by(Timer::Moves, self.now.mono + BRIEF);
+            self.timers.arm_by(Timer::Moves, self.now.mono + SLOW_MOVE);
             return false;
         }
         self.moves.waiting.pop_first().inspect(|next| self.children.revisit(next)).is_some()
@@ -87,10 +87,10 @@ impl Node {
 
     /// Removes slow moves from the current batch, so that queued moves can begin.
     pub(in crate::node) fn on_moves_due(&mut self) {
-        self.moves.fresh.retain(|_, since| *since + BRIEF > self.now.mono);
+        self.moves.fresh.retain(|_, since| *since + SLOW_MOVE > self.now.mono);
     }
 
-    fn has_most_moves(&self) -> bool {
+    fn is_at_move_limit(&self) -> bool {
         self.moves.wanted.len() >= self.config.max_moves.get() as usize
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::{
     membership::Health,
-    mutant::planted,
+    mutant::is_mutated,
     node::{Event, Node, timers::Timer},
 };
 
@@ -14,7 +14,7 @@ impl Node {
         let Some(window) = self.session.capabilities.as_ref().map(|it| it.detection) else {
             return;
         };
-        if planted("mass loss is not waited for") {
+        if is_mutated("mass loss is not waited for") {
             return;
         }
         if self.is_degraded_lately() && self.members.len() * 2 < self.session.members_when_degraded
@@ -39,7 +39,7 @@ impl Node {
 
     /// Records the member count at the start of an outage. Outages less than one detection window
     /// apart count as one.
-    fn begin_degraded_spell(&mut self) {
+    fn begin_outage(&mut self) {
         let before = self.is_degraded_lately().then_some(self.session.members_when_degraded);
         self.session.members_when_degraded = self.members.len().max(before.unwrap_or(0));
     }
@@ -49,7 +49,7 @@ impl Node {
     pub(in crate::node) fn begin_eviction(&mut self) {
         let has_lease = self.session.capabilities.as_ref().is_some_and(|it| it.lease_ttl.is_some());
         if has_lease && self.session.health == Health::Healthy {
-            self.begin_degraded_spell();
+            self.begin_outage();
         }
         self.session.is_evicted_by_store = has_lease;
     }
@@ -69,11 +69,11 @@ impl Node {
         }
         let was_healthy = self.session.health == Health::Healthy;
         if was_healthy {
-            self.begin_degraded_spell();
+            self.begin_outage();
         } else {
             self.session.degraded_at = Some(self.now.mono);
         }
         self.session.health = health.clone();
-        self.tell(Event::Health { health });
+        self.emit_event(Event::Health { health });
     }
 }

@@ -6,16 +6,16 @@
 use std::{borrow::Cow, time::Duration};
 
 use super::{
-    losses::Wait,
-    scene::{Leaving, Scene},
+    context::{Leaving, PlanContext},
+    lost_members::Wait,
     survivor::yields_to,
 };
 use crate::{
     id::{BootId, ChildId},
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         PendingReason,
-        picture::{Child, Desired, Member, Seen},
+        cluster::{Child, Desired, Member, RemoteReport},
         runs::{Local, Phase, StopCause},
         wire::ReportPhase,
     },
@@ -54,43 +54,43 @@ pub(super) enum Step {
     /// Release an instance that has no run to another member (R7).
     Release { to: BootId },
     /// Remove the local instance.
-    Drop(DropWhy),
+    Drop(DropReason),
     /// Reset the failure counters after a long enough healthy run (R11).
     ClearFailures,
 }
 
 /// The reason for removing a local instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DropWhy {
+pub(super) enum DropReason {
     NotWanted,
     OtherVersion,
-    TakenUp,
-    NotTakenUp,
+    TakenOver,
+    NotTakenOver,
     Superseded,
     QuorumLost,
     NobodyEligible,
     Leaving,
-    DoneTold,
+    CompletionPublished,
     Cordoned,
 }
 
 /// Returns the next step for `child`.
-pub(super) fn plan(id: &ChildId, child: &Child, scene: &Scene<'_>) -> Step {
+pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> Step {
     match (child.wanted(), child.local()) {
         (None, None) => Step::Nothing,
-        (None, Some(local)) => plan_unwanted(local, scene),
+        (None, Some(local)) => plan_unwanted(local, context),
         (Some((_, version)), Some(local)) if local.version != version => {
-            plan_other_version(child, local, scene)
+            plan_other_version(child, local, context)
         }
-        (Some((spec, _)), Some(local)) => plan_local(id, child, spec, local, scene),
-        (Some((spec, version)), None) => plan_absent(child, spec, version, scene),
+        (Some((spec, _)), Some(local)) => plan_local(id, child, spec, local, context),
+        (Some((spec, version)), None) => plan_absent(child, spec, version, context),
     }
 }
 
 /// Plans for a local instance whose child was terminated, has completed or has no spec record.
-fn plan_unwanted(local: &Local, scene: &Scene<'_>) -> Step {
+fn plan_unwanted(local: &Local, context: &PlanContext<'_>) -> Step {
     match &local.phase {
-        Phase::Running { .. } if planted("termination stops nothing") => Step::Nothing,
+        Phase::Running { .. } if is_mutated("termination stops nothing") => Step::Nothing,
         Phase::Starting { .. } | Phase::Running { .. } => Step::Stop(StopCause::Terminated),
         Phase::Ended { .. } => Step::Conclude,
         Phase::Stopping { .. }
@@ -98,17 +98,17 @@ fn plan_unwanted(local: &Local, scene: &Scene<'_>) -> Step {
         | Phase::Unclaiming { .. }
         | Phase::Stuck { .. }
         | Phase::Done { until: None } => Step::Nothing,
-        Phase::Done { until: Some(until) } if *until > scene.now => Step::WaitUntil(*until),
-        Phase::Done { .. } => Step::Drop(DropWhy::DoneTold),
+        Phase::Done { until: Some(until) } if *until > context.now => Step::WaitUntil(*until),
+        Phase::Done { .. } => Step::Drop(DropReason::CompletionPublished),
         Phase::Preparing(_)
         | Phase::Backoff { .. }
         | Phase::Quarantined { .. }
-        | Phase::Released { .. } => Step::Drop(DropWhy::NotWanted),
+        | Phase::Released { .. } => Step::Drop(DropReason::NotWanted),
     }
 }
 
 /// Plans for a local instance whose spec version is not the desired one.
-fn plan_other_version(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
+fn plan_other_version(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
     match &local.phase {
         Phase::Starting { .. } | Phase::Running { .. } => {
             let same_spec = child.wanted().is_some_and(|(spec, _)| **spec == *local.spec);
@@ -123,15 +123,15 @@ fn plan_other_version(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
         // needs the state.
         Phase::Released { to, until, .. }
             if child.owner() == Some(*to)
-                || (may_run_alike(child, local) && scene.can_run(*to, child)) =>
+                || (may_run_alike(child, local) && context.can_run(*to, child)) =>
         {
-            plan_released(child, *to, *until, scene)
+            plan_released(child, *to, *until, context)
         }
         Phase::Preparing(_)
         | Phase::Backoff { .. }
         | Phase::Quarantined { .. }
         | Phase::Released { .. }
-        | Phase::Done { .. } => Step::Drop(DropWhy::OtherVersion),
+        | Phase::Done { .. } => Step::Drop(DropReason::OtherVersion),
     }
 }
 
@@ -149,7 +149,7 @@ fn plan_local(
     child: &Child,
     spec: &ChildSpec,
     local: &Local,
-    scene: &Scene<'_>,
+    context: &PlanContext<'_>,
 ) -> Step {
     match &local.phase {
         Phase::Stopping { .. }
@@ -158,10 +158,10 @@ fn plan_local(
         | Phase::Stuck { .. }
         | Phase::Done { .. } => return Step::Nothing,
         Phase::Released { to, until, .. } => {
-            return plan_released(child, *to, *until, scene);
+            return plan_released(child, *to, *until, context);
         }
         Phase::Ended { until, .. } => {
-            let is_over = *until <= scene.now || scene.leaving != Leaving::No;
+            let is_over = *until <= context.now || context.leaving != Leaving::No;
             return if is_over { Step::Conclude } else { Step::WaitUntil(*until) };
         }
         Phase::Preparing(_)
@@ -171,66 +171,72 @@ fn plan_local(
         | Phase::Quarantined { .. } => {}
     }
     let runs = matches!(local.phase, Phase::Starting { .. } | Phase::Running { .. });
-    if runs && scene.is_tenure_over(&local.spec) {
+    if runs && context.is_validity_expired(&local.spec) {
         return Step::Stop(StopCause::OwnershipLost);
     }
-    if local.run.is_none() && scene.may_run_elsewhere(local) {
-        return Step::Drop(DropWhy::QuorumLost);
+    if local.run.is_none() && context.may_run_elsewhere(local) {
+        return Step::Drop(DropReason::QuorumLost);
     }
-    if scene.leaving == Leaving::Now {
+    if context.leaving == Leaving::Now {
         return plan_leave(local);
     }
-    if scene.name_taken {
-        return plan_name_taken(local, scene);
+    if context.name_taken {
+        return plan_name_taken(local, context);
     }
     let spent_by = child.desired().and_then(Desired::spent_by);
-    if matches!(local.phase, Phase::Preparing(_)) && spent_by.is_some_and(|by| by != scene.me) {
-        return Step::Drop(DropWhy::Superseded);
+    if matches!(local.phase, Phase::Preparing(_)) && spent_by.is_some_and(|by| by != context.me) {
+        return Step::Drop(DropReason::Superseded);
     }
-    if let Some(better) = yields_to(child, local, scene) {
+    if let Some(better) = yields_to(child, local, context) {
         return plan_yield(child, spec, local, &better);
     }
-    if let Some(step) = plan_move(id, child, spec, local, scene) {
+    if let Some(step) = plan_move(id, child, spec, local, context) {
         return step;
     }
-    plan_due(child, local, scene)
+    plan_due(child, local, context)
 }
 
 fn plan_leave(local: &Local) -> Step {
     match local.run {
         Some(_) => Step::Stop(StopCause::SupervisorStopped),
-        None => Step::Drop(DropWhy::Leaving),
+        None => Step::Drop(DropReason::Leaving),
     }
 }
 
 /// Plans for an instance after another process has taken this member's name. Runs stop, and
 /// unstarted instances are left to that process. The rest are decided after the next snapshot.
-fn plan_name_taken(local: &Local, scene: &Scene<'_>) -> Step {
+fn plan_name_taken(local: &Local, context: &PlanContext<'_>) -> Step {
     match local.run {
         Some(_) => Step::Stop(StopCause::NameTaken),
-        None if scene.leaving != Leaving::No => Step::Drop(DropWhy::Leaving),
-        None if local.is_unbegun() => Step::Drop(DropWhy::Superseded),
+        None if context.leaving != Leaving::No => Step::Drop(DropReason::Leaving),
+        None if local.is_unstarted() => Step::Drop(DropReason::Superseded),
         None => Step::Nothing,
     }
 }
 
-fn plan_released(child: &Child, to: BootId, until: Option<Timestamp>, scene: &Scene<'_>) -> Step {
+fn plan_released(
+    child: &Child,
+    to: BootId,
+    until: Option<Timestamp>,
+    context: &PlanContext<'_>,
+) -> Step {
     let taken_up = child.report_by(to).is_some_and(|seen| seen.is_holder());
     // The receiver is leaving too and no member is eligible, as when the whole cluster shuts down.
     let in_vain =
-        scene.leaving != Leaving::No && child.owner().is_none() && !scene.members.is_active(to);
+        context.leaving != Leaving::No && child.owner().is_none() && !context.members.is_active(to);
     if taken_up {
-        Step::Drop(DropWhy::TakenUp)
+        Step::Drop(DropReason::TakenOver)
     } else if in_vain {
-        Step::Drop(DropWhy::NobodyEligible)
-    } else if scene.leaving == Leaving::Now && !child.is_held_elsewhere() {
+        Step::Drop(DropReason::NobodyEligible)
+    } else if context.leaving == Leaving::Now && !child.is_held_elsewhere() {
         // Keep the release published until this member has left. Otherwise the successor might see
         // neither the release nor the state. Peers time it out themselves.
         Step::Nothing
-    } else if (until.is_some_and(|until| until <= scene.now) && !planted("release never runs out"))
-        || !scene.members.is_live(to)
+    } else if (until.is_some_and(|until| until <= context.now)
+        && !is_mutated("release never runs out"))
+        || !context.members.is_live(to)
     {
-        Step::Drop(DropWhy::NotTakenUp)
+        Step::Drop(DropReason::NotTakenOver)
     } else {
         until.map_or(Step::Nothing, Step::WaitUntil)
     }
@@ -238,9 +244,9 @@ fn plan_released(child: &Child, to: BootId, until: Option<Timestamp>, scene: &Sc
 
 /// Plans for an instance that loses to a duplicate (R8). This also ends the old instance of a
 /// start-first move.
-fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &Seen) -> Step {
+fn plan_yield(child: &Child, spec: &ChildSpec, local: &Local, better: &RemoteReport) -> Step {
     if local.run.is_none() {
-        return Step::Drop(DropWhy::Superseded);
+        return Step::Drop(DropReason::Superseded);
     }
     let newer = better.report.version > local.version;
     let is_move = spec.handover == Handover::StartFirst && child.owner() == Some(better.by);
@@ -257,20 +263,20 @@ fn plan_move(
     child: &Child,
     spec: &ChildSpec,
     local: &Local,
-    scene: &Scene<'_>,
+    context: &PlanContext<'_>,
 ) -> Option<Step> {
-    let draining = scene.leaving == Leaving::Drain;
+    let draining = context.leaving == Leaving::Drain;
     match child.owner() {
-        Some(owner) if owner == scene.me => None,
+        Some(owner) if owner == context.me => None,
         // A cordoned member keeps its children, even if another member is eligible.
-        _ if scene.cordoned && !draining => {
-            only_waits_for_its_claim(child, local).then_some(Step::Drop(DropWhy::Cordoned))
+        _ if context.cordoned && !draining => {
+            only_waits_for_its_claim(child, local).then_some(Step::Drop(DropReason::Cordoned))
         }
         _ if spec.restart == Restart::Temporary => None,
         // Publish the report first. The previous holder keeps its release until it sees that
         // report.
         _ if matches!(&local.phase, Phase::Preparing(needs) if needs.report) => None,
-        Some(to) if scene.members.wants(to, id) => {
+        Some(to) if context.members.wants(to, id) => {
             if local.run.is_none() {
                 Some(Step::Release { to })
             } else if spec.handover == Handover::StopFirst {
@@ -282,7 +288,7 @@ fn plan_move(
         Some(_) => None,
         None if !draining => None,
         None if local.run.is_some() => Some(Step::Stop(StopCause::NobodyEligible)),
-        None => Some(Step::Drop(DropWhy::NobodyEligible)),
+        None => Some(Step::Drop(DropReason::NobodyEligible)),
     }
 }
 
@@ -299,51 +305,51 @@ fn only_waits_for_its_claim(child: &Child, local: &Local) -> bool {
 /// A first attempt waits for stopping or stuck instances elsewhere. It also waits if the owner has
 /// changed, because it would be stopped again at once. A draining member starts only temporary
 /// children, whose single start is already reserved (R23).
-fn may_launch(child: &Child, local: &Local, scene: &Scene<'_>) -> bool {
+fn may_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> bool {
     if local.attempt == 0 && child.reports().any(|seen| seen.is_ending() || seen.is_stuck()) {
         return false;
     }
     let is_temporary = local.spec.restart == Restart::Temporary;
-    let stays = scene.leaving == Leaving::No
-        && (child.owner() == Some(scene.me) || scene.cordoned || local.attempt > 0);
+    let stays = context.leaving == Leaving::No
+        && (child.owner() == Some(context.me) || context.cordoned || local.attempt > 0);
     is_temporary || stays
 }
 
 /// Plans the launch, timeouts and retries of an instance that stays on this member.
-fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
+fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
     match &local.phase {
         // The claim was lost while the instance waited for another prerequisite.
         Phase::Preparing(needs)
             if needs.is_met()
                 && !child.detail().claim.is_confirmed()
-                && scene.is_strict(&local.spec) =>
+                && context.is_strict(&local.spec) =>
         {
             Step::Retry
         }
-        Phase::Preparing(needs) if needs.is_met() && may_launch(child, local, scene) => {
-            scene.tenure_gate(&local.spec).map_or(Step::Launch, Step::Blocked)
+        Phase::Preparing(needs) if needs.is_met() && may_launch(child, local, context) => {
+            context.validity_gate(&local.spec).map_or(Step::Launch, Step::Blocked)
         }
         Phase::Starting { since } => {
-            let times = if planted("hanging start is left alone") { 100 } else { 1 };
-            let until = *since + scene.config.start_timeout.saturating_mul(times);
-            if until <= scene.now {
+            let times = if is_mutated("hanging start is left alone") { 100 } else { 1 };
+            let until = *since + context.config.start_timeout.saturating_mul(times);
+            if until <= context.now {
                 Step::Stop(StopCause::StartTimeout)
             } else {
                 Step::WaitUntil(until)
             }
         }
-        Phase::Running { .. } if local.failures.is_clear() && child.detail().strikes.is_empty() => {
+        Phase::Running { .. } if local.failures.is_clear() && child.detail().crashes.is_empty() => {
             Step::Nothing
         }
         Phase::Running { since } => {
-            let window = scene.config.restart.window;
+            let window = context.config.restart.window;
             let is_on_trial =
-                local.failures.is_clear() && child.detail().strikes.are_too_many(local.version);
+                local.failures.is_clear() && child.detail().crashes.are_too_many(local.version);
             let stable = *since + if is_on_trial { window.min(TRIAL) } else { window };
-            if stable <= scene.now { Step::ClearFailures } else { Step::WaitUntil(stable) }
+            if stable <= context.now { Step::ClearFailures } else { Step::WaitUntil(stable) }
         }
         Phase::Backoff { until } | Phase::Quarantined { until } => {
-            if *until <= scene.now {
+            if *until <= context.now {
                 Step::Retry
             } else {
                 Step::WaitUntil(*until)
@@ -361,89 +367,101 @@ fn plan_due(child: &Child, local: &Local, scene: &Scene<'_>) -> Step {
 }
 
 /// Plans for a desired child that has no local instance.
-fn plan_absent(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<'_>) -> Step {
+fn plan_absent(
+    child: &Child,
+    spec: &ChildSpec,
+    version: Version,
+    context: &PlanContext<'_>,
+) -> Step {
     if let Some(boot) = child.desired().and_then(Desired::spent_by)
         && spec.restart == Restart::Temporary
     {
-        let ended_here = boot == scene.me && !child.is_held_elsewhere();
+        let ended_here = boot == context.me && !child.is_held_elsewhere();
         return if ended_here { Step::MarkDone } else { Step::Nothing };
     }
-    if scene.leaving != Leaving::No && !planted("leaver takes children") {
+    if context.leaving != Leaving::No && !is_mutated("leaver takes children") {
         return Step::Nothing;
     }
-    if child.owner() != Some(scene.me) {
-        return plan_anothers(child, spec, version, scene);
+    if child.owner() != Some(context.me) {
+        return plan_non_owned(child, spec, version, context);
     }
-    if let Some(gate) = gate(spec, scene) {
+    if let Some(gate) = gate(spec, context) {
         return Step::Blocked(gate);
     }
-    match standing(child, spec, version, scene) {
-        Standing::Held(holder) => plan_held(child, spec, &holder, scene),
-        Standing::Completing => Step::Nothing,
-        Standing::ReleasedElsewhere(until) => Step::WaitUntil(until),
-        Standing::ReleasedToMe => plan_claim(child),
-        Standing::Orphan => plan_orphan(child, spec, scene),
+    match remote_status(child, spec, version, context) {
+        RemoteStatus::Held(holder) => plan_held(child, spec, &holder, context),
+        RemoteStatus::Completing => Step::Nothing,
+        RemoteStatus::ReleasedElsewhere(until) => Step::WaitUntil(until),
+        RemoteStatus::ReleasedToMe => plan_claim(child),
+        RemoteStatus::Orphan => plan_orphan(child, spec, context),
     }
 }
 
 /// Returns why this member cannot take over a child with this spec, if there is a reason.
-fn gate(spec: &ChildSpec, scene: &Scene<'_>) -> Option<PendingReason> {
-    let gate = scene.takeover_gate.clone();
-    gate.or_else(|| scene.tenure_gate(spec)).or_else(|| scene.quorum_gate(spec))
+fn gate(spec: &ChildSpec, context: &PlanContext<'_>) -> Option<PendingReason> {
+    let gate = context.takeover_gate.clone();
+    gate.or_else(|| context.validity_gate(spec)).or_else(|| context.quorum_gate(spec))
 }
 
 /// Plans for a child owned by another member, which is started here only if it was released to this
 /// member. This is the common case, so it avoids reading the spec.
-fn plan_anothers(child: &Child, spec: &ChildSpec, version: Version, scene: &Scene<'_>) -> Step {
-    let is_offered = child.releases().any(|report| report.released_to() == Some(scene.me));
+fn plan_non_owned(
+    child: &Child,
+    spec: &ChildSpec,
+    version: Version,
+    context: &PlanContext<'_>,
+) -> Step {
+    let is_offered = child.releases().any(|report| report.released_to() == Some(context.me));
     // Since the release, the spec may have been replaced by one that cannot run here.
-    if !is_offered || !scene.can_run(scene.me, child) {
+    if !is_offered || !context.can_run(context.me, child) {
         return Step::Nothing;
     }
-    if let Some(gate) = gate(spec, scene) {
+    if let Some(gate) = gate(spec, context) {
         return Step::Blocked(gate);
     }
-    match standing(child, spec, version, scene) {
-        Standing::ReleasedToMe => plan_claim(child),
-        Standing::Orphan => {
-            let settling = scene.settling_gate(spec).map(Step::Blocked);
-            settling.or_else(|| waiting(scene.wait_for_lost(spec), scene)).unwrap_or(Step::Nothing)
+    match remote_status(child, spec, version, context) {
+        RemoteStatus::ReleasedToMe => plan_claim(child),
+        RemoteStatus::Orphan => {
+            let settling = context.settling_gate(spec).map(Step::Blocked);
+            settling
+                .or_else(|| waiting(context.wait_for_lost(spec), context))
+                .unwrap_or(Step::Nothing)
         }
-        Standing::ReleasedElsewhere(until) => Step::WaitUntil(until),
-        Standing::Held(_) | Standing::Completing => Step::Nothing,
+        RemoteStatus::ReleasedElsewhere(until) => Step::WaitUntil(until),
+        RemoteStatus::Held(_) | RemoteStatus::Completing => Step::Nothing,
     }
 }
 
 /// The status of a child with no local instance, according to other members' reports.
-enum Standing<'a> {
-    Held(Cow<'a, Seen>),
+enum RemoteStatus<'a> {
+    Held(Cow<'a, RemoteReport>),
     Completing,
     ReleasedElsewhere(Timestamp),
     ReleasedToMe,
     Orphan,
 }
 
-fn standing<'a>(
+fn remote_status<'a>(
     child: &'a Child,
     spec: &ChildSpec,
     version: Version,
-    scene: &Scene<'_>,
-) -> Standing<'a> {
-    let mut standing = Standing::Orphan;
+    context: &PlanContext<'_>,
+) -> RemoteStatus<'a> {
+    let mut remote_status = RemoteStatus::Orphan;
     for seen in child.reports() {
         match &seen.report.phase {
-            ReportPhase::Done if seen.report.version == version => return Standing::Completing,
+            ReportPhase::Done if seen.report.version == version => return RemoteStatus::Completing,
             // The completion of another spec version is irrelevant.
             ReportPhase::Done => {}
-            ReportPhase::Released { to, .. } if *to == scene.me => {
-                if !scene.is_release_void(spec, &seen) {
-                    standing = Standing::ReleasedToMe;
+            ReportPhase::Released { to, .. } if *to == context.me => {
+                if !context.is_release_void(spec, &seen) {
+                    remote_status = RemoteStatus::ReleasedToMe;
                 }
             }
             ReportPhase::Released { to, .. } => {
-                let until = seen.since + scene.handover_timeout(spec);
-                if scene.members.is_live(*to) && until > scene.now {
-                    return Standing::ReleasedElsewhere(until);
+                let until = seen.since + context.handover_timeout(spec);
+                if context.members.is_live(*to) && until > context.now {
+                    return RemoteStatus::ReleasedElsewhere(until);
                 }
             }
             ReportPhase::Starting
@@ -453,43 +471,48 @@ fn standing<'a>(
             | ReportPhase::Backoff { .. }
             | ReportPhase::Quarantined { .. }
             | ReportPhase::Stuck
-                if planted("start without waiting for the holder") => {}
+                if is_mutated("start without waiting for the holder") => {}
             ReportPhase::Starting
             | ReportPhase::Running
             | ReportPhase::Stopping
             | ReportPhase::Moving { .. }
             | ReportPhase::Backoff { .. }
             | ReportPhase::Quarantined { .. }
-            | ReportPhase::Stuck => return Standing::Held(seen),
+            | ReportPhase::Stuck => return RemoteStatus::Held(seen),
         }
     }
     match child.rare().passed_on.as_ref() {
         // The release is gone, so its receiver probably took over. That member's report may still
         // be in flight.
         Some((to, since))
-            if matches!(standing, Standing::Orphan)
-                && *to != scene.me
-                && scene.members.is_active(*to)
-                && *since + scene.wait_for_taker(spec) > scene.now =>
+            if matches!(remote_status, RemoteStatus::Orphan)
+                && *to != context.me
+                && context.members.is_active(*to)
+                && *since + context.wait_for_taker(spec) > context.now =>
         {
-            Standing::ReleasedElsewhere(*since + scene.wait_for_taker(spec))
+            RemoteStatus::ReleasedElsewhere(*since + context.wait_for_taker(spec))
         }
-        Some(_) | None => standing,
+        Some(_) | None => remote_status,
     }
 }
 
-fn plan_held(child: &Child, spec: &ChildSpec, holder: &Seen, scene: &Scene<'_>) -> Step {
-    let keeps = scene.members.get(holder.by).is_some_and(Member::keeps);
+fn plan_held(
+    child: &Child,
+    spec: &ChildSpec,
+    holder: &RemoteReport,
+    context: &PlanContext<'_>,
+) -> Step {
+    let keeps = context.members.get(holder.by).is_some_and(Member::keeps);
     // Never start next to a stuck instance, whichever member holds the child.
     let stuck = child.reports().any(|seen| seen.is_stuck());
     if keeps || stuck || spec.restart == Restart::Temporary {
         return Step::Nothing;
     }
     // Moves usually follow a join, so they wait for views to settle just as starts do.
-    if let Some(gate) = &scene.orphan_gate {
+    if let Some(gate) = &context.orphan_gate {
         return Step::Blocked(gate.clone());
     }
-    if let Some(step) = waiting(scene.wait_for_lost(spec), scene) {
+    if let Some(step) = waiting(context.wait_for_lost(spec), context) {
         return step;
     }
     if spec.handover == Handover::StartFirst && holder.is_running() {
@@ -499,24 +522,24 @@ fn plan_held(child: &Child, spec: &ChildSpec, holder: &Seen, scene: &Scene<'_>) 
     }
 }
 
-fn plan_orphan(child: &Child, spec: &ChildSpec, scene: &Scene<'_>) -> Step {
-    if let Some(gate) = scene.settling_gate(spec) {
+fn plan_orphan(child: &Child, spec: &ChildSpec, context: &PlanContext<'_>) -> Step {
+    if let Some(gate) = context.settling_gate(spec) {
         return Step::Blocked(gate);
     }
-    if let Some(step) = waiting(scene.wait_for_losses(spec), scene) {
+    if let Some(step) = waiting(context.wait_for_losses(spec), context) {
         return step;
     }
     match child.rare().not_before {
-        Some(at) if at > scene.now => return Step::WaitUntil(at),
+        Some(at) if at > context.now => return Step::WaitUntil(at),
         _ => {}
     }
     plan_claim(child)
 }
 
 /// Converts a wait for lost members into a step. Returns `None` if the wait is over.
-fn waiting(wait: Wait, scene: &Scene<'_>) -> Option<Step> {
+fn waiting(wait: Wait, context: &PlanContext<'_>) -> Option<Step> {
     match wait {
-        Wait::Until(at) if at > scene.now => Some(Step::WaitUntil(at)),
+        Wait::Until(at) if at > context.now => Some(Step::WaitUntil(at)),
         Wait::Blocked(reason) => Some(Step::Blocked(reason)),
         Wait::None | Wait::Until(_) => None,
     }

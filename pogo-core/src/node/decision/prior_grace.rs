@@ -7,12 +7,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::tenure::grace;
+use super::validity::grace;
 use crate::{
     id::ChildId,
     node::{
         Node,
-        picture::{Child, Desired},
+        cluster::{Child, Desired},
         wire::SpecRecord,
     },
     spec::{ChildSpec, Exclusivity, Shutdown},
@@ -45,13 +45,13 @@ impl Node {
         id: &ChildId,
         next: Option<&ChildSpec>,
     ) -> Option<Duration> {
-        if !self.tenure.is_about_quorum() {
+        if !self.validity.uses_quorum() {
             return None;
         }
         let current =
             self.children.get(id).and_then(Child::desired).and_then(Desired::written_spec);
         let current = current.and_then(|spec| self.quorum_grace(spec));
-        let longest = current.max(self.tenure.prior_graces.0.get(id).copied());
+        let longest = current.max(self.validity.prior_graces.0.get(id).copied());
         longest.filter(|_| longest > next.and_then(|spec| self.quorum_grace(spec)))
     }
 
@@ -59,15 +59,15 @@ impl Node {
     pub(in crate::node) fn track_prior_grace(&mut self, id: &ChildId, next: Option<&SpecRecord>) {
         let recorded = next.and_then(|record| record.prior_grace);
         if let Some(grace) = self.prior_grace(id, next.map(|record| &*record.spec)).max(recorded) {
-            self.tenure.prior_graces.0.insert(id.clone(), grace);
+            self.validity.prior_graces.0.insert(id.clone(), grace);
         } else {
-            self.tenure.prior_graces.forget(id);
+            self.validity.prior_graces.forget(id);
         }
     }
 
     /// Forgets the grace period once the current version has an instance: its member has waited for all earlier ones.
     pub(super) fn expire_prior_grace(&mut self, id: &ChildId) {
-        if !self.tenure.prior_graces.0.contains_key(id) {
+        if !self.validity.prior_graces.0.contains_key(id) {
             return;
         }
         let Some(child) = self.children.get(id) else { return };
@@ -77,7 +77,7 @@ impl Node {
                 || child.reports().any(|seen| seen.report.version == version && seen.is_running());
         // A version without a quorum starts without waiting, so it proves nothing.
         if has_started && self.quorum_grace(spec).is_some() {
-            self.tenure.prior_graces.forget(id);
+            self.validity.prior_graces.forget(id);
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The reconcile loop, which executes planned steps.
 
-use super::plan::{DropWhy, Step, plan};
+use super::plan::{DropReason, Step, plan};
 use crate::{
     id::ChildId,
     node::{
         Event, Node, Output, PendingReason,
-        picture::Child,
-        runs::{Former, Phase, StopCause},
+        cluster::Child,
+        runs::{FailureHistory, Phase, StopCause},
         timers::Timer,
     },
     spec::Shutdown,
@@ -24,8 +24,8 @@ impl Node {
         while let Some(id) = self.next_to_reconcile() {
             self.expire_prior_grace(&id);
             let Some(child) = self.children.get(&id) else { continue };
-            let step = plan(&id, child, &self.scene());
-            if !self.is_carried_out(child, &step) {
+            let step = plan(&id, child, &self.context());
+            if !self.is_noop(child, &step) {
                 self.apply(&id, step);
             }
             budget -= 1;
@@ -39,14 +39,14 @@ impl Node {
     fn next_to_reconcile(&mut self) -> Option<ChildId> {
         loop {
             let next = self.children.pop_dirty();
-            if next.is_some() || !self.let_a_move_begin() {
+            if next.is_some() || !self.admit_queued_move() {
                 return next;
             }
         }
     }
 
     /// Returns whether executing `step` would change nothing, which is the common case.
-    fn is_carried_out(&self, child: &Child, step: &Step) -> bool {
+    fn is_noop(&self, child: &Child, step: &Step) -> bool {
         let due = match step {
             Step::Nothing => None,
             Step::WaitUntil(at) => Some(*at),
@@ -65,16 +65,16 @@ impl Node {
         child.detail().due == due
             && !child.detail().wanted_here
             && self.moves.held_back() == 0
-            && (child.detail().claim.token().is_none() || self.rests_on_its_claim(child))
+            && (child.detail().claim.token().is_none() || self.needs_claim(child))
             && !child.is_blank()
     }
 
     /// Checks the next batch of children, changed or not, as a safety net against missed updates.
     pub(in crate::node) fn sweep(&mut self) {
-        let scene = self.scene();
+        let context = self.context();
         let (off, next) = self
             .children
-            .slice(SWEEP, |id, child| !self.is_carried_out(child, &plan(id, child, &scene)));
+            .slice(SWEEP, |id, child| !self.is_noop(child, &plan(id, child, &context)));
         self.children.sweep_next(next);
         for id in off {
             self.children.revisit(&id);
@@ -115,34 +115,34 @@ impl Node {
             self.wait_until(id, Some(self.now.mono + self.config.sync_interval));
         }
         if matches!(gate, PendingReason::LeaseLapsed | PendingReason::NoQuorum { .. }) {
-            self.await_tenure();
+            self.await_validity();
         }
     }
 
-    fn apply_drop(&mut self, id: &ChildId, why: DropWhy) {
+    fn apply_drop(&mut self, id: &ChildId, why: DropReason) {
         let note = match why {
-            DropWhy::NotWanted => "dropped: the child was stopped or has completed",
-            DropWhy::OtherVersion => "dropped: another spec version is desired",
-            DropWhy::TakenUp => {
+            DropReason::NotWanted => "dropped: the child was stopped or has completed",
+            DropReason::OtherVersion => "dropped: another spec version is desired",
+            DropReason::TakenOver => {
                 self.departure.note_moved(id);
                 "taken over by another member"
             }
-            DropWhy::NotTakenUp => {
+            DropReason::NotTakenOver => {
                 self.departure.note_left_behind(id);
                 self.resume_quarantine(id);
                 "released, but no member took over"
             }
-            DropWhy::Superseded => "dropped: another instance survives",
-            DropWhy::QuorumLost => {
+            DropReason::Superseded => "dropped: another instance survives",
+            DropReason::QuorumLost => {
                 "dropped: it may run elsewhere since this member lost its quorum"
             }
-            DropWhy::NobodyEligible => {
+            DropReason::NobodyEligible => {
                 self.departure.note_stopped(id);
                 "dropped: no eligible member"
             }
-            DropWhy::Leaving => "dropped: this member is leaving",
-            DropWhy::DoneTold => "completion published",
-            DropWhy::Cordoned => "dropped: cordoned before its claim was granted",
+            DropReason::Leaving => "dropped: this member is leaving",
+            DropReason::CompletionPublished => "completion published",
+            DropReason::Cordoned => "dropped: cordoned before its claim was granted",
         };
         self.drop_local(id, note);
     }
@@ -164,7 +164,7 @@ impl Node {
             child.detail_mut().note(wall, note);
             if let Some(mut local) = child.detail_mut().local.take() {
                 let is_lost = local.state.take_unreported_loss();
-                child.change_rare(|it| it.former = Former::of(*local));
+                child.change_rare(|it| it.former = FailureHistory::of(*local));
                 if is_lost {
                     self.report_state_missing(id);
                 }
@@ -217,16 +217,16 @@ impl Node {
         if let StopCause::Superseded { by } = &cause
             && let Some(by) = self.members.name(*by).cloned()
         {
-            self.note_beside(id);
-            self.tell(Event::Superseded { id: id.clone(), by });
+            self.record_overlap(id);
+            self.emit_event(Event::Superseded { id: id.clone(), by });
         }
         self.set_phase(id, Phase::Stopping { cause }, "stop requested");
-        self.tell(Event::RunStopping { id: id.clone(), run, reason: reason.clone() });
+        self.emit_event(Event::RunStopping { id: id.clone(), run, reason: reason.clone() });
         self.emit(Output::StopChild { child: id.clone(), run, reason, shutdown });
     }
 
     /// Records when a superseded instance began to overlap with its duplicate.
-    fn note_beside(&mut self, id: &ChildId) {
+    fn record_overlap(&mut self, id: &ChildId) {
         let Some(child) = self.children.get_mut(id) else { return };
         let others = child.reports().filter(|seen| seen.is_running()).map(|seen| seen.since);
         let Some(other) = others.min() else { return };
@@ -242,9 +242,9 @@ impl Node {
         if let Some(local) = child.local_mut() {
             local.failures.clear();
         }
-        if !child.detail().strikes.is_empty() {
-            child.detail_mut().strikes.clear();
-            self.put_strikes(id);
+        if !child.detail().crashes.is_empty() {
+            child.detail_mut().crashes.clear();
+            self.put_crashes(id);
         }
         self.publisher.report_changed(id);
     }

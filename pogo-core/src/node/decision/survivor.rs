@@ -5,13 +5,13 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
-use super::scene::Scene;
+use super::context::PlanContext;
 use crate::{
     id::BootId,
     membership::MemberStatus,
-    mutant::planted,
+    mutant::is_mutated,
     node::{
-        picture::{Child, Member, Members, Seen},
+        cluster::{Child, Member, Members, RemoteReport},
         runs::{Local, Phase},
         wire::ReportPhase,
     },
@@ -32,27 +32,33 @@ struct Rank {
 pub(super) fn yields_to<'a>(
     child: &'a Child,
     local: &Local,
-    scene: &Scene<'_>,
-) -> Option<Cow<'a, Seen>> {
+    context: &PlanContext<'_>,
+) -> Option<Cow<'a, RemoteReport>> {
     let mine = Rank {
         version: local.version,
         claim: child.detail().claim.token().is_some(),
-        by: scene.me,
+        by: context.me,
     };
     child.reports().find(|seen| {
         let theirs =
             Rank { version: seen.report.version, claim: seen.report.token.is_some(), by: seen.by };
-        let better = compare(theirs, mine, local, scene) == Ordering::Greater;
+        let better = compare(theirs, mine, local, context) == Ordering::Greater;
         let owns = child.owner() == Some(seen.by);
-        let better = if planted("survivor by one's own view") { owns } else { better };
-        gives_way(child, local, seen, better, scene)
+        let better = if is_mutated("survivor by one's own view") { owns } else { better };
+        is_superseded_by(child, local, seen, better, context)
     })
 }
 
-fn gives_way(child: &Child, local: &Local, theirs: &Seen, better: bool, scene: &Scene<'_>) -> bool {
+fn is_superseded_by(
+    child: &Child,
+    local: &Local,
+    theirs: &RemoteReport,
+    better: bool,
+    context: &PlanContext<'_>,
+) -> bool {
     if local.attempt == 0
         && matches!(local.phase, Phase::Preparing(_))
-        && stands_in_the_way(local, theirs)
+        && blocks_start(local, theirs)
     {
         return true;
     }
@@ -62,9 +68,9 @@ fn gives_way(child: &Child, local: &Local, theirs: &Seen, better: bool, scene: &
     // A start-first move overlaps on purpose. If the new instance yielded before it was ready, it
     // could never replace the old one.
     let moving_here =
-        local.spec.handover == Handover::StartFirst && child.owner() == Some(scene.me);
+        local.spec.handover == Handover::StartFirst && child.owner() == Some(context.me);
     match &local.phase {
-        Phase::Running { .. } if planted("gives way to what only starts") => better,
+        Phase::Running { .. } if is_mutated("gives way to what only starts") => better,
         Phase::Running { .. } => theirs.is_running() && better,
         Phase::Starting { .. } => theirs.is_running() && !moving_here,
         // With no local run to lose, yield to a higher-ranked instance even if that is not running
@@ -91,21 +97,21 @@ fn gives_way(child: &Child, local: &Local, theirs: &Seen, better: bool, scene: &
 
 /// Returns whether a stuck instance cancels the local start. A temporary child has already reserved
 /// its single start, so it waits for a stuck older version instead (R5).
-fn stands_in_the_way(local: &Local, theirs: &Seen) -> bool {
+fn blocks_start(local: &Local, theirs: &RemoteReport) -> bool {
     theirs.is_stuck()
         && (local.spec.restart != Restart::Temporary || theirs.report.version >= local.version)
 }
 
-fn compare(a: Rank, b: Rank, local: &Local, scene: &Scene<'_>) -> Ordering {
+fn compare(a: Rank, b: Rank, local: &Local, context: &PlanContext<'_>) -> Ordering {
     let start_first = local.spec.handover == Handover::StartFirst;
-    let pays_no_heed = !start_first || planted("drained holder ranks as before");
-    let stays = |boot| pays_no_heed || !is_draining(boot, scene.members);
+    let ignores_draining = !start_first || is_mutated("drained holder ranks as before");
+    let stays = |boot| ignores_draining || !is_draining(boot, context.members);
     a.version
         .cmp(&b.version)
         .then(a.claim.cmp(&b.claim))
         .then_with(|| stays(a.by).cmp(&stays(b.by)))
         .then_with(|| {
-            by_placement(ChildKey::new(local.spec.id.as_str()), a.by, b.by, scene.members)
+            by_placement(ChildKey::new(local.spec.id.as_str()), a.by, b.by, context.members)
         })
         .then(a.by.cmp(&b.by))
 }

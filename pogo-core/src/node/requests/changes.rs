@@ -9,7 +9,7 @@ use crate::{
     membership::{Expect, MembershipError, Put},
     node::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
-        picture::{Child, Desired},
+        cluster::{Child, Desired},
         session::{Lookup, Purpose},
         wire::{Encoding, SpecRecord, spec_key},
     },
@@ -98,7 +98,7 @@ impl Node {
         let Change::Start { spec, mode: StartMode::Initial } = &open.change else { return };
         let present = self.children.get(id).and_then(|child| self.present(child));
         if present.is_some_and(|present| present != spec) {
-            self.tell(Event::InitialDiffers { id: id.clone() });
+            self.emit_event(Event::InitialDiffers { id: id.clone() });
         }
     }
 

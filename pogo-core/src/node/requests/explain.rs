@@ -4,7 +4,7 @@ use super::listing::Inspect;
 use crate::{
     id::{ChildId, MemberName},
     membership::{Durability, MemberStatus},
-    node::{Explanation, LeavePlan, Node, picture::Member, wire::ReportPhase},
+    node::{Explanation, LeavePlan, Node, cluster::Member, wire::ReportPhase},
     placement::{ChildKey, owner, ranked},
 };
 

@@ -8,10 +8,10 @@ use std::{
 use crate::{
     id::{ChildId, RequestId},
     membership::MemberStatus,
-    mutant::planted,
+    mutant::is_mutated,
     node::{
-        Drained, MembershipRequest, Node, Output, Reply, RequestError, decision::Leaving,
-        picture::Child, runs::Phase, session::Open, timers::Timer,
+        Drained, MembershipRequest, Node, Output, Reply, RequestError, cluster::Child,
+        decision::Leaving, runs::Phase, session::Open, timers::Timer,
     },
     time::Timestamp,
 };
@@ -74,7 +74,7 @@ impl Departure {
     }
 
     pub(in crate::node) fn note_moved(&mut self, id: &ChildId) {
-        if planted("drain hides what moved") {
+        if is_mutated("drain hides what moved") {
             return;
         }
         self.note(id, DrainResult::Moved);
@@ -175,7 +175,7 @@ impl Node {
                         .local()
                         .is_none_or(|it| matches!(it.phase, Phase::Done { until: Some(_) }))
                 });
-                let clear = clear || planted("leaves before its children");
+                let clear = clear || is_mutated("leaves before its children");
                 if clear && self.is_flushed() {
                     self.leave();
                 }
@@ -213,7 +213,7 @@ impl Node {
     /// A stuck instance runs until the process exits. If there is one, no leave is announced, and
     /// the other members detect the exit as a crash (R7).
     fn leave(&mut self) {
-        self.tell_open_exports();
+        self.report_unfinished_exports();
         let is_stuck =
             |child: &Child| child.local().is_some_and(|it| matches!(it.phase, Phase::Stuck { .. }));
         if !self.session.is_open() || self.children.local().any(|(_, child)| is_stuck(child)) {
@@ -221,7 +221,7 @@ impl Node {
         }
         self.departure.stage = Stage::Leaving;
         self.timers.arm(Timer::Leaving, self.now.mono + LEAVE_TIMEOUT);
-        self.ask(Open::Leave, MembershipRequest::Leave);
+        self.send_request(Open::Leave, MembershipRequest::Leave);
     }
 
     pub(in crate::node) fn on_left(&mut self) {

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
+    capacity::list_for,
     id::{ChildId, MemberId, MemberName},
     membership::Health,
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         ChildInfo, Ending, Event, Listing, MemberView, Node, PendingReason, Status, View,
-        picture::{Child, Desired},
+        cluster::{Child, Desired},
         runs::Local,
         wire::{Report, ReportPhase},
     },
     record::{Stamp, Version},
-    room::list_for,
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -41,7 +41,7 @@ impl<'a> Inspect<'a> {
     /// Returns whether the first snapshot was read, `min_members` was reached, and views have
     /// settled once.
     pub fn is_ready(&self) -> bool {
-        self.0.session.settled_once && self.0.scene().takeover_gate.is_none()
+        self.0.session.settled_once && self.0.context().takeover_gate.is_none()
     }
 
     /// Returns the backend's health.
@@ -149,7 +149,7 @@ impl<'a> Inspect<'a> {
             .filter(|seen| seen.report.released_to().is_none())
             .filter(|seen| seen.report.phase != ReportPhase::Starting);
         let mut failures = theirs.filter_map(|seen| seen.report.failure().cloned());
-        let failure = mine.and_then(|it| it.words().failure.clone()).or_else(|| failures.next());
+        let failure = mine.and_then(|it| it.extras().failure.clone()).or_else(|| failures.next());
         Some(failure.map_or(Ending::Completed, |reason| Ending::Failed { reason }))
     }
 
@@ -245,10 +245,10 @@ impl Node {
             let me = self.session.me.as_ref().map(|me| &me.name);
             return Some(info(me, status_of(&report), Some(&report)));
         }
-        if let Some(status) = child.usual_status() {
+        if let Some(status) = child.compact_status() {
             return Some(info(child.owner().and_then(|it| self.members.name(it)), status, None));
         }
-        let holders = child.unusual_reports().iter().filter(|seen| seen.is_holder());
+        let holders = child.full_reports().iter().filter(|seen| seen.is_holder());
         let Some(best) = holders.max_by_key(|it| (it.is_running(), it.report.version, it.by))
         else {
             return Some(info(
@@ -262,22 +262,22 @@ impl Node {
 
     /// Returns why a child has no instance yet.
     fn pending_reason(&self, child: &Child, spec: &ChildSpec) -> PendingReason {
-        let scene = self.scene();
-        if let Some(gate) = scene.takeover_gate {
+        let context = self.context();
+        if let Some(gate) = context.takeover_gate {
             return gate;
         }
         let Some(owner) = child.owner() else { return self.unplaceable_reason(spec) };
         if owner == self.boot {
-            if let Some(gate) = scene.tenure_gate(spec).or_else(|| scene.quorum_gate(spec)) {
+            if let Some(gate) = context.validity_gate(spec).or_else(|| context.quorum_gate(spec)) {
                 return gate;
             }
             if let Some(by) = child.detail().claim.other_holder() {
                 return PendingReason::ClaimHeld { by: by.clone() };
             }
-            if let Some(gate) = scene.settling_gate(spec) {
+            if let Some(gate) = context.settling_gate(spec) {
                 return gate;
             }
-            if let Some(gate) = scene.losses_gate(spec) {
+            if let Some(gate) = context.losses_gate(spec) {
                 return gate;
             }
             if child.rare().not_before.is_some_and(|at| at > self.now.mono) {
@@ -313,9 +313,9 @@ impl Node {
     /// Marks the pending children as changed if a condition that blocks starts has changed.
     pub(in crate::node) fn note_gates(&mut self) {
         let gates = self.gates();
-        if self.told_gates != gates {
-            self.told_gates = gates;
-            self.children.tell_pending();
+        if self.notified_gates != gates {
+            self.notified_gates = gates;
+            self.children.notify_pending();
         }
     }
 
@@ -326,7 +326,7 @@ impl Node {
             let id = self.children.pop_changed()?;
             match self.child_info(&id) {
                 Some(info) => return Some(Event::Child(info)),
-                None if planted("observers miss an end") => {}
+                None if is_mutated("observers miss an end") => {}
                 None => return Some(Event::ChildGone { id }),
             }
         }

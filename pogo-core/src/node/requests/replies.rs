@@ -8,11 +8,11 @@ use super::{
     outcome::{timed_out, unknown},
 };
 use crate::{
+    capacity::list_for,
     id::{ChildId, RequestId},
     membership::MembershipError,
-    mutant::planted,
+    mutant::is_mutated,
     node::{Node, Output, Reply, RequestError, StartChildError, Started, timers::Timer},
-    room::list_for,
 };
 
 impl Node {
@@ -65,7 +65,7 @@ impl Node {
         if self.requests.members.contains_key(&request) {
             return self.on_member_change_overdue(request);
         }
-        if planted("overdue request is forgotten") {
+        if is_mutated("overdue request is forgotten") {
             return;
         }
         let Some(open) = self.requests.open.get(&request) else { return };
@@ -151,7 +151,7 @@ impl Node {
                 None => return self.bug("a request without a reply"),
             },
         };
-        if planted("answers twice") {
+        if is_mutated("answers twice") {
             self.emit(Output::Reply(request, Reply::Started(Vec::new())));
         }
         self.emit(Output::Reply(request, reply));

@@ -9,7 +9,7 @@ use crate::{
     id::ChildId,
     node::{
         Node, StartMode,
-        picture::Child,
+        cluster::Child,
         wire::{SpecRecord, spec_key},
     },
     record::{Record, Stage, Stamp, Version},
@@ -59,7 +59,7 @@ impl Node {
             && desired.stamp().stage != Stage::Done
             && let Some(record) = self.staged_record(id, Stage::Done)
         {
-            self.outbox.put_fact(spec_key(id), record);
+            self.outbox.put_in_background(spec_key(id), record);
         }
     }
 

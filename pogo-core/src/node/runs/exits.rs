@@ -8,8 +8,8 @@ use super::local::{AfterExport, Phase, StopCause};
 use crate::{
     id::{ChildId, RunId},
     membership::{Expect, Put},
-    mutant::planted,
-    node::{Event, ExitReason, Node, RunEnd, picture::Child, session::Purpose, wire::spec_key},
+    mutant::is_mutated,
+    node::{Event, ExitReason, Node, RunEnd, cluster::Child, session::Purpose, wire::spec_key},
     record::Stage,
     spec::{Handover, Restart},
     time::Timestamp,
@@ -17,11 +17,11 @@ use crate::{
 
 /// Delay between a transient child's normal exit and its completion. A service manager may signal
 /// the member and its programs together, and such an exit must not count as completion.
-const AFTERTHOUGHT: Duration = Duration::from_secs(1);
+const COMPLETION_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a completion is still reported after it is stored, so that a lagging member does not
 /// restart the child (R4).
-const DONE_TOLD: Duration = Duration::from_secs(60);
+const COMPLETION_REPORTED_FOR: Duration = Duration::from_secs(60);
 
 impl Node {
     pub(in crate::node) fn on_exited(&mut self, id: &ChildId, run: RunId, end: RunEnd) {
@@ -33,7 +33,7 @@ impl Node {
         }
         local.run = None;
         // An unsent checkpoint could otherwise be written after those of the next run.
-        self.outbox.forget_keeps(id);
+        self.outbox.cancel_checkpoints(id);
         let Some(local) = self.children.edit(id).and_then(Child::local_mut) else {
             return;
         };
@@ -53,7 +53,7 @@ impl Node {
             | Phase::Released { .. }
             | Phase::Done { .. } => None,
         };
-        self.leave_tenure(&spec);
+        self.untrack_run_validity(&spec);
         let outcome = match &asked {
             Some(_) if end.finished => Outcome::Complete,
             Some(StopCause::StartTimeout) if restart == Restart::Temporary => Outcome::Complete,
@@ -61,7 +61,7 @@ impl Node {
             None => outcome(restart, &end, self.is_leaving()),
         };
         if outcome == Outcome::Held {
-            let until = self.now.mono + AFTERTHOUGHT;
+            let until = self.now.mono + COMPLETION_DELAY;
             self.set_phase(id, Phase::Ended { run, state: end.state, until }, "exited normally");
             return self.rejoin_when_clear();
         }
@@ -70,10 +70,10 @@ impl Node {
             && let Some(failure) = failure_of(&end, asked.as_ref())
             && let Some(local) = self.children.edit(id).and_then(Child::local_mut)
         {
-            local.words_mut().failure = Some(failure.to_string());
+            local.extras_mut().failure = Some(failure.to_string());
         }
         let reason = end.reason.clone();
-        self.tell(Event::RunExited { id: id.clone(), run, reason, completed });
+        self.emit_event(Event::RunExited { id: id.clone(), run, reason, completed });
         if !completed {
             self.check_state_at_exit(id, asked.as_ref(), &end);
         }
@@ -97,7 +97,7 @@ impl Node {
         let wanted = self.children.get(id).and_then(|child| child.wanted());
         let completed = !self.is_leaving() && wanted.is_some_and(|(_, version)| version == ran);
         let reason = ExitReason::Normal;
-        self.tell(Event::RunExited { id: id.clone(), run, reason, completed });
+        self.emit_event(Event::RunExited { id: id.clone(), run, reason, completed });
         if self.is_leaving() {
             self.pass_on(id, state);
         } else {
@@ -126,7 +126,7 @@ impl Node {
         let Some(child) = self.children.get(id) else { return };
         let desired = child.desired().map(|it| it.version);
         let ran = child.local().map(|it| it.version).or(desired);
-        if ran != desired && !planted("completion marks the newest version") {
+        if ran != desired && !is_mutated("completion marks the newest version") {
             return self.drop_local(id, "completed, but another spec version is desired");
         }
         let Some(record) = self.staged_record(id, Stage::Done) else {
@@ -138,12 +138,12 @@ impl Node {
         self.set_phase(id, Phase::Done { until: None }, "completed");
     }
 
-    pub(in crate::node) fn on_done_told(&mut self, id: &ChildId) {
-        let until = Some(self.now.mono + DONE_TOLD);
+    pub(in crate::node) fn on_completion_stored(&mut self, id: &ChildId) {
+        let until = Some(self.now.mono + COMPLETION_REPORTED_FOR);
         if let Some(local) = self.children.edit(id).and_then(Child::local_mut)
-            && let Phase::Done { until: told @ None } = &mut local.phase
+            && let Phase::Done { until: published_count @ None } = &mut local.phase
         {
-            *told = until;
+            *published_count = until;
         }
     }
 
@@ -199,7 +199,7 @@ impl Node {
                 self.export(id, end.state, AfterExport::Release { to });
             }
             StopCause::Superseded { by } => {
-                let state = end.state.filter(|_| !planted("state of the superseded is dropped"));
+                let state = end.state.filter(|_| !is_mutated("state of the superseded is dropped"));
                 self.export(id, state, AfterExport::Absorb { by });
             }
         }
@@ -241,7 +241,7 @@ fn outcome(restart: Restart, end: &RunEnd, leaves: bool) -> Outcome {
     let is_well = restart == Restart::Transient && end.reason == ExitReason::Normal;
     if is_last {
         Outcome::Complete
-    } else if is_well && !leaves && !planted("completed child starts again") {
+    } else if is_well && !leaves && !is_mutated("completed child starts again") {
         Outcome::Held
     } else {
         Outcome::Ended

@@ -4,14 +4,14 @@ use std::{collections::VecDeque, time::Duration};
 
 use crate::{
     membership::Backoff,
-    mutant::planted,
+    mutant::is_mutated,
     node::{ExitReason, RestartPolicy, wire::Report},
     time::Timestamp,
 };
 
 /// Sentinel failure count in a report: the child has failed for so long that it stays quarantined
 /// after a move.
-const FOR_LONG: u32 = u32::MAX;
+const PERSISTENT_FAILURE: u32 = u32::MAX;
 
 /// A child's recent failures. Allocated on the first failure.
 #[derive(Debug, Clone, Default)]
@@ -62,7 +62,7 @@ impl Failures {
         counted.restarts = report.restarts;
         counted.recent = (0..report.failures.min(1_000)).map(|_| now).collect();
         counted.since = (report.failures > 0).then_some(now);
-        counted.fails_long = report.failures == FOR_LONG && policy.patience.is_some();
+        counted.fails_long = report.failures == PERSISTENT_FAILURE && policy.patience.is_some();
         counted.is_refused = false;
         counted.last = report
             .failure()
@@ -78,7 +78,7 @@ impl Failures {
         reason: &ExitReason,
     ) -> bool {
         let counted = self.counted(policy);
-        if planted("back-off starts over") {
+        if is_mutated("back-off starts over") {
             counted.backoff.reset();
         }
         counted.restarts = counted.restarts.saturating_add(1);
@@ -113,14 +113,14 @@ impl Failures {
     pub(in crate::node) fn is_excessive(&self, policy: &RestartPolicy) -> bool {
         let Some(counted) = &self.0 else { return false };
         let are_many = policy.intensity.is_some_and(|most| counted.count() > most);
-        (are_many || counted.fails_long) && !planted("nothing is quarantined")
+        (are_many || counted.fails_long) && !is_mutated("nothing is quarantined")
     }
 
     /// Returns the failure count to publish, which the next holder inherits.
-    pub(super) fn told(&self) -> u32 {
+    pub(super) fn published_count(&self) -> u32 {
         match self.0.as_deref() {
             None | Some(Counted { is_refused: true, .. }) => 0,
-            Some(Counted { fails_long: true, .. }) => FOR_LONG,
+            Some(Counted { fails_long: true, .. }) => PERSISTENT_FAILURE,
             Some(counted) => counted.count(),
         }
     }

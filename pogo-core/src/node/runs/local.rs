@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::failures::Failures;
 use crate::{
-    id::{BootId, FencingToken, Lineage, MemberName, RunId},
+    id::{BootId, FencingToken, MemberName, RunId, StateSequence},
     node::{
         RestartPolicy, StopReason,
         transfer::InstanceState,
@@ -27,7 +27,7 @@ pub(in crate::node) struct Local {
     pub(in crate::node) run: Option<RunId>,
     pub(in crate::node) attempt: u32,
     /// Optional report fields, allocated on first use.
-    words: Option<Box<Words>>,
+    extras: Option<Box<ReportExtras>>,
     /// The application state that its next attempt inherits.
     pub(in crate::node) state: InstanceState,
     /// For a superseded instance, when it began to overlap with its duplicate.
@@ -41,7 +41,7 @@ pub(in crate::node) struct Local {
 
 /// The optional fields of an instance's report.
 #[derive(Debug, Clone, Default)]
-pub(in crate::node) struct Words {
+pub(in crate::node) struct ReportExtras {
     pub(super) endpoint: Option<String>,
     /// The application-defined status.
     pub(super) finding: Option<Finding>,
@@ -68,12 +68,12 @@ pub(in crate::node) enum Phase {
     /// The run has exited and its state is being written.
     Exporting {
         then: AfterExport,
-        lineage: Lineage,
+        lineage: StateSequence,
     },
     /// The run has exited and its claim is being released.
     Unclaiming {
         to: BootId,
-        lineage: Option<Lineage>,
+        lineage: Option<StateSequence>,
     },
     Backoff {
         until: Timestamp,
@@ -85,7 +85,7 @@ pub(in crate::node) enum Phase {
     /// timeout starts when the release is published (R7).
     Released {
         to: BootId,
-        lineage: Option<Lineage>,
+        lineage: Option<StateSequence>,
         until: Option<Timestamp>,
     },
     /// The run exited normally. The child completes at `until` unless this member starts to leave
@@ -120,12 +120,12 @@ pub(in crate::node) struct Needs {
     /// The state record has not been read yet.
     pub(in crate::node) state: bool,
     /// Member crashes attributed to the child are not stored yet.
-    pub(super) strikes: bool,
+    pub(super) crashes: bool,
 }
 
 impl Needs {
     pub(in crate::node) const fn is_met(self) -> bool {
-        !(self.report || self.spent || self.claim || self.state || self.strikes)
+        !(self.report || self.spent || self.claim || self.state || self.crashes)
     }
 }
 
@@ -180,7 +180,7 @@ pub(in crate::node) enum AfterExport {
 
 /// The failure history of a child that no longer has a local instance (R11).
 #[derive(Debug, Clone)]
-pub(in crate::node) struct Former {
+pub(in crate::node) struct FailureHistory {
     version: Version,
     failures: Failures,
     /// The backoff or quarantine that the instance was in.
@@ -190,7 +190,7 @@ pub(in crate::node) struct Former {
     was_elsewhere: bool,
 }
 
-impl Former {
+impl FailureHistory {
     /// Returns the failure history of a removed instance, if it has any.
     pub(in crate::node) fn of(local: Local) -> Option<Box<Self>> {
         let Local { version, failures, phase, .. } = local;
@@ -215,7 +215,7 @@ impl Former {
     }
 
     /// Applies the history to a new instance. Returns the backoff or quarantine to resume, if any.
-    pub(super) fn bear_on(self, local: &mut Local, now: Timestamp) -> Option<Phase> {
+    pub(super) fn apply_to(self, local: &mut Local, now: Timestamp) -> Option<Phase> {
         let waits = self.waits.filter(|it| it.retries_at() > Some(now));
         if self.version != local.version || (self.was_elsewhere && waits.is_none()) {
             return None;
@@ -252,7 +252,7 @@ impl Local {
             phase: Phase::Preparing(Needs::default()),
             run: None,
             attempt: 0,
-            words: None,
+            extras: None,
             state: InstanceState::default(),
             beside: None,
             failures: Failures::default(),
@@ -261,26 +261,26 @@ impl Local {
         }
     }
 
-    pub(in crate::node) fn words(&self) -> &Words {
-        static NONE: Words =
-            Words { endpoint: None, finding: None, failure: None, waits_for: None };
-        self.words.as_deref().unwrap_or(&NONE)
+    pub(in crate::node) fn extras(&self) -> &ReportExtras {
+        static NONE: ReportExtras =
+            ReportExtras { endpoint: None, finding: None, failure: None, waits_for: None };
+        self.extras.as_deref().unwrap_or(&NONE)
     }
 
-    pub(in crate::node) fn words_mut(&mut self) -> &mut Words {
-        self.words.get_or_insert_default()
+    pub(in crate::node) fn extras_mut(&mut self) -> &mut ReportExtras {
+        self.extras.get_or_insert_default()
     }
 
     pub(super) fn set_endpoint(&mut self, endpoint: Option<String>) {
-        if endpoint != self.words().endpoint {
-            self.words_mut().endpoint = endpoint;
+        if endpoint != self.extras().endpoint {
+            self.extras_mut().endpoint = endpoint;
         }
     }
 
     /// Clears the endpoint and status that the previous run published.
-    pub(super) fn unsay(&mut self) {
-        if let Some(words) = &mut self.words {
-            (words.endpoint, words.finding) = (None, None);
+    pub(super) fn clear_published_status(&mut self) {
+        if let Some(extras) = &mut self.extras {
+            (extras.endpoint, extras.finding) = (None, None);
         }
     }
 
@@ -308,8 +308,9 @@ impl Local {
             Phase::Stuck { .. } => ReportPhase::Stuck,
         };
         // The successor needs the last failure to explain an inherited quarantine.
-        let is_charged = matches!(phase, ReportPhase::Released { .. }) && self.failures.told() > 0;
-        let Words { endpoint, finding, failure, waits_for } = self.words();
+        let is_charged =
+            matches!(phase, ReportPhase::Released { .. }) && self.failures.published_count() > 0;
+        let ReportExtras { endpoint, finding, failure, waits_for } = self.extras();
         let failure = if phase == ReportPhase::Starting {
             waits_for.clone()
         } else if is_charged {
@@ -321,7 +322,7 @@ impl Local {
             version: self.version,
             phase,
             restarts: self.failures.restarts(),
-            failures: self.failures.told(),
+            failures: self.failures.published_count(),
             token,
             endpoint: endpoint.clone(),
             more: (finding.is_some() || failure.is_some())
@@ -331,19 +332,19 @@ impl Local {
 
     /// Returns whether the instance has no attempt, reserved start or announced state to lose.
     pub(super) fn is_only_decided(&self) -> bool {
-        self.is_unbegun() && self.state.missing().is_none()
+        self.is_unstarted() && self.state.missing().is_none()
     }
 
     /// Returns whether the first attempt is still being prepared and another member could make it
     /// instead.
-    pub(in crate::node) fn is_unbegun(&self) -> bool {
+    pub(in crate::node) fn is_unstarted(&self) -> bool {
         matches!(self.phase, Phase::Preparing(_))
             && self.attempt == 0
             && self.spec.restart != Restart::Temporary
     }
 
     /// Returns whether the single start of a temporary child is being reserved (R5).
-    pub(super) const fn takes_its_start(&self) -> bool {
+    pub(super) const fn is_reserving_start(&self) -> bool {
         matches!(self.phase, Phase::Preparing(Needs { spent: true, .. }))
     }
 

@@ -4,8 +4,8 @@ mod exits;
 mod failures;
 
 mod local;
-mod news;
+mod status;
 
 mod starts;
 
-pub(in crate::node) use self::local::{AfterExport, Former, Local, Phase, StopCause};
+pub(in crate::node) use self::local::{AfterExport, FailureHistory, Local, Phase, StopCause};

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use super::local::{Local, Needs, Phase};
 use crate::{
-    id::{BootId, ChildId, Lineage},
+    id::{BootId, ChildId, StateSequence},
     membership::{Expect, Health, Put},
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         Event, Node, Output, StartChild,
-        picture::Child,
+        cluster::Child,
         session::{Lookup, Purpose},
         transfer::InstanceState,
         wire::{Report, ReportPhase, spec_key, state_key},
@@ -29,10 +29,10 @@ impl Node {
         let Some((spec, version)) = child.wanted() else { return };
         let released = last_release(child, version, self.boot);
         let mut local = Local::new(version, Arc::clone(spec), self.now.mono);
-        local.returns = self.tenure.returns();
-        let mut waits = former.and_then(|former| former.bear_on(&mut local, self.now.mono));
+        local.returns = self.validity.returns();
+        let mut waits = former.and_then(|former| former.apply_to(&mut local, self.now.mono));
         let mut excessive = false;
-        if let Some(report) = released.filter(|_| !planted("release forgets failures")) {
+        if let Some(report) = released.filter(|_| !is_mutated("release forgets failures")) {
             local.failures.inherit(report, &self.config.restart, self.now.mono);
             excessive = local.failures.is_excessive(&self.config.restart);
             // Resume the local backoff only if the child also failed on the previous holder.
@@ -40,24 +40,24 @@ impl Node {
         }
         local.state = InstanceState::expecting(child.released_state());
         let needs = Needs {
-            report: !planted("start before its report is told"),
-            spent: child.is_temporary() && !planted("temporary start is not marked first"),
+            report: !is_mutated("start before its report is told"),
+            spent: child.is_temporary() && !is_mutated("temporary start is not marked first"),
             claim: self.is_strict(spec) && !child.detail().claim.is_confirmed(),
-            state: self.may_have_state(child) && !planted("handed-over state is not read"),
-            strikes: child.detail().strikes.against(version) > 0
-                && !child.detail().strikes.is_recorded(),
+            state: self.may_have_state(child) && !is_mutated("handed-over state is not read"),
+            crashes: child.detail().crashes.against(version) > 0
+                && !child.detail().crashes.is_recorded(),
         };
-        let struck_out = child.detail().strikes.are_too_many(version);
-        if struck_out {
+        let crashed_too_often = child.detail().crashes.are_too_many(version);
+        if crashed_too_often {
             let why = format!(
                 "{} members crashed while starting this child",
-                child.detail().strikes.against(version)
+                child.detail().crashes.against(version)
             );
             local.failures.blame(&self.config.restart, why);
             // Children that started together share the blame for a crash, so retry them at
             // different times.
             let later = (self.config.restart.quarantine_retry / 3)
-                .saturating_mul(child.detail().strikes.turn(version));
+                .saturating_mul(child.detail().crashes.turn(version));
             waits = Some(Phase::Quarantined { until: self.quarantine_until() + later });
         } else if excessive {
             let until = self.now.mono + self.config.restart.quarantine_retry;
@@ -77,8 +77,8 @@ impl Node {
         }
         self.children.index_local(id);
         self.publisher.report_changed(id);
-        if needs.strikes {
-            self.put_strikes(id);
+        if needs.crashes {
+            self.put_crashes(id);
         }
         if begins {
             self.ask_for_needs(id, needs);
@@ -121,7 +121,7 @@ impl Node {
             report: self.session.is_live() && self.session.health == Health::Healthy,
             claim: self.is_strict(&local.spec) && !child.detail().claim.is_confirmed(),
             state: child.has_newer_state(),
-            strikes: false,
+            crashes: false,
         };
         self.set_phase(id, Phase::Preparing(needs), "retrying");
         self.ask_for_needs(id, needs);
@@ -135,12 +135,12 @@ impl Node {
             self.acquire_claim(id);
         }
         if needs.spent {
-            self.take_the_one_start(id);
+            self.reserve_single_start(id);
         }
     }
 
     /// Writes the at-most-once start marker of a temporary child (R5).
-    fn take_the_one_start(&mut self, id: &ChildId) {
+    fn reserve_single_start(&mut self, id: &ChildId) {
         let Some(record) = self.staged_record(id, Stage::Spent(self.boot)) else { return };
         let expect = if self.session.has_compare_and_set() {
             let version = record.stamp.version;
@@ -154,11 +154,11 @@ impl Node {
 
     /// Adopts the winning version after two members concurrently wrote the same spec, so that the
     /// child does not run again (R3).
-    pub(in crate::node) fn go_on_as_desired(&mut self, id: &ChildId, former: Stamp) {
+    pub(in crate::node) fn adopt_desired_version(&mut self, id: &ChildId, former: Stamp) {
         let Some(child) = self.children.edit(id) else { return };
         let Some((_, version)) = child.wanted() else { return };
         let is_it =
-            |local: &&mut Local| local.version == former.version && !local.takes_its_start();
+            |local: &&mut Local| local.version == former.version && !local.is_reserving_start();
         let Some(local) = child.local_mut().filter(is_it) else { return };
         local.version = version;
         self.publisher.report_changed(id);
@@ -166,7 +166,7 @@ impl Node {
             && let Some(record) = self.staged_record(id, former.stage)
         {
             self.merge_shared(&spec_key(id), record.clone());
-            self.outbox.put_fact(spec_key(id), record);
+            self.outbox.put_in_background(spec_key(id), record);
         }
     }
 
@@ -174,7 +174,7 @@ impl Node {
     /// again. An instance of another version awaits its own response.
     pub(in crate::node) fn drop_unspent(&mut self, id: &ChildId, of: Version) {
         let local = self.children.get(id).and_then(Child::local);
-        if local.is_some_and(|it| it.version == of && it.takes_its_start()) {
+        if local.is_some_and(|it| it.version == of && it.is_reserving_start()) {
             self.drop_local(id, "dropped: could not reserve the temporary child's single start");
         }
         self.children.revisit(id);
@@ -189,8 +189,8 @@ impl Node {
         });
     }
 
-    pub(in crate::node) fn on_strikes_told(&mut self, id: &ChildId) {
-        self.meet(id, |_, needs| needs.strikes = false);
+    pub(in crate::node) fn on_crashes_stored(&mut self, id: &ChildId) {
+        self.meet(id, |_, needs| needs.crashes = false);
     }
 
     /// Updates the prerequisites of an instance that is being prepared.
@@ -208,7 +208,7 @@ impl Node {
         let run = self.last_run;
         let since = self.now.mono;
         let wall = self.now.wall;
-        let is_strict = self.children.get(id).is_some_and(|child| self.rests_on_its_claim(child));
+        let is_strict = self.children.get(id).is_some_and(|child| self.needs_claim(child));
         // Subscribers already see the child as starting. Only a retry needs an event, because it
         // clears the previous endpoint and status.
         let is_first =
@@ -219,13 +219,16 @@ impl Node {
         child.detail_mut().note(wall, "started");
         child.detail_mut().state.holder_known();
         // A claim granted after the child stopped being strict is about to be released.
-        let token =
-            child.detail().claim.token().filter(|_| is_strict && !planted("start bears no token"));
+        let token = child
+            .detail()
+            .claim
+            .token()
+            .filter(|_| is_strict && !is_mutated("start bears no token"));
         let Some(local) = child.local_mut() else { return };
         local.run = Some(run);
         local.state.launch(self.hlc.last().max(wall.as_millis()));
         local.attempt = local.attempt.saturating_add(1);
-        local.unsay();
+        local.clear_published_status();
         local.phase = Phase::Starting { since };
         let attempt = local.attempt;
         let is_lost = local.state.take_unreported_loss();
@@ -238,12 +241,12 @@ impl Node {
             token,
         };
         let spec = Arc::clone(&start.spec);
-        self.enter_tenure(&spec);
+        self.track_run_validity(&spec);
         if is_lost {
             self.report_state_missing(id);
         }
         self.emit(Output::StartChild(start));
-        self.tell(Event::RunStarted { id: id.clone(), run, attempt });
+        self.emit_event(Event::RunStarted { id: id.clone(), run, attempt });
     }
 }
 
@@ -255,7 +258,7 @@ fn last_release(child: &Child, version: Version, me: BootId) -> Option<&Report> 
         .max_by_key(|report| (report.released_to() == Some(me), lineage_of(report)))
 }
 
-const fn lineage_of(report: &Report) -> Option<Lineage> {
+const fn lineage_of(report: &Report) -> Option<StateSequence> {
     match &report.phase {
         ReportPhase::Released { lineage, .. } => *lineage,
         ReportPhase::Starting

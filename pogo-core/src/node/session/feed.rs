@@ -102,7 +102,7 @@ impl Session {
 impl Node {
     pub(in crate::node) fn on_joined(&mut self, me: MemberId, capabilities: Capabilities) {
         self.session.me = Some(me);
-        self.begin_tenure(&capabilities);
+        self.reset_validity(&capabilities);
         self.session.capabilities = Some(capabilities);
         self.session.state = State::Reading;
         self.end_eviction();
@@ -143,7 +143,7 @@ impl Node {
             }
             membership::Event::Owned(member, updates) => self.on_owned(&member, &updates),
             membership::Event::ClaimFree(keys) => self.on_claims_free(&keys),
-            membership::Event::StrangerLost => self.losses.miss_a_stranger(),
+            membership::Event::StrangerLost => self.losses.note_unknown_loss(),
             membership::Event::Evicted => self.on_evicted(),
             membership::Event::Health(health) => self.on_health(health),
             membership::Event::Lost(member, updates) => self.on_lost_unseen(&member, &updates),
@@ -177,7 +177,7 @@ impl Node {
         self.publisher.republish(&local, self.moves.wanted());
         self.begin_settling();
         self.try_settle();
-        self.losses.meet_strangers();
+        self.losses.reset_agreement();
         self.recount_losses();
         for id in self.children.ids() {
             self.children.revisit(&id);

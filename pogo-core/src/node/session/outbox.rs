@@ -8,7 +8,7 @@ use std::{
 use crate::{
     id::{ChildId, RequestId, RunId},
     membership::{Backoff, Expect, MemberStatus, MembershipError, Put, PutOutcome},
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         Answer, Event, MembershipRequest, Node, Output,
         requests::ChangeId,
@@ -40,13 +40,13 @@ pub(in crate::node) enum Purpose {
     /// The deletion of handed-over state that a successor has consumed (R9).
     Used(ChildId),
     /// A superseded instance's state, forwarded because the survivor has moved (R9).
-    Follow(ChildId),
+    Forward(ChildId),
     /// A checkpoint of a running child, with its sequence number (R9).
-    Keep(ChildId, RunId, u64),
+    Checkpoint(ChildId, RunId, u64),
     /// Rewrites a checkpoint that the store lost or that older state replaced.
     Restore(ChildId),
     /// The member crashes attributed to a starting child (R11).
-    Strikes(ChildId),
+    Crashes(ChildId),
     /// A client's cordon, uncordon or drain request.
     MemberChange(RequestId),
     /// A background write that is retried until it succeeds.
@@ -63,7 +63,7 @@ impl Purpose {
                 | Self::Done(_)
                 | Self::Used(_)
                 | Self::Restore(_)
-                | Self::Strikes(_)
+                | Self::Crashes(_)
                 | Self::Fact
         )
     }
@@ -77,9 +77,9 @@ impl Purpose {
             | Self::Export(_)
             | Self::Used(_)
             | Self::Restore(_)
-            | Self::Follow(_)
-            | Self::Keep(..)
-            | Self::Strikes(_)
+            | Self::Forward(_)
+            | Self::Checkpoint(..)
+            | Self::Crashes(_)
             | Self::Fact => None,
         }
     }
@@ -165,7 +165,7 @@ impl Outbox {
     }
 
     /// Queues a background write. It has no effect if a newer record is stored.
-    pub(in crate::node) fn put_fact(&mut self, key: Key, record: Record) {
+    pub(in crate::node) fn put_in_background(&mut self, key: Key, record: Record) {
         self.put(Put { key, record, expect: Expect::Newer }, Purpose::Fact);
     }
 
@@ -236,8 +236,9 @@ impl Outbox {
 
     /// Drops a child's unsent checkpoints in favour of a newer one, so that they do not pile up
     /// during an outage.
-    pub(in crate::node) fn forget_keeps(&mut self, child: &ChildId) {
-        let is_old = |purpose: &Purpose| matches!(purpose, Purpose::Keep(id, ..) if id == child);
+    pub(in crate::node) fn cancel_checkpoints(&mut self, child: &ChildId) {
+        let is_old =
+            |purpose: &Purpose| matches!(purpose, Purpose::Checkpoint(id, ..) if id == child);
         for batch in [&mut self.ready, &mut self.failed] {
             batch.puts.retain(|(_, purpose)| !is_old(purpose));
         }
@@ -257,9 +258,9 @@ impl Outbox {
     }
 
     /// Iterates over the children whose forwarded state is not acknowledged yet (R9).
-    pub(in crate::node) fn followed(&self) -> impl Iterator<Item = &ChildId> {
+    pub(in crate::node) fn forwarded(&self) -> impl Iterator<Item = &ChildId> {
         let purposes = self.unwritten().map(|(_, purpose)| purpose);
-        purposes.filter_map(|it| if let Purpose::Follow(id) = it { Some(id) } else { None })
+        purposes.filter_map(|it| if let Purpose::Forward(id) = it { Some(id) } else { None })
     }
 
     /// Returns whether any write is unacknowledged.
@@ -292,7 +293,7 @@ fn take_batches<T>(items: &mut Vec<T>, size: usize) -> impl Iterator<Item = Vec<
 }
 
 impl Node {
-    pub(in crate::node) fn ask(&mut self, open: Open, request: MembershipRequest) {
+    pub(in crate::node) fn send_request(&mut self, open: Open, request: MembershipRequest) {
         self.outbox.last = self.outbox.last.next();
         let id = self.outbox.last;
         self.outbox.open.insert(id, open);
@@ -318,21 +319,21 @@ impl Node {
         let mut marks = puts.extract_if(.., |put| is_separate && is_mark(put)).collect();
         for batch in take_batches(puts, size).chain(take_batches(&mut marks, size)) {
             let puts = batch.iter().map(|(put, _)| put.clone()).collect();
-            self.ask(Open::Put(batch), MembershipRequest::Put(puts));
+            self.send_request(Open::Put(batch), MembershipRequest::Put(puts));
         }
         for batch in take_batches(&mut self.outbox.ready.gets, size) {
             let keys = batch.iter().map(|(key, _)| key.clone()).collect();
-            self.ask(Open::Get(batch), MembershipRequest::Get(keys));
+            self.send_request(Open::Get(batch), MembershipRequest::Get(keys));
         }
         let releases = take_idle_claims(&mut self.outbox.ready.releases, &self.outbox.open);
         if !releases.is_empty() {
             let keys = releases.iter().map(claim_key).collect();
-            self.ask(Open::Release(releases), MembershipRequest::Release(keys));
+            self.send_request(Open::Release(releases), MembershipRequest::Release(keys));
         }
         let acquires = take_idle_claims(&mut self.outbox.ready.acquires, &self.outbox.open);
         if !acquires.is_empty() {
             let keys = acquires.iter().map(claim_key).collect();
-            self.ask(Open::Acquire(acquires), MembershipRequest::Acquire(keys));
+            self.send_request(Open::Acquire(acquires), MembershipRequest::Acquire(keys));
         }
         self.publish();
     }
@@ -429,13 +430,13 @@ impl Node {
         match purpose {
             Purpose::Change(id) => self.on_change_written(&id, record.stamp),
             Purpose::Spent(id) => self.on_spent(&id, record),
-            Purpose::Done(id) => self.on_done_told(&id),
+            Purpose::Done(id) => self.on_completion_stored(&id),
             Purpose::Export(id) => self.on_exported(&id),
             Purpose::Restore(id) => self.delete_state_if_ended(&id),
-            Purpose::Keep(id, run, number) => self.on_kept(&id, run, number),
-            Purpose::Strikes(id) => self.on_strikes_told(&id),
+            Purpose::Checkpoint(id, run, number) => self.on_checkpoint_stored(&id, run, number),
+            Purpose::Crashes(id) => self.on_crashes_stored(&id),
             Purpose::MemberChange(request) => self.on_member_change_written(request),
-            Purpose::Used(_) | Purpose::Follow(_) | Purpose::Fact => {}
+            Purpose::Used(_) | Purpose::Forward(_) | Purpose::Fact => {}
         }
     }
 
@@ -444,13 +445,15 @@ impl Node {
         match purpose {
             Purpose::Change(id) => self.on_change_read(&id, found),
             // The completed version was deleted or replaced, so it needs no marker.
-            Purpose::Done(id) => self.on_done_told(&id),
+            Purpose::Done(id) => self.on_completion_stored(&id),
             Purpose::Spent(id) => self.drop_unspent(&id, put.record.stamp.version),
             Purpose::Export(id) => self.export_again(&id, put, found),
             Purpose::Restore(id) => self.on_restore_stale(&id, &put, found),
-            Purpose::Follow(id) => self.on_follow_stale(&id, put, found),
-            Purpose::Keep(id, run, number) => self.on_keep_stale(&id, run, number, found),
-            Purpose::Strikes(id) => self.put_strikes(&id),
+            Purpose::Forward(id) => self.on_forward_conflict(&id, put, found),
+            Purpose::Checkpoint(id, run, number) => {
+                self.on_checkpoint_conflict(&id, run, number, found);
+            }
+            Purpose::Crashes(id) => self.put_crashes(&id),
             Purpose::MemberChange(request) => self.put_member_change(request),
             Purpose::Used(_) | Purpose::Fact => {}
         }
@@ -467,7 +470,7 @@ impl Node {
                         continue;
                     }
                     if !retryable && let Purpose::Used(id) = &purpose {
-                        self.on_mark_refused(id);
+                        self.on_state_delete_refused(id);
                     }
                     // Markers are retried because an operator may fix the cause. A client's change
                     // is retried if an earlier attempt may have been applied, because it cannot be
@@ -512,18 +515,18 @@ impl Node {
         match purpose {
             Purpose::Change(id) => self.on_change_refused(&id, error),
             Purpose::Export(id) => self.on_export_lost(&id, &error.to_string()),
-            Purpose::Follow(id) => self.report_state_lost(&id, error.to_string()),
-            Purpose::Keep(id, run, number) => {
-                self.tell_kept(&id, run, number, Some(error.to_string()));
+            Purpose::Forward(id) => self.report_state_lost(&id, error.to_string()),
+            Purpose::Checkpoint(id, run, number) => {
+                self.respond_to_checkpoint(&id, run, number, Some(error.to_string()));
             }
             Purpose::MemberChange(request) => self.on_member_change_refused(request, error),
             Purpose::Spent(_)
             | Purpose::Done(_)
             | Purpose::Used(_)
             | Purpose::Restore(_)
-            | Purpose::Strikes(_)
+            | Purpose::Crashes(_)
             | Purpose::Fact => {
-                self.tell(Event::Bug {
+                self.emit_event(Event::Bug {
                     what: format!("the backend rejected an internal record: {error}"),
                 });
             }
@@ -532,7 +535,7 @@ impl Node {
 
     fn retry_later(&mut self) {
         let mut delay = self.outbox.backoff.next_delay(self.rng.next_u64());
-        if planted("retries at once") {
+        if is_mutated("retries at once") {
             delay = Duration::ZERO;
         }
         self.timers.arm_by(Timer::Retry, self.now.mono + delay);

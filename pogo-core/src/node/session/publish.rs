@@ -11,7 +11,7 @@ use super::outbox::Open;
 use crate::{
     id::ChildId,
     membership::{MemberInfo, MemberStatus, OwnedUpdate},
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         MembershipRequest, Node,
         runs::Phase,
@@ -110,7 +110,7 @@ impl Node {
         if keys.is_empty() {
             if let Some(status) = self.publisher.status.take() {
                 self.publisher.open = true;
-                self.ask(Open::Status(status), MembershipRequest::SetStatus(status));
+                self.send_request(Open::Status(status), MembershipRequest::SetStatus(status));
             }
             return;
         }
@@ -119,7 +119,7 @@ impl Node {
             .map(|key| OwnedUpdate { key: key.to_key(), value: self.owned_value(key) })
             .collect();
         self.publisher.open = true;
-        self.ask(Open::Publish(keys), MembershipRequest::Publish(batch));
+        self.send_request(Open::Publish(keys), MembershipRequest::Publish(batch));
     }
 
     fn owned_value(&self, key: &OwnedKey) -> Option<Bytes> {
@@ -128,7 +128,7 @@ impl Node {
                 let child = self.children.get(id)?;
                 let local = child.local()?;
                 let stops = matches!(local.phase, Phase::Stopping { .. });
-                if stops && planted("report retracted before the stop ended") {
+                if stops && is_mutated("report retracted before the stop ended") {
                     return None;
                 }
                 let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
@@ -163,7 +163,7 @@ impl Node {
             needs.report = false;
             self.children.revisit(id);
         } else if matches!(local.phase, Phase::Released { .. }) {
-            self.on_release_told(id);
+            self.on_release_published(id);
         }
     }
 

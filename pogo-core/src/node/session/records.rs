@@ -6,10 +6,10 @@ use super::outbox::Purpose;
 use crate::{
     id::ChildId,
     membership::{Expect, Put},
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         Node,
-        wire::{member_key, spec_key, strikes_key, to_json},
+        wire::{crashes_key, member_key, spec_key, to_json},
     },
     record::{Key, Record, Stage, Stamp, Version},
 };
@@ -29,27 +29,27 @@ impl Node {
     }
 
     /// Writes `value` in the background. It has no effect if a newer record is stored.
-    pub(in crate::node) fn put_fact(&mut self, key: Key, value: Option<Bytes>) {
+    pub(in crate::node) fn put_in_background(&mut self, key: Key, value: Option<Bytes>) {
         let record = self.new_record(value);
-        self.outbox.put_fact(key, record);
+        self.outbox.put_in_background(key, record);
     }
 
     /// Writes the member crashes that are attributed to a child (R11).
-    pub(in crate::node) fn put_strikes(&mut self, id: &ChildId) {
+    pub(in crate::node) fn put_crashes(&mut self, id: &ChildId) {
         let Some(child) = self.children.get(id) else { return };
-        let bytes = child.detail().strikes.to_record().and_then(|value| to_json(&value).ok());
+        let bytes = child.detail().crashes.to_record().and_then(|value| to_json(&value).ok());
         let record = self.new_record(bytes);
-        let put = Put { key: strikes_key(id), record, expect: Expect::Newer };
-        self.outbox.put(put, Purpose::Strikes(id.clone()));
+        let put = Put { key: crashes_key(id), record, expect: Expect::Newer };
+        self.outbox.put(put, Purpose::Crashes(id.clone()));
     }
 
     /// Writes back a spec record that the store may have lost (R15).
     pub(in crate::node) fn restore_spec(&mut self, id: &ChildId) {
-        if planted("lost record is not restored") {
+        if is_mutated("lost record is not restored") {
             return;
         }
         if let Some(record) = self.known_record(id) {
-            self.outbox.put_fact(spec_key(id), record);
+            self.outbox.put_in_background(spec_key(id), record);
         }
     }
 
@@ -64,7 +64,7 @@ impl Node {
         for (name, (stamp, record)) in &self.session.member_records {
             let Ok(value) = to_json(record) else { continue };
             let record = Record { stamp: *stamp, value: Some(value) };
-            self.outbox.put_fact(member_key(name), record);
+            self.outbox.put_in_background(member_key(name), record);
         }
     }
 }

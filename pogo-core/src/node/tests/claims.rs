@@ -11,7 +11,7 @@ fn claim(child: &str) -> Key {
     wire::claim_key(&id(child))
 }
 
-impl Solo {
+impl TestNode {
     /// Replaces the child's spec to change its exclusivity mode.
     fn replace(&mut self, child: &str, exclusivity: Exclusivity) {
         let specs = vec![spec(child).exclusivity(exclusivity)];
@@ -32,7 +32,7 @@ impl Solo {
 
 #[test]
 fn leaving_strict_mode_drops_the_token_and_releases_the_claim() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
     solo.ready("x");
@@ -47,7 +47,7 @@ fn leaving_strict_mode_drops_the_token_and_releases_the_claim() {
 
 #[test]
 fn child_that_becomes_strict_stops_and_then_starts_with_a_token() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.running("x");
     solo.replace("x", Exclusivity::Strict);
@@ -60,7 +60,7 @@ fn child_that_becomes_strict_stops_and_then_starts_with_a_token() {
 
 #[test]
 fn child_that_is_strict_again_before_its_claim_was_given_back_asks_for_another() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
     solo.ready("x");
@@ -79,7 +79,7 @@ fn child_that_is_strict_again_before_its_claim_was_given_back_asks_for_another()
 
 #[test]
 fn claim_that_was_granted_anew_stops_the_instance_that_holds_the_former_token() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
     solo.ready("x");
@@ -93,7 +93,7 @@ fn claim_that_was_granted_anew_stops_the_instance_that_holds_the_former_token() 
 /// A leaked claim would block other members for as long as this one lives.
 #[test]
 fn claim_held_during_backoff_is_released_after_a_feed_gap() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
     solo.ready("x");
@@ -111,7 +111,7 @@ fn claim_held_during_backoff_is_released_after_a_feed_gap() {
 /// Snapshots do not include claims, so a deletion during the gap would go unnoticed.
 #[test]
 fn claim_is_asked_for_again_after_a_gap_in_the_feed() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
     solo.ready("x");
@@ -128,7 +128,7 @@ fn claim_is_asked_for_again_after_a_gap_in_the_feed() {
 
 #[test]
 fn child_that_gets_no_claim_says_why_until_it_has_one() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.claims = Some(held(7));
     solo.answers_claims = false;
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
@@ -145,8 +145,8 @@ fn child_that_gets_no_claim_says_why_until_it_has_one() {
 
 #[test]
 fn crash_is_not_attributed_to_a_child_without_a_claim() {
-    for (waits_for, strikes) in [(None, 1), (Some("the store's epoch is unknown"), 0)] {
-        let mut solo = Solo::new();
+    for (waits_for, crashes) in [(None, 1), (Some("the store's epoch is unknown"), 0)] {
+        let mut solo = TestNode::new();
         solo.running("x");
         solo.join("b");
         let version = solo.node.inspect().record(&id("x")).unwrap().0.version;
@@ -156,15 +156,15 @@ fn crash_is_not_attributed_to_a_child_without_a_claim() {
         solo.owned("b", &OwnedKey::Report(id("x")), Some(told.pack().unwrap()));
         solo.down("b", DownReason::Failed);
         assert_eq!(
-            solo.node.children.get(&id("x")).unwrap().detail().strikes.against(version),
-            strikes
+            solo.node.children.get(&id("x")).unwrap().detail().crashes.against(version),
+            crashes
         );
     }
 }
 
 #[test]
 fn strict_start_waits_until_its_claim_error_is_withdrawn() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.answers_claims = false;
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
     (solo.answers_claims, solo.claims, solo.answers_publish) = (true, Some(held(7)), false);

@@ -3,27 +3,27 @@
 
 use super::*;
 use crate::{
-    id::Lineage,
+    id::StateSequence,
     node::wire::{self, state_key},
     record::Stage,
     spec::Restart,
 };
 
 /// Creates a cluster of `a` and `b`, with one child running on `a`.
-fn with(restart: Restart) -> (Solo, String) {
-    let mut solo = Solo::new();
+fn with(restart: Restart) -> (TestNode, String) {
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("a");
+    let child = TestNode::child_of("a");
     solo.start(spec(&child).restart(restart)).unwrap();
     solo.ready(&child);
     (solo, child)
 }
 
-fn is_done(solo: &Solo) -> bool {
+fn is_done(solo: &TestNode) -> bool {
     solo.puts.iter().any(|put| put.record.stamp.stage == Stage::Done)
 }
 
-fn completed(solo: &Solo) -> Vec<bool> {
+fn completed(solo: &TestNode) -> Vec<bool> {
     let ends = solo.events.iter().filter_map(|event| {
         let Event::RunExited { completed, .. } = event else { return None };
         Some(*completed)
@@ -37,7 +37,7 @@ fn clean_exit_during_a_drain_moves_the_child_with_its_state() {
         let (mut solo, child) = with(restart);
         solo.drain_me();
         solo.leaves(&child, b"41");
-        let lineage = Some(Lineage::new(1));
+        let lineage = Some(StateSequence::new(1));
         assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
         assert!(solo.store.contains_key(&state_key(&id(&child))));
         assert_eq!((is_done(&solo), completed(&solo)), (false, vec![false]));
@@ -60,7 +60,7 @@ fn clean_exit_just_before_a_leave_moves_the_child() {
         } else {
             solo.drain_me();
         }
-        let lineage = Some(Lineage::new(1));
+        let lineage = Some(StateSequence::new(1));
         assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
         assert_eq!((is_done(&solo), completed(&solo)), (false, vec![false]));
     }
@@ -117,9 +117,9 @@ fn child_can_be_restarted_or_terminated_before_its_completion_is_recorded() {
 
 #[test]
 fn children_of_a_cordoned_member_are_asked_for_as_soon_as_it_drains() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("b");
+    let child = TestNode::child_of("b");
     solo.start(spec(&child)).unwrap();
     solo.report("b", &child, ReportPhase::Running);
     let view = solo.node.members.view(1);
@@ -133,13 +133,13 @@ fn children_of_a_cordoned_member_are_asked_for_as_soon_as_it_drains() {
 /// The drain's result must not list the child as both stopped and moved.
 #[test]
 fn child_moves_if_a_member_becomes_eligible_while_it_stops() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.drain_me();
     assert_eq!(solo.stopped.last().unwrap().2, StopReason::Draining);
     solo.join("b");
     solo.leaves("x", b"41");
-    let lineage = Some(Lineage::new(1));
+    let lineage = Some(StateSequence::new(1));
     assert_eq!(solo.published("x"), Some(ReportPhase::Released { to: boot("b"), lineage }));
     solo.report("b", "x", ReportPhase::Starting);
     let Some((_, Reply::Drained(drained))) = solo.replies.last() else { panic!() };
@@ -153,7 +153,7 @@ fn child_that_was_released_to_a_member_which_then_leaves_too_is_not_waited_for()
     let (mut solo, child) = with(Restart::Permanent);
     solo.drain_me();
     solo.leaves(&child, b"41");
-    let lineage = Some(Lineage::new(1));
+    let lineage = Some(StateSequence::new(1));
     assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Draining)));
     let Some((_, Reply::Drained(drained))) = solo.replies.last() else { panic!() };

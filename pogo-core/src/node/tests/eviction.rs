@@ -6,8 +6,8 @@ use super::*;
 const WINDOW: Duration = Duration::from_secs(1);
 
 /// Creates a three-member cluster on a store, with one child running on `b`.
-fn three_over_a_store() -> (Solo, String) {
-    let mut solo = Solo::joining(&Config::default());
+fn three_over_a_store() -> (TestNode, String) {
+    let mut solo = TestNode::joining(&Config::default());
     solo.input(Input::Joined { me: member_id("a"), capabilities: store() });
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::MemberUp(info("a", MemberStatus::Joining)));
@@ -31,7 +31,7 @@ fn store() -> Capabilities {
 }
 
 /// Starts a child that another member owns, and returns its id.
-fn of_another(solo: &mut Solo) -> String {
+fn of_another(solo: &mut TestNode) -> String {
     (0..100)
         .map(|n| format!("p{n}"))
         .find(|child| {
@@ -45,7 +45,7 @@ fn degraded() -> membership::Health {
     membership::Health::Degraded { reason: "away".to_owned() }
 }
 
-impl Solo {
+impl TestNode {
     /// Rejoins with a snapshot that lists `others`.
     fn rejoin(&mut self, others: &[&str]) {
         let me = MemberId { incarnation: Incarnation::new(2), ..member_id("a") };
@@ -117,7 +117,7 @@ fn prepared_start_with_state_also_waits_after_an_eviction() {
 fn start_waits_after_an_eviction(state: Option<Record>) {
     let (mut solo, _) = three_over_a_store();
     solo.answers_publish = false;
-    let is_mine = |solo: &Solo, child: &str| {
+    let is_mine = |solo: &TestNode, child: &str| {
         solo.node.inspect().owner(&id(child)).is_some_and(|owner| owner.name.as_str() == "a")
     };
     let child = (0..100).map(|n| format!("q{n}")).find(|child| {

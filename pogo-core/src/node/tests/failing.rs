@@ -5,12 +5,12 @@ use crate::time::Timestamp;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn counting() -> Solo {
-    Solo::with(&Config { restart: RestartPolicy::counting(5, MINUTE), ..Config::default() })
+fn counting() -> TestNode {
+    TestNode::with(&Config { restart: RestartPolicy::counting(5, MINUTE), ..Config::default() })
 }
 
 /// Fails every attempt immediately until `end`.
-fn fail_until(solo: &mut Solo, child: &str, reason: &ExitReason, end: Timestamp) {
+fn fail_until(solo: &mut TestNode, child: &str, reason: &ExitReason, end: Timestamp) {
     while solo.now.mono < end {
         let begun = solo.started.len();
         solo.exit(child, reason.clone());
@@ -24,7 +24,7 @@ fn no() -> ExitReason {
     ExitReason::Failed("no".into())
 }
 
-fn reported(solo: &Solo, child: &str) -> Report {
+fn reported(solo: &TestNode, child: &str) -> Report {
     let value = solo.published.get(&OwnedKey::Report(id(child)).to_key()).unwrap();
     Report::unpack(value.as_ref().unwrap()).unwrap()
 }
@@ -61,7 +61,7 @@ fn quarantined_child_is_retried_slowly() {
 #[test]
 fn restart_delay_is_bounded_by_the_length_of_the_outage() {
     for away in [1, 5, 20, 60, 500] {
-        let mut solo = Solo::new();
+        let mut solo = TestNode::new();
         solo.start(spec("x")).unwrap();
         let back = solo.now.mono + Duration::from_secs(away);
         fail_until(&mut solo, "x", &no(), back);
@@ -74,7 +74,7 @@ fn restart_delay_is_bounded_by_the_length_of_the_outage() {
 
 #[test]
 fn child_that_fails_for_ten_minutes_is_quarantined_until_it_is_healthy() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("x")).unwrap();
     fail_until(&mut solo, "x", &no(), Timestamp::ZERO + MINUTE * 9);
     assert!(matches!(solo.status("x"), Some(Status::Starting | Status::Backoff { .. })));
@@ -93,7 +93,7 @@ fn child_that_fails_for_ten_minutes_is_quarantined_until_it_is_healthy() {
 
 #[test]
 fn minute_of_health_clears_failures() {
-    for mut solo in [counting(), Solo::new()] {
+    for mut solo in [counting(), TestNode::new()] {
         solo.start(spec("x")).unwrap();
         for _ in 0..15 {
             solo.ready("x");
@@ -107,8 +107,8 @@ fn minute_of_health_clears_failures() {
 
 /// Fails a child until it is quarantined, releases it to `b`, and returns the release report.
 fn released_after(reason: &ExitReason) -> Report {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.start(spec(&child)).unwrap();
     fail_until(&mut solo, &child, reason, Timestamp::ZERO + MINUTE * 11);
     assert!(matches!(solo.status(&child), Some(Status::Quarantined { .. })));
@@ -126,11 +126,11 @@ fn released_to_a(reason: &ExitReason) -> Report {
 }
 
 /// Creates a node that owns a child for which `b` has published `report`.
-fn taker(mut report: Report, config: &Config) -> Solo {
-    let mut solo = Solo::with(config);
+fn taker(mut report: Report, config: &Config) -> TestNode {
+    let mut solo = TestNode::with(config);
     solo.join("b");
-    let child = Solo::child_of("a");
-    let mut donor = Solo::new();
+    let child = TestNode::child_of("a");
+    let mut donor = TestNode::new();
     donor.start(spec(&child)).unwrap();
     report.version = donor.node.inspect().record(&id(&child)).unwrap().0.version;
     solo.owned("b", &OwnedKey::Report(id(&child)), Some(report.pack().unwrap()));
@@ -144,7 +144,7 @@ fn quarantine_goes_with_a_child_and_says_why() {
     for restart in [RestartPolicy::default(), RestartPolicy::counting(5, MINUTE)] {
         let solo = taker(report.clone(), &Config { restart, ..Config::default() });
         assert!(solo.started.is_empty());
-        let Some(Status::Quarantined { last }) = solo.status(&Solo::child_of("a")) else {
+        let Some(Status::Quarantined { last }) = solo.status(&TestNode::child_of("a")) else {
             panic!()
         };
         assert_eq!(last, "failed: no");
@@ -170,7 +170,7 @@ fn quarantine_goes_with_a_child_whose_member_leaves_before_it_has_released_it() 
         solo.down("b", DownReason::Left);
         solo.advance(Duration::from_secs(1));
         assert!(solo.started.is_empty());
-        assert!(matches!(solo.status(&Solo::child_of("a")), Some(Status::Quarantined { .. })));
+        assert!(matches!(solo.status(&TestNode::child_of("a")), Some(Status::Quarantined { .. })));
     }
 }
 
@@ -179,12 +179,12 @@ fn quarantine_goes_on_at_a_third_member_where_its_release_runs_out() {
     let phase = ReportPhase::Released { to: boot("c"), lineage: None };
     let solo = taker(Report { phase, ..released_after(&no()) }, &Config::default());
     assert!(solo.started.is_empty());
-    assert!(matches!(solo.status(&Solo::child_of("a")), Some(Status::Quarantined { .. })));
+    assert!(matches!(solo.status(&TestNode::child_of("a")), Some(Status::Quarantined { .. })));
 }
 
 #[test]
 fn quarantine_goes_on_where_the_member_that_was_to_take_it_dies() {
-    let (mut solo, child) = (Solo::new(), Solo::child_of("b"));
+    let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
     solo.start(spec(&child)).unwrap();
     fail_until(&mut solo, &child, &no(), Timestamp::ZERO + MINUTE * 11);
     let tried = solo.started.len();

@@ -1,14 +1,14 @@
 //! A superseded instance cannot overwrite newer state.
 
 use super::{
-    keeping::{inherited_after, left_elsewhere, losses},
+    checkpoints::{inherited_after, left_elsewhere, losses},
     requests::without_cas,
     *,
 };
 use crate::node::wire::state_key;
 
 /// Runs `x` with one checkpoint. Returns a later checkpoint by `b`, which is stored but not yet delivered.
-fn overtake(solo: &mut Solo, absorb_by: Option<BootId>) -> membership::Event {
+fn overtake(solo: &mut TestNode, absorb_by: Option<BootId>) -> membership::Event {
     solo.enforces_cas = true;
     solo.running("x");
     solo.keeps("x", 1, b"old");
@@ -20,13 +20,13 @@ fn overtake(solo: &mut Solo, absorb_by: Option<BootId>) -> membership::Event {
     membership::Event::Shared(vec![(state_key(&id("x")), theirs)])
 }
 
-fn last_inherited(solo: &Solo) -> &[u8] {
+fn last_inherited(solo: &TestNode) -> &[u8] {
     solo.started.last().unwrap().inherited.as_ref().unwrap()
 }
 
 #[test]
 fn outdated_checkpoint_is_rejected_and_the_child_restarts_from_the_newer_one() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     overtake(&mut solo, None);
     solo.keeps("x", 2, b"stale");
     assert!(matches!(solo.kept[..], [(1, None), (2, Some(_))]), "{:?}", solo.kept);
@@ -37,7 +37,7 @@ fn outdated_checkpoint_is_rejected_and_the_child_restarts_from_the_newer_one() {
 
 #[test]
 fn outdated_handover_does_not_replace_an_unseen_checkpoint() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     overtake(&mut solo, None);
     solo.request(Request::Restart(id("x")));
     solo.leaves("x", b"stale");
@@ -47,7 +47,7 @@ fn outdated_handover_does_not_replace_an_unseen_checkpoint() {
 #[test]
 fn newer_checkpoint_stops_the_run_even_if_its_author_has_already_yielded() {
     for absorb_by in [None, Some(boot("a"))] {
-        for mut solo in [Solo::new(), without_cas()] {
+        for mut solo in [TestNode::new(), without_cas()] {
             let newer = overtake(&mut solo, absorb_by);
             solo.event(newer);
             assert_eq!(solo.stopped.len(), 1);
@@ -59,7 +59,7 @@ fn newer_checkpoint_stops_the_run_even_if_its_author_has_already_yielded() {
 
 #[test]
 fn retry_after_a_failure_inherits_the_newer_checkpoint() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let newer = overtake(&mut solo, None);
     solo.exit("x", ExitReason::Failed("no".to_owned()));
     solo.event(newer);
@@ -92,7 +92,7 @@ fn longer_history_survives_a_partition_without_compare_and_set() {
 
 #[test]
 fn child_that_merges_keeps_running_only_if_histories_can_diverge() {
-    for (mut solo, stops) in [(without_cas(), 0), (Solo::new(), 1)] {
+    for (mut solo, stops) in [(without_cas(), 0), (TestNode::new(), 1)] {
         let newer = overtake(&mut solo, None);
         let run = solo.run_of("x");
         solo.input(Input::ChildUsesState { child: id("x"), run, usage: StateUsage::Merges });
@@ -103,7 +103,7 @@ fn child_that_merges_keeps_running_only_if_histories_can_diverge() {
 
 #[test]
 fn checkpoint_in_flight_at_a_stop_is_handed_over() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.request(Request::Restart(id("x")));
     solo.answers_put = false;
@@ -115,7 +115,7 @@ fn checkpoint_in_flight_at_a_stop_is_handed_over() {
 
 #[test]
 fn failure_after_a_handover_reports_the_loss() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     let reason = ExitReason::Failed("no".to_owned());
     let end = RunEnd { reason, finished: false, state: Some("7".into()) };

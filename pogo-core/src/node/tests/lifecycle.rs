@@ -5,7 +5,7 @@ use crate::{record::Stage, spec::Restart};
 
 #[test]
 fn failed_child_restarts_in_place_after_a_delay() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.exit("x", ExitReason::Panicked("boom".into()));
     assert_eq!(solo.status("x"), Some(Status::Backoff { last: "panicked: boom".into() }));
@@ -16,7 +16,7 @@ fn failed_child_restarts_in_place_after_a_delay() {
 
 #[test]
 fn transient_child_that_ends_normally_is_done_for_the_whole_cluster() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Transient)).unwrap();
     solo.ready("x");
     solo.exit("x", ExitReason::Normal);
@@ -32,7 +32,7 @@ fn transient_child_that_ends_normally_is_done_for_the_whole_cluster() {
 
 #[test]
 fn completion_never_beats_a_newer_spec() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Transient)).unwrap();
     solo.ready("x");
     let changed = spec("x").restart(Restart::Transient).label("v", "2");
@@ -45,7 +45,7 @@ fn completion_never_beats_a_newer_spec() {
 
 #[test]
 fn child_that_is_not_ready_in_time_failed_to_start() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("x")).unwrap();
     solo.advance(Duration::from_secs(30));
     assert_eq!(solo.stopped.len(), 1);
@@ -55,7 +55,7 @@ fn child_that_is_not_ready_in_time_failed_to_start() {
 
 #[test]
 fn terminated_child_stops_and_is_listed_until_it_has() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     assert_eq!(solo.terminate("x"), Terminated::Accepted);
     assert_eq!(solo.stopped.last().unwrap().2, StopReason::Terminated);
@@ -67,7 +67,7 @@ fn terminated_child_stops_and_is_listed_until_it_has() {
 
 #[test]
 fn stuck_child_is_reported_and_ends_when_it_does() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.terminate("x");
     let run = solo.run_of("x");
@@ -79,7 +79,7 @@ fn stuck_child_is_reported_and_ends_when_it_does() {
 
 #[test]
 fn child_that_ended_while_something_of_it_blocks_is_stuck_and_then_restarts() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     let run = solo.run_of("x");
     solo.input(Input::ChildStuck { child: id("x"), run });
@@ -90,7 +90,7 @@ fn child_that_ended_while_something_of_it_blocks_is_stuck_and_then_restarts() {
 
 #[test]
 fn late_inputs_from_an_earlier_run_are_ignored() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     let former = solo.run_of("x");
     solo.exit("x", ExitReason::Failed("e".into()));
@@ -103,7 +103,7 @@ fn late_inputs_from_an_earlier_run_are_ignored() {
 
 #[test]
 fn shutdown_stops_every_child_and_leaves() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.input(Input::Shutdown);
     assert_eq!(solo.stopped.last().unwrap().2, StopReason::SupervisorStopped);
@@ -116,7 +116,7 @@ fn shutdown_stops_every_child_and_leaves() {
 /// A graceful leave would let the next owner start a duplicate of the stuck instance.
 #[test]
 fn member_with_a_stuck_child_ends_without_leaving() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.input(Input::Shutdown);
     let run = solo.run_of("x");
@@ -128,7 +128,7 @@ fn member_with_a_stuck_child_ends_without_leaving() {
 /// Without the release, the next owner could start the child before its state arrives.
 #[test]
 fn shutdown_publishes_a_release_that_names_the_state() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.input(Input::Shutdown);
     let run = solo.run_of("x");
@@ -139,7 +139,7 @@ fn shutdown_publishes_a_release_that_names_the_state() {
     let export = solo.unanswered.take().unwrap();
     solo.join("b");
     solo.input(Input::Answer(export, Answer::Put(vec![PutOutcome::Applied])));
-    let lineage = Some(crate::id::Lineage::new(1));
+    let lineage = Some(crate::id::StateSequence::new(1));
     assert_eq!(solo.published("x"), Some(ReportPhase::Released { to: boot("b"), lineage }));
     assert_eq!(solo.leaves, 1, "it waits for nobody");
 }
@@ -147,6 +147,6 @@ fn shutdown_publishes_a_release_that_names_the_state() {
 /// A zero interval must not cause an endless timer loop.
 #[test]
 fn zero_sync_interval_does_not_loop() {
-    let solo = Solo::with(&Config { sync_interval: Duration::ZERO, ..Config::default() });
+    let solo = TestNode::with(&Config { sync_interval: Duration::ZERO, ..Config::default() });
     assert!(solo.node.poll_timeout() > Some(solo.now.mono));
 }

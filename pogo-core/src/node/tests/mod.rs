@@ -1,23 +1,23 @@
 //! Unit tests of a single node, with a fake backend, children and clock.
 
-mod allowed;
+mod allow_lists;
+mod checkpoints;
 mod claims;
 mod departing;
 mod eviction;
 mod failing;
 mod fencing;
-mod keeping;
+mod incomplete_drains;
 mod lifecycle;
+mod memory_use;
+mod move_limits;
 mod moving;
 mod names;
 mod outcomes;
-mod pace;
 mod requests;
-mod room;
 mod starting;
 mod stopping;
-mod stranded;
-mod tenure;
+mod validity;
 mod window;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -39,7 +39,7 @@ use crate::{
 
 /// A node with a fake backend that acknowledges every request immediately by default.
 #[expect(clippy::struct_excessive_bools, reason = "each switches one thing")]
-struct Solo {
+struct TestNode {
     node: Node,
     now: Now,
     store: BTreeMap<Key, Record>,
@@ -127,7 +127,7 @@ fn capabilities() -> Capabilities {
     capabilities
 }
 
-impl Solo {
+impl TestNode {
     /// Creates node `a`, which has joined but not read its snapshot.
     fn joining(config: &Config) -> Self {
         let now = Now { mono: Timestamp::ZERO, wall: WallTime::from_millis(1_000_000) };

@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::{
-    id::Lineage,
+    id::StateSequence,
     node::wire::{StateRecord, state_key},
     spec::{Handover, Restart},
 };
 
 #[test]
 fn holder_releases_only_to_the_owner_that_wants_the_child() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
     assert!(solo.stopped.is_empty(), "nobody asked for it yet");
@@ -27,8 +27,8 @@ fn holder_releases_only_to_the_owner_that_wants_the_child() {
 
 #[test]
 fn child_stays_with_its_state_where_its_taker_was_cordoned_while_it_stopped() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
     solo.want("b", &child);
@@ -42,8 +42,8 @@ fn child_stays_with_its_state_where_its_taker_was_cordoned_while_it_stopped() {
 /// The recipient starts the child even if it was cordoned meanwhile, so the new owner must not.
 #[test]
 fn release_covers_a_newer_version_while_its_recipient_is_alive() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
     solo.want("b", &child);
@@ -60,8 +60,8 @@ fn release_covers_a_newer_version_while_its_recipient_is_alive() {
 
 #[test]
 fn handover_request_from_a_non_owner_is_ignored() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("a");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("a");
     solo.running(&child);
     solo.join("b");
     solo.want("b", &child);
@@ -70,8 +70,8 @@ fn handover_request_from_a_non_owner_is_ignored() {
 
 #[test]
 fn state_is_written_before_the_child_is_released() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
     solo.want("b", &child);
@@ -79,7 +79,7 @@ fn state_is_written_before_the_child_is_released() {
     let state = Some(bytes::Bytes::from_static(b"41"));
     let end = RunEnd { reason: ExitReason::Normal, finished: false, state };
     solo.input(Input::ChildExited { child: id(&child), run, end });
-    let lineage = Some(Lineage::new(1));
+    let lineage = Some(StateSequence::new(1));
     assert_eq!(solo.published(&child), Some(ReportPhase::Released { to: boot("b"), lineage }));
     let record = solo.store.get(&state_key(&id(&child))).unwrap();
     let state: StateRecord = wire::from_packed(record.value.as_ref().unwrap()).unwrap();
@@ -88,8 +88,8 @@ fn state_is_written_before_the_child_is_released() {
 
 #[test]
 fn release_without_state_names_a_newer_one_only_where_the_mark_of_the_used_one_was_refused() {
-    for (is_refused, lineage) in [(false, None), (true, Some(Lineage::new(2)))] {
-        let (mut solo, child) = (Solo::new(), Solo::child_of("b"));
+    for (is_refused, lineage) in [(false, None), (true, Some(StateSequence::new(2)))] {
+        let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
         solo.running(&child);
         solo.request(Request::Restart(id(&child)));
         solo.leaves(&child, b"7");
@@ -108,14 +108,14 @@ fn release_without_state_names_a_newer_one_only_where_the_mark_of_the_used_one_w
 
 #[test]
 fn owner_asks_the_holder_and_starts_with_its_state() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("a");
+    let child = TestNode::child_of("a");
     solo.event(membership::Event::MemberUp(info("c", MemberStatus::Joining)));
     solo.event(membership::Event::MemberDown(member_id("c"), DownReason::Left));
     // The child already runs on `b` when this member receives its spec.
     let donor = {
-        let mut donor = Solo::new();
+        let mut donor = TestNode::new();
         donor.running(&child);
         donor
     };
@@ -127,7 +127,7 @@ fn owner_asks_the_holder_and_starts_with_its_state() {
     assert!(solo.started.is_empty());
     let state = StateRecord {
         kind: Kind::new("k").unwrap(),
-        lineage: Lineage::new(4),
+        lineage: StateSequence::new(4),
         absorb_by: None,
         state: bytes::Bytes::from_static(b"7"),
         is_kept: false,
@@ -138,7 +138,7 @@ fn owner_asks_the_holder_and_starts_with_its_state() {
         stage: crate::record::Stage::Live,
     };
     solo.store.insert(state_key(&id(&child)), Record { stamp, value: bytes });
-    let lineage = Some(Lineage::new(4));
+    let lineage = Some(StateSequence::new(4));
     solo.report_of("b", &child, version, ReportPhase::Released { to: boot("a"), lineage });
     assert_eq!(solo.started[0].inherited.as_deref(), Some(&b"7"[..]));
     assert!(!solo.wants(&child), "it has been taken up");
@@ -148,9 +148,9 @@ fn owner_asks_the_holder_and_starts_with_its_state() {
 
 #[test]
 fn only_the_lower_ranked_duplicate_stops() {
-    let mut solo = Solo::new();
-    let mine = Solo::child_of("a");
-    let theirs = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let mine = TestNode::child_of("a");
+    let theirs = TestNode::child_of("b");
     solo.running(&mine);
     solo.running(&theirs);
     solo.join("b");
@@ -165,8 +165,8 @@ fn only_the_lower_ranked_duplicate_stops() {
 
 #[test]
 fn start_first_move_stops_the_old_one_when_the_new_one_runs() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.start(spec(&child).handover(Handover::StartFirst)).unwrap();
     solo.ready(&child);
     solo.join("b");
@@ -179,9 +179,9 @@ fn start_first_move_stops_the_old_one_when_the_new_one_runs() {
 
 #[test]
 fn crash_of_the_holder_is_taken_over_without_waiting() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("b");
+    let child = TestNode::child_of("b");
     solo.start(spec(&child)).unwrap();
     solo.report("b", &child, ReportPhase::Running);
     solo.advance(Duration::from_secs(10));
@@ -191,7 +191,7 @@ fn crash_of_the_holder_is_taken_over_without_waiting() {
 
 /// Creates a node that sees `b` release a child to `c`. The node becomes the owner once `b` is
 /// gone.
-fn released_past_the_heir() -> (Solo, String) {
+fn released_past_the_heir() -> (TestNode, String) {
     use crate::placement::{Candidate, ChildKey, owner};
     let names = ["a", "b", "c"].map(|name| MemberName::new(name).unwrap());
     let [a, b, c] = [0, 1, 2].map(|at: usize| Candidate::new(&names[at], 1));
@@ -201,7 +201,7 @@ fn released_past_the_heir() -> (Solo, String) {
         .map(|n| format!("c{n}"))
         .find(|id| owner_of(id, &[a, b]) == names[1] && owner_of(id, &[a, c]) == names[0]);
     let child = child.unwrap();
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
     solo.start(spec(&child)).unwrap();
     solo.report("b", &child, ReportPhase::Running);
@@ -233,9 +233,9 @@ fn owner_waits_for_the_recipient_after_a_release_disappears() {
 
 #[test]
 fn child_released_to_another_is_not_an_orphan_while_that_lives() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("a");
+    let child = TestNode::child_of("a");
     solo.start(spec(&child)).unwrap();
     solo.ready(&child);
     solo.event(membership::Event::MemberUp(info("c", MemberStatus::Active)));
@@ -256,7 +256,7 @@ fn child_released_to_another_is_not_an_orphan_while_that_lives() {
 
 #[test]
 fn drain_ends_when_every_child_was_taken_up() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.join("b");
     let member = MemberName::new("a").unwrap();
@@ -274,7 +274,7 @@ fn drain_ends_when_every_child_was_taken_up() {
 
 #[test]
 fn drain_stops_at_once_what_nobody_else_may_run_and_reports_it() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     let member = MemberName::new("a").unwrap();
     solo.request(Request::Drain { member, deadline: Duration::from_secs(30) });
@@ -286,7 +286,7 @@ fn drain_stops_at_once_what_nobody_else_may_run_and_reports_it() {
 
 #[test]
 fn drain_names_what_was_left_behind_at_its_deadline() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.join("b");
     let member = MemberName::new("a").unwrap();
@@ -301,7 +301,7 @@ fn drain_names_what_was_left_behind_at_its_deadline() {
 
 #[test]
 fn restart_asked_for_stays_on_a_cordoned_member() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.join("b");
     let member = MemberName::new("a").unwrap();
@@ -314,28 +314,28 @@ fn restart_asked_for_stays_on_a_cordoned_member() {
 
 #[test]
 fn returning_member_is_removed_from_the_crash_count() {
-    use crate::node::wire::{StrikesRecord, strikes_key, to_json};
-    let mut solo = Solo::new();
-    let child = Solo::child_of("a");
+    use crate::node::wire::{CrashesRecord, crashes_key, to_json};
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("a");
     solo.running(&child);
     solo.join("b");
     let version = solo.node.inspect().record(&id(&child)).unwrap().0.version;
     let boots = [boot("b"), boot("c"), boot("d")].into();
-    let bytes = to_json(&StrikesRecord { version, boots }).unwrap();
+    let bytes = to_json(&CrashesRecord { version, boots }).unwrap();
     let mut record = solo.node.new_record(Some(bytes));
     record.stamp.version.hlc += 10;
-    solo.event(membership::Event::Shared(vec![(strikes_key(&id(&child)), record)]));
-    let written = solo.store.get(&strikes_key(&id(&child))).unwrap().value.clone().unwrap();
-    let written: StrikesRecord = wire::from_json(&written).unwrap();
+    solo.event(membership::Event::Shared(vec![(crashes_key(&id(&child)), record)]));
+    let written = solo.store.get(&crashes_key(&id(&child))).unwrap().value.clone().unwrap();
+    let written: CrashesRecord = wire::from_json(&written).unwrap();
     assert_eq!(written.boots, [boot("c"), boot("d")].into());
 }
 
 #[test]
 fn deaths_that_the_first_member_has_not_written_are_written_at_the_next() {
-    use crate::node::wire::{StrikesRecord, strikes_key};
+    use crate::node::wire::{CrashesRecord, crashes_key};
     let first = (0..1_000).map(|n| format!("m{n}")).find(|it| boot(it) < boot("a")).unwrap();
     let child = "x".to_owned();
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join(&first);
     // The report keeps this member from starting the child, which would also record the crashes.
     solo.report_of(&first, &child, Version::of(1, boot(&first), None), ReportPhase::Stopping);
@@ -344,15 +344,15 @@ fn deaths_that_the_first_member_has_not_written_are_written_at_the_next() {
         solo.join(killed);
         solo.report(killed, &child, ReportPhase::Starting);
         solo.down(killed, DownReason::Failed);
-        let record = solo.store.get(&strikes_key(&id(&child))).and_then(|it| it.value.clone());
-        let record: Option<StrikesRecord> = record.map(|bytes| wire::from_json(&bytes).unwrap());
+        let record = solo.store.get(&crashes_key(&id(&child))).and_then(|it| it.value.clone());
+        let record: Option<CrashesRecord> = record.map(|bytes| wire::from_json(&bytes).unwrap());
         assert_eq!(record.map(|it| it.boots), written);
     }
 }
 
 #[test]
 fn state_ends_with_its_child() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.input(Input::Client(RequestId::new(77), Request::Restart(id("x"))));
     let run = solo.run_of("x");
@@ -372,7 +372,7 @@ pub(super) fn state_of(lineage: u64, text: &'static str) -> Record {
     use crate::record::{Stage, Stamp};
     let value = StateRecord {
         kind: Kind::new("k").unwrap(),
-        lineage: Lineage::new(lineage),
+        lineage: StateSequence::new(lineage),
         absorb_by: None,
         state: bytes::Bytes::from_static(text.as_bytes()),
         is_kept: false,
@@ -384,7 +384,7 @@ pub(super) fn state_of(lineage: u64, text: &'static str) -> Record {
 
 #[test]
 fn later_attempt_is_given_what_was_handed_over_since() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let key = state_key(&id("x"));
     for (lineage, text) in [(1, "old"), (2, "new")] {
         solo.store.insert(key.clone(), state_of(lineage, text));
@@ -402,7 +402,7 @@ fn later_attempt_is_given_what_was_handed_over_since() {
 
 #[test]
 fn used_state_that_an_older_copy_of_the_store_shows_is_removed_again() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let key = state_key(&id("x"));
     solo.store.insert(key.clone(), state_of(1, "old"));
     solo.event(membership::Event::Shared(vec![(key.clone(), state_of(1, "old"))]));
@@ -419,8 +419,8 @@ fn used_state_that_an_older_copy_of_the_store_shows_is_removed_again() {
 #[test]
 fn prepared_start_waits_for_a_stopping_or_stuck_instance() {
     for phase in [ReportPhase::Stopping, ReportPhase::Stuck] {
-        let mut solo = Solo::new();
-        let child = Solo::child_of("a");
+        let mut solo = TestNode::new();
+        let child = TestNode::child_of("a");
         solo.join("b");
         solo.answers_publish = false;
         solo.start(spec(&child)).unwrap();
@@ -438,8 +438,8 @@ fn prepared_start_waits_for_a_stopping_or_stuck_instance() {
 fn nothing_begins_beside_a_stuck_instance_of_an_older_version() {
     let old = Version::of(1, boot("b"), Some(b"old"));
     for restart in [Restart::Permanent, Restart::Temporary] {
-        let mut solo = Solo::new();
-        let child = Solo::child_of("a");
+        let mut solo = TestNode::new();
+        let child = TestNode::child_of("a");
         solo.join("b");
         solo.answers_publish = false;
         solo.start(spec(&child).restart(restart)).unwrap();
@@ -456,11 +456,11 @@ fn nothing_begins_beside_a_stuck_instance_of_an_older_version() {
 
 #[test]
 fn stuck_instance_beside_a_running_one_keeps_a_start_first_move_back() {
-    let mut donor = Solo::new();
+    let mut donor = TestNode::new();
     for n in 0..10 {
         donor.start(spec(&format!("c{n}")).handover(Handover::StartFirst)).unwrap();
     }
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
     solo.join("c");
     let records: Vec<_> = donor.store.into_iter().collect();
@@ -478,8 +478,8 @@ fn stuck_instance_beside_a_running_one_keeps_a_start_first_move_back() {
 
 #[test]
 fn time_of_a_release_counts_from_when_the_backend_has_it() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
     solo.want("b", &child);
@@ -497,7 +497,10 @@ fn time_of_a_release_counts_from_when_the_backend_has_it() {
 }
 
 /// Restarts `x` while a late read returns `found`. Returns the state that the new run inherits.
-fn restarted_beside_a_late_read(solo: &mut Solo, found: Option<Record>) -> Option<bytes::Bytes> {
+fn restarted_beside_a_late_read(
+    solo: &mut TestNode,
+    found: Option<Record>,
+) -> Option<bytes::Bytes> {
     solo.answers_publish = false;
     solo.exit("x", ExitReason::Failed("no".into()));
     solo.advance(Duration::from_secs(1));
@@ -510,8 +513,8 @@ fn restarted_beside_a_late_read(solo: &mut Solo, found: Option<Record>) -> Optio
 }
 
 /// Creates a node whose child `x` has started with inherited state.
-fn heir() -> Solo {
-    let mut solo = Solo::new();
+fn heir() -> TestNode {
+    let mut solo = TestNode::new();
     let key = state_key(&id("x"));
     solo.store.insert(key.clone(), state_of(1, "old"));
     solo.event(membership::Event::Shared(vec![(key, state_of(1, "old"))]));
@@ -549,7 +552,7 @@ fn whole_score_decides_where_rough_ones_are_equal() {
             high > low && RoughScore::of(high) == RoughScore::of(low)
         });
         let child = child.unwrap();
-        let mut solo = Solo::new();
+        let mut solo = TestNode::new();
         solo.running(&child);
         solo.join("b");
         assert_eq!(solo.node.children.get(&id(&child)).unwrap().owner(), Some(boot(winner)));

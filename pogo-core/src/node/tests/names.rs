@@ -4,8 +4,8 @@ use super::*;
 use crate::membership::{Durability, Health, MembershipError};
 
 /// Creates a node that runs `x`, is evicted, and then finds its name taken.
-fn displaced() -> Solo {
-    let mut solo = Solo::new();
+fn displaced() -> TestNode {
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.event(membership::Event::Evicted);
     assert!(solo.stopped.is_empty(), "it may only have been slow (R15)");
@@ -13,7 +13,7 @@ fn displaced() -> Solo {
     solo
 }
 
-fn join_again(solo: &mut Solo) {
+fn join_again(solo: &mut TestNode) {
     let me = MemberId { incarnation: Incarnation::new(2), ..member_id("a") };
     solo.input(Input::Joined { me: me.clone(), capabilities: capabilities() });
     solo.event(membership::Event::Reset { rolled_back: false });
@@ -42,7 +42,7 @@ fn member_whose_name_is_taken_stops_its_children_and_runs_them_again_once_it_is_
 
 #[test]
 fn failed_child_is_not_tried_again_while_the_name_is_taken() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.exit("x", ExitReason::Failed("oh".to_owned()));
     solo.event(membership::Event::Evicted);
@@ -56,7 +56,7 @@ fn failed_child_is_not_tried_again_while_the_name_is_taken() {
 /// The overdue restart must wait for the snapshot, which contains the tombstone.
 #[test]
 fn failed_child_that_was_terminated_while_the_name_was_taken_is_not_tried_again() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.exit("x", ExitReason::Failed("oh".to_owned()));
     solo.event(membership::Event::Evicted);
@@ -86,7 +86,7 @@ fn state_is_reported_lost_during_a_name_conflict() {
 /// children.
 #[test]
 fn new_snapshot_replaces_a_member_despite_a_lower_incarnation() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let mut former = info("b", MemberStatus::Active);
     former.id.incarnation = Incarnation::new(9);
     solo.event(membership::Event::MemberUp(former));
@@ -102,7 +102,7 @@ fn new_snapshot_replaces_a_member_despite_a_lower_incarnation() {
 
 #[test]
 fn requests_through_a_member_whose_name_is_taken_are_answered_at_once() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.event(membership::Event::Evicted);
     let before = solo.request(Request::Terminate(id("x")));
     assert!(solo.replies.is_empty(), "the next session may begin in a moment");
@@ -124,7 +124,7 @@ fn requests_through_a_member_whose_name_is_taken_are_answered_at_once() {
 
 #[test]
 fn member_whose_name_is_taken_drains_as_soon_as_its_children_have_stopped() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("failing")).unwrap();
     solo.exit("failing", ExitReason::Failed("oh".to_owned()));
     solo.running("x");
@@ -139,7 +139,7 @@ fn member_whose_name_is_taken_drains_as_soon_as_its_children_have_stopped() {
 
 #[test]
 fn late_name_conflict_notice_is_ignored() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.input(Input::NameTaken);
     assert!(solo.stopped.is_empty());
@@ -148,12 +148,12 @@ fn late_name_conflict_notice_is_ignored() {
 
 #[test]
 fn children_are_forgotten_with_the_last_member_where_only_members_keep_them() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.start(spec("gone")).unwrap();
     solo.terminate("gone");
     solo.exit("gone", ExitReason::Normal);
-    let forgotten = |solo: &Solo| solo.node.inspect().forgotten_by_leaving();
+    let forgotten = |solo: &TestNode| solo.node.inspect().forgotten_by_leaving();
     assert_eq!(forgotten(&solo), 1);
     solo.join("b");
     assert_eq!(forgotten(&solo), 0, "the other keeps them");
@@ -162,7 +162,7 @@ fn children_are_forgotten_with_the_last_member_where_only_members_keep_them() {
     solo.event(membership::Event::Evicted);
     assert_eq!(forgotten(&solo), 0, "others have ended its session");
 
-    let mut solo = Solo::joining(&Config::default());
+    let mut solo = TestNode::joining(&Config::default());
     let kept = Capabilities { durability: Durability::Disk, ..capabilities() };
     solo.input(Input::Joined { me: member_id("a"), capabilities: kept });
     solo.event(membership::Event::Reset { rolled_back: false });
@@ -173,8 +173,8 @@ fn children_are_forgotten_with_the_last_member_where_only_members_keep_them() {
 
 #[test]
 fn member_whose_name_is_taken_takes_up_no_release() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.join("b");
     solo.start(spec(&child)).unwrap();
     solo.answers_publish = false;

@@ -8,8 +8,8 @@ fn start(specs: Vec<ChildSpec>, mode: StartMode) -> Request {
 }
 
 /// Returns a node that has sent the write for `request` and has no response yet.
-fn pending(request: Request) -> Solo {
-    let mut solo = Solo::new();
+fn pending(request: Request) -> TestNode {
+    let mut solo = TestNode::new();
     solo.start(spec("x").require("runs", "nowhere")).unwrap();
     solo.join("b");
     solo.answers_put = false;
@@ -17,7 +17,7 @@ fn pending(request: Request) -> Solo {
     solo
 }
 
-fn every_change() -> impl Iterator<Item = Solo> {
+fn every_change() -> impl Iterator<Item = TestNode> {
     let member = || MemberName::new("b").unwrap();
     let requests = [
         start(vec![spec("y")], StartMode::Start),
@@ -31,7 +31,7 @@ fn every_change() -> impl Iterator<Item = Solo> {
     requests.into_iter().map(pending)
 }
 
-fn respond(solo: &mut Solo, answer: Answer) {
+fn respond(solo: &mut TestNode, answer: Answer) {
     let request = solo.unanswered.take().unwrap();
     solo.input(Input::Answer(request, answer));
 }
@@ -41,13 +41,13 @@ fn unavailable() -> Answer {
 }
 
 /// Gives the pending write an ambiguous outcome and waits for the retry.
-fn lose_response(solo: &mut Solo) {
+fn lose_response(solo: &mut TestNode) {
     respond(solo, Answer::Put(vec![PutOutcome::Ambiguous]));
     solo.advance(Duration::from_secs(1));
 }
 
 /// Lets all timeouts expire. Returns whether the request's error says that it may have been applied.
-fn may_have_applied(solo: &mut Solo) -> bool {
+fn may_have_applied(solo: &mut TestNode) -> bool {
     solo.advance(Duration::from_secs(30));
     let error = match &solo.replies[..] {
         [(_, Reply::Started(results))] => results[0].clone().unwrap_err(),
@@ -117,7 +117,7 @@ fn all_or_nothing_batch_with_a_conflict_writes_nothing() {
     gossip.running("x");
     gossip.puts.clear();
     // The store has the conflicting child, but this member's feed has not delivered it yet.
-    let mut lagging = Solo::new();
+    let mut lagging = TestNode::new();
     (lagging.store, lagging.enforces_cas) = (gossip.store.clone(), true);
     for mut solo in [gossip, lagging] {
         solo.request(start(vec![spec("y"), spec("x").label("v", "2")], StartMode::Start));
@@ -135,7 +135,7 @@ fn child_that_an_all_or_nothing_batch_must_roll_back_is_unknown() {
 
 #[test]
 fn all_or_nothing_batch_whose_checks_time_out_blocks_no_later_request() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.get_error = Some(MembershipError::SessionEnded);
     solo.request(start(vec![spec("x"), spec("y")], StartMode::Start));
     assert!(!may_have_applied(&mut solo));

@@ -8,7 +8,7 @@ use crate::{
 
 #[test]
 fn same_spec_again_writes_nothing() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     let puts = solo.puts.len();
     assert!(matches!(solo.start(spec("x")), Ok(Started::AlreadyPresent(_))));
@@ -17,7 +17,7 @@ fn same_spec_again_writes_nothing() {
 
 #[test]
 fn another_spec_is_a_conflict_unless_it_is_to_replace() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     let other = spec("x").label("v", "2");
     assert!(matches!(solo.start(other.clone()), Err(StartChildError::Conflict { .. })));
@@ -30,7 +30,7 @@ fn another_spec_is_a_conflict_unless_it_is_to_replace() {
 
 #[test]
 fn replacing_what_is_absent_is_not_found() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let mode = StartMode::Replace;
     solo.request(Request::Start { specs: vec![spec("x")], mode, all_or_nothing: false });
     let Some((_, Reply::Started(results))) = solo.replies.last() else { panic!() };
@@ -40,7 +40,7 @@ fn replacing_what_is_absent_is_not_found() {
 
 #[test]
 fn terminate_then_start_of_one_id_ends_running() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     assert_eq!(solo.terminate("x"), Terminated::Accepted);
     assert!(matches!(solo.start(spec("x")), Ok(Started::Accepted)));
@@ -51,7 +51,7 @@ fn terminate_then_start_of_one_id_ends_running() {
 
 #[test]
 fn initial_child_does_not_override_a_tombstone() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.terminate("x");
     solo.exit("x", ExitReason::Normal);
@@ -64,7 +64,7 @@ fn initial_child_does_not_override_a_tombstone() {
 
 #[test]
 fn initial_child_keeps_the_existing_spec_and_reports_a_difference() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     let puts = solo.puts.len();
     for (initial, told) in [(spec("x"), 0), (spec("x").label("v", "2"), 1)] {
@@ -80,7 +80,7 @@ fn initial_child_keeps_the_existing_spec_and_reports_a_difference() {
 
 #[test]
 fn id_twice_in_one_request_is_one_start_and_one_error() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let specs = vec![spec("x"), spec("x")];
     solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
     let Some((_, Reply::Started(results))) = solo.replies.last() else { panic!() };
@@ -90,7 +90,7 @@ fn id_twice_in_one_request_is_one_start_and_one_error() {
 
 #[test]
 fn all_or_nothing_leaves_nothing_running_where_one_is_refused() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("taken");
     let specs = vec![spec("new"), spec("taken").label("v", "2")];
     solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: true });
@@ -104,7 +104,7 @@ fn all_or_nothing_leaves_nothing_running_where_one_is_refused() {
 
 #[test]
 fn bad_spec_is_refused_and_nothing_changes() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let bad = spec("x").label("", "v");
     assert!(matches!(solo.start(bad), Err(StartChildError::Spec(SpecError::Id(_)))));
     assert!(solo.puts.is_empty() && solo.status("x").is_none());
@@ -112,7 +112,7 @@ fn bad_spec_is_refused_and_nothing_changes() {
 
 #[test]
 fn strict_child_without_claims_is_refused() {
-    let mut solo = Solo::joining(&Config::default());
+    let mut solo = TestNode::joining(&Config::default());
     let capabilities = Capabilities::least(Duration::from_secs(1), Duration::from_millis(50));
     solo.input(Input::Joined { me: member_id("a"), capabilities });
     solo.event(membership::Event::Reset { rolled_back: false });
@@ -124,7 +124,7 @@ fn strict_child_without_claims_is_refused() {
 
 #[test]
 fn request_before_the_first_snapshot_times_out_as_unavailable() {
-    let mut solo = Solo::joining(&Config::default());
+    let mut solo = TestNode::joining(&Config::default());
     let specs = vec![spec("x")];
     solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
     assert!(solo.replies.is_empty());
@@ -139,7 +139,7 @@ fn request_before_the_first_snapshot_times_out_as_unavailable() {
 
 #[test]
 fn requests_are_refused_while_the_member_leaves() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.input(Input::Shutdown);
     let refused = solo.start(spec("y"));
@@ -148,7 +148,7 @@ fn requests_are_refused_while_the_member_leaves() {
 
 #[test]
 fn undecodable_records_are_dropped_and_reported() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
     solo.owned("b", &OwnedKey::Report(id("x")), Some(bytes::Bytes::from_static(&[1, 2, 3])));
     let address = OwnedUpdate {
@@ -166,8 +166,8 @@ fn undecodable_records_are_dropped_and_reported() {
 }
 
 /// Creates a node on a backend without compare-and-set, such as gossip.
-pub(super) fn without_cas() -> Solo {
-    let mut solo = Solo::joining(&Config::default());
+pub(super) fn without_cas() -> TestNode {
+    let mut solo = TestNode::joining(&Config::default());
     let without_cas = Capabilities { compare_and_set: Guarantee::None, ..capabilities() };
     solo.input(Input::Joined { me: member_id("a"), capabilities: without_cas });
     solo.event(membership::Event::Reset { rolled_back: false });
@@ -301,7 +301,7 @@ fn termination_of_an_unknown_id_writes_a_tombstone_where_a_member_cannot_be_aske
 
 #[test]
 fn cordon_is_put_back_where_the_store_lost_it() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
     solo.request(Request::Cordon(MemberName::new("b").unwrap()));
     let cordon = solo.puts.pop().unwrap();
@@ -315,7 +315,7 @@ fn cordon_is_put_back_where_the_store_lost_it() {
 /// The first attempt may have been applied, even though the retry is denied.
 #[test]
 fn possibly_applied_write_is_not_reported_as_refused() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.answers_put = false;
     let mode = StartMode::Start;
     solo.request(Request::Start { specs: vec![spec("x")], mode, all_or_nothing: false });
@@ -336,7 +336,7 @@ fn possibly_applied_write_is_not_reported_as_refused() {
 /// The session that detects the data loss ends before the record is written back (R15).
 #[test]
 fn child_awaiting_write_back_is_not_treated_as_terminated() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.answers_put = false;
     for rolled_back in [true, false] {
@@ -352,7 +352,7 @@ fn child_awaiting_write_back_is_not_treated_as_terminated() {
 /// Waiting for the old backoff could delay a start until another member has started the child too.
 #[test]
 fn write_that_failed_is_repeated_as_soon_as_a_session_is_live_again() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.answers_put = false;
     let (specs, mode) = (vec![spec("x")], StartMode::Start);
     solo.request(Request::Start { specs, mode, all_or_nothing: false });
@@ -371,7 +371,7 @@ fn write_that_failed_is_repeated_as_soon_as_a_session_is_live_again() {
 /// The local copy is not authoritative: another member may restore a tombstone (R3, R15).
 #[test]
 fn start_of_a_child_that_the_store_has_lost_is_written_anew() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.store.clear();
     let puts = solo.puts.len();
@@ -383,7 +383,7 @@ fn start_of_a_child_that_the_store_has_lost_is_written_anew() {
 /// A compare-and-set that expects the lost record would be retried forever (R3, R15).
 #[test]
 fn termination_succeeds_if_the_store_lost_the_record() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.store.clear();
     solo.enforces_cas = true;
@@ -394,7 +394,7 @@ fn termination_succeeds_if_the_store_lost_the_record() {
 /// Writing the start again would run the job twice for one request (R3, R5).
 #[test]
 fn start_whose_answer_was_lost_is_not_written_again_over_its_own_completion() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let (specs, mode) = (vec![spec("x")], StartMode::Start);
     solo.node.handle(
         solo.now,
@@ -418,7 +418,7 @@ fn start_whose_answer_was_lost_is_not_written_again_over_its_own_completion() {
 /// On gossip, the marker waits for unresponsive members, which would delay its whole batch (R5).
 #[test]
 fn temporary_start_marker_delays_no_other_write() {
-    for (mut solo, sizes) in [(without_cas(), vec![1, 1]), (Solo::new(), vec![2])] {
+    for (mut solo, sizes) in [(without_cas(), vec![1, 1]), (TestNode::new(), vec![2])] {
         for purpose in [session::Purpose::Spent(id("x")), session::Purpose::Fact] {
             let (key, record) = (Key::new("spec/x"), solo.node.new_record(None));
             let put = membership::Put { key, record, expect: membership::Expect::Newer };

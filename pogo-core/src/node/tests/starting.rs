@@ -9,9 +9,9 @@ use crate::{
 
 #[test]
 fn nobody_acts_before_the_first_snapshot() {
-    let mut solo = Solo::joining(&Config::default());
+    let mut solo = TestNode::joining(&Config::default());
     solo.event(membership::Event::Reset { rolled_back: false });
-    let mut donor = Solo::new();
+    let mut donor = TestNode::new();
     donor.start(spec("x")).unwrap();
     let records = donor.store.into_iter().collect();
     solo.event(membership::Event::Shared(records));
@@ -22,7 +22,7 @@ fn nobody_acts_before_the_first_snapshot() {
 
 #[test]
 fn lone_member_starts_at_once() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     assert!(matches!(solo.start(spec("x")), Ok(Started::Accepted)));
     assert_eq!(solo.started.len(), 1);
     solo.ready("x");
@@ -31,8 +31,8 @@ fn lone_member_starts_at_once() {
 
 #[test]
 fn start_waits_until_views_agree_after_a_join() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("a");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("a");
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
     solo.start(spec(&child)).unwrap();
     assert!(solo.started.is_empty());
@@ -45,8 +45,8 @@ fn start_waits_until_views_agree_after_a_join() {
 /// A member that sees the cordon late briefly considers itself the owner (R6).
 #[test]
 fn view_from_before_a_cordon_that_was_taken_back_is_no_agreement() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("a");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("a");
     solo.join("b");
     let me = MemberName::new("a").unwrap();
     solo.request(Request::Cordon(me.clone()));
@@ -59,8 +59,8 @@ fn view_from_before_a_cordon_that_was_taken_back_is_no_agreement() {
 
 #[test]
 fn start_goes_ahead_when_the_settling_time_is_over() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("a");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("a");
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
     solo.start(spec(&child)).unwrap();
     solo.advance(Duration::from_millis(49));
@@ -71,7 +71,7 @@ fn start_goes_ahead_when_the_settling_time_is_over() {
 
 #[test]
 fn run_begins_only_after_its_report_is_with_the_backend() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.answers_publish = false;
     solo.start(spec("x")).unwrap();
     assert_eq!(solo.published("x"), Some(ReportPhase::Starting));
@@ -84,8 +84,8 @@ fn run_begins_only_after_its_report_is_with_the_backend() {
 #[test]
 fn children_wait_for_the_least_number_of_members_once() {
     let min_members = std::num::NonZeroU32::new(2).unwrap();
-    let mut solo = Solo::with(&Config { min_members, ..Config::default() });
-    let child = Solo::child_of("a");
+    let mut solo = TestNode::with(&Config { min_members, ..Config::default() });
+    let child = TestNode::child_of("a");
     solo.start(spec(&child)).unwrap();
     let why = PendingReason::WaitingForMembers { have: 1, want: 2 };
     assert_eq!(solo.status(&child), Some(Status::Pending { why }));
@@ -98,7 +98,7 @@ fn children_wait_for_the_least_number_of_members_once() {
 
 #[test]
 fn temporary_child_is_marked_spent_before_it_starts_and_done_after() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Temporary)).unwrap();
     assert_eq!(solo.started.len(), 1);
     let stages: Vec<_> = solo.puts.iter().map(|put| put.record.stamp.stage).collect();
@@ -113,9 +113,9 @@ fn temporary_child_is_marked_spent_before_it_starts_and_done_after() {
 
 #[test]
 fn temporary_child_spent_elsewhere_is_not_started_here() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("b");
+    let child = TestNode::child_of("b");
     solo.start(spec(&child).restart(Restart::Temporary)).unwrap();
     let (key, mut record) = solo.store.clone().into_iter().next().unwrap();
     record.stamp.stage = Stage::Spent(boot("b"));
@@ -128,7 +128,7 @@ fn temporary_child_spent_elsewhere_is_not_started_here() {
 
 #[test]
 fn strict_child_starts_with_the_token_of_its_claim() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.claims = Some(ClaimOutcome::Held { token: FencingToken::new(7) });
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
     assert_eq!(solo.started[0].token, Some(FencingToken::new(7)));
@@ -136,7 +136,7 @@ fn strict_child_starts_with_the_token_of_its_claim() {
 
 #[test]
 fn strict_child_waits_while_its_claim_is_held_elsewhere() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let token = FencingToken::new(7);
     solo.claims = Some(ClaimOutcome::HeldBy { owner: member_id("z"), token });
     solo.start(spec("x").exclusivity(Exclusivity::Strict)).unwrap();
@@ -150,7 +150,7 @@ fn strict_child_waits_while_its_claim_is_held_elsewhere() {
 
 #[test]
 fn kind_that_nobody_offers_is_accepted_and_pending() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let other = ChildSpec { kind: Kind::new("other").unwrap(), ..spec("x") };
     assert!(matches!(solo.start(other), Ok(Started::Accepted)));
     let why = PendingReason::NoMemberOffersKind { kind: Kind::new("other").unwrap() };
@@ -159,7 +159,7 @@ fn kind_that_nobody_offers_is_accepted_and_pending() {
 
 #[test]
 fn child_whose_start_killed_three_members_is_quarantined() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     for name in ["m1", "m2", "m3"] {
         solo.event(membership::Event::MemberUp(info(name, MemberStatus::Active)));
     }
@@ -186,12 +186,12 @@ fn child_whose_start_killed_three_members_is_quarantined() {
 
 #[test]
 fn newcomer_starts_nothing_while_another_is_still_joining() {
-    let mut solo = Solo::joining(&Config::default());
+    let mut solo = TestNode::joining(&Config::default());
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::MemberUp(info("a", MemberStatus::Joining)));
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Joining)));
     solo.event(membership::Event::Synced);
-    let child = Solo::child_of("a");
+    let child = TestNode::child_of("a");
     solo.start(spec(&child)).unwrap();
     assert!(solo.started.is_empty(), "it may have started there by now");
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
@@ -204,16 +204,16 @@ fn newcomer_starts_nothing_while_another_is_still_joining() {
 #[test]
 fn death_of_a_member_is_recorded_at_once_whoever_starts_its_child_next() {
     for failover_delay in [Duration::ZERO, Duration::from_secs(3)] {
-        let mut solo = Solo::with(&Config { failover_delay, ..Config::default() });
+        let mut solo = TestNode::with(&Config { failover_delay, ..Config::default() });
         solo.join("b");
-        let child = Solo::child_of("b");
+        let child = TestNode::child_of("b");
         solo.start(spec(&child)).unwrap();
         solo.report("b", &child, ReportPhase::Starting);
         solo.answers_publish = false;
         solo.puts.clear();
         solo.down("b", DownReason::Failed);
         assert!(solo.started.is_empty(), "nothing starts before it is told");
-        assert_eq!(solo.puts[0].key, wire::strikes_key(&id(&child)));
+        assert_eq!(solo.puts[0].key, wire::crashes_key(&id(&child)));
     }
 }
 
@@ -221,8 +221,8 @@ fn death_of_a_member_is_recorded_at_once_whoever_starts_its_child_next() {
 fn placement_is_consistent_when_a_member_name_is_reused() {
     // After each input, the node's invariant check verifies that the owner ranks first.
     for (old, new) in [("x", "y"), ("y", "x")] {
-        let mut solo = Solo::new();
-        solo.start(spec(&Solo::child_of("b"))).unwrap();
+        let mut solo = TestNode::new();
+        solo.start(spec(&TestNode::child_of("b"))).unwrap();
         for (start, incarnation) in [(old, 1), (new, 2)] {
             let mut info = info("b", MemberStatus::Active);
             info.id.boot = boot(start);
@@ -236,7 +236,7 @@ fn placement_is_consistent_when_a_member_name_is_reused() {
 /// starts by two seconds.
 #[test]
 fn report_that_failed_is_soon_sent_again_however_many_failed_long_before() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     for round in 0..10 {
         solo.answers_publish = false;

@@ -2,32 +2,32 @@
 
 use super::{requests::without_cas, *};
 
-fn write(solo: &mut Solo, mode: StartMode, version: &str) {
+fn write(solo: &mut TestNode, mode: StartMode, version: &str) {
     let specs = vec![spec("x").label("v", version)];
     solo.request(Request::Start { specs, mode, all_or_nothing: false });
 }
 
-fn stored(solo: &Solo) -> Record {
+fn stored(solo: &TestNode) -> Record {
     solo.store[&Key::new("spec/x")].clone()
 }
 
 /// Delivers the last record that `from` wrote.
-fn deliver(from: &Solo, to: &mut Solo) {
+fn deliver(from: &TestNode, to: &mut TestNode) {
     to.event(membership::Event::Shared(vec![(Key::new("spec/x"), stored(from))]));
 }
 
-fn heal(left: &mut Solo, right: &mut Solo) {
+fn heal(left: &mut TestNode, right: &mut TestNode) {
     deliver(left, right);
     deliver(right, left);
     assert_eq!(left.node.inspect().record(&id("x")), right.node.inspect().record(&id("x")));
 }
 
-fn wanted(solo: &Solo) -> Option<String> {
+fn wanted(solo: &TestNode) -> Option<String> {
     solo.node.inspect().wanted(&id("x")).map(|spec| spec.labels["v"].clone())
 }
 
 /// Returns both sides of a partition. Both know the child, and the right side's clock is later.
-fn partitioned(mode: StartMode) -> (Solo, Solo) {
+fn partitioned(mode: StartMode) -> (TestNode, TestNode) {
     let (mut left, mut right) = (without_cas(), without_cas());
     write(&mut left, mode, "first");
     deliver(&left, &mut right);

@@ -7,14 +7,14 @@ const MANY: usize = 10_000;
 /// A node whose writes the test acknowledges one by one. It starts no child, because `min_members`
 /// is not reached.
 struct Slow {
-    solo: Solo,
+    solo: TestNode,
     open: VecDeque<(RequestId, Vec<membership::Put>)>,
 }
 
 impl Slow {
     fn asked_for(specs: Vec<ChildSpec>, all_or_nothing: bool) -> Self {
         let config = Config { min_members: 2.try_into().unwrap(), ..Config::default() };
-        let mut slow = Self { solo: Solo::with(&config), open: VecDeque::new() };
+        let mut slow = Self { solo: TestNode::with(&config), open: VecDeque::new() };
         let start = Request::Start { specs, mode: StartMode::Start, all_or_nothing };
         slow.after(0, Input::Client(RequestId::new(1), start));
         slow
@@ -125,7 +125,7 @@ fn shutdown_fails_queued_changes() {
 
 #[test]
 fn large_request_for_all_or_nothing_leaves_nothing_where_its_last_is_refused() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("c9999").label("an", "other")).unwrap();
     solo.request(Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: true });
     assert_eq!(solo.node.inspect().specs().len(), 1);
@@ -176,7 +176,7 @@ fn request_that_has_filled_the_window_keeps_its_whole_time() {
 
 #[test]
 fn all_or_nothing_begins_no_more_once_one_is_refused() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("c0").label("an", "other")).unwrap();
     solo.request(Request::Start { specs: many(), mode: StartMode::Start, all_or_nothing: true });
     assert!(solo.puts.len() < MANY, "{} were written", solo.puts.len());
@@ -191,7 +191,7 @@ fn all_or_nothing_begins_no_more_once_one_is_refused() {
 fn more_members_get_fewer_and_larger_batches() {
     for (members, size, window) in [(3, 256, 1_024), (10, 640, 2_048), (30, 1_000, 2_048)] {
         let config = Config { min_members: 100.try_into().unwrap(), ..Config::default() };
-        let mut slow = Slow { solo: Solo::with(&config), open: VecDeque::new() };
+        let mut slow = Slow { solo: TestNode::with(&config), open: VecDeque::new() };
         for other in 1..members {
             let other = info(&format!("m{other}"), MemberStatus::Active);
             slow.solo.event(membership::Event::MemberUp(other));

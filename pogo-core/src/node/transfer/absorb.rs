@@ -23,18 +23,18 @@ impl Node {
         let local = child.local();
         let running = local.filter(|local| matches!(local.phase, Phase::Running { .. }));
         let keeps = local.is_some_and(|local| local.state.has_checkpoint());
-        let heir =
+        let survivor =
             child.reports().find(|seen| seen.is_running() && seen.by != by).map(|seen| seen.by);
         let is_wanted = child.wanted().is_some();
         if let Some(run) = running.and_then(|local| local.run) {
             self.emit(Output::Absorb { child: id.clone(), run, state: value.state });
-        } else if heir.is_some() && is_wanted && !keeps && !value.is_kept {
+        } else if survivor.is_some() && is_wanted && !keeps && !value.is_kept {
             let lineage = child.detail_mut().state.next_lineage();
-            match (StateRecord { lineage, absorb_by: heir, ..value }).pack() {
-                Ok(bytes) => self.follow(id, left, bytes),
+            match (StateRecord { lineage, absorb_by: survivor, ..value }).pack() {
+                Ok(bytes) => self.forward(id, left, bytes),
                 Err(error) => self.report_state_lost(id, error.to_string()),
             }
-        } else if is_wanted && (heir.is_some() || !value.is_kept) {
+        } else if is_wanted && (survivor.is_some() || !value.is_kept) {
             self.report_state_lost(
                 id,
                 "the instance that should have received the state is no longer running",
@@ -44,16 +44,16 @@ impl Node {
 
     /// Forwards state, replacing only the record stamped `left`. The feed may lag, and the survivor
     /// may have stored newer state by now.
-    fn follow(&mut self, id: &ChildId, left: Stamp, bytes: Bytes) {
+    fn forward(&mut self, id: &ChildId, left: Stamp, bytes: Bytes) {
         let version = Version::of(left.version.hlc.saturating_add(1), self.boot, Some(&bytes));
         let record = Record { stamp: Stamp { version, ..left }, value: Some(bytes) };
         let expect = self.replacing(Some(left));
-        self.outbox.put(Put { key: state_key(id), record, expect }, Purpose::Follow(id.clone()));
+        self.outbox.put(Put { key: state_key(id), record, expect }, Purpose::Forward(id.clone()));
     }
 
     /// Handles a conflict while forwarding state. A tombstone may be overwritten, but newer state
     /// may not.
-    pub(in crate::node) fn on_follow_stale(
+    pub(in crate::node) fn on_forward_conflict(
         &mut self,
         id: &ChildId,
         put: Put,
@@ -62,10 +62,10 @@ impl Node {
         if self.children.get(id).is_none_or(|child| child.wanted().is_none()) {
             return;
         }
-        let is_mark =
+        let is_tombstone =
             |it: &Stamp| it.version == Version::of(it.version.hlc, it.version.author, None);
-        if let Some((mark, bytes)) = found.filter(is_mark).zip(put.record.value) {
-            self.follow(id, mark, bytes);
+        if let Some((mark, bytes)) = found.filter(is_tombstone).zip(put.record.value) {
+            self.forward(id, mark, bytes);
         } else {
             self.report_state_lost(id, "newer state has already been stored");
         }

@@ -7,7 +7,7 @@ use crate::{
     membership::Put,
     node::{
         Node, Output,
-        picture::Child,
+        cluster::Child,
         runs::{Local, Phase, StopCause},
         session::Purpose,
         wire::{StateRecord, state_key},
@@ -17,22 +17,28 @@ use crate::{
 };
 
 impl Node {
-    pub(in crate::node) fn on_keep(&mut self, id: &ChildId, run: RunId, number: u64, state: Bytes) {
+    pub(in crate::node) fn on_checkpoint(
+        &mut self,
+        id: &ChildId,
+        run: RunId,
+        number: u64,
+        state: Bytes,
+    ) {
         let Some(local) = self.instance_running(id, run) else { return };
         let refusal =
             self.size_error(&state).or_else(|| self.checkpoint_refusal(local).map(str::to_owned));
         if refusal.is_some() {
-            return self.tell_kept(id, run, number, refusal);
+            return self.respond_to_checkpoint(id, run, number, refusal);
         }
         if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
             local.state.request(number);
         }
-        self.outbox.forget_keeps(id);
+        self.outbox.cancel_checkpoints(id);
         self.write_checkpoint(
             id,
             state,
             self.state_stamp(id),
-            Purpose::Keep(id.clone(), run, number),
+            Purpose::Checkpoint(id.clone(), run, number),
         );
     }
 
@@ -80,29 +86,29 @@ impl Node {
 
     /// Returns whether a write is a checkpoint that must not be retried: its run has ended or is outdated.
     pub(in crate::node) fn is_void(&self, purpose: &Purpose) -> bool {
-        let Purpose::Keep(id, run, _) = purpose else { return false };
+        let Purpose::Checkpoint(id, run, _) = purpose else { return false };
         self.instance_running(id, *run).is_none_or(|local| local.state.is_outdated())
     }
 
-    pub(in crate::node) fn on_kept(&mut self, id: &ChildId, run: RunId, number: u64) {
+    pub(in crate::node) fn on_checkpoint_stored(&mut self, id: &ChildId, run: RunId, number: u64) {
         self.delete_state_if_ended(id);
         let local = self.instance_running(id, run);
         // An outdated run has already received its rejection.
         if local.is_none_or(|local| !local.state.is_outdated()) {
             let refusal = local.and_then(|local| self.fenced_reason(local)).map(str::to_owned);
-            self.tell_kept(id, run, number, refusal);
+            self.respond_to_checkpoint(id, run, number, refusal);
         }
     }
 
     /// Deletes state that was written after the child ended, so that a new child with its id starts empty.
     pub(in crate::node) fn delete_state_if_ended(&mut self, id: &ChildId) {
         if self.children.get(id).is_none_or(|child| child.wanted().is_none()) {
-            self.put_fact(state_key(id), None);
+            self.put_in_background(state_key(id), None);
         }
     }
 
     /// Retries a checkpoint that conflicted with `found`, unless that record made the run outdated.
-    pub(in crate::node) fn on_keep_stale(
+    pub(in crate::node) fn on_checkpoint_conflict(
         &mut self,
         id: &ChildId,
         run: RunId,
@@ -114,14 +120,14 @@ impl Node {
             self.instance_running(id, run).filter(|it| it.state.pending_request() == Some(number));
         let Some(local) = local else { return };
         if let Some(refusal) = self.checkpoint_refusal(local) {
-            self.tell_kept(id, run, number, Some(refusal.to_owned()));
+            self.respond_to_checkpoint(id, run, number, Some(refusal.to_owned()));
         } else if let Some((_, state)) = local.state.latest().cloned() {
-            self.write_checkpoint(id, state, found, Purpose::Keep(id.clone(), run, number));
+            self.write_checkpoint(id, state, found, Purpose::Checkpoint(id.clone(), run, number));
         }
     }
 
     /// Rewrites the latest checkpoint after the store lost it or older state replaced it.
-    pub(in crate::node) fn keep_again(&mut self, id: &ChildId) {
+    pub(in crate::node) fn rewrite_checkpoint(&mut self, id: &ChildId) {
         self.restore_checkpoint(id, self.state_stamp(id));
     }
 
@@ -154,7 +160,7 @@ impl Node {
     }
 
     /// Responds to a run's checkpoint requests up to `number`.
-    pub(in crate::node) fn tell_kept(
+    pub(in crate::node) fn respond_to_checkpoint(
         &mut self,
         id: &ChildId,
         run: RunId,

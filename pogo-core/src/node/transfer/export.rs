@@ -3,11 +3,11 @@
 use bytes::Bytes;
 
 use crate::{
-    id::{BootId, ChildId, Lineage},
+    id::{BootId, ChildId, StateSequence},
     membership::Put,
     node::{
         Event, ExitReason, Node, RunEnd, StateUsage,
-        picture::Child,
+        cluster::Child,
         runs::{AfterExport, Phase, StopCause},
         session::Purpose,
         wire::{StateRecord, state_key},
@@ -97,17 +97,17 @@ impl Node {
             return self.after_export(id, then, Some(lineage));
         }
         // A concurrent handover has replaced this one.
-        let (stands, has_next) = (child.detail().state.available(), child.wanted().is_some());
+        let (stored, has_next) = (child.detail().state.available(), child.wanted().is_some());
         if has_next {
             self.report_state_overwritten(id);
         }
-        self.after_export(id, then, stands);
+        self.after_export(id, then, stored);
     }
 
     /// Emits [`Event::HandoverLost`] and records the loss for the result of a drain.
     pub(in crate::node) fn report_state_lost(&mut self, id: &ChildId, reason: impl Into<String>) {
         self.departure.note_state_lost(id);
-        self.tell(Event::HandoverLost { id: id.clone(), reason: reason.into() });
+        self.emit_event(Event::HandoverLost { id: id.clone(), reason: reason.into() });
     }
 
     pub(super) fn report_state_overwritten(&mut self, id: &ChildId) {
@@ -125,9 +125,9 @@ impl Node {
     }
 
     /// Reports all unacknowledged state writes as lost, because this member is about to leave.
-    pub(in crate::node) fn tell_open_exports(&mut self) {
+    pub(in crate::node) fn report_unfinished_exports(&mut self) {
         let own = self.children.local_ids().into_iter().filter(|id| self.exporting(id).is_some());
-        let open: Vec<ChildId> = own.chain(self.outbox.followed().cloned()).collect();
+        let open: Vec<ChildId> = own.chain(self.outbox.forwarded().cloned()).collect();
         for id in open {
             let reason =
                 "the member shut down before the backend acknowledged the state".to_owned();
@@ -219,7 +219,7 @@ impl Node {
         }
     }
 
-    fn exporting(&self, id: &ChildId) -> Option<(AfterExport, Lineage)> {
+    fn exporting(&self, id: &ChildId) -> Option<(AfterExport, StateSequence)> {
         match &self.children.get(id)?.local()?.phase {
             Phase::Exporting { then, lineage } => Some((*then, *lineage)),
             Phase::Preparing(_)
@@ -236,7 +236,7 @@ impl Node {
         }
     }
 
-    fn after_export(&mut self, id: &ChildId, then: AfterExport, lineage: Option<Lineage>) {
+    fn after_export(&mut self, id: &ChildId, then: AfterExport, lineage: Option<StateSequence>) {
         match then {
             AfterExport::Release { to } => self.begin_release(id, to, lineage),
             AfterExport::Absorb { .. } => {
@@ -257,7 +257,7 @@ impl Node {
 
     /// Removes an instance after its handover. If this member is leaving and a successor is known,
     /// publishes a release instead, because the report could vanish before the state arrives.
-    fn drop_handed_over(&mut self, id: &ChildId, lineage: Option<Lineage>) {
+    fn drop_handed_over(&mut self, id: &ChildId, lineage: Option<StateSequence>) {
         let child = self.children.get(id);
         let lineage =
             lineage.or_else(|| child.and_then(|child| child.detail().state.above_consumed()));
@@ -273,7 +273,7 @@ impl Node {
         &mut self,
         id: &ChildId,
         to: BootId,
-        lineage: Option<Lineage>,
+        lineage: Option<StateSequence>,
     ) {
         let Some(child) = self.children.get(id) else { return };
         let lineage = lineage.or_else(|| child.detail().state.above_consumed());
@@ -285,15 +285,20 @@ impl Node {
     }
 
     /// Publishes that the member `to` may take over the child.
-    pub(in crate::node) fn release(&mut self, id: &ChildId, to: BootId, lineage: Option<Lineage>) {
+    pub(in crate::node) fn release(
+        &mut self,
+        id: &ChildId,
+        to: BootId,
+        lineage: Option<StateSequence>,
+    ) {
         self.set_phase(id, Phase::Released { to, lineage, until: None }, "released");
     }
 
     /// Starts the handover timeout once the release is published.
-    pub(in crate::node) fn on_release_told(&mut self, id: &ChildId) {
+    pub(in crate::node) fn on_release_published(&mut self, id: &ChildId) {
         let local = self.children.get(id).and_then(Child::local);
         let Some(local) = local else { return };
-        let over = self.now.mono + self.scene().handover_timeout(&local.spec);
+        let over = self.now.mono + self.context().handover_timeout(&local.spec);
         if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut)
             && let Phase::Released { until, .. } = &mut local.phase
         {

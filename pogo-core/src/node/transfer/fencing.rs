@@ -14,7 +14,7 @@ use crate::{
     membership::Expect,
     node::{
         Node,
-        picture::Child,
+        cluster::Child,
         runs::{Local, Phase, StopCause},
         wire::StateRecord,
     },
@@ -119,13 +119,13 @@ impl Node {
         if theirs_wins {
             self.fence(id, version.author, is_active);
         } else {
-            self.keep_again(id);
+            self.rewrite_checkpoint(id);
         }
     }
 
     /// Marks the local instance as outdated, stops its run and rejects its pending checkpoints.
     fn fence(&mut self, id: &ChildId, by: BootId, is_active: bool) {
-        self.outbox.forget_keeps(id);
+        self.outbox.cancel_checkpoints(id);
         let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) else { return };
         let pending = local.run.zip(local.state.pending_request());
         local.state.outdate();
@@ -134,7 +134,7 @@ impl Node {
             self.stop(id, StopCause::Superseded { by });
         }
         if let Some((run, number)) = pending {
-            self.tell_kept(id, run, number, Some(OUTDATED.to_owned()));
+            self.respond_to_checkpoint(id, run, number, Some(OUTDATED.to_owned()));
         }
     }
 }

@@ -1,15 +1,15 @@
 //! Receives state records and passes their state to an instance that is starting.
 
 use crate::{
-    id::{ChildId, Lineage, RunId},
+    id::{ChildId, RunId, StateSequence},
     membership::{Expect, Put},
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         Node, StateUsage,
-        picture::Child,
+        cluster::Child,
         runs::Phase,
         session::{Lookup, Purpose},
-        wire::{Garbage, ReportPhase, StateRecord, state_key},
+        wire::{RecordError, ReportPhase, StateRecord, state_key},
     },
     record::{Record, Stamp, Version},
 };
@@ -17,7 +17,7 @@ use crate::{
 impl Child {
     /// Returns the highest sequence number that a release announces. Releases to other members
     /// count too: their receiver may be gone, and reports can arrive before the state record.
-    pub(in crate::node) fn released_state(&self) -> Option<Lineage> {
+    pub(in crate::node) fn released_state(&self) -> Option<StateSequence> {
         let announced = self.releases().filter_map(|report| {
             let ReportPhase::Released { lineage, .. } = report.phase else { return None };
             lineage
@@ -26,11 +26,11 @@ impl Child {
     }
 
     /// Returns the sequence number of the newest state that no attempt has consumed.
-    pub(in crate::node) fn unused_state(&self) -> Option<Lineage> {
+    pub(in crate::node) fn unused_state(&self) -> Option<StateSequence> {
         self.detail().state.available().max(self.local().and_then(|local| local.state.missing()))
     }
 
-    fn expected_state(&self) -> Option<Lineage> {
+    fn expected_state(&self) -> Option<StateSequence> {
         self.released_state().max(self.unused_state())
     }
 
@@ -57,7 +57,7 @@ impl Node {
         &mut self,
         id: &ChildId,
         record: &Record,
-    ) -> Result<(), Garbage> {
+    ) -> Result<(), RecordError> {
         let value = record.value.as_ref().map(|bytes| StateRecord::unpack(bytes)).transpose()?;
         let Some(child) = self.children.entry(id) else { return Ok(()) };
         let is_checkpointing =
@@ -95,7 +95,7 @@ impl Node {
     fn on_older_state(&mut self, id: &ChildId, known: Stamp, older: Stamp) {
         if known.version == Version::of(known.version.hlc, known.version.author, None) {
             // The store shows state that was already consumed: delete it again.
-            self.outbox.put_fact(state_key(id), Record { stamp: known, value: None });
+            self.outbox.put_in_background(state_key(id), Record { stamp: known, value: None });
         } else if self.session.diff.is_rolled_back()
             && let Some(child) = self.children.get_mut(id)
             && child.detail().state.available().is_none()
@@ -107,7 +107,7 @@ impl Node {
     }
 
     /// Reads state that arrives while a start is being prepared.
-    fn read_late_state(&mut self, id: &ChildId, lineage: Lineage) {
+    fn read_late_state(&mut self, id: &ChildId, lineage: StateSequence) {
         let local = self.children.get_mut(id).and_then(Child::local_mut);
         if let Some(local) = local.filter(|local| local.state.lacks(lineage))
             && let Phase::Preparing(needs) = &mut local.phase
@@ -165,7 +165,7 @@ impl Node {
         }
         local.state.consume();
         if local.state.is_volatile()
-            && !planted("used state is kept")
+            && !is_mutated("used state is kept")
             && child.detail_mut().state.consume()
         {
             let put = Put {
@@ -178,7 +178,7 @@ impl Node {
     }
 
     /// Records that the backend refused to delete consumed state. The outbox retries the delete.
-    pub(in crate::node) fn on_mark_refused(&mut self, id: &ChildId) {
+    pub(in crate::node) fn on_state_delete_refused(&mut self, id: &ChildId) {
         if let Some(child) = self.children.get_mut(id) {
             child.detail_mut().state.refuse_delete();
         }

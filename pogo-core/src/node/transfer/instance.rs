@@ -13,7 +13,7 @@
 use bytes::Bytes;
 
 use crate::{
-    id::Lineage,
+    id::StateSequence,
     node::{StateUsage, wire::StateRecord},
     record::Version,
 };
@@ -23,7 +23,7 @@ use crate::{
 pub(in crate::node) struct InstanceState {
     value: Value,
     /// Sequence number of state that was announced but has not been read.
-    missing: Option<Lineage>,
+    missing: Option<StateSequence>,
     has_unreported_loss: bool,
     /// Whether an attempt has become ready and so taken over its inherited state.
     has_consumed: bool,
@@ -39,7 +39,7 @@ struct Progress {
     /// Clock value of the record that the instance inherited.
     inherited_at: Option<u64>,
     /// The highest sequence number of this instance's state that is known to be stored.
-    acknowledged: Lineage,
+    acknowledged: StateSequence,
     has_written: bool,
     /// Whether a checkpoint has arrived since the last read completed.
     read_overtaken: bool,
@@ -55,28 +55,28 @@ enum Value {
     #[default]
     Empty,
     /// Offered to every attempt until one consumes it.
-    Handover(Box<(Lineage, Bytes)>),
+    Handover(Box<(StateSequence, Bytes)>),
     /// Offered to every attempt until newer state replaces it.
-    Checkpoint(Box<(Lineage, Bytes)>),
+    Checkpoint(Box<(StateSequence, Bytes)>),
     /// Another instance has stored newer state. This one may not write until it has read that.
     Outdated,
 }
 
 impl InstanceState {
     /// Creates the state of a new instance, given the sequence number that its predecessor announced.
-    pub(in crate::node) fn expecting(announced: Option<Lineage>) -> Self {
+    pub(in crate::node) fn expecting(announced: Option<StateSequence>) -> Self {
         Self { missing: announced, ..Self::default() }
     }
 
     /// Returns the state that the next attempt inherits, and its sequence number.
-    pub(in crate::node) fn latest(&self) -> Option<&(Lineage, Bytes)> {
+    pub(in crate::node) fn latest(&self) -> Option<&(StateSequence, Bytes)> {
         match &self.value {
             Value::Empty | Value::Outdated => None,
             Value::Handover(state) | Value::Checkpoint(state) => Some(state),
         }
     }
 
-    pub(in crate::node) const fn missing(&self) -> Option<Lineage> {
+    pub(in crate::node) const fn missing(&self) -> Option<StateSequence> {
         self.missing
     }
 
@@ -90,7 +90,7 @@ impl InstanceState {
     }
 
     /// Returns whether the next attempt should inherit the stored state with this sequence number.
-    pub(super) fn lacks(&self, lineage: Lineage) -> bool {
+    pub(super) fn lacks(&self, lineage: StateSequence) -> bool {
         let latest = self.latest().map(|(lineage, _)| *lineage);
         let accepts_state = !self.has_consumed || self.has_checkpoint();
         self.is_outdated()
@@ -101,7 +101,7 @@ impl InstanceState {
     pub(super) fn load(
         &mut self,
         found: Option<(Version, StateRecord)>,
-        expected: Option<Lineage>,
+        expected: Option<StateSequence>,
     ) {
         self.progress = found.as_ref().map(|(version, it)| {
             Box::new(Progress {
@@ -119,7 +119,7 @@ impl InstanceState {
         };
     }
 
-    pub(super) fn checkpoint(&mut self, lineage: Lineage, state: Bytes) {
+    pub(super) fn checkpoint(&mut self, lineage: StateSequence, state: Bytes) {
         if !self.is_outdated() {
             self.value = Value::Checkpoint(Box::new((lineage, state)));
             self.progress_mut().has_written = true;
@@ -173,11 +173,11 @@ impl InstanceState {
         Some(version.hlc) <= self.progress().inherited_at
     }
 
-    pub(super) fn acknowledged(&self) -> Lineage {
+    pub(super) fn acknowledged(&self) -> StateSequence {
         self.progress().acknowledged
     }
 
-    pub(super) fn acknowledge(&mut self, lineage: Lineage) {
+    pub(super) fn acknowledge(&mut self, lineage: StateSequence) {
         self.progress_mut().acknowledged = lineage;
     }
 
@@ -246,12 +246,12 @@ mod tests {
         for is_checkpoint in [false, true] {
             let mut state = InstanceState::default();
             state.load(Some((stamp(1).version, record(3, is_checkpoint))), None);
-            assert!(state.lacks(Lineage::new(4)) && !state.lacks(Lineage::new(3)));
+            assert!(state.lacks(StateSequence::new(4)) && !state.lacks(StateSequence::new(3)));
             state.consume();
             assert_eq!(state.latest().is_some(), is_checkpoint);
             assert_eq!(state.is_volatile(), !is_checkpoint);
-            state.checkpoint(Lineage::new(4), "new".into());
-            assert_eq!(state.latest(), Some(&(Lineage::new(4), "new".into())));
+            state.checkpoint(StateSequence::new(4), "new".into());
+            assert_eq!(state.latest(), Some(&(StateSequence::new(4), "new".into())));
         }
     }
 
@@ -259,22 +259,24 @@ mod tests {
     fn outdated_instance_recovers_only_by_reading() {
         let mut state = InstanceState::default();
         state.outdate();
-        state.checkpoint(Lineage::new(9), "stale".into());
+        state.checkpoint(StateSequence::new(9), "stale".into());
         state.consume();
-        assert!(state.is_outdated() && state.latest().is_none() && state.lacks(Lineage::new(1)));
+        assert!(
+            state.is_outdated() && state.latest().is_none() && state.lacks(StateSequence::new(1))
+        );
         state.load(Some((stamp(1).version, record(3, true))), None);
         assert!(state.has_checkpoint() && state.unacknowledged().is_none());
     }
 
     #[test]
     fn missing_state_is_reported_once_and_rules_out_older_state() {
-        let announced = Some(Lineage::new(3));
+        let announced = Some(StateSequence::new(3));
         let mut state = InstanceState::expecting(announced);
         assert!(!state.take_unreported_loss());
         state.load(None, announced);
         assert!(state.take_unreported_loss());
         assert!(!state.take_unreported_loss());
-        assert!(state.lacks(Lineage::new(3)) && !state.lacks(Lineage::new(2)));
+        assert!(state.lacks(StateSequence::new(3)) && !state.lacks(StateSequence::new(2)));
         state.consume();
         assert_eq!(state.missing(), None);
     }

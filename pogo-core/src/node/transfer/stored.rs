@@ -13,7 +13,7 @@
 //! An empty cell means no change. The highest sequence number seen never decreases.
 
 use crate::{
-    id::{BootId, Lineage},
+    id::{BootId, StateSequence},
     node::wire::StateRecord,
     record::Stamp,
 };
@@ -24,9 +24,9 @@ pub(in crate::node) struct StoredState {
     stamp: Option<Box<Stamp>>,
     usage: Usage,
     /// Sequence number of the state that the next start should inherit.
-    available: Option<Lineage>,
+    available: Option<StateSequence>,
     /// The highest sequence number seen or issued.
-    highest: Lineage,
+    highest: StateSequence,
     /// Whether the record is a checkpoint, which is never consumed.
     is_checkpoint: bool,
     /// Whether the previous holder may have written state that this member has not heard of.
@@ -47,13 +47,13 @@ impl StoredState {
         stamp: None,
         usage: Usage::Unused,
         available: None,
-        highest: Lineage::new(0),
+        highest: StateSequence::new(0),
         is_checkpoint: false,
         may_be_unannounced: false,
     };
 
     /// Returns the sequence number of the state that the next start should inherit.
-    pub(in crate::node) const fn available(&self) -> Option<Lineage> {
+    pub(in crate::node) const fn available(&self) -> Option<StateSequence> {
         self.available
     }
 
@@ -72,7 +72,7 @@ impl StoredState {
 
     /// Returns an unwritten sequence number if consumed state could not be deleted. A release
     /// announces that number, so that the successor rejects the consumed state as too old.
-    pub(super) fn above_consumed(&self) -> Option<Lineage> {
+    pub(super) fn above_consumed(&self) -> Option<StateSequence> {
         (self.usage == Usage::DeleteRefused).then(|| self.highest.next())
     }
 
@@ -91,16 +91,16 @@ impl StoredState {
     }
 
     /// Records that state was written, even if the change feed has not delivered it yet.
-    pub(in crate::node) fn announce(&mut self, lineage: Option<Lineage>) {
+    pub(in crate::node) fn announce(&mut self, lineage: Option<StateSequence>) {
         self.available = self.available.max(lineage);
     }
 
-    pub(super) fn observe_lineage(&mut self, lineage: Lineage) {
+    pub(super) fn observe_lineage(&mut self, lineage: StateSequence) {
         self.highest = self.highest.max(lineage);
     }
 
     /// Issues the sequence number for a new write.
-    pub(super) fn next_lineage(&mut self) -> Lineage {
+    pub(super) fn next_lineage(&mut self) -> StateSequence {
         self.highest = self.highest.next();
         self.highest
     }
@@ -164,20 +164,20 @@ pub(super) mod tests {
 
     pub(in crate::node) fn record(lineage: u64, is_kept: bool) -> StateRecord {
         let (kind, state) = (Kind::new("k").unwrap(), lineage.to_string().into());
-        StateRecord { kind, lineage: Lineage::new(lineage), absorb_by: None, state, is_kept }
+        StateRecord { kind, lineage: StateSequence::new(lineage), absorb_by: None, state, is_kept }
     }
 
     #[test]
     fn transitions_match_the_table() {
         let steps: [(fn(&mut StoredState), _, _); 10] = [
             (|it| it.replace(stamp(1), Some(&record(3, false))), Some(3), Unused),
-            (|it| it.announce(Some(Lineage::new(2))), Some(3), Unused),
+            (|it| it.announce(Some(StateSequence::new(2))), Some(3), Unused),
             (StoredState::refuse_delete, Some(3), Unused),
             (|it| assert!(it.consume()), None, Consumed),
             (StoredState::refuse_delete, None, DeleteRefused),
             (StoredState::forget, None, Consumed),
             (|it| it.replace(stamp(2), None), None, Unused),
-            (|it| it.announce(Some(Lineage::new(4))), Some(4), Unused),
+            (|it| it.announce(Some(StateSequence::new(4))), Some(4), Unused),
             (|it| assert!(it.discard()), None, Unused),
             (|it| it.roll_back(stamp(1)), None, Consumed),
         ];
@@ -186,11 +186,11 @@ pub(super) mod tests {
             event(&mut stored);
             assert_eq!(
                 (stored.available, stored.usage),
-                (available.map(Lineage::new), usage),
+                (available.map(StateSequence::new), usage),
                 "{step}"
             );
         }
-        assert_eq!(stored.next_lineage(), Lineage::new(4));
+        assert_eq!(stored.next_lineage(), StateSequence::new(4));
     }
 
     #[test]
@@ -201,6 +201,6 @@ pub(super) mod tests {
         stored.consume();
         assert!(stored.is_obsolete(stamp(2)) && stored.above_consumed().is_none());
         stored.refuse_delete();
-        assert_eq!(stored.above_consumed(), Some(Lineage::new(4)));
+        assert_eq!(stored.above_consumed(), Some(StateSequence::new(4)));
     }
 }

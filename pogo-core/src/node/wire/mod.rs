@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(super) use self::spec_record::{Encoding, SpecRecord};
 use crate::{
-    id::{BootId, ChildId, FencingToken, IdError, Kind, Lineage, MemberName},
+    id::{BootId, ChildId, FencingToken, IdError, Kind, MemberName, StateSequence},
     record::{Key, Version},
     spec::Finding,
 };
@@ -23,7 +23,7 @@ const PACKED_VERSION: u8 = 1;
 
 /// The error for a record that cannot be decoded or encoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Garbage {
+pub(super) enum RecordError {
     #[error("invalid JSON record: {0}")]
     Json(String),
     #[error("invalid binary record: {0}")]
@@ -44,20 +44,20 @@ pub(super) enum SharedKey {
     /// `state/<id>`: a child's handed-over state or checkpoint.
     State(ChildId),
     /// `strikes/<id>`: members that crashed while starting the child (R11).
-    Strikes(ChildId),
+    Crashes(ChildId),
     /// `member/<name>`: cordon and drain requests for a member.
     Member(MemberName),
 }
 
 impl SharedKey {
-    pub(super) fn parse(key: &Key) -> Result<Self, Garbage> {
-        let (family, rest) = key.as_str().split_once('/').ok_or(Garbage::Key)?;
+    pub(super) fn parse(key: &Key) -> Result<Self, RecordError> {
+        let (family, rest) = key.as_str().split_once('/').ok_or(RecordError::Key)?;
         Ok(match family {
             "spec" => Self::Spec(rest.parse()?),
             "state" => Self::State(rest.parse()?),
-            "strikes" => Self::Strikes(rest.parse()?),
+            "strikes" => Self::Crashes(rest.parse()?),
             "member" => Self::Member(rest.parse()?),
-            _ => return Err(Garbage::Key),
+            _ => return Err(RecordError::Key),
         })
     }
 }
@@ -70,7 +70,7 @@ pub(super) fn state_key(id: &ChildId) -> Key {
     Key::joined("state/", id.as_str())
 }
 
-pub(super) fn strikes_key(id: &ChildId) -> Key {
+pub(super) fn crashes_key(id: &ChildId) -> Key {
     Key::joined("strikes/", id.as_str())
 }
 
@@ -95,14 +95,14 @@ pub(super) enum OwnedKey {
 }
 
 impl OwnedKey {
-    pub(super) fn parse(key: &Key) -> Result<Self, Garbage> {
+    pub(super) fn parse(key: &Key) -> Result<Self, RecordError> {
         if key.as_str() == "v" {
             return Ok(Self::View);
         }
         match key.as_str().split_once('/') {
             Some(("r", id)) => Ok(Self::Report(id.parse()?)),
             Some(("w", id)) => Ok(Self::Want(id.parse()?)),
-            _ => Err(Garbage::Key),
+            _ => Err(RecordError::Key),
         }
     }
 
@@ -126,7 +126,7 @@ impl OwnedKey {
 pub(super) struct StateRecord {
     /// The kind that wrote the state. A child of another kind does not inherit it.
     pub(super) kind: Kind,
-    pub(super) lineage: Lineage,
+    pub(super) lineage: StateSequence,
     /// The member whose running instance should receive the state (R8).
     pub(super) absorb_by: Option<BootId>,
     pub(super) state: Bytes,
@@ -143,12 +143,12 @@ impl StateRecord {
         self.absorb_by.is_none() || self.is_kept
     }
 
-    pub(super) fn pack(&self) -> Result<Bytes, Garbage> {
+    pub(super) fn pack(&self) -> Result<Bytes, RecordError> {
         let record = to_packed(self)?;
         Ok(if self.is_kept { [&record[..], &[1]].concat().into() } else { record })
     }
 
-    pub(super) fn unpack(bytes: &[u8]) -> Result<Self, Garbage> {
+    pub(super) fn unpack(bytes: &[u8]) -> Result<Self, RecordError> {
         let (record, rest) = take_packed::<Self>(bytes)?;
         Ok(Self { is_kept: rest.first() == Some(&1), ..record })
     }
@@ -156,7 +156,7 @@ impl StateRecord {
 
 /// The value of `strikes/<id>`: the member processes that crashed while starting the child.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct StrikesRecord {
+pub(super) struct CrashesRecord {
     /// The spec version that was starting.
     pub(super) version: Version,
     pub(super) boots: BTreeSet<BootId>,
@@ -206,18 +206,18 @@ pub(super) struct More {
 }
 
 impl Report {
-    pub(super) fn pack(&self) -> Result<Bytes, Garbage> {
+    pub(super) fn pack(&self) -> Result<Bytes, RecordError> {
         let report = to_packed(self)?;
         let Some(more) = &self.more else { return Ok(report) };
         postcard::to_extend(more, Vec::from(report))
             .map(Bytes::from)
-            .map_err(|e| Garbage::Bytes(e.to_string()))
+            .map_err(|e| RecordError::Bytes(e.to_string()))
     }
 
-    pub(super) fn unpack(bytes: &[u8]) -> Result<Self, Garbage> {
+    pub(super) fn unpack(bytes: &[u8]) -> Result<Self, RecordError> {
         let (mut report, rest) = take_packed::<Self>(bytes)?;
         if !rest.is_empty() {
-            let more = postcard::from_bytes(rest).map_err(|e| Garbage::Bytes(e.to_string()))?;
+            let more = postcard::from_bytes(rest).map_err(|e| RecordError::Bytes(e.to_string()))?;
             report.more = Some(more);
         }
         Ok(report)
@@ -259,7 +259,7 @@ pub(super) enum ReportPhase {
     /// Released to the member `to`. `lineage` is the sequence number of the handed-over state (R7).
     Released {
         to: BootId,
-        lineage: Option<Lineage>,
+        lineage: Option<StateSequence>,
     },
     /// The child is complete, but its spec record may not show that yet (R4).
     Done,
@@ -298,36 +298,36 @@ impl ViewRecord {
     }
 }
 
-pub(super) fn to_json<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
-    let bytes = serde_json::to_vec(value).map_err(|e| Garbage::Json(e.to_string()))?;
+pub(super) fn to_json<T: Serialize>(value: &T) -> Result<Bytes, RecordError> {
+    let bytes = serde_json::to_vec(value).map_err(|e| RecordError::Json(e.to_string()))?;
     Ok(bytes.into_boxed_slice().into())
 }
 
-pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage> {
+pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
     // Validate UTF-8 once. `from_slice` would validate each string separately.
-    let text = str::from_utf8(bytes).map_err(|e| Garbage::Json(e.to_string()))?;
-    serde_json::from_str(text).map_err(|e| Garbage::Json(e.to_string()))
+    let text = str::from_utf8(bytes).map_err(|e| RecordError::Json(e.to_string()))?;
+    serde_json::from_str(text).map_err(|e| RecordError::Json(e.to_string()))
 }
 
-pub(super) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, Garbage> {
+pub(super) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, RecordError> {
     postcard::to_extend(value, vec![PACKED_VERSION])
         .map(|bytes| bytes.into_boxed_slice().into())
-        .map_err(|e| Garbage::Bytes(e.to_string()))
+        .map_err(|e| RecordError::Bytes(e.to_string()))
 }
 
 /// Decodes a postcard record, ignoring trailing bytes added by newer releases.
-pub(super) fn from_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Garbage> {
+pub(super) fn from_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
     take_packed(bytes).map(|(value, _)| value)
 }
 
 /// Decodes a postcard record and also returns its trailing bytes.
-fn take_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Garbage> {
+fn take_packed<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), RecordError> {
     match bytes.split_first() {
         Some((&PACKED_VERSION, rest)) => {
-            postcard::take_from_bytes(rest).map_err(|e| Garbage::Bytes(e.to_string()))
+            postcard::take_from_bytes(rest).map_err(|e| RecordError::Bytes(e.to_string()))
         }
-        Some((format, _)) => Err(Garbage::Format(*format)),
-        None => Err(Garbage::Bytes("empty".to_owned())),
+        Some((format, _)) => Err(RecordError::Format(*format)),
+        None => Err(RecordError::Bytes("empty".to_owned())),
     }
 }
 
@@ -342,7 +342,7 @@ mod tests {
             version: Version::of(7, BootId::from_random(1), Some(b"x")),
             phase: ReportPhase::Released {
                 to: BootId::from_random(2),
-                lineage: Some(Lineage::new(3)),
+                lineage: Some(StateSequence::new(3)),
             },
             restarts: 4,
             failures: 1,
@@ -352,7 +352,7 @@ mod tests {
         };
         let bytes = report.pack().unwrap();
         assert_eq!(Report::unpack(&bytes), Ok(report));
-        assert_eq!(Report::unpack(&[9, 9]), Err(Garbage::Format(9)));
+        assert_eq!(Report::unpack(&[9, 9]), Err(RecordError::Format(9)));
         assert!(Report::unpack(&bytes[..bytes.len() / 2]).is_err());
         assert!(Report::unpack(&[]).is_err());
     }
@@ -397,11 +397,11 @@ mod tests {
         #[derive(Debug, PartialEq, Serialize, Deserialize)]
         struct Former {
             kind: Kind,
-            lineage: Lineage,
+            lineage: StateSequence,
             absorb_by: Option<BootId>,
             state: Bytes,
         }
-        let (kind, lineage) = (Kind::new("k").unwrap(), Lineage::new(3));
+        let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(3));
         let state = Bytes::from_static(b"41");
         let record = StateRecord { kind, lineage, absorb_by: None, state, is_kept: true };
         let bytes = record.pack().unwrap();
@@ -440,7 +440,7 @@ mod tests {
     fn keys_parse_back_and_reports_sort_before_the_view() {
         let id = ChildId::new("a/b").unwrap();
         assert_eq!(SharedKey::parse(&spec_key(&id)), Ok(SharedKey::Spec(id.clone())));
-        assert_eq!(SharedKey::parse(&Key::new("other/x")), Err(Garbage::Key));
+        assert_eq!(SharedKey::parse(&Key::new("other/x")), Err(RecordError::Key));
         for key in [OwnedKey::Report(id.clone()), OwnedKey::View, OwnedKey::Want(id.clone())] {
             assert_eq!(OwnedKey::parse(&key.to_key()), Ok(key));
         }

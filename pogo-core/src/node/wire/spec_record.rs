@@ -9,7 +9,7 @@ use std::{str::FromStr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Garbage, from_json, to_json};
+use super::{RecordError, from_json, to_json};
 use crate::{
     id::Generation,
     record::Version,
@@ -91,12 +91,12 @@ impl SpecRecord {
     }
 
     /// Encodes the record as JSON.
-    pub(in crate::node) fn write(&self, encoding: Encoding) -> Result<Bytes, Garbage> {
+    pub(in crate::node) fn write(&self, encoding: Encoding) -> Result<Bytes, RecordError> {
         let parts = self.plain_parts(encoding);
         parts.map_or_else(|| self.write_whole(encoding), |parts| Ok(parts.concat().into()))
     }
 
-    fn write_whole(&self, encoding: Encoding) -> Result<Bytes, Garbage> {
+    fn write_whole(&self, encoding: Encoding) -> Result<Bytes, RecordError> {
         let Self { generation, restarts_asked, over, prior_grace, ref spec } = *self;
         match encoding {
             Encoding::Short => to_json(&Short {
@@ -135,7 +135,7 @@ impl SpecRecord {
             .then(|| [head, ID, id.as_str(), KIND, kind.as_str(), ARGS, args.as_json(), tail, "}"])
     }
 
-    pub(in crate::node) fn read(bytes: &[u8]) -> Result<Self, Garbage> {
+    pub(in crate::node) fn read(bytes: &[u8]) -> Result<Self, RecordError> {
         let new = Encoding::ALL.into_iter().find_map(|it| spec_of_a_new_child(bytes, it));
         new.map_or_else(|| from_json(bytes), |spec| Ok(Self::of_a_new_child(spec.into())))
     }

@@ -259,7 +259,7 @@ impl<R: Serialize> ReplyTo<R> {
     /// The reply is discarded if the caller has stopped waiting. It is also discarded if the run
     /// has ended or a strict run's lease has expired, because a successor may already be running.
     pub fn send(self, reply: R) {
-        if !self.run.may_speak() {
+        if !self.run.may_reply() {
             return;
         }
         let token = self.run.start.token;

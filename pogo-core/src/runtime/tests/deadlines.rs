@@ -8,8 +8,8 @@ use std::{
 use tokio::time::timeout;
 
 use super::{
-    hands::Hands,
-    runs::{Bench, RUN, WITHIN, at},
+    manual_clock::ManualClock,
+    runs::{Fixture, RUN, WITHIN, at},
 };
 use crate::{
     node::{ExitReason, Input},
@@ -22,15 +22,16 @@ use crate::{
 const TTL: Duration = Duration::from_secs(10);
 
 /// Returns a manual clock and lease, and a fence that expires after 9 s.
-fn fence() -> (Arc<Hands>, Fence) {
-    let hands = Arc::<Hands>::default();
-    renew(&hands, at(0));
-    let (presence, clock) = (Arc::<Hands>::clone(&hands), Arc::<Hands>::clone(&hands));
-    (hands, Fence::new(Some(presence), clock, TTL))
+fn fence() -> (Arc<ManualClock>, Fence) {
+    let manual_clock = Arc::<ManualClock>::default();
+    renew(&manual_clock, at(0));
+    let (presence, clock) =
+        (Arc::<ManualClock>::clone(&manual_clock), Arc::<ManualClock>::clone(&manual_clock));
+    (manual_clock, Fence::new(Some(presence), clock, TTL))
 }
 
-fn renew(hands: &Hands, sent: Timestamp) {
-    hands.lease.store((sent + TTL).as_nanos(), Ordering::SeqCst);
+fn renew(manual_clock: &ManualClock, sent: Timestamp) {
+    manual_clock.lease.store((sent + TTL).as_nanos(), Ordering::SeqCst);
 }
 
 /// Returns a channel for blocking a run until the test releases it.
@@ -42,7 +43,7 @@ fn hold() -> (mpsc::Sender<()>, Arc<Mutex<mpsc::Receiver<()>>>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stuck_run_is_watched_until_the_deadline_that_renewals_put_off() {
     let (let_go, held) = hold();
-    let mut bench = Bench::new(move |_, cx| {
+    let mut fixture = Fixture::new(move |_, cx| {
         let held = Arc::clone(&held);
         async move {
             cx.ready();
@@ -50,26 +51,26 @@ async fn stuck_run_is_watched_until_the_deadline_that_renewals_put_off() {
             std::future::pending().await
         }
     });
-    bench.runs = bench.runs.abort_past_deadline(true);
-    let (hands, fence) = fence();
-    bench.start_strict(fence);
-    assert!(matches!(bench.told().await, Input::ChildReady { .. }));
-    bench.stop(Shutdown::Immediate);
-    let stuck = bench.runs.ring(at(1_000));
+    fixture.runs = fixture.runs.abort_past_deadline(true);
+    let (manual_clock, fence) = fence();
+    fixture.start_strict(fence);
+    assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
+    fixture.stop(Shutdown::Immediate);
+    let stuck = fixture.runs.fire_alarms(at(1_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
-    assert_eq!(bench.runs.next_alarm(), Some(at(9_000)));
+    assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)));
 
-    bench.stop(Shutdown::Grace(Duration::from_secs(1)));
-    assert_eq!(bench.runs.next_alarm(), Some(at(9_000)), "it was aborted already");
+    fixture.stop(Shutdown::Grace(Duration::from_secs(1)));
+    assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)), "it was aborted already");
 
-    renew(&hands, at(5_000));
-    hands.now.store(at(9_000).as_nanos(), Ordering::SeqCst);
-    assert!(bench.runs.ring(at(9_000)).is_empty(), "it is told once");
-    assert_eq!(bench.runs.next_alarm(), Some(at(14_000)));
+    renew(&manual_clock, at(5_000));
+    manual_clock.now.store(at(9_000).as_nanos(), Ordering::SeqCst);
+    assert!(fixture.runs.fire_alarms(at(9_000)).is_empty(), "it is told once");
+    assert_eq!(fixture.runs.next_alarm(), Some(at(14_000)));
 
     let_go.send(()).unwrap();
-    assert_eq!(bench.end().await.reason, ExitReason::Aborted);
-    assert!(bench.says_no_more());
+    assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
+    assert!(fixture.is_idle());
 }
 
 /// Waiting for the full grace period could overlap with a successor that starts when the lease
@@ -77,47 +78,47 @@ async fn stuck_run_is_watched_until_the_deadline_that_renewals_put_off() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strict_run_that_stops_is_aborted_by_its_deadline_whatever_its_grace() {
     for shutdown in [Shutdown::Grace(Duration::from_secs(30)), Shutdown::Unbounded] {
-        let mut bench = Bench::new(|_, cx| async move {
+        let mut fixture = Fixture::new(|_, cx| async move {
             cx.ready();
             std::future::pending().await
         });
-        let (hands, fence) = fence();
-        bench.start_strict(fence);
-        assert!(matches!(bench.told().await, Input::ChildReady { .. }));
-        bench.stop(shutdown);
-        assert_eq!(bench.runs.next_alarm(), Some(at(8_900)));
-        renew(&hands, at(5_000));
-        assert!(bench.runs.ring(at(8_900)).is_empty());
-        assert_eq!(bench.runs.next_alarm(), Some(at(13_900)), "a renewal puts it off");
-        assert!(bench.runs.ring(at(13_900)).is_empty());
-        assert_eq!(bench.end().await.reason, ExitReason::Aborted);
+        let (manual_clock, fence) = fence();
+        fixture.start_strict(fence);
+        assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
+        fixture.stop(shutdown);
+        assert_eq!(fixture.runs.next_alarm(), Some(at(8_900)));
+        renew(&manual_clock, at(5_000));
+        assert!(fixture.runs.fire_alarms(at(8_900)).is_empty());
+        assert_eq!(fixture.runs.next_alarm(), Some(at(13_900)), "a renewal puts it off");
+        assert!(fixture.runs.fire_alarms(at(13_900)).is_empty());
+        assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
     }
 }
 
 /// A delayed driver must not abort the process for a run that has already exited.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn run_whose_end_is_on_its_way_is_neither_stuck_nor_past_its_deadline() {
-    let mut bench = Bench::new(|_, _| std::future::pending());
-    bench.runs = bench.runs.abort_past_deadline(true);
-    let (hands, fence) = fence();
-    bench.start_strict(fence);
-    bench.stop(Shutdown::Immediate);
+async fn exited_run_with_a_pending_notice_is_not_stuck() {
+    let mut fixture = Fixture::new(|_, _| std::future::pending());
+    fixture.runs = fixture.runs.abort_past_deadline(true);
+    let (manual_clock, fence) = fence();
+    fixture.start_strict(fence);
+    fixture.stop(Shutdown::Immediate);
     let exited = loop {
-        let notice = timeout(WITHIN, bench.notices.recv()).await.expect("no notice").unwrap();
+        let notice = timeout(WITHIN, fixture.notices.recv()).await.expect("no notice").unwrap();
         if matches!(notice, Notice::Exited(..)) {
             break notice;
         }
     };
-    hands.now.store(at(20_000).as_nanos(), Ordering::SeqCst);
-    assert!(bench.runs.ring(at(20_000)).is_empty());
-    let told = bench.runs.notice(at(20_000), exited);
-    assert!(matches!(told, Some(Input::ChildExited { .. })), "{told:?}");
+    manual_clock.now.store(at(20_000).as_nanos(), Ordering::SeqCst);
+    assert!(fixture.runs.fire_alarms(at(20_000)).is_empty());
+    let next_input = fixture.runs.notice(at(20_000), exited);
+    assert!(matches!(next_input, Some(Input::ChildExited { .. })), "{next_input:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tied_task_that_blocks_a_strict_run_is_noticed_by_its_deadline() {
     let (let_go, held) = hold();
-    let mut bench = Bench::new(move |_, cx| {
+    let mut fixture = Fixture::new(move |_, cx| {
         let held = Arc::clone(&held);
         async move {
             let (began, seen) = tokio::sync::oneshot::channel();
@@ -131,14 +132,14 @@ async fn tied_task_that_blocks_a_strict_run_is_noticed_by_its_deadline() {
         }
     });
     let (_hands, fence) = fence();
-    bench.start_strict(fence);
-    while bench.runs.next_alarm().is_none() {
-        let notice = timeout(WITHIN, bench.notices.recv()).await.expect("no notice").unwrap();
-        bench.runs.notice(at(8_500), notice);
+    fixture.start_strict(fence);
+    while fixture.runs.next_alarm().is_none() {
+        let notice = timeout(WITHIN, fixture.notices.recv()).await.expect("no notice").unwrap();
+        fixture.runs.notice(at(8_500), notice);
     }
-    assert_eq!(bench.runs.next_alarm(), Some(at(9_000)));
-    let stuck = bench.runs.ring(at(9_000));
+    assert_eq!(fixture.runs.next_alarm(), Some(at(9_000)));
+    let stuck = fixture.runs.fire_alarms(at(9_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
     let_go.send(()).unwrap();
-    assert_eq!(bench.end().await.reason, ExitReason::Normal);
+    assert_eq!(fixture.end().await.reason, ExitReason::Normal);
 }

@@ -1,6 +1,6 @@
 //! Unit tests for the driver's components. Integration tests cover the driver as a whole.
 
 mod deadlines;
-pub(in crate::runtime) mod hands;
+pub(in crate::runtime) mod manual_clock;
 mod runs;
 mod session;

@@ -34,12 +34,12 @@ pub(super) const RUN: RunId = RunId::new(7);
 pub(super) const WITHIN: Duration = Duration::from_secs(20);
 
 /// A test fixture with one child kind whose arguments and state are numbers.
-pub(super) struct Bench {
+pub(super) struct Fixture {
     pub(super) runs: Runs,
     pub(super) notices: UnboundedReceiver<Notice>,
 }
 
-impl Bench {
+impl Fixture {
     pub(super) fn new<F, Fut>(code: F) -> Self
     where
         F: Fn(u32, ChildContext<u32>) -> Fut + Send + Sync + 'static,
@@ -99,7 +99,7 @@ impl Bench {
     }
 
     /// Waits for the next node input.
-    pub(super) async fn told(&mut self) -> Input {
+    pub(super) async fn next_input(&mut self) -> Input {
         loop {
             let notice = timeout(WITHIN, self.notices.recv()).await.expect("no notice").unwrap();
             if let Some(input) = self.runs.notice(at(0), notice) {
@@ -110,13 +110,13 @@ impl Bench {
 
     pub(super) async fn end(&mut self) -> RunEnd {
         loop {
-            if let Input::ChildExited { end, .. } = self.told().await {
+            if let Input::ChildExited { end, .. } = self.next_input().await {
                 return end;
             }
         }
     }
 
-    pub(super) fn says_no_more(&mut self) -> bool {
+    pub(super) fn is_idle(&mut self) -> bool {
         self.notices.try_recv().is_err() && self.runs.next_alarm().is_none()
     }
 }
@@ -135,27 +135,27 @@ impl Drop for SetOnDrop {
 
 #[tokio::test]
 async fn results_of_a_child_become_reasons() {
-    let mut normal = Bench::new(|_, _| async { Ok(()) });
+    let mut normal = Fixture::new(|_, _| async { Ok(()) });
     normal.start();
     assert_eq!(normal.end().await.reason, ExitReason::Normal);
 
-    let mut failed = Bench::new(|_, _| async { Err("no route".into()) });
+    let mut failed = Fixture::new(|_, _| async { Err("no route".into()) });
     failed.start();
     assert_eq!(failed.end().await.reason, ExitReason::Failed("no route".to_owned()));
 
-    let mut panicked = Bench::new(|n, _| async move { panic!("lost {n}") });
+    let mut panicked = Fixture::new(|n, _| async move { panic!("lost {n}") });
     panicked.start();
     assert_eq!(panicked.end().await.reason, ExitReason::Panicked("lost 1".to_owned()));
-    assert!(panicked.says_no_more());
+    assert!(panicked.is_idle());
 }
 
 #[tokio::test]
 async fn child_without_code_or_with_foreign_args_is_unstartable() {
-    let mut bench = Bench::new(|_, _| async { Ok(()) });
-    bench.start_as("unknown", &json!(1), None);
-    assert!(matches!(bench.end().await.reason, ExitReason::Unstartable(_)));
-    bench.start_as("k", &json!("text"), None);
-    assert!(matches!(bench.end().await.reason, ExitReason::Unstartable(_)));
+    let mut fixture = Fixture::new(|_, _| async { Ok(()) });
+    fixture.start_as("unknown", &json!(1), None);
+    assert!(matches!(fixture.end().await.reason, ExitReason::Unstartable(_)));
+    fixture.start_as("k", &json!("text"), None);
+    assert!(matches!(fixture.end().await.reason, ExitReason::Unstartable(_)));
 }
 
 #[tokio::test]
@@ -166,38 +166,42 @@ async fn panic_while_a_child_is_dropped_is_caught() {
             panic!("in drop");
         }
     }
-    let mut bench = Bench::new(|_, _| async {
+    let mut fixture = Fixture::new(|_, _| async {
         let bomb = Bomb;
         pending::<()>().await;
         drop(bomb);
         Ok(())
     });
-    bench.start();
-    assert!(matches!(bench.told().await, Input::ChildReady { .. }));
-    bench.stop(Shutdown::Immediate);
-    assert_eq!(bench.end().await.reason, ExitReason::Panicked("in drop".to_owned()));
+    fixture.start();
+    assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
+    fixture.stop(Shutdown::Immediate);
+    assert_eq!(fixture.end().await.reason, ExitReason::Panicked("in drop".to_owned()));
 }
 
 #[tokio::test]
 async fn closure_child_is_ready_once_and_may_tell_its_address_later() {
-    let mut bench = Bench::new(|_, cx| async move {
+    let mut fixture = Fixture::new(|_, cx| async move {
         cx.ready();
         tokio::task::yield_now().await;
         cx.ready_at("http://here");
         cx.stopping().await;
         Ok(())
     });
-    bench.start();
-    let Input::ChildReady { endpoint: None, .. } = bench.told().await else { panic!("not ready") };
-    let Input::ChildReady { endpoint, .. } = bench.told().await else { panic!("not ready") };
+    fixture.start();
+    let Input::ChildReady { endpoint: None, .. } = fixture.next_input().await else {
+        panic!("not ready")
+    };
+    let Input::ChildReady { endpoint, .. } = fixture.next_input().await else {
+        panic!("not ready")
+    };
     assert_eq!(endpoint.as_deref(), Some("http://here"));
-    bench.stop(Shutdown::Unbounded);
-    assert_eq!(bench.end().await.reason, ExitReason::Normal);
+    fixture.stop(Shutdown::Unbounded);
+    assert_eq!(fixture.end().await.reason, ExitReason::Normal);
 }
 
 #[tokio::test]
-async fn told_child_sees_the_reason_and_its_state_comes_with_its_end() {
-    let mut bench = Bench::new(|_, cx| async move {
+async fn stopped_child_sees_the_reason_and_hands_over_its_state() {
+    let mut fixture = Fixture::new(|_, cx| async move {
         let inherited = cx.inherited()?.unwrap_or(0);
         let absorbed = cx.absorbed().await?;
         assert_eq!(cx.stopping().await, StopReason::Terminated);
@@ -205,20 +209,21 @@ async fn told_child_sees_the_reason_and_its_state_comes_with_its_end() {
         cx.finished();
         Ok(cx.hand_over(&(inherited + absorbed))?)
     });
-    bench.start_as("k", &json!(1), Some(Bytes::from_static(b"40")));
-    bench.runs.absorb(RUN, Bytes::from_static(b"2"));
-    bench.stop(Shutdown::Grace(Duration::from_secs(5)));
-    let end = bench.end().await;
+    fixture.start_as("k", &json!(1), Some(Bytes::from_static(b"40")));
+    fixture.runs.absorb(RUN, Bytes::from_static(b"2"));
+    fixture.stop(Shutdown::Grace(Duration::from_secs(5)));
+    let end = fixture.end().await;
     let state = Some(Bytes::from_static(b"42"));
     assert_eq!(end, RunEnd { reason: ExitReason::Normal, finished: true, state });
-    assert!(bench.says_no_more());
+    assert!(fixture.is_idle());
 }
 
 #[tokio::test]
-async fn state_that_does_not_fit_is_an_error_and_not_nothing() {
-    let mut bench = Bench::new(|_, cx| async move { cx.inherited().map(drop).map_err(Into::into) });
-    bench.start_as("k", &json!(1), Some(Bytes::from_static(b"\"text\"")));
-    let ExitReason::Failed(why) = bench.end().await.reason else { panic!("not failed") };
+async fn undecodable_state_is_an_error() {
+    let mut fixture =
+        Fixture::new(|_, cx| async move { cx.inherited().map(drop).map_err(Into::into) });
+    fixture.start_as("k", &json!(1), Some(Bytes::from_static(b"\"text\"")));
+    let ExitReason::Failed(why) = fixture.end().await.reason else { panic!("not failed") };
     assert!(why.starts_with("inherited state of 6 bytes does not match this kind"), "{why}");
 }
 
@@ -234,10 +239,10 @@ async fn state_above_the_limit_is_refused_and_unit_state_is_no_state() {
     kinds.add(Kind::new("large").unwrap(), large);
     kinds.add(Kind::new("unit").unwrap(), unit);
     let (sender, notices) = mpsc::unbounded_channel();
-    let mut bench = Bench { runs: Runs::new(kinds, Handle::current(), sender), notices };
+    let mut fixture = Fixture { runs: Runs::new(kinds, Handle::current(), sender), notices };
     for kind in ["large", "unit"] {
-        bench.start_as(kind, &json!(null), None);
-        let end = bench.end().await;
+        fixture.start_as(kind, &json!(null), None);
+        let end = fixture.end().await;
         assert_eq!((end.reason, end.state), (ExitReason::Normal, None), "{kind}");
     }
 }
@@ -246,44 +251,44 @@ async fn state_above_the_limit_is_refused_and_unit_state_is_no_state() {
 async fn child_that_ignores_its_stop_is_aborted_when_its_grace_is_over() {
     let dropped = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&dropped);
-    let mut bench = Bench::new(move |_, _| {
+    let mut fixture = Fixture::new(move |_, _| {
         let guard = SetOnDrop(Arc::clone(&flag));
         async move {
             let _guard = guard;
             pending().await
         }
     });
-    bench.start();
-    assert!(matches!(bench.told().await, Input::ChildReady { .. }));
-    bench.stop(Shutdown::Grace(Duration::from_secs(5)));
-    assert_eq!(bench.runs.next_alarm(), Some(at(5_000)));
-    assert!(bench.runs.ring(at(4_999)).is_empty());
+    fixture.start();
+    assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
+    fixture.stop(Shutdown::Grace(Duration::from_secs(5)));
+    assert_eq!(fixture.runs.next_alarm(), Some(at(5_000)));
+    assert!(fixture.runs.fire_alarms(at(4_999)).is_empty());
     tokio::task::yield_now().await;
     assert!(!dropped.load(Ordering::SeqCst));
-    assert!(bench.runs.ring(at(5_000)).is_empty());
-    assert_eq!(bench.end().await.reason, ExitReason::Aborted);
+    assert!(fixture.runs.fire_alarms(at(5_000)).is_empty());
+    assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
     assert!(dropped.load(Ordering::SeqCst));
-    assert!(bench.says_no_more());
+    assert!(fixture.is_idle());
 }
 
 #[tokio::test]
 async fn second_stop_only_tightens_the_first() {
-    let mut bench = Bench::new(|_, _| pending());
-    bench.start();
-    bench.stop(Shutdown::Grace(Duration::from_secs(5)));
-    bench.stop(Shutdown::Grace(Duration::from_secs(9)));
-    assert_eq!(bench.runs.next_alarm(), Some(at(5_000)));
-    bench.stop(Shutdown::Grace(Duration::from_secs(2)));
-    assert_eq!(bench.runs.next_alarm(), Some(at(2_000)));
-    bench.stop(Shutdown::Immediate);
-    assert_eq!(bench.end().await.reason, ExitReason::Aborted);
+    let mut fixture = Fixture::new(|_, _| pending());
+    fixture.start();
+    fixture.stop(Shutdown::Grace(Duration::from_secs(5)));
+    fixture.stop(Shutdown::Grace(Duration::from_secs(9)));
+    assert_eq!(fixture.runs.next_alarm(), Some(at(5_000)));
+    fixture.stop(Shutdown::Grace(Duration::from_secs(2)));
+    assert_eq!(fixture.runs.next_alarm(), Some(at(2_000)));
+    fixture.stop(Shutdown::Immediate);
+    assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn child_that_blocks_is_stuck_a_second_after_its_abort_and_exits_once_it_lets_go() {
     let (let_go, held) = std_mpsc::channel::<()>();
     let held = Arc::new(std::sync::Mutex::new(held));
-    let mut bench = Bench::new(move |_, cx| {
+    let mut fixture = Fixture::new(move |_, cx| {
         let held = Arc::clone(&held);
         async move {
             cx.ready();
@@ -291,24 +296,24 @@ async fn child_that_blocks_is_stuck_a_second_after_its_abort_and_exits_once_it_l
             pending().await
         }
     });
-    bench.start();
-    assert!(matches!(bench.told().await, Input::ChildReady { .. }));
-    bench.stop(Shutdown::Immediate);
-    assert!(bench.runs.ring(at(999)).is_empty());
-    let stuck = bench.runs.ring(at(1_000));
+    fixture.start();
+    assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
+    fixture.stop(Shutdown::Immediate);
+    assert!(fixture.runs.fire_alarms(at(999)).is_empty());
+    let stuck = fixture.runs.fire_alarms(at(1_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
-    bench.stop(Shutdown::Immediate);
-    assert_eq!(bench.runs.next_alarm(), None);
+    fixture.stop(Shutdown::Immediate);
+    assert_eq!(fixture.runs.next_alarm(), None);
     let_go.send(()).unwrap();
-    assert_eq!(bench.end().await.reason, ExitReason::Aborted);
-    assert!(bench.says_no_more());
+    assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
+    assert!(fixture.is_idle());
 }
 
 #[tokio::test]
-async fn tied_tasks_are_gone_before_the_exit_is_told() {
+async fn spawned_tasks_are_dropped_before_the_exit_is_reported() {
     let dropped = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&dropped);
-    let mut bench = Bench::new(move |_, cx| {
+    let mut fixture = Fixture::new(move |_, cx| {
         let guard = SetOnDrop(Arc::clone(&flag));
         async move {
             cx.spawn(async move {
@@ -319,17 +324,17 @@ async fn tied_tasks_are_gone_before_the_exit_is_told() {
             Ok(())
         }
     });
-    bench.start();
-    assert_eq!(bench.end().await.reason, ExitReason::Normal);
+    fixture.start();
+    assert_eq!(fixture.end().await.reason, ExitReason::Normal);
     assert!(dropped.load(Ordering::SeqCst));
-    assert!(bench.says_no_more());
+    assert!(fixture.is_idle());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tied_task_that_blocks_makes_its_run_stuck() {
     let (let_go, held) = std_mpsc::channel::<()>();
     let held = Arc::new(std::sync::Mutex::new(held));
-    let mut bench = Bench::new(move |_, cx| {
+    let mut fixture = Fixture::new(move |_, cx| {
         let held = Arc::clone(&held);
         async move {
             let (began, seen) = tokio::sync::oneshot::channel();
@@ -342,34 +347,34 @@ async fn tied_task_that_blocks_makes_its_run_stuck() {
             Ok(seen.await?)
         }
     });
-    bench.start();
-    while bench.runs.next_alarm().is_none() {
-        let notice = timeout(WITHIN, bench.notices.recv()).await.expect("no notice").unwrap();
-        bench.runs.notice(at(0), notice);
+    fixture.start();
+    while fixture.runs.next_alarm().is_none() {
+        let notice = timeout(WITHIN, fixture.notices.recv()).await.expect("no notice").unwrap();
+        fixture.runs.notice(at(0), notice);
     }
-    let stuck = bench.runs.ring(at(1_000));
+    let stuck = fixture.runs.fire_alarms(at(1_000));
     assert!(matches!(stuck.as_slice(), [Input::ChildStuck { run: RUN, .. }]), "{stuck:?}");
     let_go.send(()).unwrap();
-    assert_eq!(bench.end().await.reason, ExitReason::Normal);
+    assert_eq!(fixture.end().await.reason, ExitReason::Normal);
 }
 
 #[tokio::test]
 async fn children_exit_when_their_runtime_goes_away() {
     let runtime = Builder::new_multi_thread().worker_threads(1).build().unwrap();
-    let mut bench = Bench::on(runtime.handle().clone(), |_, _| pending());
-    bench.start();
-    assert!(matches!(bench.told().await, Input::ChildReady { .. }));
+    let mut fixture = Fixture::on(runtime.handle().clone(), |_, _| pending());
+    fixture.start();
+    assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
     runtime.shutdown_background();
-    assert_eq!(bench.end().await.reason, ExitReason::Aborted);
-    bench.start();
-    assert_eq!(bench.end().await.reason, ExitReason::Aborted);
+    assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
+    fixture.start();
+    assert_eq!(fixture.end().await.reason, ExitReason::Aborted);
 }
 
 #[tokio::test]
 async fn children_are_aborted_when_their_driver_goes_away() {
-    let mut bench = Bench::new(|_, _| pending());
-    bench.start();
-    let Bench { runs, mut notices } = bench;
+    let mut fixture = Fixture::new(|_, _| pending());
+    fixture.start();
+    let Fixture { runs, mut notices } = fixture;
     drop(runs);
     let last = timeout(WITHIN, async {
         let mut last = None;

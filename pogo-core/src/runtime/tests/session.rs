@@ -19,7 +19,7 @@ use crate::{
     runtime::{
         StartError,
         clock::SystemClock,
-        session::{FromSession, Joining, Line},
+        session::{Joiner, SessionInput, SessionManager},
     },
     time::Timestamp,
 };
@@ -123,7 +123,7 @@ impl SharedRecords for Shared {
     }
 }
 
-fn joining(fake: &Arc<Fake>) -> Joining {
+fn joiner(fake: &Arc<Fake>) -> Joiner {
     let join = Join {
         cluster: ClusterName::new("c").unwrap(),
         scope: Scope::new("s").unwrap(),
@@ -134,38 +134,40 @@ fn joining(fake: &Arc<Fake>) -> Joining {
         clock: Arc::new(SystemClock::start_now()),
     };
     let membership = Arc::new(Shared(Arc::clone(fake)));
-    Joining { membership, join, seed: 1 }
+    Joiner { membership, join, seed: 1 }
 }
 
-async fn line(fake: &Arc<Fake>) -> Line {
-    let joining = joining(fake);
-    let session = joining.first().await.unwrap();
-    Line::new(joining, session)
+async fn sessions(fake: &Arc<Fake>) -> SessionManager {
+    let joiner = joiner(fake);
+    let session = joiner.first().await.unwrap();
+    SessionManager::new(joiner, session)
 }
 
 fn unavailable() -> MembershipError {
     MembershipError::Unavailable { backend: "fake", reason: "down".to_owned() }
 }
 
-async fn answer(line: &mut Line) -> (u64, Answer) {
-    let came = line.next().await;
-    let FromSession::Answer(id, answer) = came else { panic!("no answer: {came:?}") };
+async fn answer(sessions: &mut SessionManager) -> (u64, Answer) {
+    let session_input = sessions.next().await;
+    let SessionInput::Answer(id, answer) = session_input else {
+        panic!("no answer: {session_input:?}")
+    };
     (id.get(), answer)
 }
 
 #[tokio::test(start_paused = true)]
-async fn presence_is_told_one_thing_at_a_time_and_reads_overtake() {
+async fn presence_requests_are_sequential_and_reads_are_concurrent() {
     let fake = Fake::new(Vec::new());
-    let mut line = line(&fake).await;
-    line.request(RequestId::new(1), MembershipRequest::SetStatus(MemberStatus::Active));
-    line.request(RequestId::new(2), MembershipRequest::Publish(Vec::new()));
-    line.request(RequestId::new(3), MembershipRequest::Leave);
-    line.request(RequestId::new(4), MembershipRequest::Get(vec![Key::new("k")]));
-    assert!(matches!(answer(&mut line).await, (4, Answer::Got(_))));
-    assert!(line.next().now_or_never().is_none());
+    let mut sessions = sessions(&fake).await;
+    sessions.request(RequestId::new(1), MembershipRequest::SetStatus(MemberStatus::Active));
+    sessions.request(RequestId::new(2), MembershipRequest::Publish(Vec::new()));
+    sessions.request(RequestId::new(3), MembershipRequest::Leave);
+    sessions.request(RequestId::new(4), MembershipRequest::Get(vec![Key::new("k")]));
+    assert!(matches!(answer(&mut sessions).await, (4, Answer::Got(_))));
+    assert!(sessions.next().now_or_never().is_none());
     fake.permits.add_permits(3);
     for id in 1..=3 {
-        assert!(matches!(answer(&mut line).await, (got, Answer::Done) if got == id));
+        assert!(matches!(answer(&mut sessions).await, (got, Answer::Done) if got == id));
     }
     assert_eq!(*fake.done.lock().unwrap(), ["active", "publish", "leave"]);
 }
@@ -173,61 +175,61 @@ async fn presence_is_told_one_thing_at_a_time_and_reads_overtake() {
 #[tokio::test(start_paused = true)]
 async fn every_request_is_answered_when_its_session_ends() {
     let fake = Fake::new(Vec::new());
-    let mut line = line(&fake).await;
-    line.request(RequestId::new(1), MembershipRequest::Put(Vec::new()));
-    line.request(RequestId::new(2), MembershipRequest::Publish(Vec::new()));
-    line.request(RequestId::new(3), MembershipRequest::Publish(Vec::new()));
+    let mut sessions = sessions(&fake).await;
+    sessions.request(RequestId::new(1), MembershipRequest::Put(Vec::new()));
+    sessions.request(RequestId::new(2), MembershipRequest::Publish(Vec::new()));
+    sessions.request(RequestId::new(3), MembershipRequest::Publish(Vec::new()));
     fake.feeds.lock().unwrap().clear();
-    assert!(matches!(line.next().await, FromSession::Ended));
-    line.request(RequestId::new(4), MembershipRequest::Leave);
+    assert!(matches!(sessions.next().await, SessionInput::Ended));
+    sessions.request(RequestId::new(4), MembershipRequest::Leave);
     for id in 1..=4 {
-        let (got, answer) = answer(&mut line).await;
+        let (got, answer) = answer(&mut sessions).await;
         assert!(matches!(answer, Answer::Failed(MembershipError::SessionEnded)));
         assert_eq!(got, id);
     }
-    assert!(line.next().now_or_never().is_none());
+    assert!(sessions.next().now_or_never().is_none());
     assert!(fake.done.lock().unwrap().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn joining_again_goes_on_until_it_succeeds_and_says_once_that_the_name_is_taken() {
+async fn rejoin_retries_and_reports_a_name_conflict_once() {
     let fake = Fake::new(Vec::new());
-    let mut line = line(&fake).await;
+    let mut sessions = sessions(&fake).await;
     let taken = || MembershipError::NameTaken { name: MemberName::new("m").unwrap() };
     *fake.refusals.lock().unwrap() = vec![unavailable(), taken(), taken(), unavailable()];
-    line.rejoin();
-    assert!(matches!(line.next().await, FromSession::NameTaken));
-    let FromSession::Joined(me) = line.next().await else { panic!("not joined") };
+    sessions.rejoin();
+    assert!(matches!(sessions.next().await, SessionInput::NameTaken));
+    let SessionInput::Joined(me) = sessions.next().await else { panic!("not joined") };
     assert_eq!(me.boot, BootId::from_random(1));
     fake.feeds.lock().unwrap()[1].send(Event::Synced).unwrap();
-    assert!(matches!(line.next().await, FromSession::Event(Event::Synced)));
+    assert!(matches!(sessions.next().await, SessionInput::Event(Event::Synced)));
 }
 
 /// A backend may forget its peers when its last session is dropped.
 #[tokio::test(start_paused = true)]
 async fn session_that_has_ended_is_held_until_the_next_begins() {
     let fake = Fake::new(Vec::new());
-    let mut line = line(&fake).await;
+    let mut sessions = sessions(&fake).await;
     let is_dropped = || fake.feeds.lock().unwrap()[0].is_closed();
     *fake.refusals.lock().unwrap() = vec![unavailable()];
-    line.rejoin();
-    assert!(line.next().now_or_never().is_none());
+    sessions.rejoin();
+    assert!(sessions.next().now_or_never().is_none());
     assert!(!is_dropped());
-    assert!(matches!(line.next().await, FromSession::Joined(_)));
+    assert!(matches!(sessions.next().await, SessionInput::Joined(_)));
     assert!(is_dropped());
 }
 
 #[tokio::test(start_paused = true)]
 async fn first_join_waits_out_an_outage_but_not_a_refusal() {
     let fake = Fake::new(vec![unavailable(), unavailable()]);
-    assert!(joining(&fake).first().await.is_ok());
+    assert!(joiner(&fake).first().await.is_ok());
 
     let name = MemberName::new("m").unwrap();
     let fake = Fake::new(vec![MembershipError::NameTaken { name }, unavailable()]);
-    assert!(matches!(joining(&fake).first().await, Err(StartError::Join { .. })));
+    assert!(matches!(joiner(&fake).first().await, Err(StartError::Join { .. })));
 
     let fake = Fake::new(vec![unavailable(); 1_000]);
-    let Err(StartError::JoinTimeout { last: Some(_), .. }) = joining(&fake).first().await else {
+    let Err(StartError::JoinTimeout { last: Some(_), .. }) = joiner(&fake).first().await else {
         panic!("joined")
     };
 }

@@ -14,19 +14,19 @@ use crate::{
 
 /// A manually set current time and lease deadline, both in nanoseconds.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct Hands {
+pub(in crate::runtime) struct ManualClock {
     pub(in crate::runtime) now: AtomicU64,
     pub(in crate::runtime) lease: AtomicU64,
 }
 
-impl Clock for Hands {
+impl Clock for ManualClock {
     fn now(&self) -> Now {
         Now { mono: Timestamp::from_nanos(self.now.load(Ordering::SeqCst)), ..Now::default() }
     }
 }
 
 #[async_trait]
-impl Presence for Hands {
+impl Presence for ManualClock {
     async fn set_status(&self, _status: MemberStatus) -> Result<(), MembershipError> {
         Ok(())
     }

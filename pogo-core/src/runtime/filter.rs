@@ -15,7 +15,7 @@ use crate::node::Event;
 ///
 /// For use by Pogo's own crates. A filter runs on the driver thread, so it must be fast and must
 /// not block or panic. Storing a supervisor handle in it would keep the supervisor alive.
-pub trait Sieve: Debug + Send + 'static {
+pub trait EventFilter: Debug + Send + 'static {
     /// Called with each snapshot, before the events that follow it.
     fn begin(&mut self, _snapshot: &Snapshot) {}
 
@@ -27,4 +27,4 @@ pub trait Sieve: Debug + Send + 'static {
 }
 
 /// A shared filter, reused when a lagging reader resubscribes.
-pub(super) type SharedSieve = Arc<Mutex<dyn Sieve>>;
+pub(super) type SharedFilter = Arc<Mutex<dyn EventFilter>>;

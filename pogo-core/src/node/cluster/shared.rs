@@ -3,16 +3,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{child::Child, desired::Desired, strikes::Strikes};
+use super::{child::Child, crashes::Crashes, desired::Desired};
 use crate::{
     id::{ChildId, MemberName},
     membership::Gone,
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         Event, Node,
         wire::{
-            Garbage, MemberRecord, SharedKey, SpecRecord, StrikesRecord, from_json, spec_key,
-            state_key, strikes_key,
+            CrashesRecord, MemberRecord, RecordError, SharedKey, SpecRecord, crashes_key,
+            from_json, spec_key, state_key,
         },
     },
     record::{Key, Record},
@@ -21,13 +21,13 @@ use crate::{
 impl Node {
     /// Merges a record if it is newer than the known one. Records may arrive in any order.
     pub(in crate::node) fn merge_shared(&mut self, key: &Key, record: Record) {
-        if !planted("clock does not learn") {
+        if !is_mutated("clock does not learn") {
             self.hlc.observe(record.stamp.version.hlc.max(record.stamp.version.written_at()));
         }
         let merged = match SharedKey::parse(key) {
             Ok(SharedKey::Spec(id)) => self.merge_spec(&id, record),
             Ok(SharedKey::State(id)) => self.merge_state(&id, &record),
-            Ok(SharedKey::Strikes(id)) => self.merge_strikes(&id, &record),
+            Ok(SharedKey::Crashes(id)) => self.merge_crashes(&id, &record),
             Ok(SharedKey::Member(name)) => self.merge_member(&name, &record),
             Err(garbage) => Err(garbage),
         };
@@ -36,14 +36,14 @@ impl Node {
         }
     }
 
-    pub(super) fn drop_garbage(&mut self, key: &Key, garbage: &Garbage) {
-        self.tell(Event::GarbageDropped {
+    pub(super) fn drop_garbage(&mut self, key: &Key, garbage: &RecordError) {
+        self.emit_event(Event::GarbageDropped {
             key: key.as_str().to_owned(),
             reason: garbage.to_string(),
         });
     }
 
-    fn merge_spec(&mut self, id: &ChildId, record: Record) -> Result<(), Garbage> {
+    fn merge_spec(&mut self, id: &ChildId, record: Record) -> Result<(), RecordError> {
         let known = self.children.get(id).and_then(Child::desired);
         if known.is_some_and(|known| known.stamp() >= record.stamp) {
             return Ok(());
@@ -52,7 +52,7 @@ impl Node {
             && known.version == record.stamp.version
             && known.written_spec().is_some()
         {
-            if planted("later stage is not taken") {
+            if is_mutated("later stage is not taken") {
                 return Ok(());
             }
             // Only the stage changed, so the value need not be decoded again.
@@ -68,12 +68,12 @@ impl Node {
             None => None,
         };
         if value.as_ref().is_some_and(|value| value.spec.id != *id) {
-            return Err(Garbage::Json("the spec's id does not match its key".to_owned()));
+            return Err(RecordError::Json("the spec's id does not match its key".to_owned()));
         }
         self.track_prior_grace(id, value.as_ref());
         let version = record.stamp.version;
         if let Some(rebased) = value.as_ref().and_then(|it| self.rebased_update(id, version, it)) {
-            self.outbox.put_fact(spec_key(id), rebased.clone());
+            self.outbox.put_in_background(spec_key(id), rebased.clone());
             return self.merge_spec(id, rebased);
         }
         let known = self.children.get(id).and_then(Child::desired);
@@ -83,7 +83,7 @@ impl Node {
         self.set_desired(id, desired);
         self.pin_initial_tombstone(id);
         if let Some(twin) = twin {
-            self.go_on_as_desired(id, twin);
+            self.adopt_desired_version(id, twin);
         }
         Ok(())
     }
@@ -113,7 +113,7 @@ impl Node {
         }
         let Some(detail) = self.children.get_mut(id).and_then(Child::detail_if_any) else { return };
         if detail.state.discard() && was_owner {
-            self.put_fact(state_key(id), None);
+            self.put_in_background(state_key(id), None);
         }
     }
 
@@ -126,25 +126,25 @@ impl Node {
         if loser.is_by(self.boot) && !winner.version.is_by(self.boot) && unseen {
             let writer = self.members.boots().into_iter().find(|boot| winner.version.is_by(*boot));
             let by = writer.unwrap_or(winner.version.author);
-            self.tell(Event::Overwritten { id: id.clone(), by: by.to_string() });
+            self.emit_event(Event::Overwritten { id: id.clone(), by: by.to_string() });
         }
     }
 
-    fn merge_strikes(&mut self, id: &ChildId, record: &Record) -> Result<(), Garbage> {
-        let value: Option<StrikesRecord> =
+    fn merge_crashes(&mut self, id: &ChildId, record: &Record) -> Result<(), RecordError> {
+        let value: Option<CrashesRecord> =
             record.value.as_ref().map(|bytes| from_json(bytes)).transpose()?;
         let Some(child) = self.children.entry(id) else { return Ok(()) };
-        child.detail_mut().strikes.merge(record.stamp, value);
+        child.detail_mut().crashes.merge(record.stamp, value);
         // The record may count a crash of a member that has turned out to be alive.
         let members = &self.members;
-        let stale = child.detail_mut().strikes.absolve_all(|boot| members.is_live(boot));
+        let stale = child.detail_mut().crashes.retract_crashes(|boot| members.is_live(boot));
         if stale && child.owner() == Some(self.boot) {
-            self.put_strikes(id);
+            self.put_crashes(id);
         }
         Ok(())
     }
 
-    fn merge_member(&mut self, name: &MemberName, record: &Record) -> Result<(), Garbage> {
+    fn merge_member(&mut self, name: &MemberName, record: &Record) -> Result<(), RecordError> {
         let value: MemberRecord = match &record.value {
             Some(bytes) => from_json(bytes)?,
             None => MemberRecord::default(),
@@ -169,14 +169,14 @@ impl Node {
             Ok(SharedKey::Spec(id)) => {
                 if self.children.get(&id).is_some_and(|child| child.desired().is_some()) {
                     self.children.set_desired(&id, None, &self.members);
-                    self.tenure.prior_graces.forget(&id);
+                    self.validity.prior_graces.forget(&id);
                 }
             }
             Ok(SharedKey::State(id)) => {
                 self.children.clear_detail(&id, |detail| detail.state.forget());
             }
-            Ok(SharedKey::Strikes(id)) => {
-                self.children.clear_detail(&id, |detail| detail.strikes = Strikes::NONE);
+            Ok(SharedKey::Crashes(id)) => {
+                self.children.clear_detail(&id, |detail| detail.crashes = Crashes::NONE);
             }
             Ok(SharedKey::Member(name)) => {
                 self.session.member_records.remove(&name);
@@ -202,13 +202,13 @@ impl Node {
                 // A restored backup may have an older version of the record.
                 self.restore_spec(&id);
             }
-            for key in [state_key(&id), strikes_key(&id)] {
+            for key in [state_key(&id), crashes_key(&id)] {
                 if gone.shared(&key) {
                     self.drop_shared(&key);
                 }
             }
             if gone.rolled_back() {
-                self.keep_again(&id);
+                self.rewrite_checkpoint(&id);
             }
         }
         if gone.rolled_back() {

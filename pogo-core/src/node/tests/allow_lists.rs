@@ -19,14 +19,14 @@ fn runs(child: &str, program: &str) -> ChildSpec {
     ChildSpec { args, ..spec(child) }
 }
 
-fn owner(solo: &Solo, child: &str) -> Option<String> {
+fn owner(solo: &TestNode, child: &str) -> Option<String> {
     solo.node.inspect().owner(&id(child)).map(|owner| owner.name.to_string())
 }
 
 /// Covers children started both before and after the members joined.
 #[test]
 fn children_go_only_where_their_program_is_allowed() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     for n in 0..30 {
         let program = ["/bin/a", "/bin/b", "/bin/c"][n % 3];
         solo.start(runs(&format!("before{n}"), program)).unwrap();
@@ -53,7 +53,7 @@ fn children_go_only_where_their_program_is_allowed() {
 
 #[test]
 fn disallowed_program_is_the_pending_reason() {
-    let mut solo = Solo::joining(&Config::default());
+    let mut solo = TestNode::joining(&Config::default());
     solo.node.config.metadata = offering("a", &["/bin/a"]).metadata.as_ref().clone();
     solo.event(membership::Event::Reset { rolled_back: false });
     solo.event(membership::Event::Synced);
@@ -75,7 +75,7 @@ fn disallowed_program_is_the_pending_reason() {
 /// the old release.
 #[test]
 fn mixed_releases_neither_duplicate_nor_lose_children() {
-    let (mut new, mut old) = (Solo::new(), Solo::new());
+    let (mut new, mut old) = (TestNode::new(), TestNode::new());
     let allowed = [("a", "/bin/a"), ("b", "/bin/b")];
     for (name, program) in allowed {
         new.event(membership::Event::MemberUp(offering(name, &[program])));

@@ -6,7 +6,7 @@ use super::{
     desired::Desired,
     detail::{Detail, Rare},
     pools::PoolId,
-    reports::Usual,
+    reports::CompactReport,
 };
 use crate::{
     id::BootId,
@@ -27,7 +27,7 @@ pub(in crate::node) struct Child {
     /// The member chosen by placement.
     owner: Option<Arc<BootId>>,
     /// The child's only report, if it fits the compact form.
-    pub(super) usual: Option<Usual>,
+    pub(super) compact: Option<CompactReport>,
     /// When the compact report entered its current phase.
     pub(super) since: Timestamp,
     /// Whether any instance has become ready since the child was created.
@@ -128,12 +128,12 @@ impl Child {
 
     /// Returns whether the entry holds no information and can be removed.
     pub(in crate::node) fn is_blank(&self) -> bool {
-        let Detail { local, claim, state, strikes, .. } = self.detail();
+        let Detail { local, claim, state, crashes, .. } = self.detail();
         self.desired.is_none()
             && !self.is_reported()
             && local.is_none()
             && claim.is_idle()
             && state.available().is_none()
-            && strikes.is_empty()
+            && crashes.is_empty()
     }
 }

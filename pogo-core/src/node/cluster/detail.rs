@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use super::{reports::Seen, strikes::Strikes};
+use super::{crashes::Crashes, reports::RemoteReport};
 use crate::{
     id::BootId,
     node::{
         claim::Claim,
-        runs::{Former, Local},
+        runs::{FailureHistory, Local},
         transfer::StoredState,
     },
     spec::ChildSpec,
@@ -22,12 +22,12 @@ const HISTORY: usize = 10;
 pub(in crate::node) struct Detail {
     /// Other members' reports, sorted by boot id. Empty if the only report is stored in compact
     /// form.
-    pub(super) reports: Vec<Seen>,
+    pub(super) reports: Vec<RemoteReport>,
     /// The local instance, which may be released or completed.
     pub(in crate::node) local: Option<Box<Local>>,
     /// Metadata of the record that holds its application state.
     pub(in crate::node) state: StoredState,
-    pub(in crate::node) strikes: Strikes,
+    pub(in crate::node) crashes: Crashes,
     pub(in crate::node) claim: Claim,
     /// Whether this member has requested a handover of the child (R7).
     pub(in crate::node) wanted_here: bool,
@@ -43,7 +43,7 @@ impl Detail {
             reports: Vec::new(),
             local: None,
             state: StoredState::NONE,
-            strikes: Strikes::NONE,
+            crashes: Crashes::NONE,
             claim: Claim::NONE,
             wanted_here: false,
             history: Vec::new(),
@@ -54,13 +54,13 @@ impl Detail {
 
     /// Returns whether every field has its initial value.
     pub(super) fn is_empty(&self) -> bool {
-        let Self { reports, local, state, strikes, claim, wanted_here, history, due, rare } = self;
+        let Self { reports, local, state, crashes, claim, wanted_here, history, due, rare } = self;
         local.is_none()
             && reports.is_empty()
             && history.is_empty()
             && *state == StoredState::NONE
             && *claim == Claim::NONE
-            && strikes.is_untouched()
+            && crashes.is_untouched()
             && !wanted_here
             && due.is_none()
             && rare.is_none()
@@ -80,7 +80,7 @@ pub(in crate::node) struct Rare {
     /// The last spec of a terminated child, retained until its last run ends.
     pub(in crate::node) terminated: Option<Arc<ChildSpec>>,
     /// The failure history that the next local instance inherits.
-    pub(in crate::node) former: Option<Box<Former>>,
+    pub(in crate::node) former: Option<Box<FailureHistory>>,
     /// The end of the failover delay after the child's member crashed (R14).
     pub(in crate::node) not_before: Option<Timestamp>,
     /// The receiver of the last withdrawn release, and the time of the withdrawal (R7).

@@ -3,7 +3,7 @@
 use super::local::Phase;
 use crate::{
     id::{ChildId, RunId},
-    node::{Event, Node, picture::Child, wire::OwnedKey},
+    node::{Event, Node, cluster::Child, wire::OwnedKey},
     spec::{Finding, limits::ENDPOINT_BYTES},
 };
 
@@ -41,20 +41,20 @@ impl Node {
         let key = OwnedKey::Report(id.clone()).to_key().as_str().to_owned();
         let reason =
             format!("the endpoint has {len} bytes; shorten it to at most {ENDPOINT_BYTES}");
-        self.tell(Event::GarbageDropped { key, reason });
+        self.emit_event(Event::GarbageDropped { key, reason });
         None
     }
 
     pub(in crate::node) fn on_finding(&mut self, id: &ChildId, run: RunId, finding: Finding) {
         let Some(child) = self.children.get(id) else { return };
-        let is_news = child
-            .local()
-            .is_some_and(|it| it.run == Some(run) && it.words().finding.as_ref() != Some(&finding));
+        let is_news = child.local().is_some_and(|it| {
+            it.run == Some(run) && it.extras().finding.as_ref() != Some(&finding)
+        });
         if !is_news {
             return;
         }
         if let Some(local) = self.children.edit(id).and_then(Child::local_mut) {
-            local.words_mut().finding = Some(finding);
+            local.extras_mut().finding = Some(finding);
         }
         self.publisher.report_changed(id);
     }

@@ -7,28 +7,28 @@ use std::{
     time::Duration,
 };
 
-use super::tenure::grace;
+use super::validity::grace;
 use crate::{
     id::{BootId, MemberId, MemberName},
     membership::{DownReason, MemberStatus},
-    mutant::planted,
-    node::{Node, PendingReason, picture::Members, wire::ViewRecord},
+    mutant::is_mutated,
+    node::{Node, PendingReason, cluster::Members, wire::ViewRecord},
     spec::Shutdown,
     time::Timestamp,
 };
 
 /// How long a lost member is remembered. Equal to the longest tombstone retention (R19).
-const KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The lost members, and how many peers agree that they are lost.
 #[derive(Debug, Clone, Default)]
-pub(in crate::node) struct Losses {
+pub(in crate::node) struct LostMembers {
     lost: BTreeMap<BootId, Loss>,
     /// Entry `n` is the time since which `n + 1` members have listed no member that is unknown
     /// here.
     known: Vec<Timestamp>,
     /// Whether a member was lost before this member learned its identity.
-    misses_a_stranger: bool,
+    has_unknown_loss: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -62,16 +62,16 @@ impl Wait {
     }
 }
 
-impl Losses {
+impl LostMembers {
     /// Restarts the wait for unknown members, because this member may have missed joins.
-    pub(in crate::node) fn meet_strangers(&mut self) {
+    pub(in crate::node) fn reset_agreement(&mut self) {
         self.known.clear();
     }
 
     /// Records that an unidentified member was lost. It may still run children even if the cluster
     /// looks complete.
-    pub(in crate::node) const fn miss_a_stranger(&mut self) {
-        self.misses_a_stranger = true;
+    pub(in crate::node) const fn note_unknown_loss(&mut self) {
+        self.has_unknown_loss = true;
     }
 
     /// Returns how long a child with this shutdown policy must wait for known lost members.
@@ -82,7 +82,7 @@ impl Losses {
         window: Duration,
     ) -> Wait {
         let mut last = None;
-        for loss in self.lost.values().filter(|_| !planted("lost members are not waited for")) {
+        for loss in self.lost.values().filter(|_| !is_mutated("lost members are not waited for")) {
             let Some(since) = loss.lacked.get(size.get() as usize - 1) else {
                 let member = loss.name.clone();
                 return Wait::Blocked(PendingReason::HolderMayRun { member });
@@ -103,7 +103,8 @@ impl Losses {
     ) -> Wait {
         let wait = self.wait_for_lost(size, shutdown, window);
         // If the cluster has its maximum size, there can be no unknown member.
-        if (all_are_here && !self.misses_a_stranger) || planted("lost members are not waited for") {
+        if (all_are_here && !self.has_unknown_loss) || is_mutated("lost members are not waited for")
+        {
             return wait;
         }
         let known = self.known.get(size.get() as usize - 1);
@@ -170,14 +171,14 @@ impl Node {
 
     /// Recounts how many members agree on each loss, after a view has changed.
     pub(in crate::node) fn recount_losses(&mut self) {
-        if !self.tenure.is_about_quorum() {
+        if !self.validity.uses_quorum() {
             return;
         }
         let now = self.now.mono;
         let (me, members) = (self.boot, &self.members);
         let views =
             || members.iter().filter(|it| it.info.id.boot != me).filter_map(|it| it.view.as_ref());
-        let kept = |loss: &Loss| now.since(loss.at) < KEPT;
+        let kept = |loss: &Loss| now.since(loss.at) < RETENTION;
         self.losses.lost.retain(|_, loss| kept(loss));
         let before = self.losses.clone_counts();
         for (boot, loss) in &mut self.losses.lost {
@@ -193,7 +194,7 @@ impl Node {
     }
 }
 
-impl Losses {
+impl LostMembers {
     fn clone_counts(&self) -> (usize, Vec<usize>) {
         (self.known.len(), self.lost.values().map(|loss| loss.lacked.len()).collect())
     }

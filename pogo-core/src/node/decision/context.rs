@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::{
-    losses::{Losses, Wait},
-    tenure::{Bond, Tenure, bond},
+    lost_members::{LostMembers, Wait},
+    validity::{Requirement, Validity, requirement},
 };
 use crate::{
     id::BootId,
     node::{
         Config, Node, PendingReason,
-        picture::{Child, Members, Seen},
+        cluster::{Child, Members, RemoteReport},
         runs::{Local, Phase},
     },
     spec::{ChildSpec, Exclusivity},
@@ -19,7 +19,7 @@ use crate::{
 
 /// The member-wide inputs to planning.
 #[derive(Debug)]
-pub(in crate::node) struct Scene<'a> {
+pub(in crate::node) struct PlanContext<'a> {
     pub(super) me: BootId,
     pub(super) now: Timestamp,
     pub(super) config: &'a Config,
@@ -29,8 +29,8 @@ pub(in crate::node) struct Scene<'a> {
     pub(super) orphan_gate: Option<PendingReason>,
     /// Why this member cannot take over any child, if there is a reason.
     pub(in crate::node) takeover_gate: Option<PendingReason>,
-    tenure: &'a Tenure,
-    losses: &'a Losses,
+    validity: &'a Validity,
+    losses: &'a LostMembers,
     /// How long a membership change may take to reach every member (R6).
     view_settle: Duration,
     ttl: Option<Duration>,
@@ -40,10 +40,10 @@ pub(in crate::node) struct Scene<'a> {
     pub(super) cordoned: bool,
 }
 
-impl Scene<'_> {
-    fn bond(&self, spec: &ChildSpec) -> Option<Bond> {
+impl PlanContext<'_> {
+    fn requirement(&self, spec: &ChildSpec) -> Option<Requirement> {
         let exclusivity = spec.exclusivity.unwrap_or(self.config.exclusivity);
-        bond(exclusivity, spec.shutdown, self.ttl)
+        requirement(exclusivity, spec.shutdown, self.ttl)
     }
 
     pub(super) fn is_strict(&self, spec: &ChildSpec) -> bool {
@@ -57,27 +57,29 @@ impl Scene<'_> {
     }
 
     /// Returns whether the lease or quorum that `spec` requires has expired (R16, R17).
-    pub(super) fn is_tenure_over(&self, spec: &ChildSpec) -> bool {
-        self.bond(spec).is_some_and(|bond| self.tenure.is_over(bond, self.now, self.members))
+    pub(super) fn is_validity_expired(&self, spec: &ChildSpec) -> bool {
+        self.requirement(spec)
+            .is_some_and(|requirement| self.validity.is_over(requirement, self.now, self.members))
     }
 
     /// Returns whether another member may have taken over while this member had no quorum. This
     /// includes a start being prepared without a quorum, which would otherwise be listed as
     /// starting indefinitely (R17).
     pub(super) fn may_run_elsewhere(&self, local: &Local) -> bool {
-        let needs_quorum = matches!(self.bond(&local.spec), Some(Bond::Quorum { .. }));
+        let needs_quorum =
+            matches!(self.requirement(&local.spec), Some(Requirement::Quorum { .. }));
         let is_in_vain =
-            || matches!(local.phase, Phase::Preparing(_)) && self.is_tenure_over(&local.spec);
-        needs_quorum && (local.returns != self.tenure.returns() || is_in_vain())
+            || matches!(local.phase, Phase::Preparing(_)) && self.is_validity_expired(&local.spec);
+        needs_quorum && (local.returns != self.validity.returns() || is_in_vain())
     }
 
     /// Returns whether accepting the release of a quorum child is unsafe. Another member may have
     /// started the child, or may do so before it sees this member's report (R17).
-    pub(super) fn is_release_void(&self, spec: &ChildSpec, released: &Seen) -> bool {
-        let Some(Bond::Quorum { .. }) = self.bond(spec) else { return false };
+    pub(super) fn is_release_void(&self, spec: &ChildSpec, released: &RemoteReport) -> bool {
+        let Some(Requirement::Quorum { .. }) = self.requirement(spec) else { return false };
         // Peers do not wait for a member that lost its quorum or whose view differs from theirs.
         let is_not_awaited =
-            released.since < self.tenure.returned() || self.settling_gate(spec).is_some();
+            released.since < self.validity.returned() || self.settling_gate(spec).is_some();
         let runs_out = released.since + self.handover_timeout(spec) / 2 <= self.now;
         is_not_awaited || runs_out || !self.wait_for_lost(spec).is_over(self.now)
     }
@@ -85,9 +87,9 @@ impl Scene<'_> {
     /// Returns how long the move of a quorum child must wait for lost members. One that still has a
     /// quorum could see only the old report disappear and start a duplicate (R17).
     pub(super) fn wait_for_lost(&self, spec: &ChildSpec) -> Wait {
-        let Some(Bond::Quorum { size }) = self.bond(spec) else { return Wait::None };
-        let shutdown = self.tenure.prior_graces.slowest_shutdown(spec);
-        self.losses.wait_for_lost(size, shutdown, self.tenure.window())
+        let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return Wait::None };
+        let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
+        self.losses.wait_for_lost(size, shutdown, self.validity.window())
     }
 
     /// Returns how long a release waits to be accepted. For a quorum child this is at least one
@@ -102,24 +104,24 @@ impl Scene<'_> {
     }
 
     fn outlasting_a_report(&self, spec: &ChildSpec, wait: Duration) -> Duration {
-        match self.bond(spec) {
-            Some(Bond::Quorum { .. }) => wait.max(self.tenure.window()),
-            Some(Bond::Lease { .. }) | None => wait,
+        match self.requirement(spec) {
+            Some(Requirement::Quorum { .. }) => wait.max(self.validity.window()),
+            Some(Requirement::Lease { .. }) | None => wait,
         }
     }
 
     /// Returns why the lease or quorum does not allow a run of `spec` to start, if there is a
     /// reason.
-    pub(in crate::node) fn tenure_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
-        let bond = self.bond(spec)?;
+    pub(in crate::node) fn validity_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
+        let requirement = self.requirement(spec)?;
         // An exclusive child must not start before this member has read a current snapshot.
         let apart = self.takeover_gate.clone();
-        apart.or_else(|| self.tenure.gate(bond, self.now, self.members))
+        apart.or_else(|| self.validity.gate(requirement, self.now, self.members))
     }
 
     /// Returns a blocking reason if the spec's quorum size is not a majority of the cluster (R17).
     pub(in crate::node) fn quorum_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
-        let Some(Bond::Quorum { size }) = self.bond(spec) else { return None };
+        let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return None };
         let members = self.losses.are_too_many(size, self.members)?;
         Some(PendingReason::QuorumTooSmall { members, size })
     }
@@ -128,7 +130,7 @@ impl Scene<'_> {
     /// agreement, because after a mere timeout two members could both consider themselves its owner
     /// (R6, R17).
     pub(in crate::node) fn settling_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
-        let apart = matches!(self.bond(spec), Some(Bond::Quorum { .. }))
+        let apart = matches!(self.requirement(spec), Some(Requirement::Quorum { .. }))
             && !self.members.have_agreed()
             && !self.members.are_many();
         let gate = self.orphan_gate.clone();
@@ -146,15 +148,15 @@ impl Scene<'_> {
 
     /// Returns how long to wait for members that may still be running a quorum child.
     pub(super) fn wait_for_losses(&self, spec: &ChildSpec) -> Wait {
-        let Some(Bond::Quorum { size }) = self.bond(spec) else { return Wait::None };
+        let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return Wait::None };
         // The cluster has its maximum size and every member responds, so the view is current.
         // Joining members do not count, because their children are not known yet.
         let all = size.saturating_add(size.get() - 1);
         let all_are_here = self.members.have_agreed()
             && self.members.active().count() >= all.get() as usize
-            && self.tenure.until(Bond::Quorum { size: all }, self.members) > self.now;
-        let shutdown = self.tenure.prior_graces.slowest_shutdown(spec);
-        self.losses.wait(size, shutdown, self.tenure.window(), all_are_here)
+            && self.validity.until(Requirement::Quorum { size: all }, self.members) > self.now;
+        let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
+        self.losses.wait(size, shutdown, self.validity.window(), all_are_here)
     }
 }
 
@@ -170,16 +172,16 @@ pub(in crate::node) enum Leaving {
 
 impl Node {
     /// Builds the planning context.
-    pub(in crate::node) fn scene(&self) -> Scene<'_> {
+    pub(in crate::node) fn context(&self) -> PlanContext<'_> {
         let takeover_gate = self.takeover_gate();
-        Scene {
+        PlanContext {
             me: self.boot,
             now: self.now.mono,
             config: &self.config,
             members: &self.members,
             orphan_gate: takeover_gate.clone().or_else(|| self.orphan_gate()),
             takeover_gate,
-            tenure: &self.tenure,
+            validity: &self.validity,
             losses: &self.losses,
             view_settle: self.view_settle().unwrap_or_default(),
             ttl: self.session.capabilities.as_ref().and_then(|it| it.lease_ttl),

@@ -2,15 +2,15 @@
 
 use std::borrow::Cow;
 
-use super::reports::Seen;
+use super::reports::RemoteReport;
 use crate::{
     id::{BootId, ChildId, MemberId},
     membership::{CALLS_ADDRESS, DownReason, Gone, OwnedUpdate},
-    mutant::planted,
+    mutant::is_mutated,
     node::{
         Node,
-        runs::{Former, Phase},
-        wire::{Garbage, OwnedKey, Report, ReportPhase, ViewRecord, from_packed},
+        runs::{FailureHistory, Phase},
+        wire::{OwnedKey, RecordError, Report, ReportPhase, ViewRecord, from_packed},
     },
 };
 
@@ -34,7 +34,7 @@ impl Node {
         });
     }
 
-    fn on_owned_update(&mut self, by: BootId, update: &OwnedUpdate) -> Result<(), Garbage> {
+    fn on_owned_update(&mut self, by: BootId, update: &OwnedUpdate) -> Result<(), RecordError> {
         match OwnedKey::parse(&update.key)? {
             OwnedKey::Report(id) => {
                 let report =
@@ -70,7 +70,7 @@ impl Node {
     fn on_report_withdrawn(&mut self, id: &ChildId, by: BootId) {
         self.inherit_failures(id, by);
         if let Some(child) = self.children.get_mut(id) {
-            child.note_put_down(by);
+            child.note_report_withdrawn(by);
         }
     }
 
@@ -95,7 +95,7 @@ impl Node {
         if !waits || child.local().is_some() {
             return;
         }
-        if let Some(former) = Former::reported(report, &self.config.restart, self.now.mono)
+        if let Some(former) = FailureHistory::reported(report, &self.config.restart, self.now.mono)
             && let Some(child) = self.children.get_mut(id)
         {
             child.change_rare(|it| it.former = Some(former));
@@ -112,10 +112,10 @@ impl Node {
             if let Ok(OwnedKey::Report(id)) = OwnedKey::parse(key)
                 && let Some(Ok(report)) = value.as_ref().map(|bytes| Report::unpack(bytes))
                 && report.may_be_starting()
-                && !planted("death strikes nobody")
+                && !is_mutated("death strikes nobody")
                 && let Some(child) = self.children.edit(&id)
             {
-                child.detail_mut().strikes.add(report.version, member.boot);
+                child.detail_mut().crashes.add(report.version, member.boot);
             }
         }
         self.note_lost(member, DownReason::Failed);
@@ -125,20 +125,20 @@ impl Node {
     pub(super) fn on_reporter_down(&mut self, id: &ChildId, member: &MemberId, reason: DownReason) {
         let boot = member.boot;
         let now = self.now.mono;
-        let (mut struck, mut is_behind) = (false, false);
+        let (mut is_blamed, mut is_behind) = (false, false);
         let crashed = reason != DownReason::Left;
         let delay = self.config.failover_delay;
         if let Some(child) = self.children.edit(id) {
             let report = child.report_by(boot).map(Cow::into_owned);
             match &report {
-                Some(Seen { report, since, saw_ready, .. }) if crashed => {
+                Some(RemoteReport { report, since, saw_ready, .. }) if crashed => {
                     let fresh = *saw_ready && now.since(*since) <= JUST_STARTED;
                     let starting =
                         report.may_be_starting() || (fresh && report.phase == ReportPhase::Running);
-                    if starting && !planted("death strikes nobody") {
-                        is_behind = !child.detail().strikes.is_recorded();
-                        child.detail_mut().strikes.add(report.version, boot);
-                        struck = true;
+                    if starting && !is_mutated("death strikes nobody") {
+                        is_behind = !child.detail().crashes.is_recorded();
+                        child.detail_mut().crashes.add(report.version, boot);
+                        is_blamed = true;
                     }
                 }
                 _ => {}
@@ -161,17 +161,17 @@ impl Node {
         // it. The first active member writes. Others write too if an earlier crash is still
         // unrecorded, since its writer may have crashed as well.
         let is_first = self.members.active().next().is_some_and(|it| it.info.id.boot == self.boot);
-        if struck && (is_first || is_behind) {
-            self.put_strikes(id);
+        if is_blamed && (is_first || is_behind) {
+            self.put_crashes(id);
         }
     }
 
     /// Withdraws the crash attributions for a member that was declared failed but is alive (R11).
-    pub(super) fn absolve(&mut self, boot: BootId) {
+    pub(super) fn retract_crash(&mut self, boot: BootId) {
         let now = self.now.mono;
-        for id in self.children.struck_by(boot) {
+        for id in self.children.blamed_for(boot) {
             let Some(child) = self.children.edit(&id) else { continue };
-            let was_recorded = child.detail_mut().strikes.absolve(boot);
+            let was_recorded = child.detail_mut().crashes.retract_crash(boot);
             if let Some(local) = child.local_mut()
                 && let Phase::Quarantined { until } = &mut local.phase
                 && !local.failures.is_excessive(&self.config.restart)
@@ -179,7 +179,7 @@ impl Node {
                 *until = now;
             }
             if was_recorded && child.owner() == Some(self.boot) {
-                self.put_strikes(&id);
+                self.put_crashes(&id);
             }
         }
     }

@@ -8,7 +8,7 @@ use crate::{
     spec::{Exclusivity, Handover, Restart},
 };
 
-fn drained(solo: &Solo) -> Option<&Drained> {
+fn drained(solo: &TestNode) -> Option<&Drained> {
     solo.replies.iter().find_map(|(_, reply)| {
         let Reply::Drained(drained) = reply else { return None };
         Some(drained)
@@ -17,9 +17,9 @@ fn drained(solo: &Solo) -> Option<&Drained> {
 
 #[test]
 fn start_first_child_of_a_draining_member_is_taken_over_while_it_runs_there() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("b");
+    let child = TestNode::child_of("b");
     solo.start(spec(&child).handover(Handover::StartFirst)).unwrap();
     solo.report("b", &child, ReportPhase::Running);
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Draining)));
@@ -31,9 +31,9 @@ fn start_first_child_of_a_draining_member_is_taken_over_while_it_runs_there() {
 
 #[test]
 fn draining_member_gives_a_start_first_child_up_once_its_successor_runs() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("a");
+    let child = TestNode::child_of("a");
     solo.start(spec(&child).handover(Handover::StartFirst)).unwrap();
     solo.ready(&child);
     solo.drain_me();
@@ -47,7 +47,7 @@ fn draining_member_gives_a_start_first_child_up_once_its_successor_runs() {
 
 #[test]
 fn completion_that_a_terminate_overtook_does_not_hold_up_a_drain() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Transient)).unwrap();
     solo.ready("x");
     let version = Version::of(u64::MAX / 2, boot("b"), None);
@@ -61,7 +61,7 @@ fn completion_that_a_terminate_overtook_does_not_hold_up_a_drain() {
 
 #[test]
 fn state_of_a_child_that_nobody_may_run_is_kept_for_its_next_start() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.drain_me();
     solo.leaves("x", b"7");
@@ -71,8 +71,8 @@ fn state_of_a_child_that_nobody_may_run_is_kept_for_its_next_start() {
 
 #[test]
 fn claim_that_was_denied_before_the_child_went_elsewhere_is_asked_for_again() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     let token = FencingToken::new(1);
     solo.claims = Some(ClaimOutcome::HeldBy { owner: member_id("z"), token });
     solo.start(spec(&child).exclusivity(Exclusivity::Strict)).unwrap();
@@ -85,7 +85,7 @@ fn claim_that_was_denied_before_the_child_went_elsewhere_is_asked_for_again() {
 
 #[test]
 fn timed_out_change_is_not_retried() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.answers_put = false;
     let (specs, mode) = (vec![spec("x")], StartMode::Start);
     solo.request(Request::Start { specs, mode, all_or_nothing: false });
@@ -101,7 +101,7 @@ fn timed_out_change_is_not_retried() {
 
 #[test]
 fn overlong_address_stays_out_of_the_report() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("x")).unwrap();
     let (run, endpoint) = (solo.run_of("x"), Some("u".repeat(4 * 1024)));
     solo.input(Input::ChildReady { child: id("x"), run, endpoint });

@@ -4,7 +4,7 @@ use super::members::{Member, ViewChange};
 use crate::{
     id::{BootId, MemberId},
     membership::{DownReason, MemberInfo, MemberStatus},
-    mutant::planted,
+    mutant::is_mutated,
     node::{Event, Node, wire::ViewRecord},
 };
 
@@ -23,12 +23,12 @@ impl Node {
         if let Some(former) = former
             && former.boot != boot
             && is_successor(&former)
-            && !planted("namesake's former start stays")
+            && !is_mutated("namesake's former start stays")
         {
             self.on_member_down(&former, DownReason::Replaced);
         }
         if !self.members.is_live(boot) {
-            self.absolve(boot);
+            self.retract_crash(boot);
         }
         let is_new = !self.members.is_live(boot);
         let has_joined = |it: &Member| it.info.status != MemberStatus::Joining;
@@ -42,11 +42,11 @@ impl Node {
         let kept = self.keeps(boot);
         let change = self.members.upsert(info);
         self.after_member_change(boot, change);
-        self.after_keeping(boot, kept);
+        self.after_cordon_change(boot, kept);
         self.note_if_found(boot);
-        if is_new && self.tenure.is_about_quorum() {
+        if is_new && self.validity.uses_quorum() {
             self.publisher.view_changed();
-            self.judge_changed_quorums();
+            self.check_changed_quorums();
         }
     }
 
@@ -63,14 +63,14 @@ impl Node {
         } else {
             self.after_member_change(boot, change);
         }
-        self.after_keeping(boot, kept);
+        self.after_cordon_change(boot, kept);
         self.note_if_found(boot);
         self.recount_losses();
     }
 
     fn after_member_change(&mut self, boot: BootId, change: ViewChange) {
         if let Some(view) = self.members.get(boot).map(|member| member.to_view(self.boot)) {
-            self.tell(Event::Member(view));
+            self.emit_event(Event::Member(view));
         }
         if change == ViewChange::None {
             // A joining member may have started to drain, so that it no longer delays settling.
@@ -91,7 +91,7 @@ impl Node {
 
     /// Reconciles a member's children when it starts or stops retaining them under a cordon. Their
     /// owners may not change, so nothing else would trigger this (R23).
-    fn after_keeping(&mut self, boot: BootId, kept: bool) {
+    fn after_cordon_change(&mut self, boot: BootId, kept: bool) {
         if self.members.get(boot).is_none_or(|member| member.keeps() == kept) {
             return;
         }
@@ -114,12 +114,12 @@ impl Node {
         }
         self.children.replace_member(boot, &self.members);
         self.publisher.view_changed();
-        self.judge_changed_quorums();
+        self.check_changed_quorums();
         self.note_lost(&member.info.id, reason);
-        if planted("observers miss a departure") {
+        if is_mutated("observers miss a departure") {
             return;
         }
-        self.tell(Event::MemberGone { member: member.info.id, reason });
+        self.emit_event(Event::MemberGone { member: member.info.id, reason });
         self.try_settle();
     }
 }

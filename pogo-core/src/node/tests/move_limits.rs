@@ -3,9 +3,9 @@
 use super::*;
 
 /// Creates a node that must take over `children` children from the draining member `b`.
-fn heir_to(children: usize) -> Solo {
+fn heir_to(children: usize) -> TestNode {
     let config = Config { min_members: 2.try_into().unwrap(), ..Config::default() };
-    let mut solo = Solo::with(&config);
+    let mut solo = TestNode::with(&config);
     let specs = (0..children).map(|n| spec(&format!("c{n}"))).collect();
     solo.request(Request::Start { specs, mode: StartMode::Start, all_or_nothing: false });
     solo.event(membership::Event::MemberUp(info("b", MemberStatus::Draining)));
@@ -23,7 +23,7 @@ fn heir_to(children: usize) -> Solo {
     solo
 }
 
-fn wanted(solo: &Solo) -> Vec<String> {
+fn wanted(solo: &TestNode) -> Vec<String> {
     solo.node.moves.wanted().map(ToString::to_string).collect()
 }
 

@@ -4,8 +4,8 @@ use super::*;
 use crate::node::wire::{StateRecord, state_key};
 
 /// Returns the state that the child inherits on a new node that reads the store of `left`.
-pub(super) fn inherited_after(left: &Solo, child: &str) -> Option<bytes::Bytes> {
-    let mut next = Solo::new();
+pub(super) fn inherited_after(left: &TestNode, child: &str) -> Option<bytes::Bytes> {
+    let mut next = TestNode::new();
     next.store.clone_from(&left.store);
     next.event(membership::Event::Shared(left.store.clone().into_iter().collect()));
     let started = next.started.iter().find(|start| start.child == id(child));
@@ -14,7 +14,7 @@ pub(super) fn inherited_after(left: &Solo, child: &str) -> Option<bytes::Bytes> 
 
 #[test]
 fn next_start_inherits_the_latest_checkpoint() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.keeps("x", 1, b"1");
     solo.keeps("x", 2, b"2");
@@ -31,7 +31,7 @@ fn next_start_inherits_the_latest_checkpoint() {
 
 #[test]
 fn handover_replaces_the_checkpoint_and_persists() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.keeps("x", 1, b"1");
     solo.request(Request::Restart(id("x")));
@@ -43,7 +43,7 @@ fn handover_replaces_the_checkpoint_and_persists() {
 
 #[test]
 fn termination_deletes_the_checkpoint() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.keeps("x", 1, b"1");
     solo.terminate("x");
@@ -57,9 +57,9 @@ fn termination_deletes_the_checkpoint() {
 
 /// Returns a newer state record from member `b`, addressed to `absorb_by` or else to the next
 /// start.
-pub(super) fn left_elsewhere(solo: &Solo, absorb_by: Option<BootId>) -> Record {
+pub(super) fn left_elsewhere(solo: &TestNode, absorb_by: Option<BootId>) -> Record {
     let kind = Kind::new("k").unwrap();
-    let (lineage, state) = (crate::id::Lineage::new(9), bytes::Bytes::from_static(b"other"));
+    let (lineage, state) = (crate::id::StateSequence::new(9), bytes::Bytes::from_static(b"other"));
     let theirs = StateRecord { kind, lineage, absorb_by, state, is_kept: absorb_by.is_none() };
     let bytes = Some(theirs.pack().unwrap());
     let newest = solo.store.values().map(|record| record.stamp.version.hlc).max().unwrap();
@@ -70,7 +70,7 @@ pub(super) fn left_elsewhere(solo: &Solo, absorb_by: Option<BootId>) -> Record {
 
 #[test]
 fn absorbed_state_does_not_replace_the_checkpoint() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.keeps("x", 1, b"mine");
     let (key, theirs) = (state_key(&id("x")), left_elsewhere(&solo, Some(boot("a"))));
@@ -81,7 +81,7 @@ fn absorbed_state_does_not_replace_the_checkpoint() {
 
 #[test]
 fn state_that_is_too_large_for_the_backend_is_refused_with_both_numbers() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let least = solo.node.session.capabilities.as_mut().unwrap();
     least.max_value_bytes = 3;
     solo.running("x");
@@ -95,7 +95,7 @@ fn state_that_is_too_large_for_the_backend_is_refused_with_both_numbers() {
 /// A restored backup lacks the latest checkpoint.
 #[test]
 fn checkpoint_is_rewritten_after_a_store_rollback() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.running("x");
     solo.keeps("x", 1, b"1");
     solo.store.clear();
@@ -107,8 +107,8 @@ fn checkpoint_is_rewritten_after_a_store_rollback() {
 
 /// Moves a child to `b`, then delivers a superseded instance's state to this node. Returns the
 /// stored record.
-fn left_after_a_move(solo: &mut Solo, b_runs_it: bool) -> StateRecord {
-    let child = Solo::child_of("b");
+fn left_after_a_move(solo: &mut TestNode, b_runs_it: bool) -> StateRecord {
+    let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
     solo.want("b", &child);
@@ -124,14 +124,14 @@ fn left_after_a_move(solo: &mut Solo, b_runs_it: bool) -> StateRecord {
     wire::from_packed(solo.store[&key].value.as_ref().unwrap()).unwrap()
 }
 
-pub(super) fn losses(solo: &Solo) -> usize {
+pub(super) fn losses(solo: &TestNode) -> usize {
     solo.events.iter().filter(|event| matches!(event, Event::HandoverLost { .. })).count()
 }
 
 /// State addressed to an instance that has moved must not be dropped silently.
 #[test]
 fn state_is_forwarded_to_a_survivor_that_moved() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let passed_on = left_after_a_move(&mut solo, true);
     assert_eq!((passed_on.absorb_by, &passed_on.state[..]), (Some(boot("b")), &b"other"[..]));
     assert_eq!(losses(&solo), 0);
@@ -140,7 +140,7 @@ fn state_is_forwarded_to_a_survivor_that_moved() {
 /// With a lagging feed, forwarding could overwrite the state that the next start needs.
 #[test]
 fn forwarded_state_does_not_replace_a_later_handover() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     left_after_a_move(&mut solo, true);
     let mut theirs = left_elsewhere(&solo, Some(boot("a")));
     theirs.stamp.version.author = boot("c");
@@ -148,7 +148,7 @@ fn forwarded_state_does_not_replace_a_later_handover() {
     later.stamp.version.hlc += 2;
     solo.advance(Duration::from_secs(3));
     solo.puts.clear();
-    let key = state_key(&id(&Solo::child_of("b")));
+    let key = state_key(&id(&TestNode::child_of("b")));
     solo.event(membership::Event::Shared(vec![(key.clone(), theirs.clone())]));
     assert!(theirs.stamp < solo.puts[0].record.stamp && solo.puts[0].record.stamp < later.stamp);
     assert_eq!(losses(&solo), 0);
@@ -161,13 +161,13 @@ fn forwarded_state_does_not_replace_a_later_handover() {
 
 #[test]
 fn forwarded_state_replaces_a_tombstone() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     let mut mark = solo.node.new_record(None);
     mark.stamp.version = Version::of(mark.stamp.version.hlc + 100, boot("b"), None);
     left_after_a_move(&mut solo, true);
     let mut theirs = left_elsewhere(&solo, Some(boot("a")));
     theirs.stamp.version.author = boot("c");
-    let key = state_key(&id(&Solo::child_of("b")));
+    let key = state_key(&id(&TestNode::child_of("b")));
     solo.overtaken = Some(mark.clone());
     solo.event(membership::Event::Shared(vec![(key.clone(), theirs)]));
     assert!(solo.store[&key].stamp > mark.stamp && solo.store[&key].value.is_some());
@@ -176,12 +176,12 @@ fn forwarded_state_replaces_a_tombstone() {
 
 #[test]
 fn unwritten_forwarded_state_is_reported_lost_at_shutdown() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     left_after_a_move(&mut solo, true);
     let mut theirs = left_elsewhere(&solo, Some(boot("a")));
     theirs.stamp.version.author = boot("c");
     solo.answers_put = false;
-    solo.event(membership::Event::Shared(vec![(state_key(&id(&Solo::child_of("b"))), theirs)]));
+    solo.event(membership::Event::Shared(vec![(state_key(&id(&TestNode::child_of("b"))), theirs)]));
     solo.input(Input::Shutdown);
     assert_eq!((solo.stops, losses(&solo)), (0, 0), "it waits for the write");
     solo.advance(Config::default().handover_timeout);
@@ -190,7 +190,7 @@ fn unwritten_forwarded_state_is_reported_lost_at_shutdown() {
 
 #[test]
 fn state_for_a_child_that_is_not_running_is_reported_lost() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     left_after_a_move(&mut solo, false);
     assert_eq!(losses(&solo), 1);
 }
@@ -198,8 +198,8 @@ fn state_for_a_child_that_is_not_running_is_reported_lost() {
 /// One record overwrites the other before any instance has received it.
 #[test]
 fn concurrent_handovers_report_one_loss() {
-    let mut solo = Solo::new();
-    let child = Solo::child_of("b");
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
     solo.running(&child);
     solo.join("b");
     solo.want("b", &child);

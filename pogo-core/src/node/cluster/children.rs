@@ -12,7 +12,7 @@ use super::{
     detail::Detail,
     members::Members,
     pools::{PoolId, Pools},
-    table::{AHEAD, Table},
+    table::{PREFETCH_BATCH, Table},
 };
 use crate::{
     id::{BootId, ChildId, Kind},
@@ -34,7 +34,7 @@ pub(in crate::node) struct Children {
     /// Rows are unsorted. Bulk operations sort by id, to keep their effects deterministic.
     table: Table,
     /// The most recently used row. One step looks up the same child many times.
-    at_hand: usize,
+    cursor: usize,
     pub(in crate::node) pools: Pools,
     /// Children with a local instance.
     local: BTreeSet<ChildId>,
@@ -49,40 +49,40 @@ pub(in crate::node) struct Children {
 }
 
 impl Children {
-    fn place_of(&self, id: &ChildId) -> Option<usize> {
-        let is_at_hand = self.table.rows.get(self.at_hand).is_some_and(|(it, _)| it == id);
-        if is_at_hand { Some(self.at_hand) } else { self.table.place_of(id) }
+    fn row_of(&self, id: &ChildId) -> Option<usize> {
+        let is_at_cursor = self.table.rows.get(self.cursor).is_some_and(|(it, _)| it == id);
+        if is_at_cursor { Some(self.cursor) } else { self.table.row_of(id) }
     }
 
     /// Moves the cursor to a child and returns its row index.
-    fn take_up(&mut self, id: &ChildId) -> Option<usize> {
-        self.at_hand = self.place_of(id)?;
-        Some(self.at_hand)
+    fn seek(&mut self, id: &ChildId) -> Option<usize> {
+        self.cursor = self.row_of(id)?;
+        Some(self.cursor)
     }
 
     /// Hints at the row of the next lookup. A wrong hint only costs a hash lookup.
-    const fn turn_to(&mut self, place: usize) {
-        self.at_hand = place;
+    const fn hint_row(&mut self, row: usize) {
+        self.cursor = row;
     }
 
     pub(in crate::node) fn get(&self, id: &ChildId) -> Option<&Child> {
-        self.table.rows.get(self.place_of(id)?).map(|(_, child)| child)
+        self.table.rows.get(self.row_of(id)?).map(|(_, child)| child)
     }
 
     /// Returns a child for modification, and queues it for reconciliation and a change event.
     pub(in crate::node) fn edit(&mut self, id: &ChildId) -> Option<&mut Child> {
-        let place = self.take_up(id)?;
-        let (_, child) = self.table.rows.get_mut(place)?;
-        self.table.columns.set_troubled(place, true);
-        mark(&mut child.queued.dirty, &mut self.dirty, place, id);
-        mark(&mut child.queued.changed, &mut self.changed, place, id);
+        let row = self.seek(id)?;
+        let (_, child) = self.table.rows.get_mut(row)?;
+        self.table.columns.set_flagged(row, true);
+        mark(&mut child.queued.dirty, &mut self.dirty, row, id);
+        mark(&mut child.queued.changed, &mut self.changed, row, id);
         Some(child)
     }
 
     /// Like [`Children::edit`], but does not queue the child.
     pub(in crate::node) fn get_mut(&mut self, id: &ChildId) -> Option<&mut Child> {
-        let place = self.take_up(id)?;
-        self.table.rows.get_mut(place).map(|(_, child)| child)
+        let row = self.seek(id)?;
+        self.table.rows.get_mut(row).map(|(_, child)| child)
     }
 
     /// Clears part of a child's details and frees them if they become empty. Does not queue the
@@ -97,7 +97,7 @@ impl Children {
 
     /// Like [`Children::edit`], but inserts the child if it is unknown.
     pub(in crate::node) fn entry(&mut self, id: &ChildId) -> Option<&mut Child> {
-        self.at_hand = self.place_of(id).unwrap_or_else(|| self.table.push(id.clone()));
+        self.cursor = self.row_of(id).unwrap_or_else(|| self.table.push(id.clone()));
         self.edit(id)
     }
 
@@ -114,28 +114,28 @@ impl Children {
     }
 
     /// Returns the sorted ids of the given rows that match the predicate.
-    fn among(
+    fn matching_ids(
         &self,
-        places: impl IntoIterator<Item = usize>,
-        is_meant: impl Fn(&Child) -> bool,
+        indexes: impl IntoIterator<Item = usize>,
+        predicate: impl Fn(&Child) -> bool,
     ) -> Vec<ChildId> {
-        self.placed_among(places, is_meant).into_iter().map(|(id, _)| id).collect()
+        self.matching_entries(indexes, predicate).into_iter().map(|(id, _)| id).collect()
     }
 
     /// Returns the ids and row indexes of the given rows that match the predicate, sorted by id.
-    fn placed_among(
+    fn matching_entries(
         &self,
-        places: impl IntoIterator<Item = usize>,
-        is_meant: impl Fn(&Child) -> bool,
+        indexes: impl IntoIterator<Item = usize>,
+        predicate: impl Fn(&Child) -> bool,
     ) -> Vec<(ChildId, usize)> {
         // Filtering in a separate tight loop lets the CPU overlap cache misses.
-        let mut places = Vec::from_iter(places);
-        places.retain(|place| self.table.rows.get(*place).is_some_and(|(_, it)| is_meant(it)));
-        let with_id = |place: usize| Some((self.table.rows.get(place)?.0.clone(), place));
-        let mut meant = Vec::with_capacity(places.len());
-        meant.extend(places.into_iter().filter_map(with_id));
-        meant.sort();
-        meant
+        let mut indexes = Vec::from_iter(indexes);
+        indexes.retain(|row| self.table.rows.get(*row).is_some_and(|(_, it)| predicate(it)));
+        let with_id = |row: usize| Some((self.table.rows.get(row)?.0.clone(), row));
+        let mut matching = Vec::with_capacity(indexes.len());
+        matching.extend(indexes.into_iter().filter_map(with_id));
+        matching.sort();
+        matching
     }
 
     pub(in crate::node) fn len(&self) -> usize {
@@ -143,7 +143,7 @@ impl Children {
     }
 
     pub(in crate::node) fn ids(&self) -> Vec<ChildId> {
-        self.among(0..self.len(), |_| true)
+        self.matching_ids(0..self.len(), |_| true)
     }
 
     /// Iterates over children with a local instance.
@@ -170,14 +170,16 @@ impl Children {
     }
 
     fn rows_owned_by(&self, owner: BootId) -> Vec<(ChildId, usize)> {
-        self.placed_among(self.table.columns.owned_by(owner), |child| child.owner() == Some(owner))
+        self.matching_entries(self.table.columns.owned_by(owner), |child| {
+            child.owner() == Some(owner)
+        })
     }
 
     /// Returns the ids and rows of the children that a member reports. Also scans every child with
     /// several reports.
     fn reported_by(&self, member: BootId) -> Vec<(ChildId, usize)> {
-        let places = self.table.columns.reported_by(member);
-        self.placed_among(places, |child| child.reporters().any(|by| by == member))
+        let indexes = self.table.columns.reported_by(member);
+        self.matching_entries(indexes, |child| child.reporters().any(|by| by == member))
     }
 
     /// Groups child ids by reporting member in one pass. Each group is sorted.
@@ -193,8 +195,8 @@ impl Children {
     }
 
     /// Returns the children to which the crash of this process is attributed.
-    pub(super) fn struck_by(&self, boot: BootId) -> Vec<ChildId> {
-        self.among(self.table.columns.troubled(), |child| child.detail().strikes.names(boot))
+    pub(super) fn blamed_for(&self, boot: BootId) -> Vec<ChildId> {
+        self.matching_ids(self.table.columns.flagged(), |child| child.detail().crashes.names(boot))
     }
 
     /// Sets the spec record and recomputes the child's owner.
@@ -236,8 +238,8 @@ impl Children {
         let child = if report.is_some() { self.entry(id) } else { self.edit(id) };
         let Some(child) = child else { return };
         child.set_report(by, report, now);
-        if let Some((_, child)) = self.table.rows.get(self.at_hand) {
-            self.table.columns.set_reporters(self.at_hand, child.reporters());
+        if let Some((_, child)) = self.table.rows.get(self.cursor) {
+            self.table.columns.set_reporters(self.cursor, child.reporters());
         }
     }
 
@@ -249,8 +251,8 @@ impl Children {
         }
         let shift = self.pools.update(boot, members);
         if shift.lost {
-            for (id, place) in self.rows_owned_by(boot) {
-                self.turn_to(place);
+            for (id, row) in self.rows_owned_by(boot) {
+                self.hint_row(row);
                 self.place(&id);
             }
         }
@@ -282,12 +284,12 @@ impl Children {
     /// Assigns to a newly eligible member every child for which it outranks the current owner.
     fn offer(&mut self, boot: BootId, key: MemberKey, times: u16) {
         let contested = self.table.columns.contested(key, times);
-        for (id, place) in self.placed_among(contested, |child| child.pool.is_some()) {
-            let Some((_, child)) = self.table.rows.get(place) else { continue };
-            let (key, score) = (self.table.columns.key(place), self.table.columns.score(place));
+        for (id, row) in self.matching_entries(contested, |child| child.pool.is_some()) {
+            let Some((_, child)) = self.table.rows.get(row) else { continue };
+            let (key, score) = (self.table.columns.key(row), self.table.columns.score(row));
             let owner = child.owner().map(|owner| (owner, score));
             if child.pool.is_some_and(|pool| self.pools.takes(pool, key, boot, owner)) {
-                self.turn_to(place);
+                self.hint_row(row);
                 self.set_owner(&id, |_, _, _| Some(boot));
             }
         }
@@ -302,14 +304,14 @@ impl Children {
         id: &ChildId,
         choose: impl Fn(&Pools, PoolId, ChildKey) -> Option<BootId>,
     ) {
-        let Some(place) = self.take_up(id) else { return };
-        let (pool, key) =
-            (self.get(id).and_then(|child| child.pool), self.table.columns.key(place));
-        let seat =
-            pool.and_then(|pool| self.pools.seat(pool, key, choose(&self.pools, pool, key)?));
-        let (owner, score) = seat.unzip();
+        let Some(row) = self.seek(id) else { return };
+        let (pool, key) = (self.get(id).and_then(|child| child.pool), self.table.columns.key(row));
+        let owner_and_score = pool.and_then(|pool| {
+            self.pools.owner_and_score(pool, key, choose(&self.pools, pool, key)?)
+        });
+        let (owner, score) = owner_and_score.unzip();
         let score = pool.map_or(UNWANTED, |_| score.unwrap_or(UNOWNED));
-        self.table.columns.set_owner(place, owner.as_deref().copied(), score);
+        self.table.columns.set_owner(row, owner.as_deref().copied(), score);
         let Some(child) = self.get_mut(id) else { return };
         child.set_owner(owner);
         // The owner appears in events only as part of a pending child's status.
@@ -322,10 +324,10 @@ impl Children {
 
     /// Queues a child for reconciliation.
     pub(in crate::node) fn revisit(&mut self, id: &ChildId) {
-        if let Some(place) = self.take_up(id)
-            && let Some((_, child)) = self.table.rows.get_mut(place)
+        if let Some(row) = self.seek(id)
+            && let Some((_, child)) = self.table.rows.get_mut(row)
         {
-            mark(&mut child.queued.dirty, &mut self.dirty, place, id);
+            mark(&mut child.queued.dirty, &mut self.dirty, row, id);
         }
     }
 
@@ -341,8 +343,8 @@ impl Children {
     }
 
     pub(in crate::node) fn pop_dirty(&mut self) -> Option<ChildId> {
-        let (place, id) = self.dirty.pop_front()?;
-        self.turn_to(place);
+        let (row, id) = self.dirty.pop_front()?;
+        self.hint_row(row);
         if let Some(child) = self.get_mut(&id) {
             child.queued.dirty = false;
             child.tidy();
@@ -352,26 +354,26 @@ impl Children {
 
     /// Queues a change event for every pending child, because its reason for waiting may have
     /// changed.
-    pub(in crate::node) fn tell_pending(&mut self) {
-        let is_untold = |child: &Child| !child.queued.changed && child.is_pending();
-        for (id, place) in self.placed_among(self.table.columns.troubled(), is_untold) {
-            if let Some((_, child)) = self.table.rows.get_mut(place) {
-                mark(&mut child.queued.changed, &mut self.changed, place, &id);
+    pub(in crate::node) fn notify_pending(&mut self) {
+        let needs_event = |child: &Child| !child.queued.changed && child.is_pending();
+        for (id, row) in self.matching_entries(self.table.columns.flagged(), needs_event) {
+            if let Some((_, child)) = self.table.rows.get_mut(row) {
+                mark(&mut child.queued.changed, &mut self.changed, row, &id);
             }
         }
     }
 
     pub(in crate::node) fn pop_changed(&mut self) -> Option<ChildId> {
-        let (place, id) = self.changed.pop_front()?;
-        self.turn_to(place);
-        if let Some(place) = self.take_up(&id)
-            && let Some((_, child)) = self.table.rows.get_mut(place)
+        let (row, id) = self.changed.pop_front()?;
+        self.hint_row(row);
+        if let Some(row) = self.seek(&id)
+            && let Some((_, child)) = self.table.rows.get_mut(row)
         {
             child.queued.changed = false;
             child.tidy();
             self.table
                 .columns
-                .set_troubled(place, child.is_pending() || !child.detail().strikes.is_empty());
+                .set_flagged(row, child.is_pending() || !child.detail().crashes.is_empty());
         }
         Some(id)
     }
@@ -381,11 +383,11 @@ impl Children {
     pub(in crate::node) fn slice(
         &self,
         count: usize,
-        is_off: impl Fn(&ChildId, &Child) -> bool,
+        needs_step: impl Fn(&ChildId, &Child) -> bool,
     ) -> (Vec<ChildId>, usize) {
         let slice = self.table.rows.iter().skip(self.sweep_from).take(count);
         let mut off: Vec<_> =
-            slice.filter(|(id, child)| is_off(id, child)).map(|(id, _)| id.clone()).collect();
+            slice.filter(|(id, child)| needs_step(id, child)).map(|(id, _)| id.clone()).collect();
         off.sort();
         let next = self.sweep_from + count;
         (off, if next < self.len() { next } else { 0 })
@@ -400,7 +402,7 @@ impl Children {
         let Some(child) = self.get_mut(id) else { return };
         child.tidy();
         if child.is_blank() {
-            self.table.swap_remove(self.at_hand);
+            self.table.swap_remove(self.cursor);
             self.local.remove(id);
             self.blocked.remove(id);
         }
@@ -415,8 +417,8 @@ impl Node {
         member: BootId,
         visit: impl Fn(&mut Self, &ChildId),
     ) {
-        for (id, place) in self.children.reported_by(member) {
-            self.children.turn_to(place);
+        for (id, row) in self.children.reported_by(member) {
+            self.children.hint_row(row);
             visit(self, &id);
         }
     }
@@ -427,11 +429,11 @@ impl Node {
         updates: &[OwnedUpdate],
         visit: impl Fn(&mut Self, &OwnedUpdate),
     ) {
-        for updates in updates.chunks(AHEAD) {
-            let places =
-                self.children.table.fetch(updates.iter().map(|it| OwnedKey::child_in(&it.key)));
-            for (update, place) in updates.iter().zip(places) {
-                self.children.turn_to(place);
+        for updates in updates.chunks(PREFETCH_BATCH) {
+            let indexes =
+                self.children.table.prefetch(updates.iter().map(|it| OwnedKey::child_in(&it.key)));
+            for (update, row) in updates.iter().zip(indexes) {
+                self.children.hint_row(row);
                 visit(self, update);
             }
         }
@@ -439,8 +441,8 @@ impl Node {
 }
 
 /// Adds a child to a queue unless it is already queued.
-fn mark(is_marked: &mut bool, queue: &mut Queue, place: usize, id: &ChildId) {
+fn mark(is_marked: &mut bool, queue: &mut Queue, row: usize, id: &ChildId) {
     if !std::mem::replace(is_marked, true) {
-        queue.push_back((place, id.clone()));
+        queue.push_back((row, id.clone()));
     }
 }

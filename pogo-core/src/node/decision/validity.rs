@@ -10,8 +10,8 @@ use super::prior_grace::PriorGraces;
 use crate::{
     id::{BootId, ChildId},
     membership::Capabilities,
-    mutant::planted,
-    node::{Contact, Node, Output, PendingReason, picture::Members, runs::Phase, timers::Timer},
+    mutant::is_mutated,
+    node::{Contact, Node, Output, PendingReason, cluster::Members, runs::Phase, timers::Timer},
     spec::{ChildSpec, Exclusivity, Shutdown},
     time::Timestamp,
 };
@@ -23,7 +23,7 @@ const LEAST_MARGIN: Duration = Duration::from_millis(250);
 
 /// The condition that must hold for a strict or quorum run to continue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Bond {
+pub(super) enum Requirement {
     /// The lease must have enough time left to stop the run.
     Lease {
         /// Time reserved for stopping the run.
@@ -38,7 +38,7 @@ pub(super) enum Bond {
 
 /// This member's last known lease and probe results, and the runs that depend on them.
 #[derive(Debug, Clone, Default)]
-pub(in crate::node) struct Tenure {
+pub(in crate::node) struct Validity {
     lease: Option<Timestamp>,
     /// Send time of the last answered probe for each member, newest first.
     answered: Vec<(Timestamp, BootId)>,
@@ -46,7 +46,7 @@ pub(in crate::node) struct Tenure {
     ttl: Option<Duration>,
     /// How long an answered probe counts towards a quorum. Equal to the failure detection window.
     window: Duration,
-    runs: BTreeMap<Bond, usize>,
+    runs: BTreeMap<Requirement, usize>,
     /// For each quorum size in use, the time until which this member was last known to have that
     /// quorum.
     quorums: BTreeMap<NonZeroU32, Timestamp>,
@@ -66,9 +66,9 @@ pub fn is_long_enough_a_lease(ttl: Duration) -> bool {
     ttl / 5 + KILL + lease_margin(ttl) + ttl / 2 < ttl
 }
 
-impl Tenure {
+impl Validity {
     /// Returns true if this member has seen a child that requires a quorum.
-    pub(in crate::node) fn is_about_quorum(&self) -> bool {
+    pub(in crate::node) fn uses_quorum(&self) -> bool {
         !self.quorums.is_empty()
     }
 
@@ -90,17 +90,17 @@ impl Tenure {
 
     /// Returns the time at which a run with this requirement must begin to stop, unless it is
     /// renewed.
-    pub(super) fn until(&self, bond: Bond, members: &Members) -> Timestamp {
-        match bond {
-            Bond::Lease { budget } => match (self.ttl, self.lease) {
+    pub(super) fn until(&self, requirement: Requirement, members: &Members) -> Timestamp {
+        match requirement {
+            Requirement::Lease { budget } => match (self.ttl, self.lease) {
                 (None, _) => Timestamp::MAX,
                 (Some(_), None) => Timestamp::ZERO,
-                (Some(ttl), Some(lease)) if planted("no time to stop in") => {
+                (Some(ttl), Some(lease)) if is_mutated("no time to stop in") => {
                     lease.earlier_by(lease_margin(ttl))
                 }
                 (Some(ttl), Some(lease)) => lease.earlier_by(lease_margin(ttl) + budget),
             },
-            Bond::Quorum { size } => self.quorum_until(size.get() as usize, members),
+            Requirement::Quorum { size } => self.quorum_until(size.get() as usize, members),
         }
     }
 
@@ -109,7 +109,7 @@ impl Tenure {
             let renewed = self.lease.filter(|_| members.len() >= size).map(|it| it.earlier_by(ttl));
             return renewed.map_or(Timestamp::ZERO, |renewed| renewed + self.window);
         }
-        let size = if planted("quorum of one less") { size - 1 } else { size };
+        let size = if is_mutated("quorum of one less") { size - 1 } else { size };
         let Some(others) = size.checked_sub(2) else { return Timestamp::MAX };
         let mut counted = self.answered.iter().filter(|(_, boot)| members.is_live(*boot));
         counted.nth(others).map_or(Timestamp::ZERO, |(sent, _)| *sent + self.window)
@@ -118,37 +118,42 @@ impl Tenure {
     /// Returns the reason why a run with this requirement cannot start now, if any.
     pub(super) fn gate(
         &self,
-        bond: Bond,
+        requirement: Requirement,
         now: Timestamp,
         members: &Members,
     ) -> Option<PendingReason> {
-        let reason = match bond {
-            Bond::Lease { .. } => PendingReason::LeaseLapsed,
-            Bond::Quorum { size } => PendingReason::NoQuorum { size },
+        let reason = match requirement {
+            Requirement::Lease { .. } => PendingReason::LeaseLapsed,
+            Requirement::Quorum { size } => PendingReason::NoQuorum { size },
         };
-        (self.until(bond, members) <= now).then_some(reason)
+        (self.until(requirement, members) <= now).then_some(reason)
     }
 
     /// Returns true if the requirement had already expired when the lease and probe results were
     /// last read. Comparing with the current time would be wrong, because there may have been
     /// renewals since.
-    pub(super) fn is_over(&self, bond: Bond, now: Timestamp, members: &Members) -> bool {
-        self.until(bond, members) <= self.read_at.unwrap_or(now)
+    pub(super) fn is_over(
+        &self,
+        requirement: Requirement,
+        now: Timestamp,
+        members: &Members,
+    ) -> bool {
+        self.until(requirement, members) <= self.read_at.unwrap_or(now)
     }
 }
 
 /// Returns the lease or quorum requirement of a child with this exclusivity, if it has one.
-pub(super) fn bond(
+pub(super) fn requirement(
     exclusivity: Exclusivity,
     shutdown: Shutdown,
     ttl: Option<Duration>,
-) -> Option<Bond> {
+) -> Option<Requirement> {
     match exclusivity {
         Exclusivity::Available => None,
-        Exclusivity::Quorum { size } => Some(Bond::Quorum { size }),
+        Exclusivity::Quorum { size } => Some(Requirement::Quorum { size }),
         Exclusivity::Strict => {
             let ttl = ttl?;
-            Some(Bond::Lease { budget: grace(shutdown).min(ttl / 5) + KILL })
+            Some(Requirement::Lease { budget: grace(shutdown).min(ttl / 5) + KILL })
         }
     }
 }
@@ -164,7 +169,7 @@ pub(super) const fn grace(shutdown: Shutdown) -> Duration {
 
 /// Returns the safety margin: how long before its lease expires a strict run must have exited.
 pub fn lease_margin(ttl: Duration) -> Duration {
-    if planted("fence margin zero") { Duration::ZERO } else { (ttl / 10).max(LEAST_MARGIN) }
+    if is_mutated("fence margin zero") { Duration::ZERO } else { (ttl / 10).max(LEAST_MARGIN) }
 }
 
 /// Sorts answered probes by the time they were sent, newest first.
@@ -183,18 +188,18 @@ impl Node {
         spec: &ChildSpec,
         contact: Option<Contact>,
     ) -> Option<(Timestamp, Duration)> {
-        let bond = self.bond_of(spec)?;
-        let current = contact.map(|contact| Tenure {
+        let requirement = self.requirement_of(spec)?;
+        let current = contact.map(|contact| Validity {
             lease: contact.lease,
             answered: newest_first(contact.answered),
-            ttl: self.tenure.ttl,
-            window: self.tenure.window,
-            ..Tenure::default()
+            ttl: self.validity.ttl,
+            window: self.validity.window,
+            ..Validity::default()
         });
-        let until = current.as_ref().unwrap_or(&self.tenure).until(bond, &self.members);
-        let grace = match bond {
-            Bond::Lease { budget } => budget.saturating_sub(KILL),
-            Bond::Quorum { .. } => grace(spec.shutdown),
+        let until = current.as_ref().unwrap_or(&self.validity).until(requirement, &self.members);
+        let grace = match requirement {
+            Requirement::Lease { budget } => budget.saturating_sub(KILL),
+            Requirement::Quorum { .. } => grace(spec.shutdown),
         };
         (until != Timestamp::MAX).then_some((until, grace))
     }
@@ -207,35 +212,35 @@ impl Node {
         self.exclusivity_of(spec) == Exclusivity::Strict
     }
 
-    fn bond_of(&self, spec: &ChildSpec) -> Option<Bond> {
-        bond(self.exclusivity_of(spec), spec.shutdown, self.tenure.ttl)
+    fn requirement_of(&self, spec: &ChildSpec) -> Option<Requirement> {
+        requirement(self.exclusivity_of(spec), spec.shutdown, self.validity.ttl)
     }
 
     /// Returns the shutdown mode for a run that has lost its lease or quorum. If the loss is
     /// noticed late, for example after a pause, a strict run gets only the time that remains until
     /// its deadline.
     pub(super) fn last_grace(&self, spec: &ChildSpec) -> Shutdown {
-        match (self.bond_of(spec), spec.shutdown) {
+        match (self.requirement_of(spec), spec.shutdown) {
             (_, Shutdown::Immediate) | (None, _) => spec.shutdown,
-            (Some(bond @ Bond::Lease { budget }), _) => {
+            (Some(requirement @ Requirement::Lease { budget }), _) => {
                 let now = self.now.mono;
-                let is_over = self.tenure.is_over(bond, now, &self.members);
-                let until = self.tenure.until(bond, &self.members);
+                let is_over = self.validity.is_over(requirement, now, &self.members);
+                let until = self.validity.until(requirement, &self.members);
                 let late = if is_over { now.since(until) } else { Duration::ZERO };
                 Shutdown::Grace(budget.saturating_sub(late.saturating_add(KILL)))
             }
-            (Some(Bond::Quorum { .. }), shutdown) => shutdown,
+            (Some(Requirement::Quorum { .. }), shutdown) => shutdown,
         }
     }
 
     /// Resets tracking for a new session, to which the previous session's lease does not apply.
-    pub(in crate::node) fn begin_tenure(&mut self, capabilities: &Capabilities) {
-        self.tenure.ttl = capabilities.lease_ttl;
-        self.tenure.window = capabilities.detection;
-        self.tenure.read_at = None;
-        if self.tenure.is_about_quorum() {
+    pub(in crate::node) fn reset_validity(&mut self, capabilities: &Capabilities) {
+        self.validity.ttl = capabilities.lease_ttl;
+        self.validity.window = capabilities.detection;
+        self.validity.read_at = None;
+        if self.validity.uses_quorum() {
             self.emit(Output::ProbeAll(true));
-            self.await_tenure();
+            self.await_validity();
         }
     }
 
@@ -243,122 +248,126 @@ impl Node {
     /// probe all members.
     pub(in crate::node) fn note_quorum(&mut self, spec: &ChildSpec) {
         let Exclusivity::Quorum { size } = self.exclusivity_of(spec) else { return };
-        if self.tenure.quorums.contains_key(&size) {
+        if self.validity.quorums.contains_key(&size) {
             return;
         }
-        if self.tenure.quorums.is_empty() {
+        if self.validity.quorums.is_empty() {
             self.emit(Output::ProbeAll(true));
             // With quorum children, the published view must list every visible member.
             self.publisher.view_changed();
         }
-        self.tenure.quorums.insert(size, Timestamp::ZERO);
+        self.validity.quorums.insert(size, Timestamp::ZERO);
         self.recount_losses();
-        self.await_tenure();
+        self.await_validity();
     }
 
     /// Registers a starting run and schedules a check at its deadline.
-    pub(in crate::node) fn enter_tenure(&mut self, spec: &ChildSpec) {
-        let Some(bond) = self.bond_of(spec) else { return };
-        *self.tenure.runs.entry(bond).or_default() += 1;
-        let until = self.tenure.until(bond, &self.members);
+    pub(in crate::node) fn track_run_validity(&mut self, spec: &ChildSpec) {
+        let Some(requirement) = self.requirement_of(spec) else { return };
+        *self.validity.runs.entry(requirement).or_default() += 1;
+        let until = self.validity.until(requirement, &self.members);
         if until != Timestamp::MAX {
-            self.timers.arm_by(Timer::Tenure, until);
+            self.timers.arm_by(Timer::Validity, until);
         }
     }
 
     /// Unregisters a run that has exited.
-    pub(in crate::node) fn leave_tenure(&mut self, spec: &ChildSpec) {
-        let Some(bond) = self.bond_of(spec) else { return };
-        if let Some(count) = self.tenure.runs.get_mut(&bond) {
+    pub(in crate::node) fn untrack_run_validity(&mut self, spec: &ChildSpec) {
+        let Some(requirement) = self.requirement_of(spec) else { return };
+        if let Some(count) = self.validity.runs.get_mut(&requirement) {
             *count -= 1;
             if *count == 0 {
-                self.tenure.runs.remove(&bond);
+                self.validity.runs.remove(&requirement);
             }
         }
     }
 
     /// Schedules a check because a child is waiting for a lease or quorum. The check is immediate
     /// unless there was a recent one.
-    pub(super) fn await_tenure(&mut self) {
-        self.tenure.is_awaited = true;
+    pub(super) fn await_validity(&mut self) {
+        self.validity.is_awaited = true;
         let now = self.now.mono;
-        let pause = self.tenure.window / 8;
-        let at = self.tenure.read_at.map_or(now, |read| (read + pause).max(now));
-        self.timers.arm_by(Timer::Tenure, at);
+        let pause = self.validity.window / 8;
+        let at = self.validity.read_at.map_or(now, |read| (read + pause).max(now));
+        self.timers.arm_by(Timer::Validity, at);
     }
 
-    pub(in crate::node) fn on_tenure_due(&mut self) {
+    pub(in crate::node) fn on_validity_due(&mut self) {
         if self.session.is_open() {
             self.emit(Output::ReadContact);
         } else {
             // Without a session there can be no renewals, so the last known values are current.
-            self.tenure.read_at = Some(self.now.mono);
-            self.judge_tenure();
+            self.validity.read_at = Some(self.now.mono);
+            self.check_validity();
         }
     }
 
     pub(in crate::node) fn on_contact(&mut self, contact: Contact) {
-        let known = std::mem::replace(&mut self.tenure.lease, contact.lease);
+        let known = std::mem::replace(&mut self.validity.lease, contact.lease);
         if known.is_some_and(|until| until <= self.now.mono) {
             // The lease may have expired unnoticed, and other members may have taken its locks.
             self.doubt_claims();
         }
-        self.tenure.read_at = Some(self.now.mono);
-        self.tenure.answered = newest_first(contact.answered);
-        self.judge_tenure();
+        self.validity.read_at = Some(self.now.mono);
+        self.validity.answered = newest_first(contact.answered);
+        self.check_validity();
     }
 
     /// Stops runs whose lease or quorum has expired, unblocks waiting children, and schedules the
     /// next check.
-    fn judge_tenure(&mut self) {
+    fn check_validity(&mut self) {
         let now = self.now.mono;
-        self.timers.disarm(&Timer::Tenure);
-        self.judge_quorums();
+        self.timers.disarm(&Timer::Validity);
+        self.check_quorums();
         let until: Vec<_> = self
-            .tenure
+            .validity
             .runs
             .keys()
-            .map(|bond| (*bond, self.tenure.until(*bond, &self.members)))
+            .map(|requirement| (*requirement, self.validity.until(*requirement, &self.members)))
             .collect();
         let bounded = |until: &Timestamp| *until > now && *until != Timestamp::MAX;
         // Check each quorum shortly before it expires, to tell an unbroken quorum from one that was
         // lost and regained.
-        let early = self.tenure.window / 8;
-        let in_them = self.tenure.quorums.values().copied().filter(|until| *until > now);
+        let early = self.validity.window / 8;
+        let in_them = self.validity.quorums.values().copied().filter(|until| *until > now);
         let quorums: Vec<_> = in_them
             .map(|until| if until == Timestamp::MAX { until } else { until.earlier_by(early) })
             .map(|look| look.max(now + early / 8))
             .collect();
         let all = until.iter().map(|(_, until)| *until).chain(quorums);
         if let Some(next) = all.filter(bounded).min() {
-            self.timers.arm_by(Timer::Tenure, next);
+            self.timers.arm_by(Timer::Validity, next);
         }
         // A departure can move a deadline into the time since the last read. Read again now to see
         // whether it was renewed.
-        let read_at = self.tenure.read_at.unwrap_or(now);
+        let read_at = self.validity.read_at.unwrap_or(now);
         if until.iter().any(|(_, until)| read_at < *until && *until <= now) {
-            self.timers.arm(Timer::Tenure, now);
+            self.timers.arm(Timer::Validity, now);
         }
-        let over: Vec<Bond> =
-            until.iter().filter(|(_, until)| *until <= now).map(|(bond, _)| *bond).collect();
+        let over: Vec<Requirement> = until
+            .iter()
+            .filter(|(_, until)| *until <= now)
+            .map(|(requirement, _)| *requirement)
+            .collect();
         if !over.is_empty() {
             self.revisit_bound(&over);
         }
-        if std::mem::take(&mut self.tenure.is_awaited) {
+        if std::mem::take(&mut self.validity.is_awaited) {
             self.children.unblock();
         }
     }
 
     /// Re-evaluates quorums immediately after a member joins or disappears, instead of at the next
     /// scheduled check.
-    pub(in crate::node) fn judge_changed_quorums(&mut self) {
-        if self.tenure.is_about_quorum() {
-            self.judge_tenure();
+    pub(in crate::node) fn check_changed_quorums(&mut self) {
+        if self.validity.uses_quorum() {
+            self.check_validity();
         }
     }
 
-    fn revisit_bound(&mut self, over: &[Bond]) {
-        let is_over = |spec: &ChildSpec| self.bond_of(spec).is_some_and(|it| over.contains(&it));
+    fn revisit_bound(&mut self, over: &[Requirement]) {
+        let is_over =
+            |spec: &ChildSpec| self.requirement_of(spec).is_some_and(|it| over.contains(&it));
         let runs: Vec<ChildId> = self
             .children
             .local()
@@ -379,16 +388,16 @@ impl Node {
     ///
     /// If the known deadline had passed, the quorum may have been interrupted. Members that this
     /// one has not seen may have started children in the meantime, so it must wait for them.
-    fn judge_quorums(&mut self) {
+    fn check_quorums(&mut self) {
         let now = self.now.mono;
-        let quorums: Vec<_> = self.tenure.quorums.iter().map(|(size, it)| (*size, *it)).collect();
+        let quorums: Vec<_> = self.validity.quorums.iter().map(|(size, it)| (*size, *it)).collect();
         for (size, known) in quorums {
-            let until = self.tenure.until(Bond::Quorum { size }, &self.members);
-            self.tenure.quorums.insert(size, until);
+            let until = self.validity.until(Requirement::Quorum { size }, &self.members);
+            self.validity.quorums.insert(size, until);
             if known <= now && until > now {
-                self.tenure.returns += 1;
-                self.tenure.returned = now;
-                self.losses.meet_strangers();
+                self.validity.returns += 1;
+                self.validity.returned = now;
+                self.losses.reset_agreement();
                 self.recount_losses();
             }
         }

@@ -1,9 +1,9 @@
 //! A node's memory use per child.
 
 use super::*;
-use crate::node::picture::{Child, Desired};
+use crate::node::cluster::{Child, Desired};
 
-fn has_detail(solo: &mut Solo, child: &str) -> bool {
+fn has_detail(solo: &mut TestNode, child: &str) -> bool {
     solo.node.children.get_mut(&id(child)).unwrap().detail_if_any().is_some()
 }
 
@@ -16,9 +16,9 @@ fn child_takes_32_bytes_in_place_beside_its_record() {
 
 #[test]
 fn remote_child_needs_no_extra_memory_in_steady_state() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("b");
+    let child = TestNode::child_of("b");
     solo.start(spec(&child)).unwrap();
     for phase in [ReportPhase::Starting, ReportPhase::Running] {
         solo.report("b", &child, phase);
@@ -34,12 +34,12 @@ fn remote_child_needs_no_extra_memory_in_steady_state() {
 
 #[test]
 fn crash_counts_are_freed_when_their_record_is_collected() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
-    let child = Solo::child_of("b");
+    let child = TestNode::child_of("b");
     solo.start(spec(&child)).unwrap();
     solo.report("b", &child, ReportPhase::Running);
-    let (key, record) = (wire::strikes_key(&id(&child)), solo.node.new_record(None));
+    let (key, record) = (wire::crashes_key(&id(&child)), solo.node.new_record(None));
     solo.event(membership::Event::Shared(vec![(key.clone(), record)]));
     assert!(has_detail(&mut solo, &child));
     solo.event(membership::Event::SharedGone(vec![key]));
@@ -48,7 +48,7 @@ fn crash_counts_are_freed_when_their_record_is_collected() {
 
 #[test]
 fn one_pass_finds_each_report_of_each_member_in_the_order_of_ids() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     for name in ["b", "c"] {
         solo.join(name);
     }
@@ -64,13 +64,13 @@ fn one_pass_finds_each_report_of_each_member_in_the_order_of_ids() {
 
 #[test]
 fn owner_change_emits_an_event_only_for_pending_children() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.join("b");
     let children: Vec<_> = (0..60).map(|number| format!("child/{number}")).collect();
     for child in &children {
         solo.start(spec(child)).unwrap();
     }
-    let is_of = |solo: &Solo, child: &str, name| {
+    let is_of = |solo: &TestNode, child: &str, name| {
         solo.node.inspect().owner(&id(child)).is_some_and(|owner| owner.boot == boot(name))
     };
     let others: Vec<_> = children.iter().filter(|child| is_of(&solo, child, "b")).collect();
@@ -89,7 +89,7 @@ fn owner_change_emits_an_event_only_for_pending_children() {
 
 #[test]
 fn unpolled_event_keeps_its_value_across_the_next_input() {
-    let mut solo = Solo::new();
+    let mut solo = TestNode::new();
     solo.start(spec("a")).unwrap();
     solo.events.clear();
     let run = solo.run_of("a");

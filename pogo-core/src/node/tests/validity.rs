@@ -10,8 +10,8 @@ const WINDOW: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Creates a node whose backend provides either leases or probe results.
-fn solo(leases: bool) -> Solo {
-    let mut solo = Solo::joining(&Config::default());
+fn solo(leases: bool) -> TestNode {
+    let mut solo = TestNode::joining(&Config::default());
     let mut told = capabilities();
     told.lease_ttl = leases.then_some(TTL);
     told.contacts = !leases;
@@ -32,7 +32,7 @@ fn quorum(child: &str, size: u32) -> ChildSpec {
     spec(child).exclusivity(Exclusivity::Quorum { size }).shutdown(Shutdown::Grace(GRACE))
 }
 
-impl Solo {
+impl TestNode {
     /// Renews the lease now.
     fn renew(&mut self) {
         self.contact.lease = Some(self.now.mono + TTL);
@@ -176,8 +176,8 @@ fn renewals_wake_nobody() {
 
 #[test]
 fn quorum_run_stops_when_too_few_have_answered_within_the_window() {
-    let child = Solo::child_of_then_a("a");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("a");
+    let mut solo = TestNode::five(&child);
     solo.hear_for(WINDOW * 3, &["b", "c"]);
     assert_eq!(solo.started.len(), 1);
     solo.hear_for(WINDOW, &["b"]);
@@ -190,8 +190,8 @@ fn quorum_run_stops_when_too_few_have_answered_within_the_window() {
 
 #[test]
 fn prepared_start_whose_quorum_is_gone_is_listed_with_that_reason() {
-    let child = Solo::child_of_then_a("a");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("a");
+    let mut solo = TestNode::five(&child);
     solo.hear_for(WINDOW * 3, &["b", "c"]);
     solo.exit(&child, ExitReason::Failed("oh".to_owned()));
     solo.down("b", DownReason::Left);
@@ -203,9 +203,9 @@ fn prepared_start_whose_quorum_is_gone_is_listed_with_that_reason() {
 /// A departure must trigger a new read of the probe results, or the run would never stop.
 #[test]
 fn quorum_run_stops_in_time_whenever_a_member_leaves() {
-    let child = Solo::child_of_then_a("a");
+    let child = TestNode::child_of_then_a("a");
     for tenths in 0..20 {
-        let mut solo = Solo::five(&child);
+        let mut solo = TestNode::five(&child);
         solo.hear_for(WINDOW * 2, &["b", "c", "d", "e"]);
         solo.hear_for(Duration::from_millis(100) * tenths, &["b", "d"]);
         assert!(solo.stopped.is_empty());
@@ -218,7 +218,7 @@ fn quorum_run_stops_in_time_whenever_a_member_leaves() {
 /// The run must stop immediately, not at the next lease check.
 #[test]
 fn quorum_run_stops_when_the_store_names_too_few() {
-    let child = Solo::child_of("a");
+    let child = TestNode::child_of("a");
     let mut solo = solo(true);
     solo.renew();
     solo.join("b");
@@ -237,8 +237,8 @@ fn quorum_run_stops_when_the_store_names_too_few() {
 
 #[test]
 fn child_of_a_lost_member_waits_until_that_one_must_have_stopped_it() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
     solo.report("e", &child, ReportPhase::Running);
     let left = ["a", "b", "c", "d"];
     solo.down("e", DownReason::Failed);
@@ -259,8 +259,8 @@ fn child_of_a_lost_member_waits_until_that_one_must_have_stopped_it() {
 /// it as active.
 #[test]
 fn lost_member_that_is_back_is_waited_for_while_it_joins() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
     let all = ["a", "b", "c", "d", "e"];
     solo.hear_for(WINDOW * 3, &all);
     solo.down("e", DownReason::Failed);
@@ -275,8 +275,8 @@ fn lost_member_that_is_back_is_waited_for_while_it_joins() {
 /// Gossip may deliver a member's eviction and rejoin as one update.
 #[test]
 fn member_that_joins_again_is_waited_for_though_its_end_was_never_heard() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
     let all = ["a", "b", "c", "d", "e"];
     solo.hear_for(WINDOW * 3, &all);
     solo.event(membership::Event::MemberUp(info("e", MemberStatus::Joining)));
@@ -286,8 +286,8 @@ fn member_that_joins_again_is_waited_for_though_its_end_was_never_heard() {
 
 #[test]
 fn wait_begins_anew_where_a_member_sees_the_lost_one_again() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
     let left = ["a", "b", "c", "d"];
     solo.down("e", DownReason::Failed);
     solo.sees("b", &left);
@@ -305,8 +305,8 @@ fn wait_begins_anew_where_a_member_sees_the_lost_one_again() {
 
 #[test]
 fn child_of_a_member_that_left_is_started_at_once() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
     solo.down("e", DownReason::Left);
     for name in ["b", "c", "d"] {
         solo.agree(name);
@@ -370,8 +370,8 @@ fn newcomer_waits_for_one_that_joins_with_it_and_may_run_something() {
 
 #[test]
 fn session_that_ends_lets_a_quorum_run_go_on_for_the_window_only() {
-    let child = Solo::child_of_then_a("a");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("a");
+    let mut solo = TestNode::five(&child);
     solo.hear_for(WINDOW, &["b", "c", "d", "e"]);
     solo.event(membership::Event::Evicted);
     assert!(solo.stopped.is_empty());
@@ -384,7 +384,7 @@ fn quorum_requires_a_bounded_shutdown_and_backend_support() {
     let mut solo = solo(false);
     let endless = quorum("x", 2).shutdown(Shutdown::Unbounded);
     assert!(matches!(solo.start(endless), Err(StartChildError::Spec(_))));
-    let mut blind = Solo::new();
+    let mut blind = TestNode::new();
     assert!(matches!(blind.start(quorum("x", 2)), Err(StartChildError::Unsupported { .. })));
 }
 
@@ -407,8 +407,8 @@ fn claim_is_asked_for_again_where_the_lease_may_have_been_over() {
 
 #[test]
 fn member_that_is_seen_again_may_still_run_what_it_ran_until_it_says_what_it_runs() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
     solo.hear_for(WINDOW, &["b", "c", "d", "e"]);
     solo.down("e", DownReason::Failed);
     for name in ["b", "c", "d"] {
@@ -485,8 +485,8 @@ fn run_that_ends_long_after_its_lease_leaves_no_token_to_the_next_one() {
 
 #[test]
 fn failing_child_stays_in_quarantine_when_its_member_comes_back_into_its_quorum() {
-    let child = Solo::child_of_then_a("a");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("a");
+    let mut solo = TestNode::five(&child);
     solo.node.config.restart = RestartPolicy::counting(5, Duration::from_secs(60));
     let others = ["b", "c", "d", "e"];
     for attempt in 1..=6 {
@@ -495,7 +495,7 @@ fn failing_child_stays_in_quarantine_when_its_member_comes_back_into_its_quorum(
         solo.exit(&child, ExitReason::Failed("no".to_owned()));
     }
     assert!(matches!(solo.status(&child), Some(Status::Quarantined { .. })));
-    let restarts = |solo: &Solo| {
+    let restarts = |solo: &TestNode| {
         solo.node.children.get(&id(&child)).unwrap().local().map(|it| it.failures.restarts())
     };
     assert_eq!(restarts(&solo), Some(6));
@@ -510,8 +510,8 @@ fn failing_child_stays_in_quarantine_when_its_member_comes_back_into_its_quorum(
 /// The majority side may have started the child in the meantime.
 #[test]
 fn release_does_not_skip_the_takeover_wait_after_quorum_loss() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
     solo.report("b", &child, ReportPhase::Running);
     for name in ["c", "d", "e"] {
         solo.down(name, DownReason::Failed);
@@ -551,8 +551,8 @@ fn claim_of_a_start_that_an_eviction_undid_is_relied_on_no_more() {
 #[test]
 fn release_is_taken_up_only_in_the_first_half_of_its_time() {
     for (waited, report) in [(4, Some(ReportPhase::Starting)), (6, None)] {
-        let child = Solo::child_of_then_a("e");
-        let mut solo = Solo::five(&child);
+        let child = TestNode::child_of_then_a("e");
+        let mut solo = TestNode::five(&child);
         let others = ["b", "c", "d", "e"];
         solo.hear_for(WINDOW, &others);
         // Another member's report delays the start.
@@ -566,8 +566,8 @@ fn release_is_taken_up_only_in_the_first_half_of_its_time() {
 
 #[test]
 fn quorum_child_moves_only_when_a_lost_member_must_be_out_of_its_quorum() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::five(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::five(&child);
     let left = ["a", "b", "c", "d"];
     solo.report("b", &child, ReportPhase::Running);
     solo.down("e", DownReason::Failed);
@@ -582,8 +582,8 @@ fn quorum_child_moves_only_when_a_lost_member_must_be_out_of_its_quorum() {
 
 #[test]
 fn taker_of_a_quorum_child_is_waited_for_a_window_however_soon_views_settle() {
-    let child = Solo::child_of_then_a("a");
-    let mut solo = Solo::five("other");
+    let child = TestNode::child_of_then_a("a");
+    let mut solo = TestNode::five("other");
     solo.node.config.view_settle = Some(Duration::ZERO);
     let all = ["a", "b", "c", "d", "e"];
     solo.hear_for(WINDOW * 3, &all);
@@ -599,7 +599,7 @@ fn taker_of_a_quorum_child_is_waited_for_a_window_however_soon_views_settle() {
 
 const LONG_GRACE: Shutdown = Shutdown::Grace(Duration::from_secs(9));
 
-impl Solo {
+impl TestNode {
     fn start_or_replace(&mut self, spec: ChildSpec) {
         let mode = StartMode::StartOrReplace;
         self.request(Request::Start { specs: vec![spec], mode, all_or_nothing: false });
@@ -629,9 +629,9 @@ impl Solo {
 
 #[test]
 fn successor_waits_for_the_grace_period_of_the_replaced_version() {
-    let child = Solo::child_of_then_a("e");
+    let child = TestNode::child_of_then_a("e");
     for stops_first in [false, true] {
-        let mut solo = Solo::with_long_grace(&child);
+        let mut solo = TestNode::with_long_grace(&child);
         if stops_first {
             solo.terminate(&child);
         }
@@ -643,19 +643,19 @@ fn successor_waits_for_the_grace_period_of_the_replaced_version() {
 
 #[test]
 fn member_that_never_saw_the_replaced_version_waits_for_its_grace_period() {
-    let child = Solo::child_of_then_a("e");
-    let mut writer = Solo::with_long_grace(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut writer = TestNode::with_long_grace(&child);
     writer.start_or_replace(quorum(&child, 3));
     let desired = writer.node.children.get(&id(&child)).unwrap().desired().unwrap();
-    let mut newcomer = Solo::five("other");
+    let mut newcomer = TestNode::five("other");
     newcomer.node.merge_shared(&wire::spec_key(&id(&child)), desired.to_record().unwrap());
     assert_eq!(newcomer.failover_seconds(&child), Some(11));
 }
 
 #[test]
 fn shortened_grace_period_applies_once_the_new_version_has_run() {
-    let child = Solo::child_of_then_a("e");
-    let mut solo = Solo::with_long_grace(&child);
+    let child = TestNode::child_of_then_a("e");
+    let mut solo = TestNode::with_long_grace(&child);
     solo.start_or_replace(quorum(&child, 3));
     solo.report("e", &child, ReportPhase::Running);
     assert_eq!(solo.failover_seconds(&child), Some(2));

@@ -26,9 +26,9 @@ pub(super) struct Columns {
     /// A hash of the remote member that reports the child.
     reporters: Vec<u16>,
     /// Whether the child may be pending or have member crashes attributed to it.
-    troubled: Vec<bool>,
-    /// Number of rows flagged in `troubled`, which is usually zero.
-    troubles: usize,
+    flagged: Vec<bool>,
+    /// Number of rows flagged in `flagged`, which is usually zero.
+    flagged_count: usize,
 }
 
 impl Columns {
@@ -38,57 +38,53 @@ impl Columns {
         self.scores.push(UNWANTED);
         self.owners.push(NOBODY);
         self.reporters.push(NOBODY);
-        self.troubled.push(false);
+        self.flagged.push(false);
     }
 
-    pub(super) fn key(&self, place: usize) -> ChildKey {
-        self.keys.get(place).unwrap_or(ChildKey::from_raw(0))
+    pub(super) fn key(&self, row: usize) -> ChildKey {
+        self.keys.get(row).unwrap_or(ChildKey::from_raw(0))
     }
 
-    pub(super) fn score(&self, place: usize) -> RoughScore {
-        self.scores.get(place).copied().unwrap_or(UNWANTED)
+    pub(super) fn score(&self, row: usize) -> RoughScore {
+        self.scores.get(row).copied().unwrap_or(UNWANTED)
     }
 
     /// Removes a row by moving the last row into its position.
-    pub(super) fn swap_remove(&mut self, place: usize) {
-        self.keys.swap_remove(place);
-        self.scores.swap_remove(place);
-        self.owners.swap_remove(place);
-        self.reporters.swap_remove(place);
-        self.troubles -= usize::from(self.troubled.swap_remove(place));
+    pub(super) fn swap_remove(&mut self, row: usize) {
+        self.keys.swap_remove(row);
+        self.scores.swap_remove(row);
+        self.owners.swap_remove(row);
+        self.reporters.swap_remove(row);
+        self.flagged_count -= usize::from(self.flagged.swap_remove(row));
     }
 
-    pub(super) fn set_owner(&mut self, place: usize, owner: Option<BootId>, score: RoughScore) {
-        set(&mut self.owners, place, owner.map_or(NOBODY, hash));
-        set(&mut self.scores, place, score);
+    pub(super) fn set_owner(&mut self, row: usize, owner: Option<BootId>, score: RoughScore) {
+        set(&mut self.owners, row, owner.map_or(NOBODY, hash));
+        set(&mut self.scores, row, score);
     }
 
-    pub(super) fn set_reporters(&mut self, place: usize, reporters: impl Iterator<Item = BootId>) {
-        set(
-            &mut self.reporters,
-            place,
-            reporters.map(hash).reduce(|_, _| SEVERAL).unwrap_or(NOBODY),
-        );
+    pub(super) fn set_reporters(&mut self, row: usize, reporters: impl Iterator<Item = BootId>) {
+        set(&mut self.reporters, row, reporters.map(hash).reduce(|_, _| SEVERAL).unwrap_or(NOBODY));
     }
 
-    pub(super) fn set_troubled(&mut self, place: usize, is_troubled: bool) {
-        let Some(entry) = self.troubled.get_mut(place) else { return };
-        self.troubles += usize::from(is_troubled);
-        self.troubles -= usize::from(std::mem::replace(entry, is_troubled));
+    pub(super) fn set_flagged(&mut self, row: usize, is_flagged: bool) {
+        let Some(entry) = self.flagged.get_mut(row) else { return };
+        self.flagged_count += usize::from(is_flagged);
+        self.flagged_count -= usize::from(std::mem::replace(entry, is_flagged));
     }
 
     pub(super) fn owned_by(&self, owner: BootId) -> impl Iterator<Item = usize> {
         let owner = hash(owner);
-        places_of(&self.owners, move |it| it == owner)
+        matching_rows(&self.owners, move |it| it == owner)
     }
 
     pub(super) fn reported_by(&self, member: BootId) -> impl Iterator<Item = usize> {
         let member = hash(member);
-        places_of(&self.reporters, move |it| it == member || it == SEVERAL)
+        matching_rows(&self.reporters, move |it| it == member || it == SEVERAL)
     }
 
-    pub(super) fn troubled(&self) -> impl Iterator<Item = usize> {
-        places_of(&self.troubled, |it| it).take(self.troubles)
+    pub(super) fn flagged(&self) -> impl Iterator<Item = usize> {
+        matching_rows(&self.flagged, |it| it).take(self.flagged_count)
     }
 
     /// Returns the rows that a new member might win, if its weight is at most `times` that of any
@@ -98,21 +94,21 @@ impl Columns {
     }
 }
 
-fn set<T>(column: &mut [T], place: usize, value: T) {
-    if let Some(entry) = column.get_mut(place) {
+fn set<T>(column: &mut [T], row: usize, value: T) {
+    if let Some(entry) = column.get_mut(row) {
         *entry = value;
     }
 }
 
-fn places_of<T: Copy>(
+fn matching_rows<T: Copy>(
     column: &[T],
-    is_meant: impl Fn(T) -> bool + Copy,
+    predicate: impl Fn(T) -> bool + Copy,
 ) -> impl Iterator<Item = usize> {
     // The branch-free fold lets the compiler vectorize each block.
-    let has_it = move |block: &[T]| block.iter().fold(false, |has, it| has | is_meant(*it));
+    let has_it = move |block: &[T]| block.iter().fold(false, |has, it| has | predicate(*it));
     let blocks = column.chunks(BLOCK).enumerate().filter(move |(_, block)| has_it(block));
     let entries = blocks.flat_map(|(number, block)| (number * BLOCK..).zip(block));
-    entries.filter_map(move |(place, it)| is_meant(*it).then_some(place))
+    entries.filter_map(move |(row, it)| predicate(*it).then_some(row))
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "any of its random bits will do")]
@@ -126,18 +122,18 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn all_who_are_troubled_are_found_whoever_came_and_went(steps: Vec<(usize, Option<bool>)>) {
+        fn flagged_rows_are_found_after_insertions_and_removals(steps: Vec<(usize, Option<bool>)>) {
             let mut columns = Columns::default();
-            for (place, is_troubled) in steps {
+            for (row, is_flagged) in steps {
                 columns.push(ChildKey::from_raw(0));
-                let place = place % columns.keys.len();
-                match is_troubled {
-                    Some(is_troubled) => columns.set_troubled(place, is_troubled),
-                    None => columns.swap_remove(place),
+                let row = row % columns.keys.len();
+                match is_flagged {
+                    Some(is_flagged) => columns.set_flagged(row, is_flagged),
+                    None => columns.swap_remove(row),
                 }
-                let all = (0..columns.keys.len()).filter(|place| columns.troubled[*place]);
-                assert_eq!(columns.troubles, all.clone().count());
-                assert!(columns.troubled().eq(all));
+                let all = (0..columns.keys.len()).filter(|row| columns.flagged[*row]);
+                assert_eq!(columns.flagged_count, all.clone().count());
+                assert!(columns.flagged().eq(all));
             }
         }
     }

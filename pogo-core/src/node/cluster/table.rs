@@ -11,7 +11,7 @@ use super::{child::Child, columns::Columns};
 use crate::{id::ChildId, placement::ChildKey};
 
 /// Number of children prefetched together.
-pub(super) const AHEAD: usize = 32;
+pub(super) const PREFETCH_BATCH: usize = 32;
 
 /// Up to 2^32 children. Row order depends on insertions and removals, never on hashes.
 #[derive(Debug, Clone, Default)]
@@ -22,51 +22,53 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn place_of(&self, id: &ChildId) -> Option<usize> {
-        let is_it = |place: &u32| self.rows.get(*place as usize).is_some_and(|(it, _)| it == id);
-        self.index.find(ChildKey::new(id.as_str()).raw(), is_it).map(|place| *place as usize)
+    pub(super) fn row_of(&self, id: &ChildId) -> Option<usize> {
+        let is_it = |row: &u32| self.rows.get(*row as usize).is_some_and(|(it, _)| it == id);
+        self.index.find(ChildKey::new(id.as_str()).raw(), is_it).map(|row| *row as usize)
     }
 
-    /// Prefetches up to [`AHEAD`] children and returns their probable rows. Reaching a spec takes
+    /// Prefetches up to [`PREFETCH_BATCH`] children and returns their probable rows. Reaching a spec takes
     /// three dependent memory reads, and separate tight loops let the CPU overlap the cache misses.
-    pub(super) fn fetch<'a>(&self, ids: impl Iterator<Item = &'a str>) -> [usize; AHEAD] {
-        let mut places = [usize::MAX; AHEAD];
-        for (place, id) in places.iter_mut().zip(ids) {
+    pub(super) fn prefetch<'a>(
+        &self,
+        ids: impl Iterator<Item = &'a str>,
+    ) -> [usize; PREFETCH_BATCH] {
+        let mut indexes = [usize::MAX; PREFETCH_BATCH];
+        for (row, id) in indexes.iter_mut().zip(ids) {
             let found = self.index.find(ChildKey::new(id).raw(), |_| true);
-            *place = found.map_or(usize::MAX, |it| *it as usize);
+            *row = found.map_or(usize::MAX, |it| *it as usize);
         }
-        let rows = || places.iter().filter_map(|place| self.rows.get(*place));
+        let rows = || indexes.iter().filter_map(|row| self.rows.get(*row));
         for (id, child) in rows() {
             black_box((id.as_str().len(), child.since, child.has_run));
         }
         for spec in rows().filter_map(|(_, child)| child.desired()?.written_spec()) {
             black_box((spec.kind.as_str().len(), spec.labels.len(), spec.restart));
         }
-        places
+        indexes
     }
 
     /// Appends a child that is not in the table and returns its row index.
     pub(super) fn push(&mut self, id: ChildId) -> usize {
-        let (place, key) = (self.rows.len(), ChildKey::new(id.as_str()));
+        let (row, key) = (self.rows.len(), ChildKey::new(id.as_str()));
         self.rows.push((id, Child::default()));
         self.columns.push(key);
-        self.index
-            .insert_unique(key.raw(), narrow(place), |it| self.columns.key(*it as usize).raw());
-        place
+        self.index.insert_unique(key.raw(), narrow(row), |it| self.columns.key(*it as usize).raw());
+        row
     }
 
     /// Removes an existing row by moving the last row into its position.
-    pub(super) fn swap_remove(&mut self, place: usize) {
+    pub(super) fn swap_remove(&mut self, row: usize) {
         let last = self.rows.len() - 1;
-        let hash = |place| self.columns.key(place).raw();
-        if let Ok(entry) = self.index.find_entry(hash(place), |it| *it == narrow(place)) {
+        let hash = |row| self.columns.key(row).raw();
+        if let Ok(entry) = self.index.find_entry(hash(row), |it| *it == narrow(row)) {
             entry.remove();
         }
         if let Some(entry) = self.index.find_mut(hash(last), |it| *it == narrow(last)) {
-            *entry = narrow(place);
+            *entry = narrow(row);
         }
-        self.rows.swap_remove(place);
-        self.columns.swap_remove(place);
+        self.rows.swap_remove(row);
+        self.columns.swap_remove(row);
     }
 }
 
@@ -74,8 +76,8 @@ impl Table {
     clippy::cast_possible_truncation,
     reason = "2^32 children would take more than a terabyte"
 )]
-const fn narrow(place: usize) -> u32 {
-    place as u32
+const fn narrow(row: usize) -> u32 {
+    row as u32
 }
 
 #[cfg(test)]
@@ -85,27 +87,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn children_are_fetched_from_their_places() {
+    fn prefetch_returns_row_indexes() {
         let (mut table, ids) = (Table::default(), ["a", "b", "c"]);
         for id in ids {
             table.push(ChildId::new(id).unwrap());
         }
-        assert_eq!(table.fetch(["c", "x", "a"].into_iter())[..4], [2, usize::MAX, 0, usize::MAX]);
+        assert_eq!(
+            table.prefetch(["c", "x", "a"].into_iter())[..4],
+            [2, usize::MAX, 0, usize::MAX]
+        );
     }
 
     proptest::proptest! {
         #[test]
-        fn each_child_is_found_where_a_search_of_all_finds_it(numbers in vec(0..40, 0..200)) {
+        fn index_agrees_with_a_linear_search(numbers in vec(0..40, 0..200)) {
             let id = |number: i32| ChildId::new(number.to_string()).unwrap();
             let mut table = Table::default();
             for number in numbers {
-                match table.place_of(&id(number)) {
-                    Some(place) => table.swap_remove(place),
+                match table.row_of(&id(number)) {
+                    Some(row) => table.swap_remove(row),
                     None => assert_eq!(table.push(id(number)) + 1, table.rows.len()),
                 }
                 assert_eq!(table.index.len(), table.rows.len());
                 for id in (0..40).map(id) {
-                    assert_eq!(table.place_of(&id), table.rows.iter().position(|(it, _)| *it == id));
+                    assert_eq!(table.row_of(&id), table.rows.iter().position(|(it, _)| *it == id));
                 }
             }
         }

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use crate::{
     id::BootId,
-    node::wire::StrikesRecord,
+    node::wire::CrashesRecord,
     record::{Stamp, Version},
 };
 
 /// Number of member crashes at which a child is quarantined.
-const MOST: usize = 3;
+const QUARANTINE_THRESHOLD: usize = 3;
 /// Maximum number of further crashes that each extend the quarantine.
-const LONGER: u32 = 6;
+const MAX_EXTRA_DELAYS: u32 = 6;
 
 /// The member processes that crashed while starting a child.
 #[derive(Debug, Clone)]
-pub(in crate::node) struct Strikes(Option<Box<Deaths>>);
+pub(in crate::node) struct Crashes(Option<Box<Deaths>>);
 
 #[derive(Debug, Clone, Default)]
 struct Deaths {
@@ -28,7 +28,7 @@ struct Deaths {
     stamp: Option<Stamp>,
 }
 
-impl Strikes {
+impl Crashes {
     pub(super) const NONE: Self = Self(None);
 
     /// Returns whether no crash or crash record has ever been seen.
@@ -42,7 +42,7 @@ impl Strikes {
     }
 
     /// Applies the shared record unless a newer one is known.
-    pub(super) fn merge(&mut self, stamp: Stamp, record: Option<StrikesRecord>) {
+    pub(super) fn merge(&mut self, stamp: Stamp, record: Option<CrashesRecord>) {
         let deaths = self.0.get_or_insert_default();
         if deaths.stamp >= Some(stamp) {
             return;
@@ -64,29 +64,29 @@ impl Strikes {
     }
 
     /// Returns the value for the shared record, or `None` if there are no crashes.
-    pub(in crate::node) fn to_record(&self) -> Option<StrikesRecord> {
+    pub(in crate::node) fn to_record(&self) -> Option<CrashesRecord> {
         let deaths = self.0.as_ref()?;
         let boots: BTreeSet<_> = deaths.seen.union(&deaths.recorded).copied().collect();
         let version = deaths.version.filter(|_| !boots.is_empty())?;
-        Some(StrikesRecord { version, boots })
+        Some(CrashesRecord { version, boots })
     }
 
     /// Removes a process that turned out to be alive. Returns whether the shared record lists it.
-    pub(super) fn absolve(&mut self, boot: BootId) -> bool {
-        self.absolve_all(|other| other == boot)
+    pub(super) fn retract_crash(&mut self, boot: BootId) -> bool {
+        self.retract_crashes(|other| other == boot)
     }
 
-    /// Like [`Strikes::absolve`], for every process that matches the predicate.
-    pub(super) fn absolve_all(&mut self, is_there: impl Fn(BootId) -> bool) -> bool {
+    /// Like [`Crashes::retract_crash`], for every process that matches the predicate.
+    pub(super) fn retract_crashes(&mut self, is_alive: impl Fn(BootId) -> bool) -> bool {
         let Some(deaths) = &mut self.0 else { return false };
         let before = deaths.recorded.len();
-        deaths.seen.retain(|boot| !is_there(*boot));
-        deaths.recorded.retain(|boot| !is_there(*boot));
+        deaths.seen.retain(|boot| !is_alive(*boot));
+        deaths.recorded.retain(|boot| !is_alive(*boot));
         deaths.recorded.len() < before
     }
 
     pub(in crate::node) fn clear(&mut self) {
-        self.absolve_all(|_| true);
+        self.retract_crashes(|_| true);
     }
 
     /// Returns the number of crashes attributed to this spec version.
@@ -97,13 +97,15 @@ impl Strikes {
 
     /// Returns whether this spec version has enough crashes to be quarantined.
     pub(in crate::node) fn are_too_many(&self, version: Version) -> bool {
-        self.against(version) >= MOST
+        self.against(version) >= QUARANTINE_THRESHOLD
     }
 
     /// Returns the number of extra delays before the next retry. The real culprit accumulates more
     /// crashes, so innocent children that started with it are retried first.
     pub(in crate::node) fn turn(&self, version: Version) -> u32 {
-        u32::try_from(self.against(version).saturating_sub(MOST)).unwrap_or(LONGER).min(LONGER)
+        u32::try_from(self.against(version).saturating_sub(QUARANTINE_THRESHOLD))
+            .unwrap_or(MAX_EXTRA_DELAYS)
+            .min(MAX_EXTRA_DELAYS)
     }
 
     pub(in crate::node) fn is_recorded(&self) -> bool {

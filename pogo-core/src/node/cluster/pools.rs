@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{members::Members, only::Allowed};
+use super::{allow_list::Allowed, members::Members};
 use crate::{
     id::{BootId, Kind, MemberName},
     placement::{Candidate, ChildKey, Keys, Lanes, MemberKey, RoughScore, precedes, score},
@@ -35,14 +35,14 @@ impl PoolId {
 #[derive(Debug, Clone, Default)]
 pub(in crate::node) struct Pools {
     all: Vec<Pool>,
-    index: BTreeMap<Demand, PoolId>,
+    index: BTreeMap<Requirements, PoolId>,
     /// The union of all allow-lists seen. No other argument value can affect eligibility (R28).
     allowed: Allowed,
     lanes: Lanes,
 }
 
 /// A child's placement requirements: kind, labels and allow-listed argument values.
-type Demand = (Kind, Labels, Vec<Option<String>>);
+type Requirements = (Kind, Labels, Vec<Option<String>>);
 
 #[derive(Debug, Clone)]
 struct Pool {
@@ -103,8 +103,8 @@ impl Pools {
     /// Returns the pool for `spec`, creating it if needed.
     pub(super) fn intern(&mut self, spec: &ChildSpec, members: &Members) -> PoolId {
         let class = self.allowed.class(spec);
-        let demand = (spec.kind.clone(), spec.placement.require.clone(), class);
-        if let Some(id) = self.index.get(&demand) {
+        let requirements = (spec.kind.clone(), spec.placement.require.clone(), class);
+        if let Some(id) = self.index.get(&requirements) {
             return *id;
         }
         let id = PoolId::at(self.all.len());
@@ -116,7 +116,7 @@ impl Pools {
             }
         }
         self.all.push(pool);
-        self.index.insert(demand, id);
+        self.index.insert(requirements, id);
         id
     }
 
@@ -128,8 +128,8 @@ impl Pools {
     }
 
     /// Updates every pool after a member changed, and returns how its eligibility changed.
-    pub(super) fn update(&mut self, boot: BootId, members: &Members) -> Shift {
-        let mut shift = Shift::default();
+    pub(super) fn update(&mut self, boot: BootId, members: &Members) -> EligibilityChange {
+        let mut shift = EligibilityChange::default();
         for pool in &mut self.all {
             let now = eligible(&pool.example, members, boot);
             if pool.eligible.get(&boot) == now.as_ref() {
@@ -160,7 +160,7 @@ impl Pools {
     }
 
     /// Returns a pool member's shared boot id and its placement score for the child.
-    pub(super) fn seat(
+    pub(super) fn owner_and_score(
         &self,
         pool: PoolId,
         child: ChildKey,
@@ -216,7 +216,7 @@ impl Pools {
 
 /// The change in one member's eligibility across all pools.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Shift {
+pub(super) struct EligibilityChange {
     pub(super) lost: bool,
     /// If the member joined a pool: its key, and an upper bound on the ratio of its weight to any
     /// other.

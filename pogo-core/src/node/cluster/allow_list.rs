@@ -13,10 +13,10 @@ use crate::{
 };
 
 /// Length of an encoded hash, in hex digits.
-const HASH_LETTERS: usize = 12;
+const HASH_DIGITS: usize = 12;
 
 /// Maximum number of encoded entries per kind, which keeps member metadata below about 4 KiB.
-const TEXTS: usize = 64;
+const MAX_ENTRIES: usize = 64;
 
 /// An allow-list on one argument. The member runs a child only if that field of its JSON arguments
 /// is one of the listed strings.
@@ -42,8 +42,8 @@ impl Only {
         let head = format!("{kind} {}=", self.field);
         let hashes: BTreeSet<_> = self.values.iter().map(|value| hash(value)).collect();
         let hashes: Vec<_> = hashes.into_iter().collect();
-        let each = Kind::MAX_BYTES.saturating_sub(head.len()) / HASH_LETTERS;
-        if each == 0 || hashes.len().div_ceil(each) > TEXTS {
+        let each = Kind::MAX_BYTES.saturating_sub(head.len()) / HASH_DIGITS;
+        if each == 0 || hashes.len().div_ceil(each) > MAX_ENTRIES {
             return Vec::new();
         }
         let mut texts: Vec<_> =
@@ -71,9 +71,9 @@ impl Allowed {
     pub(super) fn of(kinds: &BTreeSet<Kind>) -> Self {
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
         for text in kinds {
-            let Some((kind, told)) = read(text, kinds) else { continue };
-            let hashes = all.entry((kind.clone(), told.field.to_owned())).or_default();
-            hashes.extend(told.hashes().map(str::to_owned));
+            let Some((kind, entry)) = read(text, kinds) else { continue };
+            let hashes = all.entry((kind.clone(), entry.field.to_owned())).or_default();
+            hashes.extend(entry.hashes().map(str::to_owned));
         }
         Self(all)
     }
@@ -95,7 +95,7 @@ impl Allowed {
 
     /// Merges `other` into these lists and returns the kinds that changed.
     pub(super) fn extend(&mut self, other: &Self) -> BTreeSet<Kind> {
-        let mut news = BTreeSet::new();
+        let mut changed = BTreeSet::new();
         for ((kind, field), hashes) in &other.0 {
             let key = (kind.clone(), field.clone());
             let is_new = !self.0.contains_key(&key);
@@ -103,10 +103,10 @@ impl Allowed {
             let before = known.len();
             known.extend(hashes.iter().cloned());
             if is_new || known.len() > before {
-                news.insert(kind.clone());
+                changed.insert(kind.clone());
             }
         }
-        news
+        changed
     }
 
     /// Returns the key by which children of one kind are grouped into pools. It has the hashed
@@ -144,32 +144,32 @@ fn url_in(text: &Kind) -> Option<&str> {
 
 /// Parses `text` as an allow-list entry for one of `kinds`. Returns `None` for an ordinary kind
 /// name.
-fn read<'a>(text: &'a Kind, kinds: &'a BTreeSet<Kind>) -> Option<(&'a Kind, Told<'a>)> {
-    let told = parse(text.as_str())?;
-    kinds.get(told.kind).map(|kind| (kind, told))
+fn read<'a>(text: &'a Kind, kinds: &'a BTreeSet<Kind>) -> Option<(&'a Kind, Entry<'a>)> {
+    let entry = parse(text.as_str())?;
+    kinds.get(entry.kind).map(|kind| (kind, entry))
 }
 
 /// A parsed allow-list entry.
 #[derive(Debug, Clone, Copy)]
-struct Told<'a> {
+struct Entry<'a> {
     kind: &'a str,
     field: &'a str,
     hashes: &'a str,
 }
 
-impl<'a> Told<'a> {
+impl<'a> Entry<'a> {
     fn hashes(self) -> impl Iterator<Item = &'a str> {
-        let starts = (0..self.hashes.len()).step_by(HASH_LETTERS);
-        starts.filter_map(move |at| self.hashes.get(at..at + HASH_LETTERS))
+        let starts = (0..self.hashes.len()).step_by(HASH_DIGITS);
+        starts.filter_map(move |at| self.hashes.get(at..at + HASH_DIGITS))
     }
 }
 
-fn parse(text: &str) -> Option<Told<'_>> {
+fn parse(text: &str) -> Option<Entry<'_>> {
     let (head, hashes) = text.rsplit_once('=')?;
     let (kind, field) = head.rsplit_once(' ')?;
     let is_hash = |letter: u8| matches!(letter, b'0'..=b'9' | b'a'..=b'f');
-    let fits = hashes.len() % HASH_LETTERS == 0 && hashes.bytes().all(is_hash);
-    (fits && !field.is_empty()).then_some(Told { kind, field, hashes })
+    let fits = hashes.len() % HASH_DIGITS == 0 && hashes.bytes().all(is_hash);
+    (fits && !field.is_empty()).then_some(Entry { kind, field, hashes })
 }
 
 /// Returns a 48-bit hash in hex. One in 500 million lists of 1,000 values has a collision, and the
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_member_answers_is_told_among_its_kinds_and_is_none() {
+    fn http_url_is_encoded_but_not_listed_as_a_kind() {
         let text = http_text("http://127.0.0.1:7900").unwrap();
         let kinds = BTreeSet::from([text, kind("idle"), kind("@home")]);
         assert_eq!(http_url(&kinds).as_deref(), Some("http://127.0.0.1:7900"));
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn values_survive_their_texts_however_many_there_are() {
+    fn allow_lists_round_trip() {
         for count in [0, 1, 4, 5, 256] {
             let kinds = offers(&Only::new("program", (0..count).map(|n| format!("/bin/{n}"))));
             assert_eq!(names(&kinds), [kind("command"), kind("idle")].into());
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_told_is_left_out_and_allows_all() {
+    fn unencodable_list_is_omitted_and_allows_everything() {
         let many = Only::new("program", (0..257).map(|n| n.to_string()));
         assert!(many.to_kinds(&kind("command")).is_empty());
         let long = kind(&"k".repeat(64));
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn kind_that_looks_like_such_a_text_is_one_where_it_stands_alone() {
+    fn entry_without_its_kind_is_an_ordinary_kind() {
         let text = Only::new("a", ["b".to_owned()]).to_kinds(&kind("k")).pop().unwrap();
         assert_eq!(names(&[text.clone()].into()), [text].into());
     }

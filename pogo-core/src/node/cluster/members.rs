@@ -7,11 +7,11 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::only::{Allowed, http_url, names};
+use super::allow_list::{Allowed, http_url, names};
 use crate::{
     id::{BootId, ChildId, MemberId, MemberName},
     membership::{MemberInfo, MemberStatus},
-    mutant::planted,
+    mutant::is_mutated,
     node::{Exclusion, MemberView, PendingReason, wire::ViewRecord},
     spec::ChildSpec,
     time::Timestamp,
@@ -212,7 +212,7 @@ impl Members {
     /// Inserts or updates a member, keeping the records that it has published.
     pub(super) fn upsert(&mut self, info: MemberInfo) -> ViewChange {
         let boot = info.id.boot;
-        let before = self.by_boot.get(&boot).map(Self::standing);
+        let before = self.by_boot.get(&boot).map(Self::placement_inputs);
         match self.by_boot.get_mut(&boot) {
             Some(member) => {
                 if member.info.metadata.kinds != info.metadata.kinds {
@@ -230,7 +230,7 @@ impl Members {
 
     /// Stores the membership view that a member published.
     pub(super) fn set_view(&mut self, boot: BootId, view: Option<ViewRecord>) -> ViewChange {
-        let before = self.by_boot.get(&boot).map(Self::standing);
+        let before = self.by_boot.get(&boot).map(Self::placement_inputs);
         if let Some(member) = self.by_boot.get_mut(&boot) {
             member.view = view;
         }
@@ -255,13 +255,13 @@ impl Members {
 
     /// Returns the properties that affect placement: whether the member is active, whether it may
     /// own children, and its metadata.
-    fn standing(member: &Member) -> (bool, bool, MemberInfo) {
+    fn placement_inputs(member: &Member) -> (bool, bool, MemberInfo) {
         (member.info.status == MemberStatus::Active, member.is_candidate(), member.info.clone())
     }
 
     fn change(&self, before: Option<(bool, bool, MemberInfo)>, boot: BootId) -> ViewChange {
         let Some(member) = self.by_boot.get(&boot) else { return ViewChange::None };
-        let after = Self::standing(member);
+        let after = Self::placement_inputs(member);
         let (was_active, was_candidate, old) = match before {
             None if after.0 => return ViewChange::Addition,
             None => return ViewChange::None,
@@ -324,7 +324,7 @@ impl Members {
         view_settle: Duration,
     ) -> Timestamp {
         let until = now + view_settle;
-        let until = if planted("additions settle at once") { now } else { until };
+        let until = if is_mutated("additions settle at once") { now } else { until };
         self.settling_until = Some(until);
         self.agreed = false;
         until

@@ -17,7 +17,7 @@ use crate::{
 
 /// A report received from another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::node) struct Seen {
+pub(in crate::node) struct RemoteReport {
     pub(in crate::node) by: BootId,
     pub(in crate::node) report: Report,
     /// When this member first saw the report in its current phase.
@@ -27,7 +27,7 @@ pub(in crate::node) struct Seen {
     pub(super) saw_ready: bool,
 }
 
-impl Seen {
+impl RemoteReport {
     /// Returns whether the report describes a live instance rather than a release or completion.
     pub(in crate::node) const fn is_holder(&self) -> bool {
         !matches!(self.report.phase, ReportPhase::Released { .. } | ReportPhase::Done)
@@ -50,35 +50,35 @@ impl Seen {
 
 /// The compact form of the owner's report.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Usual {
+pub(super) enum CompactReport {
     Starting,
     Running { saw_ready: bool },
 }
 
 impl Child {
     /// Iterates over other members' reports, ordered by boot id.
-    pub(in crate::node) fn reports(&self) -> impl Iterator<Item = Cow<'_, Seen>> {
+    pub(in crate::node) fn reports(&self) -> impl Iterator<Item = Cow<'_, RemoteReport>> {
         let others = self.detail().reports.iter().map(Cow::Borrowed);
-        self.usual_report().map(Cow::Owned).into_iter().chain(others)
+        self.compact_report().map(Cow::Owned).into_iter().chain(others)
     }
 
-    pub(in crate::node) fn report_by(&self, boot: BootId) -> Option<Cow<'_, Seen>> {
+    pub(in crate::node) fn report_by(&self, boot: BootId) -> Option<Cow<'_, RemoteReport>> {
         self.reports().find(|seen| seen.by == boot)
     }
 
     /// Iterates over the other members that report this child.
     pub(super) fn reporters(&self) -> impl Iterator<Item = BootId> {
         let others = self.detail().reports.iter().map(|seen| seen.by);
-        self.usual.and_then(|_| self.owner()).into_iter().chain(others)
+        self.compact.and_then(|_| self.owner()).into_iter().chain(others)
     }
 
     pub(in crate::node) fn is_reported(&self) -> bool {
-        self.usual.is_some() || !self.detail().reports.is_empty()
+        self.compact.is_some() || !self.detail().reports.is_empty()
     }
 
     /// Returns whether another member reports an instance.
     pub(in crate::node) fn is_held_elsewhere(&self) -> bool {
-        self.usual.is_some() || self.detail().reports.iter().any(Seen::is_holder)
+        self.compact.is_some() || self.detail().reports.iter().any(RemoteReport::is_holder)
     }
 
     /// Iterates over the reports that release this child to a successor.
@@ -88,47 +88,51 @@ impl Child {
     }
 
     /// Returns the child's status if its only report is in compact form.
-    pub(in crate::node) fn usual_status(&self) -> Option<Status> {
-        self.usual.map(|usual| match usual {
-            Usual::Starting => Status::Starting,
-            Usual::Running { .. } => Status::Running,
+    pub(in crate::node) fn compact_status(&self) -> Option<Status> {
+        self.compact.map(|compact| match compact {
+            CompactReport::Starting => Status::Starting,
+            CompactReport::Running { .. } => Status::Running,
         })
     }
 
     /// Returns the reports that are stored in full.
-    pub(in crate::node) fn unusual_reports(&self) -> &[Seen] {
+    pub(in crate::node) fn full_reports(&self) -> &[RemoteReport] {
         &self.detail().reports
     }
 
-    fn usual_report(&self) -> Option<Seen> {
-        self.written_out(self.usual?, self.since)
+    fn compact_report(&self) -> Option<RemoteReport> {
+        self.expand(self.compact?, self.since)
     }
 
-    fn written_out(&self, usual: Usual, since: Timestamp) -> Option<Seen> {
-        let (phase, saw_ready) = match usual {
-            Usual::Starting => (ReportPhase::Starting, false),
-            Usual::Running { saw_ready } => (ReportPhase::Running, saw_ready),
+    fn expand(&self, compact: CompactReport, since: Timestamp) -> Option<RemoteReport> {
+        let (phase, saw_ready) = match compact {
+            CompactReport::Starting => (ReportPhase::Starting, false),
+            CompactReport::Running { saw_ready } => (ReportPhase::Running, saw_ready),
         };
         let version = self.desired()?.version;
         let (restarts, failures, token, endpoint, more) = (0, 0, None, None, None);
         let report = Report { version, phase, restarts, failures, token, endpoint, more };
-        Some(Seen { by: self.owner()?, report, since, saw_ready })
+        Some(RemoteReport { by: self.owner()?, report, since, saw_ready })
     }
 
     /// Stores `seen` in compact form if that loses nothing. Returns whether it did.
-    fn fold(&mut self, seen: &Seen) -> bool {
+    fn fold(&mut self, seen: &RemoteReport) -> bool {
         let saw_ready = seen.saw_ready;
-        let usual = if seen.is_running() { Usual::Running { saw_ready } } else { Usual::Starting };
-        let is_usual = self.written_out(usual, seen.since).as_ref() == Some(seen);
-        if is_usual {
-            (self.usual, self.since) = (Some(usual), seen.since);
+        let compact = if seen.is_running() {
+            CompactReport::Running { saw_ready }
+        } else {
+            CompactReport::Starting
+        };
+        let is_compact = self.expand(compact, seen.since).as_ref() == Some(seen);
+        if is_compact {
+            (self.compact, self.since) = (Some(compact), seen.since);
         }
-        is_usual
+        is_compact
     }
 
     /// Compacts the list of reports if it has a single entry that qualifies.
     fn fold_list(&mut self) {
-        let is_alone = |list: &&mut Vec<Seen>| list.len() == 1;
+        let is_alone = |list: &&mut Vec<RemoteReport>| list.len() == 1;
         let list = self.detail_if_any().map(|it| &mut it.reports).filter(is_alone);
         if let Some(list) = list.map(std::mem::take)
             && !list.first().is_some_and(|seen| self.fold(seen))
@@ -139,41 +143,44 @@ impl Child {
 
     /// Changes the owner or spec without altering the compact report, which is derived from both.
     pub(super) fn keeping_reports(&mut self, change: impl FnOnce(&mut Self)) {
-        let usual = self.usual_report();
-        self.usual = None;
+        let compact = self.compact_report();
+        self.compact = None;
         change(self);
-        match usual {
+        match compact {
             Some(seen) => self.add_report(seen),
             None => self.fold_list(),
         }
     }
 
     /// Adds a report. The child must not already have one from that member.
-    fn add_report(&mut self, seen: Seen) {
+    fn add_report(&mut self, seen: RemoteReport) {
         if !self.is_reported() && self.fold(&seen) {
             return;
         }
-        let usual = self.usual_report();
-        self.usual = None;
+        let compact = self.compact_report();
+        self.compact = None;
         let list = &mut self.detail_mut().reports;
-        list.reserve_exact(1 + usize::from(usual.is_some()));
-        list.extend(usual.into_iter().chain([seen]));
+        list.reserve_exact(1 + usize::from(compact.is_some()));
+        list.extend(compact.into_iter().chain([seen]));
         list.sort_unstable_by_key(|seen| seen.by);
     }
 
-    fn take_report(&mut self, by: BootId) -> Option<Seen> {
-        if self.usual.is_some() {
-            return self.usual_report().filter(|seen| seen.by == by).inspect(|_| self.usual = None);
+    fn take_report(&mut self, by: BootId) -> Option<RemoteReport> {
+        if self.compact.is_some() {
+            return self
+                .compact_report()
+                .filter(|seen| seen.by == by)
+                .inspect(|_| self.compact = None);
         }
         let list = &mut self.detail_if_any()?.reports;
         Some(list.remove(list.iter().position(|seen| seen.by == by)?))
     }
 
     /// Records that a member withdrew its report without crashing, and so may have stored state.
-    pub(super) fn note_put_down(&mut self, by: BootId) {
+    pub(super) fn note_report_withdrawn(&mut self, by: BootId) {
         // Another spec version may have been terminated, which deletes its state.
         let wanted = self.wanted().map(|(_, version)| version);
-        let held_it = |seen: Cow<'_, Seen>| {
+        let held_it = |seen: Cow<'_, RemoteReport>| {
             let is_unheard = |to| self.report_by(to).is_none();
             (seen.is_holder() || seen.report.released_to().is_some_and(is_unheard))
                 && Some(seen.report.version) == wanted
@@ -213,7 +220,7 @@ impl Child {
             }
             (now, was.phase == ReportPhase::Starting && report.phase == ReportPhase::Running)
         });
-        self.add_report(Seen { by, report, since, saw_ready });
+        self.add_report(RemoteReport { by, report, since, saw_ready });
     }
 }
 
@@ -225,7 +232,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        node::picture::Desired,
+        node::cluster::Desired,
         record::{Record, Stage, Stamp, Version},
     };
 
@@ -241,10 +248,10 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn reports_are_those_of_a_plain_list_and_the_usual_one_takes_no_room(
+        fn compact_reports_match_a_plain_list_without_allocating(
             steps in vec((0..4, 0..2_u32, option::weighted(0.7, (0..3_u32, 0..2_u32, 0..4_u32))), 0..40),
         ) {
-            let (mut child, mut plain) = (Child::default(), BTreeMap::<BootId, Seen>::new());
+            let (mut child, mut plain) = (Child::default(), BTreeMap::<BootId, RemoteReport>::new());
             for (now, (what, number, said)) in (0..).map(Timestamp::from_nanos).zip(steps) {
                 let by = BootId::from_random(number.into());
                 match (what, said) {
@@ -260,7 +267,7 @@ mod tests {
                     (_, Some((phase, number, restarts))) => {
                         let report = report(phase, number, restarts / 3);
                         child.set_report(by, Some(report.clone()), now);
-                        let new = Seen { by, report: report.clone(), since: now, saw_ready: false };
+                        let new = RemoteReport { by, report: report.clone(), since: now, saw_ready: false };
                         let seen = plain.entry(by).or_insert(new);
                         if (&seen.report.phase, seen.report.version) != (&report.phase, report.version) {
                             seen.since = now;
@@ -271,14 +278,14 @@ mod tests {
                 }
                 assert!(child.reports().eq(plain.values().map(Cow::Borrowed)));
                 assert!(child.reporters().eq(plain.keys().copied()));
-                let is_usual = |seen: &Seen| {
+                let is_compact = |seen: &RemoteReport| {
                     (Some(seen.by), Some(seen.report.version)) == (child.owner(), child.desired().map(|it| it.version))
                         && seen.report.restarts == 0
                         && !seen.is_ending()
                 };
-                let takes_no_room = plain.len() <= 1 && plain.values().all(is_usual);
-                let status = |it: &Seen| if it.is_running() { Status::Running } else { Status::Starting };
-                assert_eq!(child.usual_status(), plain.values().next().filter(|_| takes_no_room).map(status));
+                let takes_no_room = plain.len() <= 1 && plain.values().all(is_compact);
+                let status = |it: &RemoteReport| if it.is_running() { Status::Running } else { Status::Starting };
+                assert_eq!(child.compact_status(), plain.values().next().filter(|_| takes_no_room).map(status));
                 child.tidy();
                 assert_eq!(child.detail_if_any().is_none(), takes_no_room);
             }
