@@ -40,6 +40,8 @@ struct Writer {
     started: Timestamp,
     ended: Option<Timestamp>,
     is_superseded: bool,
+    /// The latest checkpoint that the instance wrote or that its inherited state derives from.
+    checkpoint: Option<u64>,
     /// When each state was written, by number.
     states: BTreeMap<u64, Timestamp>,
     acked: Vec<(u64, AckedWrite)>,
@@ -65,16 +67,35 @@ struct History {
     may_complete: bool,
 }
 
+impl History {
+    /// Returns the instance that wrote `state`.
+    fn source_of(&self, state: Option<u64>) -> Option<&Writer> {
+        let state = state?;
+        self.writers.iter().find(|it| it.states.contains_key(&state))
+    }
+
+    /// Returns whether a duplicate of `writer` handed over state without ever having a checkpoint.
+    /// If that history survives, its state is consumed and nothing remains to inherit.
+    fn has_rival_handover(&self, writer: &Writer) -> bool {
+        let rivals =
+            self.writers.iter().filter(|it| it.boot != writer.boot && it.checkpoint.is_none());
+        !writer.is_exclusive
+            && rivals.flat_map(|it| it.states.values()).any(|at| *at > writer.decided)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Checkpoints {
     knowledge: Knowledge,
     backend: BackendKind,
     histories: BTreeMap<ChildId, History>,
+    /// When the backend last lost data. An earlier write may be acknowledged after that.
+    last_loss: Timestamp,
 }
 
 impl Checkpoints {
     pub(super) const fn new(knowledge: Knowledge, backend: BackendKind) -> Self {
-        Self { knowledge, backend, histories: BTreeMap::new() }
+        Self { knowledge, backend, histories: BTreeMap::new(), last_loss: Timestamp::ZERO }
     }
 
     /// Returns whether `reader` must find `write` if it looks `at` that time.
@@ -104,10 +125,12 @@ impl Checkpoints {
     ) -> Result<(), Violation> {
         let Some(history) = self.histories.get(&started.child) else { return Ok(()) };
         let Started { host, boot, inherited, .. } = started;
-        let source = inherited
-            .and_then(|state| history.writers.iter().find(|it| it.states.contains_key(&state)));
+        let source = history.source_of(*inherited);
         let decided = now.earlier_by(started.decided);
-        for writer in history.writers.iter().rev() {
+        for writer in history.writers.iter().rev().filter(|it| !it.acked.is_empty()) {
+            if self.backend != BackendKind::Store && history.has_rival_handover(writer) {
+                continue;
+            }
             let is_newer = |state: u64| {
                 source.is_none_or(|source| {
                     source.precedes(writer)
@@ -152,7 +175,7 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Records an acknowledgement, unless a stop or completion may still delete the checkpoint.
+    /// Records an acknowledgement, unless a stop, completion or data loss may delete the checkpoint.
     fn record_ack(&mut self, now: Timestamp, checkpoint: &Checkpoint, picture: &Picture) {
         let Checkpoint { child, boot, run, state } = checkpoint;
         let Some(history) = self.histories.get_mut(child) else { return };
@@ -168,7 +191,8 @@ impl Checkpoints {
                     self.knowledge.must_know(it.boot, (by, applied), writer.decided, picture)
                 })
         };
-        if !history.may_complete && history.stops.iter().all(is_over) {
+        let is_stored = writer.states.get(state).is_some_and(|at| *at > self.last_loss);
+        if is_stored && !history.may_complete && history.stops.iter().all(is_over) {
             writer.acked.push((*state, AckedWrite::new(*boot, now, picture)));
         }
     }
@@ -205,7 +229,9 @@ impl Law for Checkpoints {
         match fact {
             Fact::Started(started) => {
                 self.check_start(now, started, picture)?;
-                self.histories.entry(started.child.clone()).or_default().writers.push(Writer {
+                let history = self.histories.entry(started.child.clone()).or_default();
+                let checkpoint = history.source_of(started.inherited).and_then(|it| it.checkpoint);
+                history.writers.push(Writer {
                     host: started.host.clone(),
                     boot: started.boot,
                     run: started.run,
@@ -215,6 +241,7 @@ impl Law for Checkpoints {
                     started: now,
                     ended: None,
                     is_superseded: false,
+                    checkpoint,
                     states: BTreeMap::new(),
                     acked: Vec::new(),
                 });
@@ -251,13 +278,17 @@ impl Law for Checkpoints {
             Observation::CheckpointRequested(Checkpoint { child, boot, run, state }) => {
                 if let Some(writer) = self.writer(child, |it| it.boot == *boot && it.run == *run) {
                     writer.states.insert(*state, now);
+                    writer.checkpoint = Some(*state);
                 }
             }
             Observation::CheckpointAcked(checkpoint) => {
                 self.check_ack(checkpoint, picture)?;
                 self.record_ack(now, checkpoint, picture);
             }
-            Observation::WritesLost => self.writers().for_each(|it| it.acked.clear()),
+            Observation::WritesLost => {
+                self.last_loss = now;
+                self.writers().for_each(|it| it.acked.clear());
+            }
             _ => {}
         }
         Ok(())

@@ -1495,3 +1495,15 @@ fn store_view_settling_uses_local_clock() {
 fn shorter_delays_do_not_extend_the_wait_for_a_long_one() {
     holds("store-delay-shrinks-in-steps.plan");
 }
+
+/// The store loses a checkpoint while its acknowledgement is in flight (S22).
+#[test]
+fn store_checkpoint_acknowledged_after_data_loss() {
+    holds("store-checkpoint-acknowledged-after-data-loss.plan");
+}
+
+/// Of two diverged duplicates, the history that has only a handover survives (S22, R9).
+#[test]
+fn duplicate_without_checkpoints_may_survive() {
+    holds("duplicate-without-checkpoints-may-survive.plan");
+}
