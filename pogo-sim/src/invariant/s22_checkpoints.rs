@@ -18,7 +18,7 @@ use pogo_core::{
 
 use super::{
     Law, Violation,
-    knowledge::{AckedWrite, Knowledge},
+    knowledge::{AckedWrite, Knowledge, sees},
 };
 use crate::{
     fact::{Fact, Started},
@@ -38,7 +38,7 @@ struct Writer {
     /// When its member decided to run the child.
     decided: Timestamp,
     started: Timestamp,
-    ended: Option<Timestamp>,
+    inherited: Option<u64>,
     is_superseded: bool,
     /// The latest checkpoint that the instance wrote or that its inherited state derives from.
     checkpoint: Option<u64>,
@@ -50,9 +50,7 @@ struct Writer {
 impl Writer {
     /// Returns whether all states of this instance are older than those of `other`.
     fn precedes(&self, other: &Self) -> bool {
-        let is_replaced = self.is_exclusive
-            || self.is_superseded
-            || self.ended.is_some_and(|at| at <= other.started);
+        let is_replaced = self.is_exclusive || self.is_superseded;
         self.started < other.started && is_replaced && !other.is_superseded
     }
 }
@@ -72,6 +70,14 @@ impl History {
     fn source_of(&self, state: Option<u64>) -> Option<&Writer> {
         let state = state?;
         self.writers.iter().find(|it| it.states.contains_key(&state))
+    }
+
+    /// Returns whether `writer` continues from `state` of `source` or from a later state of it.
+    fn derives_from(&self, writer: &Writer, source: &Writer, state: Option<u64>) -> bool {
+        let ancestors = std::iter::successors(Some(writer), |it| self.source_of(it.inherited));
+        ancestors
+            .filter_map(|it| it.inherited)
+            .any(|it| source.states.contains_key(&it) && state <= Some(it))
     }
 
     /// Returns whether a duplicate of `writer` handed over state without ever having a checkpoint.
@@ -134,12 +140,22 @@ impl Checkpoints {
             let is_newer = |state: u64| {
                 source.is_none_or(|source| {
                     source.precedes(writer)
+                        || history.derives_from(writer, source, *inherited)
                         || ((source.boot, source.run) == (writer.boot, writer.run)
                             && *inherited < Some(state))
                 })
             };
             // A member reads the state when it decides to run the child, not on each restart.
-            let read = if writer.boot == *boot { now } else { decided };
+            let read = if writer.boot == *boot {
+                now
+            } else if picture.of(&started.child).iter().any(|it| it.boot == writer.boot)
+                && !sees(*boot, writer.boot, picture)
+            {
+                // The starter does not know of this duplicate, and learns of its checkpoints by event.
+                decided.earlier_by(self.knowledge.delivery(*boot, now, picture))
+            } else {
+                decided
+            };
             let mut newer = writer.acked.iter().rev().filter(|(state, _)| is_newer(*state));
             if let Some((state, write)) =
                 newer.find(|(_, it)| self.is_visible(*boot, it, read, picture))
@@ -213,10 +229,6 @@ impl Checkpoints {
     fn writer(&mut self, child: &ChildId, is_it: impl Fn(&Writer) -> bool) -> Option<&mut Writer> {
         self.histories.get_mut(child)?.writers.iter_mut().rfind(|it| is_it(it))
     }
-
-    fn writers(&mut self) -> impl Iterator<Item = &mut Writer> {
-        self.histories.values_mut().flat_map(|it| &mut it.writers)
-    }
 }
 
 impl Law for Checkpoints {
@@ -239,7 +251,7 @@ impl Law for Checkpoints {
                     is_start_first: started.plan.start_first,
                     decided: now.earlier_by(started.decided),
                     started: now,
-                    ended: None,
+                    inherited: started.inherited,
                     is_superseded: false,
                     checkpoint,
                     states: BTreeMap::new(),
@@ -253,15 +265,10 @@ impl Law for Checkpoints {
             }
             Fact::Exited { host, child, run, exported, .. } => {
                 if let Some(writer) = self.writer(child, |it| it.host == *host && it.run == *run) {
-                    writer.ended = Some(now);
                     writer.states.extend(exported.map(|state| (state, now)));
                 }
             }
-            Fact::Crashed { host, .. } | Fact::Stopped { host } => {
-                for writer in self.writers().filter(|it| it.host == *host) {
-                    writer.ended.get_or_insert(now);
-                }
-            }
+
             Fact::Asked { .. } | Fact::Replied { .. } => self.record_requests(now, fact, picture),
             _ => {}
         }
@@ -287,7 +294,9 @@ impl Law for Checkpoints {
             }
             Observation::WritesLost => {
                 self.last_loss = now;
-                self.writers().for_each(|it| it.acked.clear());
+                for writer in self.histories.values_mut().flat_map(|it| &mut it.writers) {
+                    writer.acked.clear();
+                }
             }
             _ => {}
         }
@@ -357,6 +366,27 @@ mod tests {
             world.crashes("a");
             assert_eq!(start(&mut world, "b", Some(2)).is_ok(), is_hidden);
         }
+    }
+
+    #[test]
+    fn available_child_may_inherit_from_a_duplicate_but_not_from_an_ancestor() {
+        let mut world =
+            World::of(Checkpoints::new(knowledge(1, 5), BackendKind::Gossip), &["a", "b", "c"]);
+        let start = |host, state| {
+            Fact::Started(Started {
+                inherited: Some(state),
+                ..World::<Checkpoints>::start_of(host, 1)
+            })
+        };
+        world.at(10);
+        world.starts("a", 1).unwrap();
+        keep(&mut world, "a", 1).unwrap();
+        world.see(&start("b", 1)).unwrap();
+        keep(&mut world, "b", 2).unwrap();
+        world.at(20);
+        assert!(world.see(&start("c", 1)).is_err());
+        keep(&mut world, "a", 3).unwrap();
+        world.see(&start("c", 3)).unwrap();
     }
 
     #[test]

@@ -154,10 +154,11 @@ impl World {
         let id = RequestId::new(self.clients.asked);
         let (children, wanted) = match &ask.action {
             // A restart rewrites the current spec with a new version.
-            Action::Restart(child) => match self.oracle.restarted(child) {
-                Some(plan) => (std::slice::from_ref(child), Some(plan)),
-                None => (&[][..], None),
-            },
+            // A concurrent start may create the child first, so the restart is always recorded.
+            Action::Restart(child) => (
+                std::slice::from_ref(child),
+                Some(self.oracle.restarted(child).unwrap_or_default()),
+            ),
             other => other.changes(),
         };
         let now = self.now;

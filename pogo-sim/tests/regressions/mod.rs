@@ -1507,3 +1507,22 @@ fn store_checkpoint_acknowledged_after_data_loss() {
 fn duplicate_without_checkpoints_may_survive() {
     holds("duplicate-without-checkpoints-may-survive.plan");
 }
+
+/// A restart waits for the store, and applies to a child that was started meanwhile (S6).
+#[test]
+fn store_restart_is_requested_before_its_start() {
+    holds("store-restart-is-requested-before-its-start.plan");
+}
+
+/// Two duplicates restart and checkpoint in turns during a partition. Either history may survive
+/// (S22, R9).
+#[test]
+fn gossip_duplicates_checkpoint_in_turns() {
+    holds("gossip-duplicates-checkpoint-in-turns.plan");
+}
+
+/// A duplicate starts before its member has heard of the holder or its first checkpoint (S22, R9).
+#[test]
+fn store_duplicate_starts_before_checkpoint_event() {
+    holds("store-duplicate-starts-before-checkpoint-event.plan");
+}
