@@ -1526,3 +1526,15 @@ fn gossip_duplicates_checkpoint_in_turns() {
 fn store_duplicate_starts_before_checkpoint_event() {
     holds("store-duplicate-starts-before-checkpoint-event.plan");
 }
+
+/// A late response to an earlier instance's read made the next instance start without state (S22).
+#[test]
+fn stale_read_does_not_hide_checkpoint() {
+    holds("stale-read-does-not-hide-checkpoint.plan");
+}
+
+/// A duplicate rewrote the checkpoint that it had inherited, which then replaced a newer one (S22).
+#[test]
+fn gossip_inherited_checkpoint_is_not_rewritten() {
+    holds("gossip-inherited-checkpoint-is-not-rewritten.plan");
+}

@@ -109,6 +109,17 @@ impl Node {
             }
             false
         } else if theirs.absorb_by.is_some() {
+            if theirs.lineage == stored.next()
+                && !local.state.has_written()
+                && !self.session.has_compare_and_set()
+            {
+                // Rewriting the inherited checkpoint would make it outrank newer checkpoints that
+                // its author has written on the other side of a partition.
+                if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
+                    local.state.acknowledge(theirs.lineage);
+                }
+                return;
+            }
             // The final state of a losing duplicate is newer only if a checkpoint preceded it.
             theirs.lineage > stored.next()
         } else {

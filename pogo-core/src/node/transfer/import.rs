@@ -124,9 +124,13 @@ impl Node {
         let stored = &mut child.detail_mut().state;
         stored.observe_lineage(expected.unwrap_or_default());
         // The state may have been consumed or replaced while the read was in flight.
+        let replaced =
+            record.as_ref().map(|it| it.stamp).filter(|it| stored.has_checkpoint_after(*it));
         let record = record.filter(|it| !stored.is_obsolete(it.stamp));
         let Some(local) = child.local_mut() else { return };
-        if local.state.take_read_overtaken() && record.is_none() {
+        let is_stale = matches!(&local.phase, Phase::Preparing(needs) if needs.state)
+            && replaced.is_some_and(|it| local.state.reject_read(it.version));
+        if (local.state.take_read_overtaken() && record.is_none()) || is_stale {
             return self.outbox.get(state_key(id), Lookup::State(id.clone()));
         }
         let found = record

@@ -43,6 +43,8 @@ struct Progress {
     has_written: bool,
     /// Whether a checkpoint has arrived since the last read completed.
     read_overtaken: bool,
+    /// Clock value of the last record that a read returned after it had been replaced.
+    rejected_read: Option<u64>,
     /// The number of the run's latest checkpoint request, until it is answered.
     pending_request: Option<u64>,
     /// The run's latest report, other than [`StateUsage::Merges`].
@@ -149,6 +151,12 @@ impl InstanceState {
     /// Returns `true` once if a checkpoint arrived while a read may have been in flight.
     pub(super) fn take_read_overtaken(&mut self) -> bool {
         self.progress.as_mut().is_some_and(|it| std::mem::take(&mut it.read_overtaken))
+    }
+
+    /// Records that a read returned a replaced record, and returns whether to read again. If the
+    /// same record is returned twice, the backend has lost the newer one.
+    pub(super) fn reject_read(&mut self, version: Version) -> bool {
+        self.progress_mut().rejected_read.replace(version.hlc) != Some(version.hlc)
     }
 
     /// Starts a run at the hybrid clock time `now`. Only the first run sets the logical clock: a

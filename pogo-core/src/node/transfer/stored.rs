@@ -65,6 +65,11 @@ impl StoredState {
         self.stamp().is_some_and(|stamp| stamp.version.author == author)
     }
 
+    /// Returns whether a checkpoint has replaced the record with this stamp.
+    pub(super) fn has_checkpoint_after(&self, stamp: Stamp) -> bool {
+        self.is_checkpoint && self.stamp() > Some(stamp)
+    }
+
     /// Returns whether the record with this stamp has been consumed or replaced.
     pub(super) fn is_obsolete(&self, stamp: Stamp) -> bool {
         self.stamp() > Some(stamp) || (self.stamp() == Some(stamp) && self.usage != Usage::Unused)
