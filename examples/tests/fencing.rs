@@ -108,7 +108,7 @@ fn child_that_writes_without_its_token_is_found_within_ten_seeds() {
 }
 
 #[test]
-fn child_that_gives_its_token_loses_nothing_under_a_thousand_seeds() {
+fn child_that_gives_its_token_loses_nothing() {
     for seed in 0..by_tier(100, 1000) {
         assert_eq!(losses(seed, true).expect("no invariant is violated"), 0, "seed {seed}");
     }
