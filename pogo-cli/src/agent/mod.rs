@@ -216,7 +216,7 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
     let logger = tokio::spawn(event_log::follow(supervisor.events()));
     drop(tokio::spawn(otlp::export(supervisor.clone(), metrics.clone())));
     interface.open(supervisor.over());
-    let agent = RunningAgent { supervisor, shutdown, address, hangups };
+    let agent = RunningAgent { supervisor, shutdown, scheme, address, hangups };
     let departure = finish(agent.run(args, settings, interface).await?);
     if departure != Departure::Cut {
         server.stop().await;
@@ -230,6 +230,7 @@ async fn live(args: AgentArgs) -> Result<Departure, AgentError> {
 struct RunningAgent {
     supervisor: Supervisor,
     shutdown: ShutdownSignal,
+    scheme: &'static str,
     address: SocketAddr,
     hangups: Hangups,
 }
@@ -242,14 +243,14 @@ impl RunningAgent {
         settings: Settings,
         interface: Interface,
     ) -> Result<End, AgentError> {
-        let Self { supervisor, shutdown, address, hangups } = self;
+        let Self { supervisor, shutdown, scheme, address, hangups } = self;
         let is_volatile = is_volatile(&settings.backend);
         let lifecycle =
             Lifecycle::new(supervisor.clone(), shutdown.clone(), args.drain, is_volatile);
         if let Some(end) = lifecycle.until_ready().await {
             return Ok(end);
         }
-        let ready = ready_line(&args, &settings, &supervisor, address).await?;
+        let ready = ready_line(&args, &settings, &supervisor, scheme, address).await?;
         tokio::select! {
             () = announce(ready) => {}
             () = shutdown.first() => {}
@@ -365,6 +366,7 @@ async fn ready_line(
     args: &AgentArgs,
     settings: &Settings,
     supervisor: &Supervisor,
+    scheme: &str,
     address: SocketAddr,
 ) -> Result<String, AgentError> {
     let members = supervisor.members().await?;
@@ -378,7 +380,7 @@ async fn ready_line(
     } else {
         let reached = ready.address.map(|it| format!(", advertised address {it}"));
         let reached = reached.unwrap_or_default();
-        format!("{name} is ready: backend {}{reached}, HTTP on http://{address}", ready.backend)
+        format!("{name} is ready: backend {}{reached}, HTTP on {scheme}://{address}", ready.backend)
     })
 }
 
