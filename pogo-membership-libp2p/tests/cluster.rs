@@ -8,14 +8,13 @@ use pogo_core::{
     record::Key,
 };
 use pogo_membership_libp2p::{Libp2pConfig, Libp2pMembership, Timing};
+use pogo_test_support::{by_tier, record_latency};
 use tokio::time::Instant;
 
 use super::members::{Member, WITHIN, assert_works, eventually, joining, loopback, pair};
 
 /// Sizes for the large-cluster test: members, children per member, and updates in the burst.
 const MANY: usize = 30;
-const CHILDREN: usize = 1_000;
-const BURST: usize = 10_000;
 
 fn report(key: String, value: &'static [u8]) -> OwnedUpdate {
     OwnedUpdate { key: Key::new(key), value: Some(Bytes::from_static(value)) }
@@ -92,7 +91,7 @@ async fn member_whose_only_seed_is_itself_forms_a_cluster_at_once() {
         .unwrap();
     let began = Instant::now();
     let alone = Member::join(config, "one").await;
-    assert!(began.elapsed() < WITHIN / 2, "it waited for itself");
+    record_latency("joining with itself as the only seed", began.elapsed(), WITHIN / 2);
     assert_eq!(alone.traffic().links, 0);
 }
 
@@ -115,6 +114,7 @@ async fn one_backend_gives_all_its_sessions_one_endpoint_and_refuses_a_port_in_u
 /// Timings are printed but not asserted; the benchmarks cover performance.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thirty_members_see_each_other_all_their_children_and_every_change() {
+    let (children, burst) = by_tier((100, 1_000), (1_000, 10_000));
     let began = Instant::now();
     // Use longer timeouts so that CPU load causes no false failures.
     let config = loopback().timing(Timing::LAN);
@@ -134,7 +134,7 @@ async fn thirty_members_see_each_other_all_their_children_and_every_change() {
     let began = Instant::now();
     for member in &members {
         let name = &member.session.me.name;
-        let reports = (0..CHILDREN).map(|child| report(format!("r/{name}/{child}"), b"running"));
+        let reports = (0..children).map(|child| report(format!("r/{name}/{child}"), b"running"));
         member.session.presence.publish(reports.collect()).await.unwrap();
     }
     let reports = |member: &Member| {
@@ -142,7 +142,7 @@ async fn thirty_members_see_each_other_all_their_children_and_every_change() {
         member.seen.iter().map(batch).sum::<usize>()
     };
     for member in &mut members {
-        let all = (MANY - 1) * CHILDREN;
+        let all = (MANY - 1) * children;
         eventually("every child", || {
             member.sees();
             reports(member) >= all
@@ -150,16 +150,16 @@ async fn thirty_members_see_each_other_all_their_children_and_every_change() {
         .await;
         assert_eq!(reports(member), all, "once each");
     }
-    println!("{CHILDREN} children of each seen by all after {:?}", began.elapsed());
+    println!("{children} children of each seen by all after {:?}", began.elapsed());
 
     let began = Instant::now();
     let (writer, readers) = members.split_first_mut().unwrap();
     let presence = &writer.session.presence;
     let publish = |change| presence.publish(vec![report(format!("r/{change}"), b"")]);
     // Ignore acknowledgement timeouts, because this test checks only delivery.
-    drop(join_all((0..BURST).map(publish)).await);
+    drop(join_all((0..burst).map(publish)).await);
     for reader in readers {
-        let all = (MANY - 1) * CHILDREN + BURST;
+        let all = (MANY - 1) * children + burst;
         eventually("every change", || {
             reader.sees();
             reports(reader) >= all
@@ -167,5 +167,5 @@ async fn thirty_members_see_each_other_all_their_children_and_every_change() {
         .await;
         assert_eq!(reports(reader), all, "once each");
     }
-    println!("{BURST} changes of one seen by all after {:?}", began.elapsed());
+    println!("{burst} changes of one seen by all after {:?}", began.elapsed());
 }
