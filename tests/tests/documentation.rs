@@ -139,7 +139,7 @@ const REEXPORTED: &[&str] = &[
     "membership",
     "memory/backend.rs",
     "memory/config.rs",
-    "memory/switches.rs",
+    "memory/fault_handle.rs",
     "node/event.rs",
     "node/input.rs",
     "node/inspect.rs",

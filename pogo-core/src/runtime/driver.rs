@@ -359,7 +359,7 @@ impl Driver {
             }
             Output::Event(event) => {
                 if let crate::node::Event::HandoverLost { id, reason } = &event {
-                    tracing::warn!(child = %id, %reason, "child state was lost");
+                    tracing::warn!(target: LOG, child = %id, %reason, "child state was lost");
                 }
                 self.router.observe(&event);
                 self.collector.note(now.mono, &event, self.node.inspect());
