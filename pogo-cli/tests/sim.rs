@@ -34,11 +34,11 @@ fn events(output: &Output) -> Vec<Value> {
     text(output).lines().map(parse).collect()
 }
 
-fn in_folder(name: &str, content: &str) -> (tempfile::TempDir, PathBuf) {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join(name);
+fn in_directory(name: &str, content: &str) -> (tempfile::TempDir, PathBuf) {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join(name);
     fs::write(&file, content).unwrap();
-    (folder, file)
+    (directory, file)
 }
 
 fn path(path: &Path) -> &str {
@@ -47,8 +47,8 @@ fn path(path: &Path) -> &str {
 
 #[test]
 fn seeds_take_turns_over_modes_and_backends_and_the_summary_comes_last() {
-    let folder = tempfile::tempdir().unwrap();
-    let save = path(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let save = path(directory.path());
     let args =
         ["--seeds", "0..16", "--nodes", "3", "--children", "4", "--seconds", "5", "--no-shrink"];
     let output = sim(&[&args[..], &["--jobs", "2", "--json", "--save", save]].concat());
@@ -82,7 +82,7 @@ fn scenario_by_name_ends_with_a_table() {
 fn plan_that_was_printed_runs_the_same_and_tells_of_its_child() {
     let printed = sim(&["--scenario", "chaos", "--backend", "hub", "--seeds", "7", "--print"]);
     assert!(printed.status.success() && text(&printed).starts_with("seed 7\n"), "{printed:?}");
-    let (_folder, file) = in_folder("a.plan", &text(&printed));
+    let (_folder, file) = in_directory("a.plan", &text(&printed));
     let one = sim(&["--plan", path(&file), "--json"]);
     let two = sim(&["--plan", path(&file), "--json"]);
     assert_eq!(events(&one), events(&two));
@@ -96,7 +96,7 @@ fn plan_that_was_printed_runs_the_same_and_tells_of_its_child() {
 
 #[test]
 fn plan_that_breaks_a_law_is_told_with_the_command_that_repeats_it() {
-    let (_folder, file) = in_folder("broken.plan", BROKEN);
+    let (_folder, file) = in_directory("broken.plan", BROKEN);
     let output = sim(&["--plan", path(&file)]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let told = text(&output);
@@ -111,8 +111,8 @@ fn plan_that_breaks_a_law_is_told_with_the_command_that_repeats_it() {
 
 #[test]
 fn plan_is_made_smaller_and_saved_where_asked() {
-    let (folder, file) = in_folder("broken.plan", BROKEN);
-    let save = folder.path().join("small plans");
+    let (directory, file) = in_directory("broken.plan", BROKEN);
+    let save = directory.path().join("small plans");
     let output = sim(&["--plan", path(&file), "--shrink", "--save", path(&save), "--json"]);
     assert_eq!(output.status.code(), Some(1), "{output:?}");
     let events = events(&output);
@@ -183,7 +183,7 @@ fn interrupt_ends_it_with_the_summary_so_far() {
 
 #[test]
 fn bad_input_is_refused_with_what_is_wrong() {
-    let (_folder, file) = in_folder("no.plan", "seed 1\n5 fly m0\n");
+    let (_folder, file) = in_directory("no.plan", "seed 1\n5 fly m0\n");
     for (args, words) in [
         (&["--seeds", "5..5"][..], "the range is empty"),
         (&["--seeds", "many"], "A..B (excluding B)"),

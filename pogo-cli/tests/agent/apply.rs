@@ -14,27 +14,27 @@ fn write(dir: &Path, name: &str, text: &str) {
 fn apply_is_idempotent_and_applies_differences() {
     let agent = Agent::alone();
     let dir = tempfile::tempdir().unwrap();
-    let folder = dir.path().to_str().unwrap();
+    let directory = dir.path().to_str().unwrap();
     write(
         dir.path(),
         "a.toml",
         "[[child]]\nid = \"a\"\nkind = \"idle\"\n[[child]]\nid = \"b\"\nkind = \"idle\"\n",
     );
     write(dir.path(), "c.yaml", "id: c\nkind: idle\nargs: {n: 1}\n");
-    let tried = agent.done_json(&["apply", folder, "--dry-run"]);
+    let tried = agent.done_json(&["apply", directory, "--dry-run"]);
     assert_eq!(tried["created"], json!(["a", "b", "c"]));
     assert_eq!(agent.children().len(), 0, "nothing was done");
-    agent.done(&["apply", folder]);
-    let again = agent.done_json(&["apply", folder]);
+    agent.done(&["apply", directory]);
+    let again = agent.done_json(&["apply", directory]);
     assert_eq!((&again["unchanged"], &again["created"]), (&json!(["a", "b", "c"]), &json!([])));
 
     write(dir.path(), "c.yaml", "id: c\nkind: idle\nargs: {n: 2}\n");
     fs::remove_file(dir.path().join("a.toml")).unwrap();
-    let text = agent.done(&["apply", folder, "--prune"]);
+    let text = agent.done(&["apply", directory, "--prune"]);
     assert!(text.contains("c changed") && text.contains("a stopped"), "{text}");
     assert!(text.contains("0 created, 1 changed, 2 stopped, 0 unchanged"), "{text}");
     fs::remove_file(dir.path().join("c.yaml")).unwrap();
-    let output = agent.command(&["apply", folder, "--prune"]);
+    let output = agent.command(&["apply", directory, "--prune"]);
     assert_eq!(output.status.code(), Some(2), "an empty directory prunes nothing: {output:?}");
 }
 

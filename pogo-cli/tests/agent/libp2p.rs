@@ -27,8 +27,8 @@ pub(super) fn address(agent: &Agent) -> &str {
 
 #[test]
 fn allow_list_admits_listed_peers_and_rejects_others() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name: &str| directory.path().join(name);
     let list = format!("{} a\n{} b\n", peer(&file("a.key")), peer(&file("b.key")));
     fs::write(file("allow.txt"), list).unwrap();
     let url = |name: &str, more: &str| {
@@ -50,8 +50,8 @@ fn allow_list_admits_listed_peers_and_rejects_others() {
     let metrics = a.get("/metrics").body;
     assert!(metrics.contains("\npogo_libp2p_links "), "{metrics}");
 
-    let stranger = url("c", &more);
-    let args = ["agent", "--name", "c", "--http", "127.0.0.1:0", "--backend", &stranger];
+    let untrusted = url("c", &more);
+    let args = ["agent", "--name", "c", "--http", "127.0.0.1:0", "--backend", &untrusted];
     let output = pogo(&args).output().unwrap();
     let message = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{message}");
@@ -65,8 +65,8 @@ fn allow_list_admits_listed_peers_and_rejects_others() {
 
 #[test]
 fn cluster_key_is_rejected_as_an_identity_key() {
-    let folder = tempfile::tempdir().unwrap();
-    let key = folder.path().join("pogo.key");
+    let directory = tempfile::tempdir().unwrap();
+    let key = directory.path().join("pogo.key");
     let key = key.to_str().unwrap();
     assert!(pogo(&["keygen", "--out", key]).output().unwrap().status.success());
     let output = pogo(&["peer-id", key]).output().unwrap();

@@ -161,8 +161,8 @@ fn killing_the_shim_restarts_the_whole_program() {
     agent.run_child("p", &json!({"kind": "command", "args": args(dir.path(), &script)}));
     let run = |but: Option<&Path>| {
         wait_for("a run", || {
-            let folders = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
-            folders.filter(|it| it.is_dir()).find(|it| Some(it.as_path()) != but)
+            let directories = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().path());
+            directories.filter(|it| it.is_dir()).find(|it| Some(it.as_path()) != but)
         })
     };
     let first = run(None);

@@ -9,13 +9,13 @@ use super::{
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
 /// Generates a self-signed CA certificate for `name`, as `openssl req -x509` does.
-fn certificate(folder: &Path, name: &str) -> [String; 2] {
+fn certificate(directory: &Path, name: &str) -> [String; 2] {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).unwrap().pem();
     [("cert", certificate), ("key", key.serialize_pem())].map(|(what, pem)| {
-        let file = folder.join(format!("{name}.{what}"));
+        let file = directory.join(format!("{name}.{what}"));
         fs::write(&file, pem).unwrap();
         file.to_str().unwrap().to_owned()
     })

@@ -59,7 +59,7 @@ struct DiskFailure {
 /// Sends record changes to the writer thread and delays acknowledgements until they are durable.
 #[derive(Debug)]
 pub(crate) struct Persister<A = SocketAddr> {
-    folder: PathBuf,
+    directory: PathBuf,
     jobs: blocking::Sender<Job>,
     reports: mpsc::UnboundedReceiver<Report>,
     /// Writer reports received by `ready` and not yet processed.
@@ -90,13 +90,13 @@ impl<A: Address> Persister<A> {
         cluster: &ClusterName,
         stall_timeout: Duration,
     ) -> Result<(Self, SharedStore), DataDirError> {
-        let (folder, records) = DataDir::open(path, cluster)?;
+        let (directory, records) = DataDir::open(path, cluster)?;
         let (reporter, reports) = mpsc::unbounded_channel();
         let (jobs, taken) = blocking::channel();
         let bytes = records.bytes() as u64;
-        let started = folder
+        let started = directory
             .length()
-            .and_then(|length| Writer::new(folder, length, bytes, reporter).start(taken));
+            .and_then(|length| Writer::new(directory, length, bytes, reporter).start(taken));
         started.map_err(|source| DataDirError::System { path: path.to_owned(), source })?;
         Ok((Self::new(path, jobs, reports, stall_timeout), records))
     }
@@ -108,7 +108,7 @@ impl<A: Address> Persister<A> {
         stall_timeout: Duration,
     ) -> Self {
         Self {
-            folder: path.to_owned(),
+            directory: path.to_owned(),
             jobs,
             reports,
             arrived: Vec::new(),
@@ -218,7 +218,7 @@ impl<A: Address> Persister<A> {
                 if self.failure.take().is_some() {
                     tracing::info!(
                         target: LOG,
-                        folder = %self.folder.display(),
+                        directory = %self.directory.display(),
                         "the disk has recovered; records are persisted again"
                     );
                     turn.health = Some(Health::Healthy);
@@ -265,9 +265,9 @@ impl<A: Address> Persister<A> {
             failure.retry_at = retry_at;
             return;
         }
-        let folder = self.folder.display();
-        tracing::warn!(target: LOG, %folder, reason, "cannot persist records; continuing in memory and retrying");
-        let reason = format!("cannot persist records in {folder}: {reason}");
+        let directory = self.directory.display();
+        tracing::warn!(target: LOG, %directory, reason, "cannot persist records; continuing in memory and retrying");
+        let reason = format!("cannot persist records in {directory}: {reason}");
         let health = Health::Degraded { reason };
         turn.health = Some(health.clone());
         self.failure = Some(DiskFailure { health, retry_at });

@@ -469,9 +469,9 @@ async fn bring_back<N: Network>(
     settings: &Settings<N::Config>,
     clock: &SystemClock,
 ) -> Result<Option<(Persister<N::Address>, SharedStore)>, MembershipError> {
-    let Some((folder, stall_timeout)) = N::data(&settings.config) else { return Ok(None) };
+    let Some((directory, stall_timeout)) = N::data(&settings.config) else { return Ok(None) };
     let began = clock.now().mono;
-    let open = || Persister::open(folder, &settings.cluster, stall_timeout);
+    let open = || Persister::open(directory, &settings.cluster, stall_timeout);
     let mut opened = open();
     // A member in this process that just left may still be flushing and holding the lock.
     while matches!(opened, Err(DataDirError::InUse { .. }))
@@ -481,10 +481,10 @@ async fn bring_back<N: Network>(
         opened = open();
     }
     let (persister, records) = opened.map_err(|error| misconfigured::<N>(error.to_string()))?;
-    let (folder, took) = (folder.display(), clock.now().mono.since(began));
+    let (directory, took) = (directory.display(), clock.now().mono.since(began));
     tracing::info!(
         target: LOG,
-        %folder,
+        %directory,
         records = records.len(),
         ?took,
         "loaded shared records from the data directory"

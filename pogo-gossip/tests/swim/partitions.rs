@@ -22,7 +22,7 @@ fn halves(timing: Timing, count: usize, seed: u64) {
     let most = network.running().iter().map(|&each| network.swim(each).me().refutation).max();
     println!("{count} peers in halves for 60 s: whole {took:?} later, refutations <= {most:?}");
     assert!(most.unwrap() <= 20);
-    assert_eq!(network.deaths().count(), apart, "the return of one half killed somebody");
+    assert_eq!(network.deaths().count(), apart, "the return of one half caused a false failure");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn cut_one_off(timing: Timing, count: usize, seed: u64) {
     network.cut.clear();
     let apart = network.deaths().count();
     network.run_until(secs(10), Network::is_converged);
-    assert_eq!(network.deaths().count(), apart, "the return of one killed somebody");
+    assert_eq!(network.deaths().count(), apart, "the return of one caused a false failure");
     println!(
         "one of {count} is cut off: noticed after {by_others:?}, notices it itself after {by_itself:?}"
     );

@@ -67,7 +67,7 @@ pub(crate) enum RejectReason {
     /// The pre-shared keys differ, or only one side has a key.
     Key,
     /// The peer id is not on the allow-list.
-    Stranger,
+    NotAllowed,
 }
 
 /// A handshake failure.
@@ -89,14 +89,14 @@ impl RejectReason {
         match self {
             Self::Version => Refusal::Version(0),
             Self::Cluster => Refusal::Seal,
-            Self::Key | Self::Stranger => Refusal::Key,
+            Self::Key | Self::NotAllowed => Refusal::Key,
         }
     }
 
     /// Returns the error message for the side that rejected `other`.
     pub(crate) fn message_for_rejecter(self, other: Identity) -> String {
         match self {
-            Self::Stranger => format!("peer {other} is not on this member's allow-list"),
+            Self::NotAllowed => format!("peer {other} is not on this member's allow-list"),
             Self::Version | Self::Cluster | Self::Key => self.message_for_rejected(other),
         }
     }
@@ -109,7 +109,7 @@ impl RejectReason {
             }
             Self::Cluster => "the peer belongs to another cluster: see `cluster`".to_owned(),
             Self::Key => "the peer has another pre-shared key: see `psk`".to_owned(),
-            Self::Stranger => {
+            Self::NotAllowed => {
                 format!("this member is not on the peer's allow-list: add {me} to that list")
             }
         }
@@ -174,7 +174,7 @@ fn reject_reason(mine: &Hello, theirs: &Hello, admits: bool) -> Option<RejectRea
     } else if theirs.cluster != mine.cluster {
         Some(RejectReason::Cluster)
     } else if !admits {
-        Some(RejectReason::Stranger)
+        Some(RejectReason::NotAllowed)
     } else if theirs.has_key != mine.has_key {
         Some(RejectReason::Key)
     } else {
@@ -315,7 +315,7 @@ mod tests {
             (security("green", Some(7)), true, RejectReason::Cluster, true),
             (security("blue", Some(8)), true, RejectReason::Key, true),
             (security("blue", None), true, RejectReason::Key, true),
-            (security("blue", Some(7)), false, RejectReason::Stranger, false),
+            (security("blue", Some(7)), false, RejectReason::NotAllowed, false),
         ] {
             let [one, two] = meet(&blue, &other, admits).await;
             assert!(

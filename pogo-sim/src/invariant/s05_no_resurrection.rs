@@ -142,7 +142,7 @@ mod tests {
         world.see(&Fact::Cut(Vec::new())).unwrap();
         world.boots("c");
         world.see(&temporary("c")).unwrap();
-        assert!(world.see(&temporary("c")).is_err(), "no division keeps a process from itself");
+        assert!(world.see(&temporary("c")).is_err(), "a process always knows its own writes");
     }
 
     #[test]

@@ -164,8 +164,8 @@ async fn member_without_a_certificate_is_told_to_bring_one() {
 async fn untrusted_client_certificate_is_rejected() {
     let authority = Authority::new("the right one");
     let server = encrypted(&authority, true).await;
-    let stranger = Authority::new("another one").issue("stranger");
-    let tls = Tls::new().ca_pem(authority.pem.clone()).identity_pem(stranger.cert, stranger.key);
+    let untrusted = Authority::new("another one").issue("stranger");
+    let tls = Tls::new().ca_pem(authority.pem.clone()).identity_pem(untrusted.cert, untrusted.key);
     let reason = unavailable_reason(refused(config(&[server.endpoint()]).tls(tls)).await);
     assert!(reason.contains("`cert`"), "{reason}");
 }

@@ -23,7 +23,8 @@ const WITHIN: Duration = Duration::from_secs(30);
 const SLACK: Duration = Duration::from_millis(100);
 /// How long a member must write before it is paused, so that initial rebalancing has finished.
 const SETTLED: Duration = Duration::from_millis(1_500);
-/// Maximum number of attempts. An attempt is inconclusive if the child was about to move.
+/// Maximum number of attempts. An attempt is inconclusive if the child was about to move, or
+/// if it froze inside a poll.
 const TRIES: usize = 5;
 
 /// A line that a process printed, and when it was read.
@@ -142,10 +143,10 @@ async fn freeze(endpoint: String, cluster: String) -> Duration {
             return late;
         }
     }
-    panic!("the child was about to move {TRIES} times: {:#?}", members.map(|it| it.since(None)));
+    panic!("all {TRIES} attempts were inconclusive: {:#?}", members.map(|it| it.since(None)));
 }
 
-/// The same with this writer; `None` where its child was on its way to the other by then.
+/// Makes one attempt of [`freeze`] with `old` as the writer. Returns `None` if it was inconclusive.
 async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     old.signal(Signal::STOP);
     let stopped = Instant::now();
@@ -162,7 +163,7 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
     })
     .await;
 
-    // One that was frozen in the middle of a write holds the table until then.
+    // A writer that froze inside a transaction keeps the table locked until it resumes.
     let has_written = new.since(Some(stopped)).iter().any(|(_, it)| it.contains("wrote entry"));
     let woken = Instant::now();
     old.signal(Signal::CONT);
@@ -173,7 +174,7 @@ async fn freeze_writer(old: &Process, new: &Process) -> Option<Duration> {
                 let mut lines = lines.iter();
                 lines.find(|(_, it)| it.contains(part) && token(it) == stale).map(|(at, _)| *at)
             };
-            // Told to stop as it wakes, it most often writes first.
+            // The thread is asked to stop when the process resumes, but usually attempts one write first.
             match (says("was refused"), says("stops with")) {
                 (Some(_), _) => Ok(true),
                 (None, Some(at)) if at.elapsed() > SETTLED => Ok(false),

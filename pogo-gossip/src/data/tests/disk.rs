@@ -264,7 +264,7 @@ fn full_disk_degrades_health_without_blocking_and_catches_up_later() {
     member.write();
     assert!(member.answered.contains(&second));
     assert!(matches!(&member.health[..], [Health::Degraded { .. }]), "{:?}", member.health);
-    assert!(member.persister.health().is_some(), "whoever joins now hears so");
+    assert!(member.persister.health().is_some(), "a new session sees the degradation");
     let third = member.put("c", 1);
     assert!(member.answered.contains(&third), "at once");
 

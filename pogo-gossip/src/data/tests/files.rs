@@ -118,7 +118,7 @@ fn corruption_loses_one_frame_and_backs_up_the_file() {
     assert_eq!(numbers(&open(base.path()).unwrap().1), without);
     assert_eq!(fs::read(base.path().join("records.damaged-1")).unwrap(), damaged);
     assert_eq!(numbers(&open(base.path()).unwrap().1), without);
-    assert!(!base.path().join("records.damaged-2").exists(), "what was mended is whole");
+    assert!(!base.path().join("records.damaged-2").exists(), "the repaired file is valid");
 }
 
 #[test]
