@@ -27,6 +27,33 @@ fn drain_cancels_prepared_starts() {
     holds("drain-cancels-prepared-starts.plan");
 }
 
+/// A store is restored twice from one backup that lacks the newer epoch, so the operator raises
+/// the epoch (R18).
+#[test]
+fn store_backup_with_outdated_epoch() {
+    holds("store-backup-with-outdated-epoch.plan");
+}
+
+/// A member is cordoned while it waits for a lock in a full store, where no peer can write a
+/// handover request (R7).
+#[test]
+fn store_cordon_while_store_is_full() {
+    holds("store-cordon-while-store-is-full.plan");
+}
+
+/// With 100 ms latency and a 2 s lease, one late response must not stop a strict child (R16).
+#[test]
+fn store_lease_renewal_with_high_latency() {
+    holds("store-lease-renewal-with-high-latency.plan");
+}
+
+/// A termination is unanswered because the store is full. After a wipe, a slow clock writes a
+/// start, so either change may win (R2).
+#[test]
+fn store_unanswered_termination_before_wipe() {
+    holds("store-unanswered-termination-before-wipe.plan");
+}
+
 /// The record of a first member crash arrived after a second crash and overwrote both (R11).
 #[test]
 fn crash_count_survives_stale_record() {
