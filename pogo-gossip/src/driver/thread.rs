@@ -322,7 +322,7 @@ impl<N: Network> Driver<N> {
         let now = self.now();
         let time_is_up = async {
             match until {
-                Some(until) => self.alarm.sleep_until(now, until).await,
+                Some(until) => self.alarm.wait_until(now, until).await,
                 None => std::future::pending().await,
             }
         };

@@ -22,10 +22,10 @@ impl DeadlineTimer {
     }
 
     /// Sleeps until `until`, or returns immediately if it has passed. Cancel safe.
-    pub(super) async fn sleep_until(&mut self, now: Timestamp, until: Timestamp) {
+    pub(super) async fn wait_until(&mut self, now: Timestamp, until: Timestamp) {
         #[cfg(target_os = "linux")]
         if let Some(timer) = &mut self.timer {
-            if timer.sleep_until(now, until).await.is_ok() {
+            if timer.wait_until(now, until).await.is_ok() {
                 return;
             }
             self.timer = None;
@@ -61,7 +61,7 @@ mod linux {
             Ok(Self { file: Receiver::from_owned_fd_unchecked(file)?, set: None })
         }
 
-        pub(super) async fn sleep_until(
+        pub(super) async fn wait_until(
             &mut self,
             now: Timestamp,
             until: Timestamp,
@@ -101,16 +101,16 @@ mod tests {
         let clock = SystemClock::start_now();
         let now = || clock.now().mono;
         let mut alarm = DeadlineTimer::new();
-        assert_eq!(alarm.sleep_until(now(), now() + LONG * 100).now_or_never(), None);
+        assert_eq!(alarm.wait_until(now(), now() + LONG * 100).now_or_never(), None);
         let sooner = now() + SOON;
-        timeout(LONG, alarm.sleep_until(now(), sooner)).await.unwrap();
+        timeout(LONG, alarm.wait_until(now(), sooner)).await.unwrap();
         assert!(now() >= sooner);
 
         // Let a deadline expire without awaiting it.
-        let _ = alarm.sleep_until(now(), now() + SOON).now_or_never();
-        timeout(LONG, DeadlineTimer::new().sleep_until(now(), now() + SOON * 2)).await.unwrap();
+        let _ = alarm.wait_until(now(), now() + SOON).now_or_never();
+        timeout(LONG, DeadlineTimer::new().wait_until(now(), now() + SOON * 2)).await.unwrap();
         let later = now() + SOON;
-        timeout(LONG, alarm.sleep_until(now(), later)).await.unwrap();
+        timeout(LONG, alarm.wait_until(now(), later)).await.unwrap();
         assert!(now() >= later);
         #[cfg(target_os = "linux")]
         assert!(alarm.timer.is_some(), "the system's timer did all that");
@@ -120,9 +120,7 @@ mod tests {
     async fn past_deadline_fires_every_time() {
         let mut alarm = DeadlineTimer::new();
         for _ in 0..3 {
-            timeout(LONG, alarm.sleep_until(Timestamp::ZERO + SOON, Timestamp::ZERO))
-                .await
-                .unwrap();
+            timeout(LONG, alarm.wait_until(Timestamp::ZERO + SOON, Timestamp::ZERO)).await.unwrap();
         }
     }
 }
