@@ -40,6 +40,11 @@ default_program() {
 # Followed by the name of a profile in .config/nextest.toml, which selects and schedules the tests.
 NEXTEST=(cargo nextest run "${WORKSPACE[@]}" --cargo-quiet --profile)
 
+# Copies the output of `cargo test` and adds a summary. Fails if no test passed.
+count_passed() {
+    awk '{ print } /^test result:/ { passed += $4 } END { print "summary: " passed + 0 " passed"; exit !passed }'
+}
+
 stage_test() {
     "${NEXTEST[@]}" in-process --lib --tests
 }
@@ -50,8 +55,7 @@ stage_agent() {
 }
 
 stage_doctest() {
-    cargo test "${WORKSPACE[@]}" --quiet --no-fail-fast --doc |
-        awk '{ print } /^test result:/ { passed += $4 } END { print "summary: " passed " passed"; exit !passed }'
+    cargo test "${WORKSPACE[@]}" --quiet --no-fail-fast --doc | count_passed
 }
 
 stage_package() {
@@ -143,14 +147,18 @@ export_store_images() {
 }
 
 stage_stores() {
-    local filter='all()'
+    local options=(--test-threads=6) status=0
     if stores_are_processes; then
         echo "POGO_ETCD is 'process': omitting the tests of partitions between servers, which need containers"
-        filter='not test(/^partitions::/)'
+        options+=(--skip partitions::)
     fi
     export_store_images
     build_programs
-    "${NEXTEST[@]}" stores --test stores --filterset "$filter"
+    # Not nextest: with a process for each test, the conformance cases could not share a server container.
+    timeout --foreground 40m cargo test "${WORKSPACE[@]}" --test stores -- "${options[@]}" >"$LOGS/stores.tests" 2>&1 ||
+        status=$?
+    count_passed <"$LOGS/stores.tests"
+    return "$status"
 }
 
 stage_containers() {

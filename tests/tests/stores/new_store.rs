@@ -37,9 +37,7 @@ async fn tokens_increase_after_a_day_old_store_is_wiped_and_declared_new() {
     let ash = started(writing(&route.endpoints(), cluster, "ash", &table)).await;
     let [child] = owned_by("ash", &NAMES);
     // Advance the revision, so that the claim's revision exceeds those of the wiped store.
-    for round in 0..100 {
-        server.put("another/application", &round.to_string()).await;
-    }
+    server.advance_revision(100).await;
     ash.start_child(spec(&child)).await.expect("it is accepted");
     let all = [child];
     eventually("it writes", WITHIN, || async { table.takes_writes_of(&all) }).await;

@@ -73,22 +73,6 @@ impl EtcdServer {
         list.lines().skip(1).map(str::to_owned).collect()
     }
 
-    /// Returns the etcd cluster ID.
-    pub(crate) async fn cluster_id(&self) -> u64 {
-        let answer = self.json(&["get", "no-such-key"]).await;
-        answer["header"]["cluster_id"].as_u64().expect("an id")
-    }
-
-    pub(crate) async fn revision(&self) -> u64 {
-        let answer = self.json(&["get", "no-such-key"]).await;
-        answer["header"]["revision"].as_u64().expect("a revision")
-    }
-
-    /// Compacts the history up to the current revision.
-    pub(crate) async fn compact(&self) {
-        self.admin(&["compact", &self.revision().await.to_string()]).await;
-    }
-
     /// Returns the total size of keys and values under `prefix` for keys that satisfy `counts`.
     pub(crate) async fn stored_bytes(&self, prefix: &str, counts: impl Fn(&str) -> bool) -> u64 {
         let answer = self.json(&["get", "--prefix", prefix]).await;

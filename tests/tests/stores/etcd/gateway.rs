@@ -1,5 +1,6 @@
 //! Uses etcd's HTTP gateway for bulk writes and requests with expired tokens, which `etcdctl`
-//! cannot make.
+//! cannot make. It also serves operations that must finish within a lease TTL, because starting
+//! `etcdctl` in a container can take seconds on a busy machine.
 
 use std::net::SocketAddr;
 
@@ -42,6 +43,36 @@ fn request(path: &str, login: Option<&str>, is_last: bool, body: &str) -> String
 }
 
 impl EtcdServer {
+    /// Returns the etcd cluster ID.
+    pub(crate) async fn cluster_id(&self) -> u64 {
+        self.header_field("cluster_id").await
+    }
+
+    pub(crate) async fn revision(&self) -> u64 {
+        self.header_field("revision").await
+    }
+
+    /// Raises the revision by writing an unrelated key `writes` times.
+    pub(crate) async fn advance_revision(&self, writes: usize) {
+        assert_eq!(burst(self.operators_address(), writes, 1).await, writes, "accepted writes");
+    }
+
+    /// Compacts the history up to the current revision.
+    pub(crate) async fn compact(&self) {
+        let body = format!(r#"{{"revision":{}}}"#, self.revision().await);
+        let response = self.post("/v3/kv/compaction", None, &body).await;
+        assert!(response.contains(" 200 OK"), "{response}");
+    }
+
+    /// Reads a number from the header of etcd's response to a read.
+    async fn header_field(&self, name: &str) -> u64 {
+        let body = format!(r#"{{"key":"{KEY_BASE64}","count_only":true}}"#);
+        let response = self.post("/v3/kv/range", None, &body).await;
+        // The gateway encodes 64-bit numbers as JSON strings.
+        let value = response.split('"').skip_while(|part| *part != name).nth(2);
+        value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("no {name} in {response}"))
+    }
+
     /// Sends a POST request and returns the raw response, including headers.
     async fn post(&self, path: &str, login: Option<&str>, body: &str) -> String {
         let (server, request) = (self.operators_address(), request(path, login, true, body));

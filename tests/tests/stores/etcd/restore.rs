@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::Ordering};
 
 use futures_util::future::join_all;
 
-use super::{EtcdServer, TOKEN, gateway::burst};
+use super::{EtcdServer, TOKEN};
 
 /// Name of the snapshot file in the server's directory.
 const SNAPSHOT: &str = "snapshot";
@@ -116,8 +116,7 @@ impl EtcdServer {
     async fn raise_above(&self, seen: u64) {
         let missing = (seen + ABOVE).saturating_sub(self.revision().await);
         let writes = usize::try_from(missing).expect("it is small");
-        let taken = burst(self.operators_address(), writes, 1).await;
-        assert_eq!(taken, writes, "the revision is not raised");
+        self.advance_revision(writes).await;
         self.delete(super::gateway::KEY).await;
         self.compact().await;
     }
