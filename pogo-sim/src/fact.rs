@@ -351,7 +351,7 @@ pub struct Started {
     pub record: Option<(Stamp, bool)>,
     /// Whether the member considers itself the child's owner.
     pub owned: bool,
-    /// How long ago that member decided to run the child.
+    /// How long ago the member decided to run the child.
     pub decided: Duration,
 }
 
