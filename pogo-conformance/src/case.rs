@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt};
 use futures_util::future::LocalBoxFuture;
 use pogo_core::membership::{Capabilities, Durability, Guarantee};
 
-use crate::{failure::Outcome, harness::Means, world::World};
+use crate::{case_environment::World, failure::Outcome, harness::Means};
 
 /// A conformance test case. Every backend that meets its requirements must pass it.
 #[derive(Clone, Copy)]

@@ -2,14 +2,14 @@
 
 mod address;
 mod case;
+mod case_environment;
 mod cases;
 mod failure;
 mod ground_truth;
 mod harness;
 mod member;
-mod model;
+mod member_view;
 mod run;
-mod world;
 
 pub use self::{
     address::free_address,

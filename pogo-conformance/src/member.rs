@@ -19,10 +19,10 @@ use tokio::{
 };
 
 use crate::{
+    case_environment::World,
     failure::{Failure, Outcome, ensure},
     ground_truth::{Fate, GroundTruth},
-    model::Model,
-    world::World,
+    member_view::Model,
 };
 
 /// A session whose events are continuously applied to a [`Model`]. Dropping it simulates a crash.

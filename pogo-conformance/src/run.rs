@@ -13,9 +13,9 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::{
     case::{Applicability, Case, Need, cases},
+    case_environment::World,
     failure::{Failure, Outcome},
     harness::{Harness, Time},
-    world::World,
 };
 
 /// The number of cases that [`run`] runs concurrently. They mostly wait.

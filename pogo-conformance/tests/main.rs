@@ -2,5 +2,5 @@
 
 #![cfg(test)]
 
-mod broken;
+mod injected_bugs;
 mod memory;

@@ -7,7 +7,7 @@ use std::{borrow::Borrow, fmt, str::FromStr, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{spec::limits, text::Text, time::WallTime};
+use crate::{id_string::Text, spec::limits, time::WallTime};
 
 /// A string id is empty, exceeds the [`limits`], or contains a control character.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

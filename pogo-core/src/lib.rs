@@ -6,6 +6,7 @@ pub mod backend;
 pub mod capacity;
 pub mod codec;
 pub mod id;
+mod id_string;
 pub mod membership;
 pub mod memory;
 pub mod mutant;
@@ -17,7 +18,6 @@ pub mod record;
 pub mod runtime;
 pub mod spec;
 pub mod store;
-mod text;
 pub mod time;
 
 /// The `tracing` target of all log messages from this crate.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{id::BootId, text::Text, time::WallTime};
+use crate::{id::BootId, id_string::Text, time::WallTime};
 
 /// The key of a record within its scope.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

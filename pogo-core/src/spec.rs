@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use crate::id::{ChildId, IdError, Kind, check_text};
-use crate::text::Text;
+use crate::id_string::Text;
 
 /// Size limits. Input that exceeds a limit is rejected without effect, and the error states both
 /// the size and the limit.

@@ -23,17 +23,18 @@ use tokio::{net::TcpListener, sync::watch};
 
 use super::{
     auth::{self, Guard},
-    calls, children,
+    calls,
+    child_output::Output,
+    children,
     concurrency::{self, Limiter},
-    dashboard,
+    dashboard, dashboard_stream,
     departed::DepartedMembers,
     error::ApiError,
     events,
     history::{self, History},
     limits::{self, Limits},
-    live, logs, members,
+    logs, members,
     metrics::{self, Missed},
-    output::Output,
     server::{Server, closed},
     specs,
     token::Tokens,
@@ -272,7 +273,7 @@ impl Interface {
             .route("/v1/specs", get(specs::list).layer(lists))
             .route("/v1/count", get(children::count).layer(metrics_limit))
             .route("/v1/events", get(events::stream))
-            .route("/v1/live", get(live::stream))
+            .route("/v1/live", get(dashboard_stream::stream))
             .fallback(|| async { ApiError::not_found("unknown path: GET / lists the routes") })
             .method_not_allowed_fallback(|| async { ApiError::method() })
             .layer(from_fn_with_state(self.clone(), auth::authorize))

@@ -21,10 +21,12 @@ pub mod words {
 mod auth;
 mod batch;
 mod calls;
+mod child_output;
 mod children;
 mod concurrency;
 mod connection;
 mod dashboard;
+mod dashboard_stream;
 mod departed;
 mod error;
 mod events;
@@ -33,11 +35,9 @@ mod filter;
 mod history;
 mod interface;
 mod limits;
-mod live;
 mod logs;
 mod members;
 mod metrics;
-mod output;
 mod proxy;
 mod server;
 mod specs;
@@ -49,8 +49,8 @@ mod token;
 #[cfg(feature = "tls")]
 pub use self::tls::{Certificates, TlsError, client_settings};
 pub use self::{
+    child_output::{Line, Output, Pen},
     interface::{DEFAULT_ADDRESS, Figures, Interface, ServeError, Settings, serve, serve_with},
-    output::{Line, Output, Pen},
     server::Server,
     token::{Token, TokenError, Tokens},
 };

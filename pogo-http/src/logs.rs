@@ -23,12 +23,12 @@ use tokio::{
 
 use super::{
     Interface,
+    child_output::{LINES, Line},
     children::absent,
     connection::with_guard,
     error::ApiError,
     extract::{ChildPath, QueryParams},
     limits,
-    output::{LINES, Line},
     stream::json,
 };
 

@@ -7,7 +7,7 @@ use pogo_gossip::{engine::Form, key::Key, timing::Timing};
 
 use crate::{
     address::{AddressError, PeerAddress, is_relayed, listen},
-    allow::AllowList,
+    allow_list::AllowList,
 };
 
 /// The backend's name: its URL scheme.

@@ -8,7 +8,7 @@ use pogo_gossip::driver::link::{Decoder, Encoder, FRAME_HEADER};
 
 use crate::{
     address::PeerAddress,
-    allow,
+    allow_list,
     identity::Identity,
     url,
     wire::{self, Payload, Reader, Writer, handshake},
@@ -48,13 +48,13 @@ pub fn handshake(bytes: &[u8]) {
 /// Checks parsing of `bytes` as an allow-list.
 pub fn allow_list(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
-    let Ok(peers) = allow::parse(text) else { return };
+    let Ok(peers) = allow_list::parse(text) else { return };
     let line = |(peer, name): (&Identity, &Option<_>)| match name {
         Some(name) => format!("{peer} {name}\n"),
         None => format!("{peer}\n"),
     };
     let again: String = peers.iter().map(line).collect();
-    assert_eq!(allow::parse(&again), Ok(peers));
+    assert_eq!(allow_list::parse(&again), Ok(peers));
 }
 
 /// Checks parsing of `bytes` as a URL. Skips URLs that would cause a file read.

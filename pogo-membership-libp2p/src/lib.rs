@@ -8,7 +8,7 @@
 //! `pogo-gossip` engine, which runs over libp2p streams.
 
 mod address;
-mod allow;
+mod allow_list;
 mod config;
 #[doc(hidden)]
 pub mod fuzz;
@@ -31,7 +31,7 @@ const LOG: &str = "pogo::libp2p";
 
 pub use self::{
     address::AddressError,
-    allow::{AllowError, AllowList},
+    allow_list::{AllowError, AllowList},
     config::{ConfigError, Libp2pConfig},
     identity::{Identity, NoIdentity},
     membership::{Endpoint, Libp2pMembership, endpoints},

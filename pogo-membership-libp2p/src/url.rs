@@ -9,7 +9,7 @@ use pogo_core::{
 use pogo_gossip::{engine::Form, key::Key, timing::Timing};
 
 use crate::{
-    allow::AllowList,
+    allow_list::AllowList,
     config::{Libp2pConfig, NAME},
     membership::Libp2pMembership,
 };

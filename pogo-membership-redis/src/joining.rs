@@ -30,7 +30,7 @@ use crate::{
     presence::{RedisPresence, RedisRecords},
     reconnect,
     scripts::{JOIN, LOOKUP_MEMBER, RENEW_LEASE},
-    server::Server,
+    server_info::Server,
     session::Shared,
     snapshot::Snapshot,
 };

@@ -27,7 +27,7 @@ mod reconnect;
 mod records;
 mod reply;
 mod scripts;
-mod server;
+mod server_info;
 mod session;
 mod snapshot;
 mod url;
@@ -37,7 +37,7 @@ pub use self::{
     config::{RedisConfig, RedisConfigError},
     generation::Epoch,
     membership::RedisMembership,
-    server::ServerTraffic,
+    server_info::ServerTraffic,
     url::RedisOnly,
 };
 

@@ -16,7 +16,7 @@ use pogo_net::calls::Calls;
 
 use crate::{
     LOG, NAME, config::RedisConfig, connect::Connection, generation::RetainedState,
-    joining::Attempt, keys::Keys, server::Server,
+    joining::Attempt, keys::Keys, server_info::Server,
 };
 
 /// Maximum size of a record value. It fits a child's state plus overhead.

@@ -15,15 +15,15 @@ mod calls;
 #[cfg(test)]
 mod cluster;
 #[cfg(test)]
-mod defects;
-#[cfg(test)]
 mod dependency_direction;
 #[cfg(test)]
 mod documentation;
 #[cfg(test)]
-mod failing_children;
+mod elixir_defects;
 #[cfg(test)]
-mod parity;
+mod elixir_parity;
+#[cfg(test)]
+mod failing_children;
 #[cfg(test)]
 mod scale;
 #[cfg(test)]

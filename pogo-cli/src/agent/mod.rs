@@ -4,9 +4,9 @@
 //! prints a ready line once it has joined. Signals, drain requests and a stopped supervisor all
 //! lead to the same shutdown path. Signals are handled at every stage.
 
+mod container_init;
 mod event_filter;
 mod event_log;
-mod init;
 mod lifecycle;
 mod log;
 mod metrics;
@@ -32,7 +32,7 @@ use pogo::{
 use serde::Serialize;
 use tokio::{net::TcpListener, task::spawn_blocking, time::timeout};
 
-pub use self::{init::stand_in, options::AgentArgs};
+pub use self::{container_init::stand_in, options::AgentArgs};
 use self::{
     lifecycle::{End, Lifecycle},
     log::Log,

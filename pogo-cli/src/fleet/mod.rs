@@ -9,8 +9,8 @@
 mod address;
 mod client;
 mod process;
-mod spans;
-mod usage;
+mod resource_usage;
+mod run_log_reader;
 
 use std::{
     collections::BTreeMap,
@@ -31,14 +31,14 @@ use tokio::{
 use self::{
     address::Ports,
     process::{Launch, Process},
-    spans::SpanReader,
+    run_log_reader::SpanReader,
 };
 pub use self::{
     address::{Template, TemplateError},
     client::{Client, Count},
     process::Killed,
-    spans::SpansError,
-    usage::Usage,
+    resource_usage::Usage,
+    run_log_reader::SpansError,
 };
 use crate::{client::ClientError, ledger::Ledger};
 

@@ -2,7 +2,7 @@
 //!
 //! Any invalid entry rejects the whole file, because a silently skipped monitor would go unnoticed.
 
-mod local;
+mod samples;
 
 use std::{
     collections::BTreeMap,
@@ -12,7 +12,7 @@ use std::{
 use serde::Deserialize;
 use toml::Spanned;
 
-pub use self::local::LocalServices;
+pub use self::samples::LocalServices;
 use crate::{
     kinds::service_monitor::{Service, Settings},
     text::{from_toml, limits, name, position, read as read_text},

@@ -3,7 +3,6 @@
 mod apply;
 mod calls;
 mod client;
-mod collector;
 #[cfg(unix)]
 mod command;
 #[cfg(target_os = "linux")]
@@ -15,10 +14,12 @@ mod libp2p;
 mod lifecycle;
 mod limits;
 mod log;
+mod option_parsing;
+mod otlp_export;
 mod packaging;
 pub(crate) mod process;
 #[cfg(target_os = "linux")]
-mod programs;
+mod process_cleanup;
 #[cfg(target_os = "linux")]
 mod schedules;
 mod settings;
@@ -28,4 +29,3 @@ mod signals;
 mod status;
 #[cfg(all(feature = "tls", target_os = "linux"))]
 mod tls;
-mod values;

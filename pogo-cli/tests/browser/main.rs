@@ -6,9 +6,9 @@
 #[cfg(test)]
 mod chromium;
 #[cfg(test)]
-mod crowd;
-#[cfg(test)]
 mod dashboard;
+#[cfg(test)]
+mod large_cluster;
 #[cfg(test)]
 #[path = "../agent/process.rs"]
 #[expect(dead_code, reason = "the tests of agents need more of it")]

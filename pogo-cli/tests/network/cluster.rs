@@ -14,7 +14,7 @@ use crate::{
     agent::{Agent, ask},
     http::ApiClient,
     lan::Lan,
-    spans::{Run, Spans},
+    run_log::{Run, Spans},
     wait::eventually,
 };
 

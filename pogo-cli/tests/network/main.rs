@@ -4,9 +4,9 @@
 #![cfg(target_os = "linux")]
 
 #[cfg(test)]
-mod addresses;
-#[cfg(test)]
 mod agent;
+#[cfg(test)]
+mod calls_under_faults;
 #[cfg(test)]
 mod cluster;
 #[cfg(test)]
@@ -14,9 +14,9 @@ mod compose;
 #[cfg(test)]
 mod container_init;
 #[cfg(test)]
-mod counters;
-#[cfg(test)]
 mod delayed_demo;
+#[cfg(test)]
+mod discovery;
 #[cfg(test)]
 mod http;
 #[cfg(test)]
@@ -27,7 +27,7 @@ mod libp2p;
 #[cfg(test)]
 mod manual_commands;
 #[cfg(test)]
-mod names;
+mod name_conflicts;
 #[cfg(test)]
 mod namespace;
 #[cfg(test)]
@@ -35,14 +35,14 @@ mod netsplit;
 #[cfg(test)]
 mod power_failure;
 #[cfg(test)]
+mod process_cleanup;
+#[cfg(test)]
 mod processes;
 #[cfg(test)]
-mod refusals;
+mod refused_connections;
+#[cfg(test)]
+mod run_log;
 #[cfg(test)]
 mod schedules;
-#[cfg(test)]
-mod scripts;
-#[cfg(test)]
-mod spans;
 #[cfg(test)]
 mod wait;

@@ -7,7 +7,7 @@ use pogo_test_support::by_tier;
 use serde_json::json;
 
 use crate::{
-    scripts::{AGENTS, Cluster},
+    process_cleanup::{AGENTS, Cluster},
     wait::{eventually, throughout},
 };
 

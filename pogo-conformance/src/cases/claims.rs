@@ -11,9 +11,9 @@ use pogo_core::{
 };
 
 use crate::{
+    case_environment::World,
     failure::{Failure, Outcome, ensure},
     member::Member,
-    world::World,
 };
 
 /// Acquires a claim that must be free, and returns its token.

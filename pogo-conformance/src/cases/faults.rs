@@ -9,11 +9,11 @@ use pogo_core::{
 
 use super::claims::{acquire_eventually, holds};
 use crate::{
+    case_environment::{World, new_boot},
     failure::{Failure, Outcome, ensure},
     ground_truth::Fate,
     member::Member,
-    model::Model,
-    world::{World, new_boot},
+    member_view::Model,
 };
 
 pub(crate) async fn short_cut_kills_nobody(world: &World) -> Outcome {

@@ -11,10 +11,10 @@ use tokio::time::timeout;
 
 use super::owned::in_order;
 use crate::{
+    case_environment::{World, new_boot},
     failure::{Failure, Outcome, ensure},
     ground_truth::Fate,
     member::Member,
-    world::{World, new_boot},
 };
 
 pub(crate) async fn feed_starts_with_a_whole_snapshot(world: &World) -> Outcome {

@@ -13,10 +13,10 @@ use pogo_core::{
 use tokio::time::Instant;
 
 use crate::{
+    case_environment::{World, member_name, new_boot},
     failure::{Failure, Outcome, ensure},
     ground_truth::Fate,
-    model::Model,
-    world::{World, member_name, new_boot},
+    member_view::Model,
 };
 
 pub(crate) async fn joined_member_sees_itself(world: &World) -> Outcome {

@@ -10,11 +10,11 @@ use pogo_core::{
 };
 
 use crate::{
+    case_environment::{World, new_boot},
     failure::{Outcome, ensure},
     ground_truth::Fate,
     harness::Means,
     member::Member,
-    world::{World, new_boot},
 };
 
 fn update(key: impl AsRef<str>, value: &[u8]) -> OwnedUpdate {

@@ -9,9 +9,9 @@ use pogo_core::{
 };
 
 use crate::{
+    case_environment::{World, new_boot, record_at},
     failure::{Failure, Outcome, ensure},
     member::Member,
-    world::{World, new_boot, record_at},
 };
 
 /// Waits until every member reads `record` at `key`.

@@ -9,9 +9,9 @@ use super::{
     child::{Child, Exit},
     clock::SystemClock,
     context::ChildContext,
+    driver_startup::{Plan, launch},
     error::StartError,
     kind::{Closure, Kinds, Runnable, Typed},
-    launch::{Plan, launch},
     session::Joiner,
     supervisor::Supervisor,
 };

@@ -15,8 +15,8 @@ use serde::Serialize;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
-    backlog::{Missed, Reader, Writer, lock},
     driver::Command,
+    event_queue::{Missed, Reader, Writer, lock},
     filter::{EventFilter, SharedFilter},
 };
 use crate::{

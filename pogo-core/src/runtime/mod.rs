@@ -12,7 +12,6 @@
 //!
 //! All decisions are made in [`crate::node`]. This module only executes them.
 
-mod backlog;
 mod batch;
 mod builder;
 mod calls;
@@ -22,19 +21,20 @@ mod clock;
 mod context;
 mod deadline;
 mod driver;
+mod driver_startup;
 mod error;
+mod event_queue;
 mod events;
 mod fence;
 mod filter;
-mod gate;
 mod histogram;
 mod kind;
-mod launch;
 mod listing;
 mod metrics;
 mod run;
 mod runs;
 mod session;
+mod simulated_pause;
 mod stop_deadline;
 mod supervisor;
 #[cfg(test)]

@@ -30,8 +30,8 @@ use super::{
     calls::Mailbox,
     driver::Command,
     fence::{Fence, Fenced},
-    gate::Gate,
     kind::Runnable,
+    simulated_pause::Gate,
 };
 use crate::{
     id::{MemberName, RunId},

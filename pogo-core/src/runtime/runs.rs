@@ -20,9 +20,9 @@ use super::{
     deadline::{KILL, enforce, outlive_driver},
     driver::Command,
     fence::Fence,
-    gate::Gate,
     kind::Kinds,
     run::{Notice, Prepared, Run},
+    simulated_pause::Gate,
 };
 use crate::{
     id::{MemberName, RunId},

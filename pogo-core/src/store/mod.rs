@@ -9,7 +9,7 @@ mod connection;
 #[cfg(feature = "runtime")]
 mod feed;
 mod generation;
-mod log;
+mod owned_record_log;
 mod records;
 
 pub use self::{
@@ -18,7 +18,7 @@ pub use self::{
         EpochError, JoinedGeneration, KnownState, LARGEST_EPOCH, NextGeneration, StoreGeneration,
         Witnesses, first_epoch, next_epoch,
     },
-    log::{Log, Reports},
+    owned_record_log::{Log, Reports},
     records::{StoredRecord, Table, Write, put},
 };
 #[cfg(feature = "runtime")]

@@ -11,16 +11,16 @@
 //! The thread has its own runtime and can serve several supervisors. Messages travel over a
 //! [`Network`], which is implemented for UDP with TCP and for libp2p.
 
+mod closed_port_probe;
 pub mod link;
 mod probe_results;
-mod registry;
 mod session;
 #[cfg(test)]
 mod tests;
 mod thread;
 mod timer;
 mod traffic;
-mod udp_probe;
+mod transport_registry;
 
 use std::{
     fmt::Debug,
@@ -42,10 +42,10 @@ pub(crate) use self::{
 pub use pogo_core::backend::random;
 
 pub use self::{
-    registry::{Registry, RunningTransport},
+    closed_port_probe::refuses_datagrams,
     thread::Transport,
     traffic::{Counters, Refusals, Traffic},
-    udp_probe::refuses_datagrams,
+    transport_registry::{Registry, RunningTransport},
 };
 use crate::{
     engine::{Config, Input, LinkId, Target},

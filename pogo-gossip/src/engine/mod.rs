@@ -6,11 +6,11 @@
 
 mod bootstrap;
 mod clock_skew;
+mod cluster_merge_warning;
 mod dials;
 mod io;
 mod keepalive;
 mod links;
-mod merges;
 mod naming;
 mod outputs;
 mod persistence;

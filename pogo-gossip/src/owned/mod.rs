@@ -4,11 +4,11 @@
 //! version to a later one. A replica is therefore always a consistent past state of its owner: a
 //! reader that sees a report also sees everything published before it (R6).
 
-mod log;
+mod change_order;
 mod multipart;
+mod record_layout;
 mod replica;
 mod signature;
-mod slot;
 mod store;
 
 #[cfg(test)]
@@ -23,8 +23,8 @@ use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "runtime")]
 pub(crate) use multipart::DELTA_BYTES;
+pub(crate) use record_layout::SHORT_VALUE_BYTES;
 pub use signature::{RecordSignature, Signer, Written};
-pub(crate) use slot::SHORT_VALUE_BYTES;
 pub use store::{Applied, OwnedStore};
 
 use crate::peer::PeerId;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Change, Delta, MemberChanges, replica::Replica, slot::Member};
+use super::{Change, Delta, MemberChanges, record_layout::Member, replica::Replica};
 use crate::{LOG, engine::LinkId, peer::PeerId};
 
 /// Maximum size of a part, in bytes. A single large record may exceed it.

@@ -9,9 +9,9 @@ use rustc_hash::FxBuildHasher;
 
 use super::{
     Change, MemberChanges, OwnedKey,
-    log::{Log, SlotKind},
+    change_order::{Log, SlotKind},
+    record_layout::{Member, Slot, SlotKey, SlotKeys},
     signature::{CHANGES_PER_SIGNATURE, RecordSignature, Signer, Written},
-    slot::{Member, Slot, SlotKey, SlotKeys},
 };
 use crate::peer::PeerId;
 

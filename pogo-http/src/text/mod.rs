@@ -7,16 +7,16 @@
 mod files;
 mod invisible;
 mod names;
+mod percent_encoding;
 mod printable;
-mod segment;
 mod specs;
 mod values;
 
 pub use self::{
     files::{advice, limits, program_fault, read},
     names::{NameError, label, may_mean, name, option_name, unoffered},
+    percent_encoding::segment,
     printable::{printable, printable_json, printable_lines, printable_name},
-    segment::segment,
     specs::{BODY_BYTES, BODY_SPECS, spec},
     values::{address, duration, is_unset, parsed, target, variable},
 };

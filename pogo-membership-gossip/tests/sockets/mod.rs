@@ -3,7 +3,7 @@
 mod bad_input;
 mod cluster;
 mod conformance;
-mod data;
+mod persistence;
 mod proxy;
 mod relay;
 

@@ -53,7 +53,7 @@ use self::{
 use crate::{
     LOG,
     address::PeerAddress,
-    allow::AllowList,
+    allow_list::AllowList,
     config::{Libp2pConfig, NAME},
     identity::Identity,
     key::PeerKey,

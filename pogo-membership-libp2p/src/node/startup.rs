@@ -36,7 +36,7 @@ use super::{
 use crate::{
     LOG,
     address::{is_quic, socket},
-    allow::AllowList,
+    allow_list::AllowList,
     config::{Libp2pConfig, NAME, is_loopback},
     identity::Identity,
     key::{PeerKey, PeerKeyError},

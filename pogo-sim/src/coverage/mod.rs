@@ -4,16 +4,16 @@
 //! inputs and outputs, so the core needs no test hooks. If a large batch misses a state, either the
 //! plan generator or the product has regressed.
 
-mod cells;
+mod collector;
+mod matrix;
 mod states;
-mod watch;
 
 use std::{collections::BTreeMap, fmt};
 
 use self::states::{By, STATES, State};
 pub(crate) use self::{
+    collector::Watch,
     states::{KEPT_IN_FULL, REFUTED, RENEWED_LATE, UNCONFIRMED},
-    watch::Watch,
 };
 use crate::plan::{BackendKind, Mode};
 
@@ -120,13 +120,13 @@ impl fmt::Display for Coverage {
         }
         writeln!(f, "\nnode inputs, by the status of the child at the time")?;
         write!(f, "{:<16}", "")?;
-        for phase in cells::PHASES {
+        for phase in matrix::PHASES {
             write!(f, "{phase:>COLUMN$}")?;
         }
         writeln!(f)?;
-        for input in cells::INPUTS {
+        for input in matrix::INPUTS {
             write!(f, "{input:<16}")?;
-            for phase in cells::PHASES {
+            for phase in matrix::PHASES {
                 match self.cells.get(&(*phase, *input)) {
                     Some(count) => write!(f, "{count:>COLUMN$}")?,
                     None => write!(f, "{:>COLUMN$}", "-")?,
@@ -134,7 +134,7 @@ impl fmt::Display for Coverage {
             }
             writeln!(f)?;
         }
-        let all = cells::PHASES.len() * cells::INPUTS.len();
+        let all = matrix::PHASES.len() * matrix::INPUTS.len();
         write!(f, "{} of {all} cells reached", self.cells.len())
     }
 }

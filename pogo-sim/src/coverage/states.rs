@@ -8,7 +8,7 @@ use pogo_core::{
     spec::Exclusivity,
 };
 
-use super::watch::{FactContext, InputContext};
+use super::collector::{FactContext, InputContext};
 use crate::{
     fact::Fact,
     observation::{Observation, Route},

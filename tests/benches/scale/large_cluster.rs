@@ -17,8 +17,8 @@ use pogo_tests::cluster::{KIND, child, processor_time, spec};
 
 use crate::{
     BenchError,
-    pure::{count, per, resident},
     results::Results,
+    state_machine::{count, per, resident},
 };
 
 const MEMBERS: u32 = 1_000;

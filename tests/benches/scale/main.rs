@@ -9,9 +9,9 @@
 #![expect(clippy::print_stdout, reason = "a table is what it is for")]
 
 mod large_cluster;
-mod pure;
-mod real;
 mod results;
+mod state_machine;
+mod tokio_runtime;
 
 use self::results::Results;
 
@@ -38,14 +38,14 @@ fn main() -> Result<(), BenchError> {
 
     let mut pure = Results::new("pure", json);
     for &children in sizes.iter().filter(|_| !has("--real")) {
-        pure::run(children, &mut pure)?;
+        state_machine::run(children, &mut pure)?;
     }
     pure.show();
 
     let mut real = Results::new("real", json);
     let runtime = tokio::runtime::Runtime::new()?;
     for &children in sizes.iter().filter(|_| !has("--pure")) {
-        runtime.block_on(real::run(children, &mut real))?;
+        runtime.block_on(tokio_runtime::run(children, &mut real))?;
     }
     real.show();
     Ok(())

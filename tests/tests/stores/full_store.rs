@@ -7,10 +7,10 @@ use pogo::{ChildId, Health, Supervisor};
 
 use crate::{
     etcd::{EtcdCluster, Settings},
+    fenced_writers::{Table, writing},
     members::{TTL, WITHIN},
     supervisors::{accepted, health, owned_by, started, wait_for_members},
     wait::{eventually, throughout},
-    writers::{Table, writing},
 };
 
 const NAMES: [&str; 3] = ["ash", "birch", "cedar"];

@@ -11,10 +11,10 @@ use tokio::time::timeout;
 
 use crate::{
     etcd::{EtcdCluster, EtcdServer},
+    fenced_writers::{Table, writing},
     members::{Member, TTL, WITHIN, process},
     supervisors::{accepted, health, owned_by, started, wait_for_members},
     wait::{eventually, throughout},
-    writers::{Table, writing},
 };
 
 const NAMES: [&str; 3] = ["ash", "birch", "cedar"];

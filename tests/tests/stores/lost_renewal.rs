@@ -5,12 +5,12 @@ use pogo_test_support::by_tier;
 
 use crate::{
     etcd::EtcdServer,
+    fenced_writers::{Table, writing},
     members::{TTL, WITHIN},
     proxy::Route,
     redis::{self, RedisServer},
     supervisors::{accepted, owned_by, started},
     wait::{eventually, throughout},
-    writers::{Table, writing},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

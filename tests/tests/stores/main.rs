@@ -12,19 +12,21 @@ mod access;
 #[cfg(test)]
 mod bench;
 #[cfg(test)]
+mod calls_under_faults;
+#[cfg(test)]
 mod catching_up;
 #[cfg(test)]
 mod conformance;
 #[cfg(test)]
 mod conformance_harness;
 #[cfg(test)]
-mod counters;
-#[cfg(test)]
 mod deadline;
 #[cfg(test)]
 mod epoch;
 #[cfg(test)]
 mod etcd;
+#[cfg(test)]
+mod fenced_writers;
 #[cfg(test)]
 mod fixture_checks;
 #[cfg(test)]
@@ -36,8 +38,6 @@ mod idle;
 #[cfg(test)]
 mod lost_renewal;
 #[cfg(test)]
-mod machine;
-#[cfg(test)]
 mod members;
 #[cfg(test)]
 mod new_store;
@@ -48,15 +48,17 @@ mod ownership;
 #[cfg(test)]
 mod partitions;
 #[cfg(test)]
-mod plans;
-#[cfg(test)]
 mod power_cut;
 #[cfg(test)]
 mod proxy;
 #[cfg(test)]
+mod random_outages;
+#[cfg(test)]
 mod redis;
 #[cfg(test)]
 mod restored;
+#[cfg(test)]
+mod server_host;
 #[cfg(test)]
 mod slow_link;
 #[cfg(test)]
@@ -71,5 +73,3 @@ mod temp_dirs;
 mod token_expiry;
 #[cfg(test)]
 mod wait;
-#[cfg(test)]
-mod writers;

@@ -7,10 +7,10 @@ use pogo_membership_etcd::{Epoch, EtcdConfig};
 
 use crate::{
     etcd::EtcdServer,
+    fenced_writers::{Table, writing},
     members::WITHIN,
     supervisors::{owned_by, spec, started, wait_for_members},
     wait::eventually,
-    writers::{Table, writing},
 };
 
 const NAMES: [&str; 2] = ["ash", "birch"];

@@ -6,10 +6,10 @@ use pogo::{ChildId, Supervisor};
 
 use crate::{
     etcd::{EtcdCluster, Restored},
+    fenced_writers::{Table, writing},
     members::WITHIN,
     supervisors::{accepted, owned_by, started, wait_for_members},
     wait::eventually,
-    writers::{Table, writing},
 };
 
 const NAMES: [&str; 3] = ["ash", "birch", "cedar"];

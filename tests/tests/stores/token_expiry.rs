@@ -12,10 +12,10 @@ use tokio::time::{Instant, interval};
 
 use crate::{
     etcd::{EtcdServer, PASSWORD, Settings, USER},
+    fenced_writers::{Table, with_writers},
     members::{WITHIN, config},
     supervisors::{SCOPE, listen, spec, started, wait_for_members},
     wait::eventually,
-    writers::{Table, with_writers},
 };
 
 const TOKEN_TTL: Duration = Duration::from_secs(3);

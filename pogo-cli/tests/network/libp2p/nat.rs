@@ -14,7 +14,7 @@ use super::{WITHIN, sees};
 use crate::{
     agent::{Agent, ask},
     namespace::{FirewallRule, Namespace},
-    spans::Spans,
+    run_log::Spans,
     wait::{eventually, throughout},
 };
 

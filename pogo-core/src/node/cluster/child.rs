@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{
     desired::Desired,
-    detail::{Detail, Rare},
-    pools::PoolId,
+    eligible_members::PoolId,
+    optional_child_fields::{Detail, Rare},
     reports::CompactReport,
 };
 use crate::{

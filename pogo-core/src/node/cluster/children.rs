@@ -7,12 +7,12 @@ use std::{
 
 use super::{
     child::Child,
-    columns::{UNOWNED, UNWANTED},
+    child_columns::{UNOWNED, UNWANTED},
+    child_table::{PREFETCH_BATCH, Table},
     desired::Desired,
-    detail::Detail,
+    eligible_members::{PoolId, Pools},
     members::Members,
-    pools::{PoolId, Pools},
-    table::{PREFETCH_BATCH, Table},
+    optional_child_fields::Detail,
 };
 use crate::{
     id::{BootId, ChildId, Kind},

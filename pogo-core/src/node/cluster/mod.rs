@@ -1,19 +1,19 @@
 //! The local copy of the cluster state: members, children and the reports of their instances.
 
 mod allow_list;
+mod apply_peer_records;
 mod child;
+mod child_columns;
+mod child_table;
 mod children;
-mod columns;
-mod crashes;
+mod crash_attribution;
 mod desired;
-mod detail;
+mod eligible_members;
 mod member_events;
 mod members;
-mod owned;
-mod pools;
+mod merge_shared_records;
+mod optional_child_fields;
 mod reports;
-mod shared;
-mod table;
 
 pub use self::allow_list::Only;
 #[cfg(feature = "runtime")]

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
+    lease_validity::{Requirement, Validity, requirement},
     lost_members::{LostMembers, Wait},
-    validity::{Requirement, Validity, requirement},
 };
 use crate::{
     id::BootId,

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use super::validity::grace;
+use super::lease_validity::grace;
 use crate::{
     id::{BootId, MemberId, MemberName},
     membership::{DownReason, MemberStatus},

@@ -1,17 +1,18 @@
 //! Reconciliation: decides and executes the next step for each child.
 
 mod context;
-mod gates;
+mod lease_validity;
 mod lost_members;
-mod moves;
+mod move_limit;
 mod outages;
 mod plan;
 mod prior_grace;
+mod start_conditions;
 mod steps;
 mod survivor;
-mod validity;
 
-pub use self::validity::{is_long_enough_a_lease, lease_margin};
+pub use self::lease_validity::{is_long_enough_a_lease, lease_margin};
 pub(in crate::node) use self::{
-    context::Leaving, gates::Gates, lost_members::LostMembers, moves::Moves, validity::Validity,
+    context::Leaving, lease_validity::Validity, lost_members::LostMembers, move_limit::Moves,
+    start_conditions::Gates,
 };

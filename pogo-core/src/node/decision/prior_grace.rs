@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::validity::grace;
+use super::lease_validity::grace;
 use crate::{
     id::ChildId,
     node::{

@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::open::{Change, ChangeId, Found, OpenChange};
+use super::in_flight::{Change, ChangeId, Found, OpenChange};
 use crate::{
     id::ChildId,
     membership::{Expect, MembershipError, Put},

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use super::open::{Change, ChangeId, ReplyKind};
+use super::in_flight::{Change, ChangeId, ReplyKind};
 use crate::{
     id::{ChildId, RequestId},
     membership::Guarantee,

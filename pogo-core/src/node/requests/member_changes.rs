@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    open::MemberChange,
+    in_flight::MemberChange,
     outcome::{timed_out, unconfirmed},
 };
 use crate::{

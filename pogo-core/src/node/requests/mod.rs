@@ -1,19 +1,19 @@
 //! Client requests and queries.
 
+mod backpressure;
 mod changes;
 mod explain;
+mod in_flight;
 mod intake;
 mod leaving;
 mod listing;
 mod member_changes;
-mod open;
 mod outcome;
 mod replies;
 mod spec_order;
-mod window;
 
 pub use self::listing::Inspect;
 pub(in crate::node) use self::{
+    in_flight::{ChangeId, Requests},
     leaving::Departure,
-    open::{ChangeId, Requests},
 };

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::open::OpenChange;
+use super::in_flight::OpenChange;
 use crate::{
     id::RequestId,
     membership::MembershipError,

@@ -4,7 +4,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use super::{
-    open::{Change, ChangeId, ChangeResult, OpenChange, OpenRequest, ReplyKind},
+    in_flight::{Change, ChangeId, ChangeResult, OpenChange, OpenRequest, ReplyKind},
     outcome::{timed_out, unknown},
 };
 use crate::{

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::open::{Change, Found, OpenChange};
+use super::in_flight::{Change, Found, OpenChange};
 use crate::{
     id::ChildId,
     node::{

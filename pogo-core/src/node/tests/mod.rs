@@ -1,24 +1,24 @@
 //! Unit tests of a single node, with a fake backend, children and clock.
 
 mod allow_lists;
+mod backpressure;
 mod checkpoints;
 mod claims;
-mod departing;
 mod eviction;
+mod exits_during_leave;
 mod failing;
 mod fencing;
 mod incomplete_drains;
+mod lease_validity;
 mod lifecycle;
 mod memory_use;
 mod move_limits;
 mod moving;
-mod names;
+mod name_conflicts;
 mod outcomes;
 mod requests;
 mod starting;
 mod stopping;
-mod validity;
-mod window;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

@@ -5,15 +5,15 @@
 //! [`InstanceState`] tracks what the local instance has read or written, and ends with it.
 //!
 //! The other modules connect them to the backend: `import` reads state before a start,
-//! `checkpoint` writes it during a run, `export` writes it after a stop, and `absorb` delivers it
-//! to an instance that is already running. `fencing` decides which instance may write.
+//! `checkpoint` writes it during a run, `export` writes it after a stop, and `merge_from_duplicate`
+//! delivers it to an instance that is already running. `fencing` decides which instance may write.
 
-mod absorb;
 mod checkpoint;
 mod export;
 mod fencing;
 mod import;
-mod instance;
-mod stored;
+mod instance_state;
+mod merge_from_duplicate;
+mod stored_state;
 
-pub(super) use self::{instance::InstanceState, stored::StoredState};
+pub(super) use self::{instance_state::InstanceState, stored_state::StoredState};

@@ -16,7 +16,6 @@ mod inbound;
 mod listener;
 mod local_runs;
 mod mailbox;
-mod manual;
 mod outbound;
 mod request;
 mod router;
@@ -24,6 +23,7 @@ mod router;
 mod tests;
 mod timer;
 mod wire;
+mod without_driver;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -31,8 +31,8 @@ pub use self::{
     api::Calling,
     error::CallError,
     mailbox::ReplyTo,
-    manual::{Asker, ClusterView},
     router::PendingStream,
+    without_driver::{Asker, ClusterView},
 };
 pub(super) use self::{
     api::DriverDirectory, listener::Listener, local_runs::LocalRuns, mailbox::Mailbox,

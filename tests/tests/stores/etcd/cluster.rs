@@ -10,7 +10,7 @@ use super::{
     quota::free_space,
     restore::{borrowed, restore},
 };
-use crate::{machine::machines, proxy::Route, support::shared_runtime, wait::eventually};
+use crate::{proxy::Route, server_host::machines, support::shared_runtime, wait::eventually};
 
 /// Timeout for a leader election on a busy machine.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);

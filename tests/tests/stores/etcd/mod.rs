@@ -35,8 +35,8 @@ pub(crate) use self::{
     restore::Restored,
 };
 use crate::{
-    machine::{Engine, Machine, Ports, Targets, machines},
     proxy::{Proxy, Route},
+    server_host::{Engine, Machine, Ports, Targets, machines},
     support::on_shared_runtime,
     wait::eventually,
 };

@@ -22,9 +22,9 @@ use pogo_membership_redis::{RedisConfig, RedisMembership, Servers};
 
 use crate::{
     etcd::Identity,
-    machine::{Engine, Machine, Ports, Targets, machines},
     members::TTL,
     proxy::{Proxy, Route},
+    server_host::{Engine, Machine, Ports, Targets, machines},
     wait::eventually,
 };
 

@@ -8,9 +8,9 @@ use pogo_membership_redis::{RedisConfig, RedisMembership, Servers};
 
 use super::{COMMAND, RedisServer, faults::claim};
 use crate::{
-    machine::{Engine, Machine, Ports, Targets, machines},
     members::{Member, TTL, all_work},
     proxy::Proxy,
+    server_host::{Engine, Machine, Ports, Targets, machines},
     wait::eventually,
 };
 

@@ -7,7 +7,7 @@ use std::hint::black_box;
 
 use hashbrown::HashTable;
 
-use super::{child::Child, columns::Columns};
+use super::{child::Child, child_columns::Columns};
 use crate::{id::ChildId, placement::ChildKey};
 
 /// Number of children prefetched together.

@@ -19,8 +19,8 @@ use tokio::time::{interval, timeout};
 
 use crate::{
     BenchError,
-    pure::{count, per, resident},
     results::Results,
+    state_machine::{count, per, resident},
 };
 
 const SCOPE: &str = "bench";

@@ -245,7 +245,7 @@ impl InstanceState {
 #[cfg(test)]
 mod tests {
     use super::{
-        super::stored::tests::{record, stamp},
+        super::stored_state::tests::{record, stamp},
         *,
     };
 

@@ -8,7 +8,7 @@ use std::{
 use indexmap::IndexMap;
 use rustc_hash::FxBuildHasher;
 
-use super::window::Window;
+use super::backpressure::Window;
 use crate::{
     id::{ChildId, MemberName, RequestId},
     membership::MembershipError,

@@ -21,7 +21,7 @@ use crate::{
     agent::{Agent, ask},
     cluster::{Cluster, WITHIN},
     lan::Lan,
-    spans::{Spans, now},
+    run_log::{Spans, now},
     wait::{eventually, throughout},
 };
 

@@ -13,11 +13,11 @@ use tokio::time::Instant;
 
 use crate::{
     etcd::{EtcdCluster, EtcdServer, Restored, Settings},
+    fenced_writers::{Table, writing},
     members::TTL,
     proxy::Route,
     supervisors::{health, owned_by, spec, started, wait_for_members},
     wait::{eventually, throughout},
-    writers::{Table, writing},
 };
 
 const SEEDS: &str = "POGO_OUTAGE_SEEDS";

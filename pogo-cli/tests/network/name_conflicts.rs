@@ -17,7 +17,7 @@ use crate::{
     cluster::WITHIN,
     http::ApiClient,
     lan::Lan,
-    spans::{Spans, now},
+    run_log::{Spans, now},
     wait::{eventually, throughout},
 };
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{crashes::Crashes, reports::RemoteReport};
+use super::{crash_attribution::Crashes, reports::RemoteReport};
 use crate::{
     id::BootId,
     node::{

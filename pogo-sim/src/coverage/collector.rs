@@ -9,7 +9,7 @@ use pogo_core::{
 };
 
 use super::{
-    Coverage, cells,
+    Coverage, matrix,
     states::{By, ByFact, ByInput, ByObservation, ByOutput, STATES},
 };
 use crate::{fact::Fact, observation::Observation, picture::Picture};
@@ -126,7 +126,7 @@ impl Watch {
         picture: &Picture,
     ) {
         let Self { history, coverage, by_input, .. } = self;
-        for cell in cells::of_input(inspect, input) {
+        for cell in matrix::of_input(inspect, input) {
             *coverage.cells.entry(cell).or_default() += 1;
         }
         let taken = InputContext { host, input, inspect, picture, history };

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{child::Child, crashes::Crashes, desired::Desired};
+use super::{child::Child, crash_attribution::Crashes, desired::Desired};
 use crate::{
     id::{ChildId, MemberName},
     membership::Gone,

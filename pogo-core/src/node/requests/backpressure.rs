@@ -7,7 +7,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use super::{
-    open::{Change, ChangeId},
+    in_flight::{Change, ChangeId},
     outcome::timed_out,
 };
 use crate::{

@@ -9,7 +9,7 @@ use pogo_core::{
     record::Key,
 };
 
-use super::{Change, OwnedKey, RecordSignature, log::SlotKind};
+use super::{Change, OwnedKey, RecordSignature, change_order::SlotKind};
 
 /// Maximum size of an inline value. A child's steady-state report takes at most 41 bytes.
 pub(crate) const SHORT_VALUE_BYTES: usize = 46;
