@@ -5,8 +5,8 @@
 //! * On a store, no instance overwrites a checkpoint that it has not inherited, unless the child
 //!   is start-first.
 //!
-//! Two instances of an available child may run at once. Their states are unordered until one of
-//! them is superseded. Checkpoints are deleted with the child, and lost if the backend loses data.
+//! Two instances of an available child may run at once. Their states are unordered if both had
+//! checkpoints acknowledged. Checkpoints are deleted with the child, and lost if the backend loses data.
 
 use std::collections::BTreeMap;
 
@@ -50,7 +50,8 @@ struct Writer {
 impl Writer {
     /// Returns whether all states of this instance are older than those of `other`.
     fn precedes(&self, other: &Self) -> bool {
-        let is_replaced = self.is_exclusive || self.is_superseded;
+        // If both duplicates had checkpoints acknowledged, either history may remain (R9).
+        let is_replaced = self.is_exclusive || (self.is_superseded && self.acked.is_empty());
         self.started < other.started && is_replaced && !other.is_superseded
     }
 }

@@ -1565,3 +1565,10 @@ fn stale_read_does_not_hide_checkpoint() {
 fn gossip_inherited_checkpoint_is_not_rewritten() {
     holds("gossip-inherited-checkpoint-is-not-rewritten.plan");
 }
+
+/// Both duplicates had a checkpoint acknowledged, and the history of the superseded one remains
+/// (S22, R9).
+#[test]
+fn gossip_history_of_superseded_duplicate_may_remain() {
+    holds("gossip-history-of-superseded-duplicate-may-remain.plan");
+}
