@@ -7,15 +7,29 @@ pub mod bench;
 pub mod client;
 pub mod completions;
 pub mod demo;
+pub mod demo_services;
 pub mod epoch;
-pub mod fleet;
 mod interrupts;
 pub mod keygen;
 pub mod kinds;
-pub mod ledger;
+pub mod local_cluster;
 pub mod program;
-pub mod services;
+pub mod run_log;
+pub mod run_tracker;
 pub mod sim;
-pub mod spans;
 pub mod text;
 pub mod verdict;
+
+// Module paths from 0.1.0.
+
+#[doc(hidden)]
+pub use self::run_log as spans;
+
+#[doc(hidden)]
+pub use self::run_tracker as ledger;
+
+#[doc(hidden)]
+pub use self::local_cluster as fleet;
+
+#[doc(hidden)]
+pub use self::demo_services as services;

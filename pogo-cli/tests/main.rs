@@ -7,7 +7,7 @@ mod bench;
 #[cfg(test)]
 mod demo;
 #[cfg(test)]
-mod probes;
+mod service_monitor_probes;
 #[cfg(test)]
 mod sim;
 

@@ -14,8 +14,8 @@ use serde::{
 };
 
 use crate::{
-    owned::{self, Change},
-    shared::{self, ScopedKey},
+    owned_records::{self, Change},
+    shared_records::{self, ScopedKey},
 };
 
 /// Maximum block size. Bounds the memory that an event consumer pins by retaining one value.
@@ -68,7 +68,8 @@ impl Borrowed for BorrowedChange<'_> {
     type Owned = Change;
 
     fn into_owned(self, block: &mut Block) -> Change {
-        let value = self.value.map(|value| block.copy_value(&value.0, owned::SHORT_VALUE_BYTES));
+        let value =
+            self.value.map(|value| block.copy_value(&value.0, owned_records::SHORT_VALUE_BYTES));
         Change { key: self.key, number: self.number, value, proof: None }
     }
 }
@@ -89,7 +90,8 @@ impl Borrowed for (ScopedKey, BorrowedRecord<'_>) {
             key,
             Record {
                 stamp,
-                value: value.map(|value| block.copy_value(&value.0, shared::SHORT_VALUE_BYTES)),
+                value: value
+                    .map(|value| block.copy_value(&value.0, shared_records::SHORT_VALUE_BYTES)),
             },
         )
     }
@@ -150,9 +152,9 @@ mod tests {
     use crate::{
         engine::LinkId,
         message::Message,
-        owned::{Applied, Delta, MemberChanges, OwnedStore},
+        owned_records::{Applied, Delta, MemberChanges, OwnedStore},
         peer::PeerId,
-        shared::{Merged, SharedStore},
+        shared_records::{Merged, SharedStore},
     };
 
     /// Wraps the values in one shared-record message and one owned-record message.

@@ -19,20 +19,20 @@
 mod block_alloc;
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
-pub mod data;
-#[cfg(feature = "runtime")]
-#[doc(hidden)]
 pub mod driver;
 #[doc(hidden)]
 pub mod engine;
 #[doc(hidden)]
 pub mod message;
 #[doc(hidden)]
-pub mod owned;
+pub mod owned_records;
 #[doc(hidden)]
 pub mod peer;
+#[cfg(feature = "runtime")]
 #[doc(hidden)]
-pub mod shared;
+pub mod persistence;
+#[doc(hidden)]
+pub mod shared_records;
 #[doc(hidden)]
 pub mod swim;
 pub mod timing;
@@ -43,3 +43,15 @@ pub use pogo_core::codec;
 
 /// The `tracing` target of the gossip engine and its transports.
 pub const LOG: &str = "pogo::gossip";
+
+// Module paths from 0.1.0.
+
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub use self::persistence as data;
+
+#[doc(hidden)]
+pub use self::owned_records as owned;
+
+#[doc(hidden)]
+pub use self::shared_records as shared;

@@ -6,9 +6,9 @@ use pogo_core::{record::Record, time::WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    owned::{Delta, Progress},
+    owned_records::{Delta, Progress},
     peer::{PeerId, Update},
-    shared::{ScopedKey, SyncMessage},
+    shared_records::{ScopedKey, SyncMessage},
     swim::Packet,
 };
 

@@ -20,7 +20,7 @@ use crate::{
     claims::EtcdClaims,
     config::EtcdConfig,
     connect::{Connection, revision},
-    early_expiry::lease_id,
+    early_lease_expiry::lease_id,
     error::{Failure, Intent, misconfigured, unavailable},
     feed::Feed,
     generation,

@@ -12,7 +12,7 @@
 mod claims;
 mod config;
 mod connect;
-mod early_expiry;
+mod early_lease_expiry;
 mod error;
 mod feed;
 mod generation;

@@ -16,7 +16,7 @@ use pogo_core::{
 };
 use pogo_net::calls::Calls;
 
-use crate::{LOG, NAME, config::EtcdConfig, early_expiry::EarlyExpiry, joining::Attempt};
+use crate::{LOG, NAME, config::EtcdConfig, early_lease_expiry::EarlyExpiry, joining::Attempt};
 
 /// Maximum size of a record value. It fits a child's state plus overhead, within etcd's request
 /// limit.

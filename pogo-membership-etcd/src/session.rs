@@ -22,7 +22,7 @@ use crate::{
     LOG, NAME,
     config::EtcdConfig,
     connect::{Connection, revision},
-    early_expiry::EarlyExpiry,
+    early_lease_expiry::EarlyExpiry,
     error::{Failure, Intent, unavailable},
     keys::Keys,
     membership::RetainedState,

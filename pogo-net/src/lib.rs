@@ -8,8 +8,13 @@
 pub mod accept;
 pub mod calls;
 #[doc(hidden)]
-pub mod machine;
+pub mod local_address;
 #[doc(hidden)]
 pub mod stream;
 #[doc(hidden)]
 pub mod wire;
+
+// Module paths from 0.1.0.
+
+#[doc(hidden)]
+pub use self::local_address as machine;

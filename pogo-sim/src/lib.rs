@@ -25,24 +25,38 @@
 )]
 
 pub mod coverage;
-pub mod draw;
-pub mod fact;
 pub mod invariant;
+pub mod keyed_random;
 #[cfg(feature = "kit")]
 pub mod kit;
 pub mod observation;
+pub mod observed_state;
 pub mod oracle;
-pub mod picture;
 pub mod plan;
 mod queue;
 pub mod report;
-pub mod rest;
 pub mod runner;
 pub mod scenario;
 pub mod shrink;
+pub mod steady_state;
 pub mod store;
+pub mod trace_event;
 #[cfg_attr(
     not(feature = "kit"),
     expect(dead_code, unused_imports, reason = "only the test kit runs real children")
 )]
 pub mod world;
+
+// Module paths from 0.1.0.
+
+#[doc(hidden)]
+pub use self::keyed_random as draw;
+
+#[doc(hidden)]
+pub use self::trace_event as fact;
+
+#[doc(hidden)]
+pub use self::observed_state as picture;
+
+#[doc(hidden)]
+pub use self::steady_state as rest;

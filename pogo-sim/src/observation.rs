@@ -1,6 +1,6 @@
 //! Checkpoints, calls and request outcomes, as seen by invariants and coverage.
 //!
-//! Unlike a [`Fact`](crate::fact::Fact), an observation does not change the simulator's model of
+//! Unlike a [`Fact`](crate::trace_event::Fact), an observation does not change the simulator's model of
 //! the cluster and is not stored in the trace.
 
 use pogo_core::id::{BootId, ChildId, RunId};

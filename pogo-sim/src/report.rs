@@ -5,9 +5,9 @@ use std::fmt;
 use pogo_core::time::Timestamp;
 
 use crate::{
-    fact::Fact,
     invariant::Violation,
     plan::{CLUSTER, Mode, Plan},
+    trace_event::Fact,
 };
 
 /// The maximum number of trace events in a report.

@@ -48,7 +48,7 @@ use crate::{
         idle::Idle,
         service_monitor::{Board, ServiceMonitor},
     },
-    spans::{Recorded, SpanLog},
+    run_log::{Recorded, SpanLog},
 };
 
 /// An error from starting or running an agent.

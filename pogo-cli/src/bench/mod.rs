@@ -21,8 +21,8 @@ use self::{
 };
 use crate::{
     client::ClientError,
-    fleet::{FleetError, Template, TemplateError},
     interrupts::Interrupts,
+    local_cluster::{FleetError, Template, TemplateError},
     verdict::Verdict,
 };
 

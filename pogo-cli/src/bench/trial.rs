@@ -20,8 +20,8 @@ use super::{
     traffic::Meter,
 };
 use crate::{
-    fleet::{Fleet, Member, Template, Usage},
-    ledger::{Ledger, Totals},
+    local_cluster::{Fleet, Member, Template, Usage},
+    run_tracker::{Ledger, Totals},
 };
 
 /// The parameters shared by all trials.

@@ -37,11 +37,11 @@ use self::{
 };
 use crate::{
     client::ClientError,
-    fleet::{Fleet, FleetError, Template, TemplateError},
+    demo_services::{self, LocalServices, ServicesError},
     interrupts::Interrupts,
     kinds::service_monitor::{Board, Service, ServiceMonitor},
-    ledger::Ledger,
-    services::{self, LocalServices, ServicesError},
+    local_cluster::{Fleet, FleetError, Template, TemplateError},
+    run_tracker::Ledger,
     verdict::Verdict,
 };
 
@@ -192,7 +192,7 @@ async fn open_services(
 ) -> Result<(Vec<Service>, Option<LocalServices>), DemoError> {
     let monitors = args.children.map_or(usize::MAX, usize::from);
     if let Some(path) = &args.services {
-        let mut services = services::read(path)?;
+        let mut services = demo_services::read(path)?;
         services.truncate(monitors);
         return Ok((services, None));
     }

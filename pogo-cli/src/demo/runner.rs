@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     kinds::service_monitor::{Board, Service, ServiceMonitor},
-    ledger::Ledger,
+    run_tracker::Ledger,
 };
 
 /// A demo event and its time on the ledger's clock.

@@ -5,6 +5,7 @@ mod calls;
 mod client;
 #[cfg(unix)]
 mod command;
+mod documented_settings;
 #[cfg(target_os = "linux")]
 mod fencing;
 mod gossip;
@@ -23,7 +24,6 @@ mod process_cleanup;
 #[cfg(target_os = "linux")]
 mod schedules;
 mod settings;
-mod settings_page;
 #[cfg(unix)]
 mod signals;
 mod status;

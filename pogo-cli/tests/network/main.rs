@@ -14,9 +14,11 @@ mod compose;
 #[cfg(test)]
 mod container_init;
 #[cfg(test)]
-mod delayed_demo;
+mod demo_on_slow_host;
 #[cfg(test)]
 mod discovery;
+#[cfg(test)]
+mod documented_commands;
 #[cfg(test)]
 mod http;
 #[cfg(test)]
@@ -24,8 +26,6 @@ mod lan;
 #[cfg(feature = "libp2p")]
 #[cfg(test)]
 mod libp2p;
-#[cfg(test)]
-mod manual_commands;
 #[cfg(test)]
 mod name_conflicts;
 #[cfg(test)]

@@ -28,7 +28,7 @@ pub const FRAME_HEADER: usize = 4;
 pub const OUTBOUND_BYTES: usize = 16 * 1024 * 1024;
 
 /// Additional send queue allowance for multipart messages.
-const MULTIPART_BYTES: usize = crate::owned::DELTA_BYTES;
+const MULTIPART_BYTES: usize = crate::owned_records::DELTA_BYTES;
 
 /// Send queue limit for priority frames.
 const URGENT_BYTES: usize = 64 * 1024;

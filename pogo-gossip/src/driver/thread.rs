@@ -30,10 +30,10 @@ use tokio::{
 use super::{Network, Opened, ProbeResults, Settings, random, timer::DeadlineTimer};
 use crate::{
     LOG,
-    data::{DataDirError, PersistOutcome, Persister},
     engine::{CallId, Effect, Engine, Input, Output, SessionId, Target},
     peer::PeerId,
-    shared::SharedStore,
+    persistence::{DataDirError, PersistOutcome, Persister},
+    shared_records::SharedStore,
 };
 
 /// Maximum number of inputs to process before yielding to the I/O tasks.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use pogo_core::{membership::MembershipError, time::Timestamp};
 
 use super::{DialError, Engine, Form, LinkId, Target, timers::Timer};
-use crate::{LOG, message::Message, peer::Address, shared::SyncMessage};
+use crate::{LOG, message::Message, peer::Address, shared_records::SyncMessage};
 
 /// How long to keep retrying seeds that reject this peer before the join fails.
 const REJECTION_GRACE: Duration = Duration::from_secs(2);

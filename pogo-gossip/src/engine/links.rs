@@ -12,7 +12,7 @@ use super::{Engine, LinkId, Output, Target, keepalive::IdleState};
 use crate::{
     LOG,
     message::{Hello, Message},
-    owned::Progress,
+    owned_records::Progress,
     peer::{Address, Life, PeerId, Update},
     swim::{Body, Packet},
 };

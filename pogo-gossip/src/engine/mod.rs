@@ -56,9 +56,9 @@ use self::{
 use crate::{
     LOG,
     message::Message,
-    owned::OwnedStore,
+    owned_records::OwnedStore,
     peer::{Address, Life, PeerId, Update},
-    shared::{ScopedKey, SharedStore},
+    shared_records::{ScopedKey, SharedStore},
     swim::{Swim, SwimOutput, Via},
 };
 

@@ -6,7 +6,7 @@
 use super::Engine;
 use crate::{
     peer::Address,
-    shared::{Change, Page, ScopedKey, SharedStore},
+    shared_records::{Change, Page, ScopedKey, SharedStore},
 };
 
 impl<A: Address> Engine<A> {

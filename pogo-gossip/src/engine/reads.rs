@@ -9,7 +9,7 @@ use super::{CallId, Engine, LinkId, Output, records::parts, timers::Timer};
 use crate::{
     message::Message,
     peer::{Address, PeerId},
-    shared::{ScopedKey, SyncMessage},
+    shared_records::{ScopedKey, SyncMessage},
 };
 
 #[derive(Debug)]

@@ -7,9 +7,9 @@ use pogo_core::{membership::Event, record::Record};
 use super::{Engine, LinkId, timers::Timer, writes::is_outranked};
 use crate::{
     message::Message,
-    owned::{Applied, Delta, Progress},
+    owned_records::{Applied, Delta, Progress},
     peer::{Address, Life, PeerId},
-    shared::{Merged, ScopedKey, Step, SyncMessage, is_valid, record_bytes},
+    shared_records::{Merged, ScopedKey, Step, SyncMessage, is_valid, record_bytes},
     swim::Via,
 };
 

@@ -21,9 +21,9 @@ use super::{
 };
 use crate::{
     LOG,
-    owned::OwnedKey,
+    owned_records::OwnedKey,
     peer::{Address, PeerId},
-    shared::{KEY_MAX, VALUE_MAX},
+    shared_records::{KEY_MAX, VALUE_MAX},
 };
 
 /// Number of records per snapshot event.

@@ -6,7 +6,7 @@ use pogo_core::id::MemberName;
 
 use super::Engine;
 use crate::{
-    owned::Signer,
+    owned_records::Signer,
     peer::{Address, PeerId},
 };
 

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::{Engine, timers::Timer};
 use crate::{
     LOG,
-    owned::OwnedKey,
+    owned_records::OwnedKey,
     peer::{Address, Life, PeerId, Update},
 };
 

@@ -29,9 +29,9 @@ use super::{
 };
 use crate::{
     message::Message,
-    owned::OwnedKey,
+    owned_records::OwnedKey,
     peer::{Address, PeerId},
-    shared::{Merged, ScopedKey, SharedStore},
+    shared_records::{Merged, ScopedKey, SharedStore},
 };
 
 /// After this long one acknowledgement is enough.

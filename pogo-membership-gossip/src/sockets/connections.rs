@@ -26,8 +26,8 @@ use tokio::{
 use super::{
     bind::resolve,
     call_streams::CallTransport,
+    closed_port_probe::is_port_closed,
     network::{TaskEvent, Timeouts},
-    udp_probe::is_port_closed,
 };
 use crate::{
     LOG,

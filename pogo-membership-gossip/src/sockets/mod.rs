@@ -11,12 +11,12 @@
 mod address_watcher;
 mod bind;
 mod call_streams;
+mod closed_port_probe;
 mod connections;
 mod network;
 mod startup;
 #[cfg(test)]
 mod tests;
-mod udp_probe;
 
 pub(crate) use self::startup::shared;
 use crate::{config::GossipConfig, driver};

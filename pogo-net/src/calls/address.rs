@@ -9,7 +9,7 @@ use pogo_core::backend::HostPort;
 use tokio::{net::lookup_host, time::timeout};
 
 use super::{LOG, PORT};
-use crate::machine::{FALLBACK_REASON, THIS};
+use crate::local_address::{FALLBACK_REASON, THIS};
 
 /// Timeout for resolving the store's servers.
 const DNS_TIMEOUT: Duration = Duration::from_secs(2);

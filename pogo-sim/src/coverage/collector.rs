@@ -12,7 +12,7 @@ use super::{
     Coverage, matrix,
     states::{By, ByFact, ByInput, ByObservation, ByOutput, STATES},
 };
-use crate::{fact::Fact, observation::Observation, picture::Picture};
+use crate::{observation::Observation, observed_state::Picture, trace_event::Fact};
 
 /// Collects the coverage of one run.
 #[derive(Debug)]

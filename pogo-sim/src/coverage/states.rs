@@ -10,11 +10,11 @@ use pogo_core::{
 
 use super::collector::{FactContext, InputContext};
 use crate::{
-    fact::Fact,
     observation::{Observation, Route},
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
     plan::Mode,
     scenario::cluster::infrastructure_faults::INFRASTRUCTURE_FAULTS,
+    trace_event::Fact,
 };
 
 /// A live member was suspected of having failed and refuted the suspicion.

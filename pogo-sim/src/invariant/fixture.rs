@@ -16,12 +16,12 @@ use pogo_core::{
 
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
-    fact::{Fact, Started},
     observation::Observation,
+    observed_state::Picture,
     oracle::{Oracle, Outcome},
-    picture::Picture,
     plan::ChildPlan,
-    rest::{Known, Listed, NodeView, Rest},
+    steady_state::{Known, Listed, NodeView, Rest},
+    trace_event::{Fact, Started},
 };
 
 pub(super) fn name(host: &str) -> MemberName {

@@ -17,8 +17,8 @@ use std::{collections::BTreeMap, time::Duration};
 use pogo_core::{id::BootId, time::Timestamp};
 
 use crate::{
-    fact::Fact,
-    picture::{Host, Picture},
+    observed_state::{Host, Picture},
+    trace_event::Fact,
 };
 
 /// Above this network delay, probes may time out and a live member may be declared failed.

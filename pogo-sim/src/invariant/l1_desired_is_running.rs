@@ -11,8 +11,8 @@ use pogo_core::{id::ChildId, node::Status, spec::Restart, time::Timestamp};
 
 use super::{Law, Violation};
 use crate::{
-    picture::Instance,
-    rest::{NodeView, Rest},
+    observed_state::Instance,
+    steady_state::{NodeView, Rest},
 };
 
 #[derive(Debug, Default)]
@@ -152,8 +152,8 @@ mod tests {
 
     use super::{super::fixture::*, *};
     use crate::{
-        fact::Fact,
         plan::{ChildPlan, Then},
+        trace_event::Fact,
     };
 
     fn world() -> World<DesiredIsRunning> {

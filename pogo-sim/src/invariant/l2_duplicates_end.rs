@@ -25,9 +25,9 @@ use super::{
     knowledge::{Knowledge, all_reachable},
 };
 use crate::{
-    fact::Fact,
     observation::Observation,
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
+    trace_event::Fact,
 };
 
 /// The time for a report to reach the backend, in addition to the event delay.

@@ -7,9 +7,9 @@ use pogo_core::{id::BootId, time::Timestamp};
 
 use super::{Law, Violation};
 use crate::{
+    observed_state::Picture,
     oracle::Oracle,
-    picture::Picture,
-    rest::{Rest, is_healthy},
+    steady_state::{Rest, is_healthy},
 };
 
 #[derive(Debug, Default)]
@@ -78,7 +78,7 @@ impl Law for Agreement {
 #[cfg(test)]
 mod tests {
     use super::{super::fixture::*, *};
-    use crate::rest::NodeView;
+    use crate::steady_state::NodeView;
 
     fn broken_by(change: impl FnOnce(&mut NodeView)) -> bool {
         let mut world = World::of(Agreement, &["a", "b"]);

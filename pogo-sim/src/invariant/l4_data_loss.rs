@@ -11,7 +11,7 @@ use pogo_core::{
 };
 
 use super::{Law, Violation};
-use crate::{fact::Fact, picture::Picture, rest::Rest};
+use crate::{observed_state::Picture, steady_state::Rest, trace_event::Fact};
 
 #[derive(Debug, Default)]
 pub(super) struct DataLoss {

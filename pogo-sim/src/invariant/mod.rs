@@ -13,31 +13,31 @@ mod l1_desired_is_running;
 mod l2_duplicates_end;
 mod l3_agreement;
 mod l4_data_loss;
-mod l5_quiet;
-mod l6_answers;
-mod l7_service;
-mod l8_events;
+mod l5_stays_converged;
+mod l6_requests_get_responses;
+mod l7_serves_new_requests;
+mod l8_events_match_state;
 mod s01_at_most_one;
 mod s02_fencing;
 mod s03_self_fence;
 mod s04_no_lost_change;
 mod s05_no_resurrection;
-mod s06_no_phantom;
+mod s06_only_requested_children;
 mod s07_overlap;
 mod s08_bounded_movement;
 mod s09_restart_intensity;
 mod s10_bounded_work;
-mod s11_monotone;
+mod s11_versions_only_increase;
 mod s12_local_consistency;
 mod s13_legal_effects;
 mod s14_drain;
 mod s15_quorum;
 mod s16_handover;
 mod s17_time_advances;
-mod s18_no_harm;
-mod s19_purity;
-mod s20_absorbed;
-mod s21_mass_loss;
+mod s18_child_isolation;
+mod s19_determinism;
+mod s20_duplicate_state_is_merged;
+mod s21_mass_eviction;
 mod s22_checkpoints;
 mod s23_call_routing;
 
@@ -50,16 +50,16 @@ use pogo_core::{id::ChildId, time::Timestamp};
 
 use self::knowledge::Knowledge;
 pub use self::{
-    l8_events::Observer,
-    s19_purity::{PURITY, TraceHash, same_run},
+    l8_events_match_state::Observer,
+    s19_determinism::{PURITY, TraceHash, same_run},
 };
 use crate::{
-    fact::Fact,
     observation::Observation,
+    observed_state::Picture,
     oracle::Oracle,
-    picture::Picture,
     plan::{BackendKind, Options},
-    rest::Rest,
+    steady_state::Rest,
+    trace_event::Fact,
 };
 
 /// The time for three retries of a backend request. Requests share one backoff, so a single request
@@ -191,7 +191,7 @@ impl Laws {
             Box::new(s03_self_fence::SelfFence::new(options.lease_ttl)),
             Box::new(s04_no_lost_change::NoLostChange),
             Box::new(s05_no_resurrection::NoResurrection::new(knowledge.clone())),
-            Box::new(s06_no_phantom::NoPhantom::default()),
+            Box::new(s06_only_requested_children::NoPhantom::default()),
             Box::new(overlap(options, &knowledge)),
             Box::new(bounded_movement(options, with_retries.clone())),
             Box::new(s09_restart_intensity::RestartIntensity::new(
@@ -200,26 +200,30 @@ impl Laws {
                 knowledge.clone(),
             )),
             Box::new(s10_bounded_work::BoundedWork::new(options.sync_interval, options.detection)),
-            Box::new(s11_monotone::Monotone::default()),
+            Box::new(s11_versions_only_increase::Monotone::default()),
             Box::new(s15_quorum::Quorum::new(options.noticed_within(), slack)),
             Box::new(s14_drain::Drain::new(options.handover_timeout, slack)),
             Box::new(
                 s16_handover::HandedOver::new(knowledge.clone())
                     .with_view_settle(options.view_settle),
             ),
-            Box::new(s21_mass_loss::MassLoss::new(mass_loss_window(options), slack)),
+            Box::new(s21_mass_eviction::MassLoss::new(mass_loss_window(options), slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
-            Box::new(s18_no_harm::NoHarm::new(start, with_retries, options.noticed_within())),
+            Box::new(s18_child_isolation::NoHarm::new(
+                start,
+                with_retries,
+                options.noticed_within(),
+            )),
             Box::new(s22_checkpoints::Checkpoints::new(knowledge.clone(), options.backend)),
             Box::new(s23_call_routing::CallRouting::new(knowledge.clone())),
-            Box::new(l6_answers::Answers::new(timely)),
-            Box::new(l7_service::Service::default()),
+            Box::new(l6_requests_get_responses::Answers::new(timely)),
+            Box::new(l7_serves_new_requests::Service::default()),
             Box::new(l1_desired_is_running::DesiredIsRunning),
             Box::new(duplicates_end(options, knowledge.clone())),
             Box::new(l3_agreement::Agreement),
             Box::new(l4_data_loss::DataLoss::default()),
-            Box::new(l8_events::Events),
-            Box::new(l5_quiet::Quiet::new(
+            Box::new(l8_events_match_state::Events),
+            Box::new(l5_stays_converged::Quiet::new(
                 options.spread() + Duration::from_millis(250),
                 knowledge.clone(),
             )),
@@ -227,7 +231,7 @@ impl Laws {
         // On gossip, a write from the other side of a partition can replace the state without any
         // event.
         if options.backend != BackendKind::Gossip {
-            laws.push(Box::new(s20_absorbed::Absorbed::new(knowledge)));
+            laws.push(Box::new(s20_duplicate_state_is_merged::Absorbed::new(knowledge)));
         }
         Self::of(laws)
     }

@@ -15,8 +15,8 @@ use pogo_core::{id::ChildId, spec::Exclusivity, time::Timestamp};
 
 use super::{Law, Violation};
 use crate::{
-    fact::Fact,
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
+    trace_event::Fact,
 };
 
 #[derive(Debug)]

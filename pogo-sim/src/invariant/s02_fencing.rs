@@ -18,9 +18,9 @@ use pogo_core::{
 
 use super::{Law, Violation};
 use crate::{
-    fact::{Fact, Started},
-    picture::Picture,
-    rest::Rest,
+    observed_state::Picture,
+    steady_state::Rest,
+    trace_event::{Fact, Started},
 };
 
 /// The fencing tokens of one child.

@@ -14,8 +14,8 @@ use pogo_core::{
 
 use super::{Law, Violation};
 use crate::{
-    fact::Fact,
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
+    trace_event::Fact,
 };
 
 /// A strict child may use at most the lease time divided by this number to stop.

@@ -14,7 +14,7 @@ use pogo_core::{
 use super::{Law, Violation};
 use crate::{
     oracle::{Expected, Outcome},
-    rest::Rest,
+    steady_state::Rest,
 };
 
 #[derive(Debug, Default)]

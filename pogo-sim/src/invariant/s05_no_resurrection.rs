@@ -18,10 +18,10 @@ use super::{
     knowledge::{AckedWrite, Knowledge},
 };
 use crate::{
-    fact::{Fact, Started},
+    observed_state::Picture,
     oracle::Expected,
-    picture::Picture,
-    rest::Rest,
+    steady_state::Rest,
+    trace_event::{Fact, Started},
 };
 
 #[derive(Debug, Default)]

@@ -19,8 +19,8 @@ use pogo_core::{id::BootId, time::Timestamp};
 
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
-    fact::{Fact, Started},
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
+    trace_event::{Fact, Started},
 };
 
 #[derive(Debug)]

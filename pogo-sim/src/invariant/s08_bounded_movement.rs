@@ -13,8 +13,8 @@ use pogo_core::{
 
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
-    fact::{Fact, Started},
-    picture::{Host, Instance, Picture},
+    observed_state::{Host, Instance, Picture},
+    trace_event::{Fact, Started},
 };
 
 #[derive(Debug)]

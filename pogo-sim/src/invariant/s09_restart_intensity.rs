@@ -23,9 +23,9 @@ use super::{
     knowledge::{Knowledge, all_reachable},
 };
 use crate::{
-    fact::{Fact, Started},
-    picture::{Instance, Picture},
-    rest::Rest,
+    observed_state::{Instance, Picture},
+    steady_state::Rest,
+    trace_event::{Fact, Started},
 };
 
 /// The time for a report to reach the backend, including retries.

@@ -7,7 +7,7 @@ use pogo_core::{id::MemberName, time::Timestamp};
 use rustc_hash::FxHashMap;
 
 use super::{Law, Violation};
-use crate::{fact::Fact, picture::Picture, rest::STRIKES};
+use crate::{observed_state::Picture, steady_state::STRIKES, trace_event::Fact};
 
 /// A node's output budget per second: a fixed amount, plus an amount per input and per child.
 const EFFECTS: u64 = 2_048;

@@ -3,7 +3,7 @@
 use pogo_core::time::Timestamp;
 
 use super::{Law, Violation};
-use crate::{fact::Fact, picture::Picture};
+use crate::{observed_state::Picture, trace_event::Fact};
 
 #[derive(Debug)]
 pub(super) struct LocalConsistency;

@@ -12,8 +12,8 @@ use pogo_core::{id::MemberName, record::Stage, spec::Restart, time::Timestamp};
 
 use super::{Law, Violation};
 use crate::{
-    fact::{Fact, Started},
-    picture::Picture,
+    observed_state::Picture,
+    trace_event::{Fact, Started},
 };
 
 /// The tolerance for actions that are due at a drain deadline.

@@ -17,9 +17,9 @@ use pogo_core::{
 
 use super::{Law, Violation};
 use crate::{
-    fact::Fact,
+    observed_state::{Instance, Picture},
     oracle::Oracle,
-    picture::{Instance, Picture},
+    trace_event::Fact,
 };
 
 /// The time allowed after the last child exits, for final writes and the leave itself.

@@ -21,9 +21,9 @@ use pogo_core::{
 
 use super::{Law, Violation, knowledge::sees};
 use crate::{
-    fact::{Fact, Started},
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
     store::ELECTION,
+    trace_event::{Fact, Started},
 };
 
 #[derive(Debug)]

@@ -28,9 +28,9 @@ use super::{
     knowledge::{Knowledge, PROBE_TIMEOUT, is_falsely_suspected, lag},
 };
 use crate::{
-    fact::{Fact, Started},
     observation::Observation,
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
+    trace_event::{Fact, Started},
 };
 
 /// A state that an instance handed over or checkpointed.

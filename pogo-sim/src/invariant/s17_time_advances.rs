@@ -5,7 +5,7 @@ use pogo_core::{id::MemberName, time::Timestamp};
 use rustc_hash::FxHashMap;
 
 use super::{Law, Violation};
-use crate::{fact::Fact, picture::Picture};
+use crate::{observed_state::Picture, trace_event::Fact};
 
 /// The maximum number of timeouts of one node at one instant.
 const WAKE_UPS: u32 = 32;

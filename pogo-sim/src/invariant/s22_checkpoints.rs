@@ -21,10 +21,10 @@ use super::{
     knowledge::{AckedWrite, Knowledge, sees},
 };
 use crate::{
-    fact::{Fact, Started},
     observation::{Checkpoint, Observation},
-    picture::Picture,
+    observed_state::Picture,
     plan::BackendKind,
+    trace_event::{Fact, Started},
 };
 
 /// An instance, and the states that it wrote.

@@ -12,9 +12,9 @@ use pogo_core::{
 
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
-    fact::Fact,
     observation::{Observation, Route},
-    picture::Picture,
+    observed_state::Picture,
+    trace_event::Fact,
 };
 
 #[derive(Debug, Default)]

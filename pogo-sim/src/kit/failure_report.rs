@@ -5,7 +5,7 @@ use std::{fmt::Write as _, thread};
 use pogo_core::{id::ChildId, time::Timestamp};
 
 use super::KitError;
-use crate::fact::Fact;
+use crate::trace_event::Fact;
 
 /// The maximum number of events to print.
 const MAX_EVENTS: usize = 20;

@@ -72,9 +72,9 @@ use self::{
     failure_report::{last_error, report},
 };
 use crate::{
-    fact::Fact,
-    picture::Instance,
+    observed_state::Instance,
     plan::{BackendKind, Op, Options, Plan},
+    trace_event::Fact,
     world::{Action, Executor, ExecutorFactory, World},
 };
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::Case;
 use crate::{
-    draw::Draws,
+    keyed_random::Draws,
     plan::{BackendKind, CLUSTER, Mode},
     scenario::{
         Scenario,

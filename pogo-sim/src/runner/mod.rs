@@ -21,8 +21,8 @@ pub use self::cases::{Cases, FILE, Source};
 pub use crate::report::Failure;
 use crate::{
     coverage::Coverage,
-    draw::{Draws, first_difference},
     invariant::{PURITY, Violation, same_run},
+    keyed_random::{Draws, first_difference},
     plan::{BackendKind, Mode, Plan},
     scenario::{Check, Scenario},
     shrink::shrink,

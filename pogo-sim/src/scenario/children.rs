@@ -12,8 +12,8 @@ use super::{
     plan_builder::{PlanBuilder, children, members, runs_exactly},
 };
 use crate::{
-    fact::Fact,
     plan::{ChildPlan, Op, Plan, Start, Then},
+    trace_event::Fact,
     world::Outcome,
 };
 

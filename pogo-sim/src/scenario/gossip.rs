@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
-    draw::Draws,
+    keyed_random::Draws,
     plan::{BackendKind, Op, Plan},
 };
 

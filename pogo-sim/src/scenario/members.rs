@@ -9,9 +9,9 @@ use super::{
     plan_builder::{PlanBuilder, children, members, picture_at, picture_before, runs_exactly},
 };
 use crate::{
-    fact::{Fact, Started},
-    picture::Instance,
+    observed_state::Instance,
     plan::{ChildPlan, Op, Plan},
+    trace_event::{Fact, Started},
     world::Outcome,
 };
 

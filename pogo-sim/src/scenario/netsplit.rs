@@ -10,9 +10,9 @@ use super::{
     plan_builder::{PlanBuilder, children, members, picture_before, runs_exactly},
 };
 use crate::{
-    fact::Fact,
-    picture::Picture,
+    observed_state::Picture,
     plan::{BackendKind, ChildPlan, Op, Plan},
+    trace_event::Fact,
     world::Outcome,
 };
 

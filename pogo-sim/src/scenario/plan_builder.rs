@@ -8,10 +8,10 @@ use pogo_core::{
 };
 
 use crate::{
-    draw::Draws,
-    fact::Fact,
-    picture::Picture,
+    keyed_random::Draws,
+    observed_state::Picture,
     plan::{ChildPlan, Op, Options, Plan},
+    trace_event::Fact,
     world::Outcome,
 };
 

@@ -9,8 +9,8 @@ use super::{
     plan_builder::{PlanBuilder, children, members, runs_exactly},
 };
 use crate::{
-    fact::Fact,
     plan::{ChildPlan, Op, Plan},
+    trace_event::Fact,
     world::Outcome,
 };
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pogo_core::spec::Exclusivity;
 
 use crate::{
-    draw::Draws,
+    keyed_random::Draws,
     plan::{BackendKind, Op, Plan, Start, StoreOp},
     store::Strength,
 };

@@ -18,7 +18,7 @@ use super::{
     keys::{Commit, Path, Value},
     server::Server,
 };
-use crate::draw::Draws;
+use crate::keyed_random::Draws;
 
 /// The latency parameters of the store.
 #[derive(Debug, Clone, Copy)]

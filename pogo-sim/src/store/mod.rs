@@ -64,7 +64,7 @@ use self::{
     server::Server,
     watch::Snapshot,
 };
-use crate::{draw::Draws, queue::Queue};
+use crate::{keyed_random::Draws, queue::Queue};
 
 /// The backend name used in messages.
 const NAME: &str = "store";

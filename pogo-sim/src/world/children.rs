@@ -15,8 +15,8 @@ use super::{
     host::Run,
 };
 use crate::{
-    fact::{Fact, Started},
     plan::{ChildPlan, Start, Stop, Then},
+    trace_event::{Fact, Started},
 };
 
 /// How long an aborted instance may keep running before it is reported as stuck.

@@ -10,10 +10,10 @@ use pogo_core::{
 
 use super::{World, events::SimEvent};
 use crate::{
-    fact::Fact,
     observation::Observation,
     oracle::{ChangeIndex, Outcome},
     plan::{ChildPlan, KIND},
+    trace_event::Fact,
 };
 
 /// The maximum number of attempts per client request.

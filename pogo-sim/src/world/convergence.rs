@@ -10,7 +10,7 @@ use pogo_core::{
 use super::World;
 use crate::{
     invariant::Violation,
-    rest::{Known, Listed, NodeView, Rest},
+    steady_state::{Known, Listed, NodeView, Rest},
 };
 
 /// A cached result that a desired child is not running. The full check is skipped while the inputs

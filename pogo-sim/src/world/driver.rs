@@ -18,7 +18,7 @@ use super::{
     node_config,
     stalls::Stall,
 };
-use crate::{coverage::Watch, fact::Fact, invariant::Observer, plan::BackendKind};
+use crate::{coverage::Watch, invariant::Observer, plan::BackendKind, trace_event::Fact};
 
 /// Pause before a join that was refused is tried again.
 pub(super) const JOIN_PAUSE: Duration = Duration::from_millis(250);

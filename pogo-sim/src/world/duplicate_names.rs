@@ -17,7 +17,7 @@ use super::{
     events::{Process, SimEvent},
     host::{Host, HostClock},
 };
-use crate::fact::Fact;
+use crate::trace_event::Fact;
 
 /// The maximum number of join attempts of a duplicate process.
 const MAX_ATTEMPTS: u32 = 40;

@@ -13,11 +13,11 @@ use pogo_core::{
 
 use super::World;
 use crate::{
-    fact::Fact,
     observation::Observation,
+    observed_state::Host,
     oracle::{Change, Heard, Outcome},
-    picture::Host,
     plan::BackendKind,
+    trace_event::Fact,
 };
 
 /// How long before a client's acknowledgement the peer with the copy may have exited, excluding

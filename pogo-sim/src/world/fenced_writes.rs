@@ -11,7 +11,7 @@ use super::{
     World,
     events::{ChildStep, Process, SimEvent},
 };
-use crate::fact::Fact;
+use crate::trace_event::Fact;
 
 /// Mean time between two writes of an instance.
 const MEAN_INTERVAL: Duration = Duration::from_secs(3);

@@ -9,8 +9,8 @@ use pogo_core::{id::MemberName, spec::Exclusivity};
 
 use super::World;
 use crate::{
-    fact::Fact,
     plan::{Op, Plan},
+    trace_event::Fact,
 };
 
 /// A pause duration longer than any simulation.

@@ -49,15 +49,15 @@ pub(crate) use self::{
 };
 use crate::{
     coverage::{Coverage, Watch},
-    draw::Draws,
-    fact::Fact,
     invariant::{Laws, TraceHash, Violation},
+    keyed_random::Draws,
     observation::Observation,
+    observed_state::Picture,
     oracle::Oracle,
-    picture::Picture,
     plan::{ChildPlan, Options, Plan},
     queue::Queue,
     store::Strength,
+    trace_event::Fact,
 };
 
 /// The maximum number of events at one instant before the run counts as livelocked (S17).

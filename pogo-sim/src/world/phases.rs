@@ -13,8 +13,8 @@ use pogo_core::{
 
 use super::{World, clients::Action};
 use crate::{
-    fact::Fact,
     plan::{ChildPlan, Plan},
+    trace_event::Fact,
 };
 
 /// The interval between convergence checks.

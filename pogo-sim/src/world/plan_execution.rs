@@ -14,8 +14,8 @@ use super::{
     host::{Host, HostClock, RunningProcess},
 };
 use crate::{
-    fact::Fact,
     plan::{Op, Plan},
+    trace_event::Fact,
 };
 
 /// The time, beyond failure detection, that members need to reconnect and resynchronize.

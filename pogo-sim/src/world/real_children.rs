@@ -16,7 +16,7 @@ use pogo_core::{
 };
 
 use super::{World, children::read_state};
-use crate::{fact::Fact, invariant::Violation, picture::Picture, plan::Plan};
+use crate::{invariant::Violation, observed_state::Picture, plan::Plan, trace_event::Fact};
 
 /// Runs the children of one process.
 pub(crate) trait Executor: Debug {

@@ -15,7 +15,7 @@ use super::{
     clients::{Action, Attempt},
     events::{Process, SimEvent},
 };
-use crate::{fact::Fact, plan::Stop};
+use crate::{plan::Stop, trace_event::Fact};
 
 /// The minimum safety margin before lease expiry. A tenth of the TTL applies if larger (R16).
 const MIN_MARGIN: Duration = Duration::from_millis(250);

@@ -8,11 +8,11 @@ use pogo_core::{
 
 use super::World;
 use crate::{
-    fact::Fact,
     invariant::Violation,
     observation::Observation,
     plan::{BackendKind, StoreOp},
     store::StoreModel,
+    trace_event::Fact,
 };
 
 impl World {

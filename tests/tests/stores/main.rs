@@ -16,17 +16,19 @@ mod calls_under_faults;
 #[cfg(test)]
 mod catching_up;
 #[cfg(test)]
+mod claims;
+#[cfg(test)]
 mod conformance;
 #[cfg(test)]
 mod conformance_harness;
-#[cfg(test)]
-mod deadline;
 #[cfg(test)]
 mod epoch;
 #[cfg(test)]
 mod etcd;
 #[cfg(test)]
 mod fenced_writers;
+#[cfg(test)]
+mod fencing_deadline;
 #[cfg(test)]
 mod fixture_checks;
 #[cfg(test)]
@@ -40,11 +42,7 @@ mod lost_renewal;
 #[cfg(test)]
 mod members;
 #[cfg(test)]
-mod new_store;
-#[cfg(test)]
 mod outages;
-#[cfg(test)]
-mod ownership;
 #[cfg(test)]
 mod partitions;
 #[cfg(test)]
@@ -71,5 +69,7 @@ mod support;
 mod temp_dirs;
 #[cfg(test)]
 mod token_expiry;
+#[cfg(test)]
+mod tokens_after_wipe;
 #[cfg(test)]
 mod wait;

@@ -26,7 +26,7 @@ pub use self::{
     service::{Service, ServiceError, Target},
     status::{PublishedStatus, ServiceStatus, StatusUpdate},
 };
-use crate::ledger::Ledger;
+use crate::run_tracker::Ledger;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `MonitorState`")]

@@ -16,8 +16,8 @@ use tempfile::TempDir;
 use self::name_server::NameServer;
 use crate::{
     agent::{Agent, ask},
+    documented_commands,
     lan::Lan,
-    manual_commands,
     wait::eventually,
 };
 
@@ -61,7 +61,7 @@ impl Hosts {
         // Use `exec` so that the cleanup kills the agent and not just its shell.
         let commands = commands.replace("pogo agent", "exec pogo agent");
         let shell =
-            manual_commands::fresh_shell(machine.program("bash"), self.dir.path(), &commands);
+            documented_commands::fresh_shell(machine.program("bash"), self.dir.path(), &commands);
         self.agents.push(Agent::run(machine, shell, &base));
     }
 
@@ -98,7 +98,7 @@ fn name(at: usize) -> String {
 fn commands_of_the_manual_form_a_cluster_over_ipv4() {
     let mut hosts = Hosts::new(2);
     fs::remove_file(hosts.key()).expect("the commands make one");
-    for block in manual_commands::blocks("docs/gossip.md", "## On several machines") {
+    for block in documented_commands::blocks("docs/gossip.md", "## On several machines") {
         hosts.paste(&block);
         // The next machine needs the key that the first block generates.
         hosts.wait_for_members();

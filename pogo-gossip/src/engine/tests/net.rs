@@ -24,7 +24,7 @@ use super::super::{
 use crate::{
     message::Message,
     peer::PeerId,
-    shared::SyncMessage,
+    shared_records::SyncMessage,
     swim::{Body, FULL_MESH, Packet},
     timing::Timing,
 };

@@ -9,7 +9,7 @@ use pogo_core::{
 };
 
 use super::net::{Net, boot, put, record, scope};
-use crate::shared::{Change, ScopedKey, SharedStore};
+use crate::shared_records::{Change, ScopedKey, SharedStore};
 
 const SECOND: Duration = Duration::from_secs(1);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);

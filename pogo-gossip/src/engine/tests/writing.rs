@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     engine::{CallId, Effect, Input},
-    shared::ScopedKey,
+    shared_records::ScopedKey,
 };
 
 fn is_applied(answer: &Answer) -> bool {

@@ -17,7 +17,7 @@ use pogo_core::{
 
 use super::plan_builder::{PlanBuilder, children, members};
 use crate::{
-    draw::Draws,
+    keyed_random::Draws,
     plan::{BackendKind, ChildPlan, Op, Plan},
 };
 

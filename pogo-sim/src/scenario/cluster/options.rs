@@ -7,7 +7,7 @@ use pogo_gossip::timing::Timing;
 
 use super::Shape;
 use crate::{
-    draw::Draws,
+    keyed_random::Draws,
     plan::{BackendKind, Options},
     store::Strength,
 };

@@ -7,7 +7,7 @@ use pogo_core::{
 
 use super::{Cluster, options::majority};
 use crate::{
-    draw::Draws,
+    keyed_random::Draws,
     plan::{BackendKind, ChildPlan, Op, Start, Stop, Then},
     scenario::plan_builder::PlanBuilder,
 };

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{MachineIndex, Process};
 use crate::{
-    draw::Draws,
+    keyed_random::Draws,
     plan::{Options, RESEND, TAIL},
 };
 

@@ -12,7 +12,7 @@ use pogo_core::time::Timestamp;
 use rustc_hash::FxHasher;
 
 use super::Violation;
-use crate::fact::Fact;
+use crate::trace_event::Fact;
 
 /// The id and name of the determinism invariant.
 pub const PURITY: &str = "S19 purity";

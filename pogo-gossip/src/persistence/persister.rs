@@ -26,7 +26,7 @@ use crate::{
     engine::{CallId, Engine, Output},
     message::Message,
     peer::Address,
-    shared::{Change, ScopedKey, SharedStore},
+    shared_records::{Change, ScopedKey, SharedStore},
 };
 
 /// Interval between attempts to write to a failed disk.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     LOG,
-    shared::{Change, SharedStore},
+    shared_records::{Change, SharedStore},
 };
 
 const MAGIC: &[u8; 8] = b"pogodata";

@@ -15,12 +15,12 @@ use pogo_core::{
 use tempfile::TempDir;
 
 use crate::{
-    data::{
+    persistence::{
         directory::{DataDir, DataDirError},
         frames::encode,
         writer::Disk,
     },
-    shared::{Change, ScopedKey, SharedStore},
+    shared_records::{Change, ScopedKey, SharedStore},
 };
 
 fn cluster(name: &str) -> ClusterName {

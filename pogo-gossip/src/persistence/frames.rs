@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{
     LOG, codec,
-    shared::{Change, VALUE_MAX, record_bytes},
+    shared_records::{Change, VALUE_MAX, record_bytes},
 };
 
 const MARK: [u8; 4] = [0xf5, b'p', b'g', 0x1e];

@@ -1,7 +1,7 @@
 //! Tests paged snapshots under concurrent writes, and the transfer of large records.
 
 use super::*;
-use crate::shared::limits::{ANSWER_BYTES, MESSAGE_BYTES, PAGE_BYTES};
+use crate::shared_records::limits::{ANSWER_BYTES, MESSAGE_BYTES, PAGE_BYTES};
 
 #[test]
 fn paged_snapshot_is_complete_despite_concurrent_writes() {

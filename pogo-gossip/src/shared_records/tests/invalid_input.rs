@@ -3,7 +3,7 @@
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
-use crate::shared::{
+use crate::shared_records::{
     Hashes, KEY_MAX, VALUE_MAX,
     limits::{ANSWER_BYTES, LISTING_BYTES},
 };

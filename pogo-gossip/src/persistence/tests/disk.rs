@@ -19,15 +19,15 @@ use pogo_core::{
 use tokio::sync::mpsc;
 
 use crate::{
-    data::{
+    engine::{CallId, Config, Engine, Form, Input, LinkId, Output, SessionId, Trust},
+    message::Message,
+    peer::PeerId,
+    persistence::{
         frames::{decode, read},
         persister::Persister,
         writer::{Disk, Job, Writer},
     },
-    engine::{CallId, Config, Engine, Form, Input, LinkId, Output, SessionId, Trust},
-    message::Message,
-    peer::PeerId,
-    shared::{Change, ScopedKey, SharedStore},
+    shared_records::{Change, ScopedKey, SharedStore},
     swim::FULL_MESH,
     timing::Timing,
 };

@@ -5,10 +5,10 @@
 //! without resurrecting their records (`tombstone_gc`, `deletion_markers`, R19). A change log supports
 //! persistence (`change_log`).
 
-mod change_log;
 mod deletion_markers;
 mod limits;
 mod merkle_tree;
+mod persisted_changes;
 mod store;
 mod sync;
 mod tombstone_gc;
@@ -22,11 +22,11 @@ use pogo_core::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use change_log::{Change, Page};
 pub use deletion_markers::DeletionMarker;
 pub(crate) use limits::is_valid;
 pub use limits::{KEY_MAX, VALUE_MAX, record_bytes};
 pub use merkle_tree::Hashes;
+pub use persisted_changes::{Change, Page};
 pub(crate) use store::SHORT_VALUE_BYTES;
 pub use store::{Merged, SharedStore};
 pub use sync::Step;

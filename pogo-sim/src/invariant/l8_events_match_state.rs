@@ -11,7 +11,7 @@ use pogo_core::{
 use rustc_hash::FxHashMap;
 
 use super::{Law, Violation};
-use crate::rest::Rest;
+use crate::steady_state::Rest;
 
 /// Rebuilds a node's lists of children and members from its event stream.
 #[derive(Debug, Default)]

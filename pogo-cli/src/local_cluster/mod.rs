@@ -40,7 +40,7 @@ pub use self::{
     resource_usage::Usage,
     run_log_reader::SpansError,
 };
-use crate::{client::ClientError, ledger::Ledger};
+use crate::{client::ClientError, run_tracker::Ledger};
 
 /// An error from managing local agent processes.
 #[derive(Debug, thiserror::Error)]

@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 use pogo_core::{id::ChildId, record::Version, time::Timestamp};
 
 use super::{Law, Violation};
-use crate::{fact::Fact, oracle::Outcome, picture::Picture, plan::ChildPlan, rest::Rest};
+use crate::{
+    observed_state::Picture, oracle::Outcome, plan::ChildPlan, steady_state::Rest,
+    trace_event::Fact,
+};
 
 #[derive(Debug, Default)]
 pub(super) struct NoPhantom {
@@ -87,7 +90,7 @@ impl Law for NoPhantom {
 #[cfg(test)]
 mod tests {
     use super::{super::fixture::*, *};
-    use crate::fact::Started;
+    use crate::trace_event::Started;
 
     #[test]
     fn start_of_what_nobody_asked_for_is_a_violation() {

@@ -14,8 +14,8 @@ use pogo_core::{
 };
 
 use crate::{
-    fact::{Fact, Started},
     plan::{ChildPlan, Stop},
+    trace_event::{Fact, Started},
 };
 
 /// A requested change to a child. `None` terminates the child.

@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use crate::{
     clock::monotonic,
-    ledger::{Edge, Entry, Ledger, RunKey},
+    run_tracker::{Edge, Entry, Ledger, RunKey},
 };
 
 /// The assumed maximum delay in detecting that a process exited unexpectedly.

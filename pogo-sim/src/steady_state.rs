@@ -9,8 +9,8 @@ use pogo_core::{
 };
 
 use crate::{
+    observed_state::Picture,
     oracle::{Expected, Oracle},
-    picture::Picture,
 };
 
 /// The number of observed member crashes after which a child may be quarantined. The real limit is

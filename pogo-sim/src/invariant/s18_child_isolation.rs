@@ -9,8 +9,8 @@ use pogo_core::{id::ChildId, time::Timestamp};
 
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
-    fact::Fact,
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
+    trace_event::Fact,
 };
 
 /// A summary of the client requests for one child.

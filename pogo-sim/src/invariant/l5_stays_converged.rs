@@ -12,7 +12,7 @@ use pogo_core::{
 };
 
 use super::{Law, Violation, knowledge::Knowledge};
-use crate::{fact::Fact, oracle::Oracle, picture::Picture, rest::Rest};
+use crate::{observed_state::Picture, oracle::Oracle, steady_state::Rest, trace_event::Fact};
 
 /// A node's output budget in steady state: per second, per child, and a fixed amount. A child may
 /// still clear its failure count or retract its completion report.

@@ -11,8 +11,8 @@ use pogo_core::{
 
 use super::{Law, Violation};
 use crate::{
-    fact::{Fact, Started},
-    picture::{Host, Picture},
+    observed_state::{Host, Picture},
+    trace_event::{Fact, Started},
 };
 
 /// A process that was evicted and rejoins.

@@ -4,7 +4,7 @@ use pogo_core::time::WallTime;
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
-use crate::shared::Change;
+use crate::shared_records::Change;
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 

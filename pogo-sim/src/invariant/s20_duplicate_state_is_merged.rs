@@ -17,8 +17,8 @@ use super::{
     knowledge::{Knowledge, all_reachable},
 };
 use crate::{
-    fact::Fact,
-    picture::{Instance, Picture},
+    observed_state::{Instance, Picture},
+    trace_event::Fact,
 };
 
 /// A state in transit, and the instance that must receive it.

@@ -9,7 +9,7 @@ use pogo_core::{
 };
 
 use super::{Law, Violation};
-use crate::{fact::Fact, oracle::Oracle, picture::Picture};
+use crate::{observed_state::Picture, oracle::Oracle, trace_event::Fact};
 
 #[derive(Debug)]
 pub(super) struct Answers {

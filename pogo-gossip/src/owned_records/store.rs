@@ -13,7 +13,7 @@ use crate::{
     LOG,
     engine::LinkId,
     peer::PeerId,
-    shared::{KEY_MAX, VALUE_MAX},
+    shared_records::{KEY_MAX, VALUE_MAX},
 };
 
 /// The result of applying a delta.

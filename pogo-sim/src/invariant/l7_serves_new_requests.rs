@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use pogo_core::{id::ChildId, time::Timestamp};
 
 use super::{Law, Violation};
-use crate::{fact::Fact, picture::Picture, rest::Rest};
+use crate::{observed_state::Picture, steady_state::Rest, trace_event::Fact};
 
 #[derive(Debug, Default)]
 pub(super) struct Service {

@@ -9,7 +9,7 @@ use std::{
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::frames::encode;
-use crate::{LOG, shared::Change};
+use crate::{LOG, shared_records::Change};
 
 /// Storage for the log. Data is durable once the operation that wrote it returns.
 pub(super) trait Disk {
