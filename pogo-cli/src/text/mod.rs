@@ -1,6 +1,6 @@
 //! Input parsing and output escaping. Re-exports the HTTP API's parsers and adds CLI-only formats.
 
-mod backend;
+mod backend_url;
 mod log;
 mod spec_dir;
 mod spec_files;
@@ -9,7 +9,7 @@ mod toml;
 pub use pogo_http::text::*;
 
 pub use self::{
-    backend::backend,
+    backend_url::backend,
     log::{log_filter, log_line},
     spec_dir::{FileFault, read_folder},
     spec_files::{in_bodies, read_specs},

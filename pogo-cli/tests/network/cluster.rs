@@ -14,7 +14,7 @@ use crate::{
     agent::{Agent, ask},
     http::ApiClient,
     lan::Lan,
-    run_log::{Run, Spans},
+    run_intervals::{Run, Spans},
     wait::eventually,
 };
 

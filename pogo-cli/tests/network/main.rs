@@ -41,7 +41,7 @@ mod processes;
 #[cfg(test)]
 mod refused_connections;
 #[cfg(test)]
-mod run_log;
+mod run_intervals;
 #[cfg(test)]
 mod schedules;
 #[cfg(test)]

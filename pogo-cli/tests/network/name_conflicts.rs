@@ -17,7 +17,7 @@ use crate::{
     cluster::WITHIN,
     http::ApiClient,
     lan::Lan,
-    run_log::{Spans, now},
+    run_intervals::{Spans, now},
     wait::{eventually, throughout},
 };
 

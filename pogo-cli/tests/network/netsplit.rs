@@ -5,7 +5,7 @@ use std::{thread, time::Duration};
 
 use pogo_test_support::{by_tier, record_latency};
 
-use crate::{cluster::Cluster, lan::Lan, run_log::now, wait::throughout};
+use crate::{cluster::Cluster, lan::Lan, run_intervals::now, wait::throughout};
 
 /// Failure detection window of `preset=local`.
 const DETECTION: Duration = Duration::from_secs(1);

@@ -21,7 +21,7 @@ use crate::{
     agent::{Agent, ask},
     cluster::{Cluster, WITHIN},
     lan::Lan,
-    run_log::{Spans, now},
+    run_intervals::{Spans, now},
     wait::{eventually, throughout},
 };
 

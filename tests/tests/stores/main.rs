@@ -8,8 +8,6 @@
 )]
 
 #[cfg(test)]
-mod access;
-#[cfg(test)]
 mod bench;
 #[cfg(test)]
 mod calls_under_faults;
@@ -25,6 +23,10 @@ mod conformance_harness;
 mod epoch;
 #[cfg(test)]
 mod etcd;
+#[cfg(test)]
+mod etcd_access;
+#[cfg(test)]
+mod etcd_token_expiry;
 #[cfg(test)]
 mod fenced_writers;
 #[cfg(test)]
@@ -67,8 +69,6 @@ mod supervisors;
 mod support;
 #[cfg(test)]
 mod temp_dirs;
-#[cfg(test)]
-mod token_expiry;
 #[cfg(test)]
 mod tokens_after_wipe;
 #[cfg(test)]

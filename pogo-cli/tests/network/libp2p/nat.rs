@@ -14,7 +14,7 @@ use super::{WITHIN, sees};
 use crate::{
     agent::{Agent, ask},
     namespace::{FirewallRule, Namespace},
-    run_log::Spans,
+    run_intervals::Spans,
     wait::{eventually, throughout},
 };
 
