@@ -20,6 +20,8 @@ use crate::{
 
 /// The format version, which is the first byte of every postcard record.
 const PACKED_VERSION: u8 = 1;
+/// A buffer size that fits most records, so that encoding does not reallocate.
+const ENCODE_BUFFER_BYTES: usize = 512;
 
 /// The error for a record that cannot be decoded or encoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -299,8 +301,9 @@ impl ViewRecord {
 }
 
 pub(super) fn to_json<T: Serialize>(value: &T) -> Result<Bytes, RecordError> {
-    let bytes = serde_json::to_vec(value).map_err(|e| RecordError::Json(e.to_string()))?;
-    Ok(bytes.into_boxed_slice().into())
+    let mut bytes = Vec::with_capacity(ENCODE_BUFFER_BYTES);
+    serde_json::to_writer(&mut bytes, value).map_err(|e| RecordError::Json(e.to_string()))?;
+    Ok(Bytes::copy_from_slice(&bytes))
 }
 
 pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordError> {
@@ -310,8 +313,10 @@ pub(super) fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RecordEr
 }
 
 pub(super) fn to_packed<T: Serialize>(value: &T) -> Result<Bytes, RecordError> {
-    postcard::to_extend(value, vec![PACKED_VERSION])
-        .map(|bytes| bytes.into_boxed_slice().into())
+    let mut bytes = Vec::with_capacity(ENCODE_BUFFER_BYTES);
+    bytes.push(PACKED_VERSION);
+    postcard::to_extend(value, bytes)
+        .map(|bytes| Bytes::copy_from_slice(&bytes))
         .map_err(|e| RecordError::Bytes(e.to_string()))
 }
 
