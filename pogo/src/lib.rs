@@ -27,8 +27,8 @@ pub use pogo_core::{
     membership::{DownReason, Health, MemberStatus, Membership, MembershipError},
     node::{
         ChildInfo, DrainReport, Drained, Ending, Event, Exclusion, ExitReason, Explanation,
-        LeavePlan, Listing, MemberView, Only, PendingReason, RequestError, StartChildError,
-        Started, Status, StopReason, Terminated,
+        Feature, LeavePlan, Listing, MemberView, Only, PendingReason, RequestError,
+        StartChildError, Started, Status, StopReason, Terminated,
     },
     runtime::{
         Backend, BackendError, BackendUrl, Backends, Batch, Builder as BuilderOver, CallError,

@@ -1,8 +1,9 @@
 //! Settings of a node.
 
-use std::{num::NonZeroU32, time::Duration};
+use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
-use crate::{membership::MemberMetadata, spec::Exclusivity};
+use super::Only;
+use crate::{id::Kind, membership::MemberMetadata, spec::Exclusivity};
 
 /// The settings of a node.
 #[derive(Debug, Clone)]
@@ -10,6 +11,10 @@ use crate::{membership::MemberMetadata, spec::Exclusivity};
 pub struct Config {
     /// The kinds, labels and weight that this member publishes for placement.
     pub metadata: MemberMetadata,
+    /// The allow-lists that this member publishes, by kind.
+    pub allow_lists: BTreeMap<Kind, Only>,
+    /// The URL of this member's HTTP API.
+    pub http: Option<String>,
     /// The exclusivity mode of children whose spec sets none.
     pub exclusivity: Exclusivity,
     /// Whether strict children may use claims (locks) that are not linearizable.
@@ -39,6 +44,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             metadata: MemberMetadata::default(),
+            allow_lists: BTreeMap::new(),
+            http: None,
             exclusivity: Exclusivity::default(),
             accept_best_effort_claims: false,
             min_members: NonZeroU32::MIN,

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, fmt, num::NonZeroU32};
 
 use serde::{Deserialize, Serialize};
 
+use super::Feature;
 use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
@@ -261,6 +262,16 @@ pub struct MemberView {
     /// The advertised address of the member's HTTP API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,
+    /// The names of the features that the member supports. Empty for releases before 0.2.0.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub features: BTreeSet<String>,
+}
+
+impl MemberView {
+    /// Returns whether the member has announced `feature`. A joining member may not have yet.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.features.contains(feature.name())
+    }
 }
 
 /// Which children to list.

@@ -34,6 +34,7 @@ pub mod request;
 mod claim;
 mod cluster;
 mod decision;
+mod feature;
 mod invariants;
 mod requests;
 mod runs;
@@ -51,6 +52,7 @@ pub use self::{
     config::{Config, RestartPolicy},
     decision::{is_long_enough_a_lease, lease_margin},
     event::{Event, StopReason},
+    feature::Feature,
     input::{Contact, ExitReason, Input, RunEnd, StateUsage},
     inspect::{
         ChildInfo, Ending, Exclusion, Explanation, LeavePlan, Listing, MemberView, PendingReason,

@@ -19,7 +19,7 @@ use crate::{
     backend::{self, Backend, Backends, Naming},
     id::{BootId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice},
-    node::{Config, RestartPolicy, http_text, is_long_enough_a_lease},
+    node::{Config, Only, RestartPolicy, http_text, is_long_enough_a_lease},
     spec::{ChildSpec, Exclusivity, check_labels, limits},
 };
 
@@ -49,7 +49,6 @@ pub struct Builder<B> {
     cluster: Option<String>,
     name: Option<String>,
     source: Option<Source>,
-    http: Option<String>,
     kinds: Vec<(String, Arc<dyn Runnable>)>,
     children: Vec<ChildSpec>,
     config: Config,
@@ -102,7 +101,6 @@ impl<B: Backends> Builder<B> {
             cluster: None,
             name: None,
             source: None,
-            http: None,
             kinds: Vec::new(),
             children: Vec::new(),
             min_members: config.min_members.get(),
@@ -159,10 +157,10 @@ impl<B: Backends> Builder<B> {
         self
     }
 
-    /// Advertises the URL of this member's HTTP API, such as `http://10.0.0.5:7900` (at most 63
-    /// bytes). Other members use it to fetch data that only this member has.
+    /// Advertises the URL of this member's HTTP API, such as `http://10.0.0.5:7900` (at most
+    /// 2 KiB). Other members use it to fetch data that only this member has.
     pub fn http(mut self, url: impl Into<String>) -> Self {
-        self.http = Some(url.into());
+        self.config.http = Some(url.into());
         self
     }
 
@@ -398,11 +396,26 @@ impl<B: Backends> Builder<B> {
                 .and_then(|()| Ok(child.fits(self.config.exclusivity)?))
                 .map_err(|source| StartError::Child { id: child.id.clone(), source })?;
         }
-        self.config.metadata.kinds = kinds.advertised();
-        if let Some(url) = &self.http {
-            self.config.metadata.kinds.insert(http_text(url)?);
-        }
+        self.advertise(&kinds)?;
         Ok(kinds)
+    }
+
+    /// Sets the kinds, allow-lists and HTTP URL that this member publishes (R28).
+    fn advertise(&mut self, kinds: &Kinds) -> Result<(), StartError> {
+        let allow_lists = kinds.allow_lists();
+        // The metadata record takes 15 bytes per value, and backends store about 1 MiB.
+        if allow_lists.values().map(Only::count).sum::<usize>() > 50_000 {
+            let reason = "must not have more than 50,000 values in total";
+            return Err(StartError::Setting { setting: "allow-lists", reason });
+        }
+        let encoded = allow_lists.iter().flat_map(|(kind, only)| only.to_kinds(kind));
+        self.config.metadata.kinds = kinds.names().cloned().chain(encoded).collect();
+        self.config.allow_lists = allow_lists;
+        if let Some(url) = self.config.http.as_ref().filter(|url| !url.is_empty()) {
+            check_text("HTTP URL", url, limits::ENDPOINT_BYTES)?;
+            self.config.metadata.kinds.extend(http_text(url).ok());
+        }
+        Ok(())
     }
 
     fn open(&mut self) -> Result<Backend, StartError> {

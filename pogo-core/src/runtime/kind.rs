@@ -1,7 +1,7 @@
 //! The type-erased registry of child kinds.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fmt,
     future::{Future, poll_fn},
     marker::PhantomData,
@@ -53,10 +53,9 @@ impl Kinds {
         self.0.keys()
     }
 
-    /// Returns the kind names and encoded allow-lists to advertise to other members (R28).
-    pub(super) fn advertised(&self) -> BTreeSet<Kind> {
-        let limits = self.0.iter().filter_map(|(kind, code)| Some(code.only()?.to_kinds(kind)));
-        self.names().cloned().chain(limits.flatten()).collect()
+    /// Returns the allow-lists of the kinds that have one (R28).
+    pub(super) fn allow_lists(&self) -> BTreeMap<Kind, Only> {
+        self.0.iter().filter_map(|(kind, code)| Some((kind.clone(), code.only()?))).collect()
     }
 
     /// Validates a spec locally, including its arguments if the kind is registered here (R26).

@@ -1,7 +1,8 @@
 //! Allow-lists, which restrict the children of a kind that a member runs (R28).
 //!
-//! Member metadata has a fixed wire format, so allow-lists are encoded as extra kind names:
-//! `command program=` followed by hashes of the values. Older releases treat them as unused kinds.
+//! Allow-lists are published in the member's metadata record. Release 0.1.0 reads them only from
+//! extra kind names, such as `command program=` followed by hashes of the values. Lists and HTTP
+//! URLs that fit that encoding are therefore published in both forms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     id::Kind,
+    node::wire::{AllowListRecord, MetadataRecord},
     spec::{Args, ChildSpec},
 };
 
@@ -21,10 +23,8 @@ const MAX_ENTRIES: usize = 64;
 /// An allow-list on one argument. The member runs a child only if that field of its JSON arguments
 /// is one of the listed strings.
 ///
-/// The list is published, so that placement chooses members that allow the child. At most 256
-/// values can be published if the kind and field names total up to 14 bytes. Longer names allow
-/// fewer values, and none above 50 bytes. If the list is too long, placement ignores it, and
-/// disallowed children fail on the member.
+/// The list is published, so that placement chooses members that allow the child. A member's lists
+/// may have 50,000 values in total.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Only {
     field: &'static str,
@@ -37,7 +37,21 @@ impl Only {
         Self { field, values: values.into_iter().collect() }
     }
 
-    /// Encodes the list as extra kind names. Returns an empty vector if it cannot be encoded.
+    /// Returns the number of allowed values.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn count(&self) -> usize {
+        self.values.len()
+    }
+
+    pub(super) fn to_record(&self, kind: &Kind) -> AllowListRecord {
+        let hashes = self.values.iter().map(|value| hash(value)).collect();
+        AllowListRecord { kind: kind.clone(), field: self.field.to_owned(), hashes }
+    }
+
+    /// Encodes the list as extra kind names, for members of release 0.1.0.
+    ///
+    /// Returns an empty vector if the list does not fit. The limit is 256 values if the kind and
+    /// field names total up to 14 bytes. Longer names allow fewer values, and none above 50 bytes.
     pub fn to_kinds(&self, kind: &Kind) -> Vec<Kind> {
         let head = format!("{kind} {}=", self.field);
         let hashes: BTreeSet<_> = self.values.iter().map(|value| hash(value)).collect();
@@ -76,6 +90,11 @@ impl Allowed {
             hashes.extend(entry.hashes().map(str::to_owned));
         }
         Self(all)
+    }
+
+    pub(super) fn of_record(record: &MetadataRecord) -> Self {
+        let lists = record.allow.iter().cloned();
+        Self(lists.map(|list| ((list.kind, list.field), list.hashes)).collect())
     }
 
     /// Returns the field and value of `spec` that are not allowed, if any.
@@ -139,7 +158,11 @@ pub(super) fn http_url(kinds: &BTreeSet<Kind>) -> Option<String> {
 }
 
 fn url_in(text: &Kind) -> Option<&str> {
-    text.as_str().strip_prefix('@').filter(|url| url.starts_with("http") && url.contains("://"))
+    text.as_str().strip_prefix('@').filter(|url| is_http_url(url))
+}
+
+pub(super) fn is_http_url(url: &str) -> bool {
+    url.starts_with("http") && url.contains("://")
 }
 
 /// Parses `text` as an allow-list entry for one of `kinds`. Returns `None` for an ordinary kind

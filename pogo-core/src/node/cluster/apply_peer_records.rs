@@ -10,7 +10,9 @@ use crate::{
     node::{
         Node,
         runs::{FailureHistory, Phase},
-        wire::{OwnedKey, RecordError, Report, ReportPhase, ViewRecord, from_packed},
+        wire::{
+            MetadataRecord, OwnedKey, RecordError, Report, ReportPhase, ViewRecord, from_packed,
+        },
     },
 };
 
@@ -36,6 +38,12 @@ impl Node {
 
     fn on_owned_update(&mut self, by: BootId, update: &OwnedUpdate) -> Result<(), RecordError> {
         match OwnedKey::parse(&update.key)? {
+            OwnedKey::Metadata => {
+                // A rejoining member withdraws the record, but publishes the same one again.
+                if let Some(bytes) = &update.value {
+                    self.on_member_metadata(by, MetadataRecord::read(bytes)?);
+                }
+            }
             OwnedKey::Report(id) => {
                 let report =
                     update.value.as_ref().map(|bytes| Report::unpack(bytes)).transpose()?;

@@ -124,7 +124,13 @@ impl Pools {
     /// pools.
     pub(super) fn learn(&mut self, boot: BootId, members: &Members) -> BTreeSet<Kind> {
         let member = members.get(boot);
-        member.map(|member| self.allowed.extend(&member.allowed)).unwrap_or_default()
+        let kinds = member.map(|member| self.allowed.extend(&member.allowed)).unwrap_or_default();
+        // If an example's value is now listed, it no longer represents the unlisted values.
+        self.index.retain(|key, id| {
+            let pool = self.all.get(id.place()).filter(|pool| kinds.contains(&pool.example.kind));
+            pool.is_none_or(|pool| self.allowed.class(&pool.example) == key.2)
+        });
+        kinds
     }
 
     /// Updates every pool after a member changed, and returns how its eligibility changed.

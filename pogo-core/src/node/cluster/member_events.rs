@@ -53,13 +53,18 @@ impl Node {
     pub(in crate::node) fn on_member_view(&mut self, boot: BootId, view: Option<ViewRecord>) {
         let cordons = |node: &Self| node.members.get(boot).map(Member::cordons);
         let (before, kept) = (cordons(self), self.keeps(boot));
+        let had_features = self.members.get(boot).is_some_and(Member::has_known_features);
         let change = self.members.set_view(boot, view);
         if change == ViewChange::None {
             // The member was cordoned and uncordoned between two updates.
             if cordons(self) != before {
                 self.publisher.view_changed();
             }
-            self.try_settle();
+            if had_features {
+                self.try_settle();
+            } else {
+                self.after_member_change(boot, change);
+            }
         } else {
             self.after_member_change(boot, change);
         }
@@ -68,7 +73,7 @@ impl Node {
         self.recount_losses();
     }
 
-    fn after_member_change(&mut self, boot: BootId, change: ViewChange) {
+    pub(super) fn after_member_change(&mut self, boot: BootId, change: ViewChange) {
         if let Some(view) = self.members.get(boot).map(|member| member.to_view(self.boot)) {
             self.emit_event(Event::Member(view));
         }

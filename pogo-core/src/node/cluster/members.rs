@@ -2,17 +2,21 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::allow_list::{Allowed, http_url, names};
+use super::allow_list::{Allowed, http_url, is_http_url, names};
 use crate::{
     id::{BootId, ChildId, MemberId, MemberName},
     membership::{MemberInfo, MemberStatus},
     mutant::is_mutated,
-    node::{Exclusion, MemberView, PendingReason, wire::ViewRecord},
+    node::{
+        Exclusion, MemberView, PendingReason,
+        wire::{MetadataRecord, ViewRecord},
+    },
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -24,6 +28,8 @@ const AGREEMENT_MEMBERS: usize = 50;
 #[derive(Debug, Clone)]
 pub(in crate::node) struct Member {
     pub(in crate::node) info: MemberInfo,
+    /// The member's metadata record. Releases before 0.2.0 publish none.
+    pub(in crate::node) record: Option<Arc<MetadataRecord>>,
     /// The member's allow-lists (R28).
     pub(super) allowed: Allowed,
     /// The membership view that the member last published.
@@ -35,7 +41,7 @@ pub(in crate::node) struct Member {
 impl Member {
     fn new(info: MemberInfo) -> Self {
         let allowed = Allowed::of(&info.metadata.kinds);
-        Self { info, allowed, view: None, wants: BTreeSet::new() }
+        Self { info, record: None, allowed, view: None, wants: BTreeSet::new() }
     }
 
     /// Returns whether the member retains children that it does not own, because it is cordoned and
@@ -99,6 +105,8 @@ impl Member {
     }
 
     pub(in crate::node) fn to_view(&self, me: BootId) -> MemberView {
+        let record = self.record.as_deref();
+        let http = record.and_then(|it| it.http.clone()).filter(|url| is_http_url(url));
         MemberView {
             id: self.info.id.clone(),
             status: self.info.status,
@@ -109,7 +117,8 @@ impl Member {
             version: self.info.metadata.version.clone(),
             is_me: self.info.id.boot == me,
             address: None,
-            http: http_url(&self.info.metadata.kinds),
+            http: http.or_else(|| http_url(&self.info.metadata.kinds)),
+            features: record.map(|it| it.features.clone()).unwrap_or_default(),
         }
     }
 }
@@ -217,6 +226,9 @@ impl Members {
             Some(member) => {
                 if member.info.metadata.kinds != info.metadata.kinds {
                     member.allowed = Allowed::of(&info.metadata.kinds);
+                    if let Some(record) = &member.record {
+                        member.allowed.extend(&Allowed::of_record(record));
+                    }
                 }
                 member.info = info;
             }
@@ -226,6 +238,18 @@ impl Members {
         }
         self.most_seen = self.most_seen.max(self.active().count());
         self.count(before, boot)
+    }
+
+    /// Stores the metadata record that a member published.
+    pub(super) fn set_record(&mut self, boot: BootId, record: Arc<MetadataRecord>) -> ViewChange {
+        let Some(member) = self.by_boot.get_mut(&boot) else { return ViewChange::None };
+        let restricted = member.allowed.extend(&Allowed::of_record(&record));
+        member.record = Some(record);
+        if restricted.is_empty() {
+            return ViewChange::None;
+        }
+        self.changes += 1;
+        ViewChange::Removal
     }
 
     /// Stores the membership view that a member published.

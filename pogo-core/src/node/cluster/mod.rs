@@ -12,6 +12,7 @@ mod eligible_members;
 mod member_events;
 mod members;
 mod merge_shared_records;
+mod metadata;
 mod optional_child_fields;
 mod reports;
 

@@ -15,7 +15,7 @@ use crate::{
     node::{
         MembershipRequest, Node,
         runs::Phase,
-        wire::{OwnedKey, to_packed},
+        wire::{OwnedKey, to_json, to_packed},
     },
 };
 
@@ -66,6 +66,7 @@ impl Publisher {
         local: &[ChildId],
         wants: impl Iterator<Item = &'a ChildId>,
     ) {
+        self.dirty.insert(OwnedKey::Metadata);
         self.dirty.extend(local.iter().cloned().map(OwnedKey::Report));
         self.dirty.extend(wants.cloned().map(OwnedKey::Want));
         self.dirty.insert(OwnedKey::View);
@@ -124,6 +125,7 @@ impl Node {
 
     fn owned_value(&self, key: &OwnedKey) -> Option<Bytes> {
         match key {
+            OwnedKey::Metadata => to_json(&self.own_metadata()).ok(),
             OwnedKey::Report(id) => {
                 let child = self.children.get(id)?;
                 let local = child.local()?;
@@ -187,5 +189,6 @@ impl Node {
         let info = MemberInfo { id: me, status, metadata: Arc::new(self.config.metadata.clone()) };
         self.publisher.set_status(status);
         self.on_member_info(info);
+        self.on_member_metadata(self.boot, self.own_metadata());
     }
 }

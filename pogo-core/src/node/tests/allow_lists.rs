@@ -105,3 +105,27 @@ fn mixed_releases_neither_duplicate_nor_lose_children() {
     }
     assert!((1..100).contains(&waits), "{waits} wait until the former release is gone");
 }
+
+#[test]
+fn long_allow_list_restricts_placement() {
+    let only = Only::new("program", (0..1_000).map(|n| format!("/bin/{n}")));
+    let allow_lists = [(Kind::new("k").unwrap(), only)].into();
+    let mut solo = TestNode::with(&Config { allow_lists, ..Config::default() });
+    solo.start(runs("listed", "/bin/999")).unwrap();
+    solo.start(runs("unlisted", "/bin/x")).unwrap();
+    solo.event(membership::Event::MemberUp(offering("b", &[])));
+    let published = solo.published[&OwnedKey::Metadata.to_key()].clone();
+    solo.owned("b", &OwnedKey::Metadata, published);
+    assert!(owner(&solo, "listed").is_some());
+    assert_eq!(owner(&solo, "unlisted"), None);
+}
+
+#[test]
+fn allowing_one_waiting_program_does_not_place_the_others() {
+    let allow_lists = [(Kind::new("k").unwrap(), Only::new("program", []))].into();
+    let mut solo = TestNode::with(&Config { allow_lists, ..Config::default() });
+    solo.start(runs("x", "/bin/x")).unwrap();
+    solo.start(runs("y", "/bin/y")).unwrap();
+    solo.event(membership::Event::MemberUp(offering("b", &["/bin/x"])));
+    assert_eq!((owner(&solo, "x").as_deref(), owner(&solo, "y")), (Some("b"), None));
+}

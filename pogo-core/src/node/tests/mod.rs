@@ -12,6 +12,7 @@ mod incomplete_drains;
 mod lease_validity;
 mod lifecycle;
 mod memory_use;
+mod metadata;
 mod move_limits;
 mod moving;
 mod name_conflicts;
@@ -360,6 +361,12 @@ impl TestNode {
     fn join(&mut self, name: &str) {
         self.event(membership::Event::MemberUp(info(name, MemberStatus::Active)));
         self.agree(name);
+    }
+
+    /// Makes member `name` announce every feature. Until then it looks like an older release.
+    fn upgrade(&mut self, name: &str) {
+        let record = wire::to_json(&self.node.own_metadata()).unwrap();
+        self.owned(name, &OwnedKey::Metadata, Some(record));
     }
 
     fn agree(&mut self, name: &str) {

@@ -1,9 +1,10 @@
 //! The keys and formats of the node's records.
 //!
 //! Specs, crash counts and member records are JSON, so that operators can read them in a store.
-//! Owned records and state are numerous or large, so they use postcard after a version byte.
+//! Reports, views and state are numerous or large, so they use postcard after a version byte.
 //! Callers report and drop records that cannot be decoded.
 
+mod metadata_record;
 mod spec_record;
 
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
 use crate::{
     id::{BootId, ChildId, FencingToken, IdError, Kind, MemberName, StateSequence},
@@ -88,6 +90,8 @@ pub(super) fn claim_key(id: &ChildId) -> Key {
 /// peer learns of existing instances before it sees agreement (R6).
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum OwnedKey {
+    /// `m`: the member's features, allow-lists and HTTP URL (R28).
+    Metadata,
     /// `r/<id>`: the status of an instance.
     Report(ChildId),
     /// `v`: the member's membership view.
@@ -98,10 +102,9 @@ pub(super) enum OwnedKey {
 
 impl OwnedKey {
     pub(super) fn parse(key: &Key) -> Result<Self, RecordError> {
-        if key.as_str() == "v" {
-            return Ok(Self::View);
-        }
         match key.as_str().split_once('/') {
+            None if key.as_str() == "m" => Ok(Self::Metadata),
+            None if key.as_str() == "v" => Ok(Self::View),
             Some(("r", id)) => Ok(Self::Report(id.parse()?)),
             Some(("w", id)) => Ok(Self::Want(id.parse()?)),
             _ => Err(RecordError::Key),
@@ -116,6 +119,7 @@ impl OwnedKey {
 
     pub(super) fn to_key(&self) -> Key {
         match self {
+            Self::Metadata => Key::new("m"),
             Self::Report(id) => Key::joined("r/", id.as_str()),
             Self::View => Key::new("v"),
             Self::Want(id) => Key::joined("w/", id.as_str()),

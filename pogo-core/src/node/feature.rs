@@ -1,0 +1,39 @@
+//! Features that members announce, so that a cluster can mix releases (R28).
+
+/// Defines [`Feature`] from a list of variants and their published names.
+macro_rules! features {
+    ($($(#[$doc:meta])* $variant:ident => $name:literal,)*) => {
+        /// A capability that members of older releases lack.
+        ///
+        /// See [`MemberView::supports`](super::MemberView::supports).
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(serde::Serialize, serde::Deserialize)]
+        #[non_exhaustive]
+        pub enum Feature {
+            $($(#[$doc])* #[serde(rename = $name)] $variant,)*
+        }
+
+        impl Feature {
+            /// The features of this release.
+            pub const ALL: &[Self] = &[$(Self::$variant),*];
+
+            /// Returns the name under which members announce the feature.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    /// Placement follows allow-lists of more than 256 values.
+    LongAllowLists => "long-allow-lists",
+}
+
+impl std::fmt::Display for Feature {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.name())
+    }
+}

@@ -1,0 +1,31 @@
+//! Member metadata records (R28).
+
+use super::*;
+
+#[test]
+fn only_members_of_older_releases_lack_features() {
+    let mut solo = TestNode::new();
+    solo.event(membership::Event::MemberUp(info("b", MemberStatus::Active)));
+    assert!(solo.node.members.all_support(Feature::LongAllowLists), "its records are in transit");
+    solo.upgrade("b");
+    solo.agree("b");
+    solo.join("old");
+    let lacking: Vec<_> = solo.node.members.lacking(Feature::LongAllowLists).collect();
+    assert_eq!(lacking, [&member_id("old").name]);
+}
+
+#[test]
+fn additions_of_later_releases_are_read_and_other_formats_are_reported() {
+    let mut solo = TestNode::new();
+    solo.join("b");
+    let other = r#"{"format":2,"features":7}"#;
+    solo.owned("b", &OwnedKey::Metadata, Some(other.into()));
+    assert!(solo.events.iter().any(
+        |it| matches!(it, Event::GarbageDropped { reason, .. } if reason.contains("format 2"))
+    ));
+    let later = r#"{"format":1,"features":["long-allow-lists","x"],"http":"http://b","y":1}"#;
+    solo.owned("b", &OwnedKey::Metadata, Some(later.into()));
+    let member = solo.node.inspect().members().pop().unwrap();
+    assert!(member.supports(Feature::LongAllowLists));
+    assert_eq!(member.http.as_deref(), Some("http://b"));
+}

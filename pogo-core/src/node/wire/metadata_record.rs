@@ -1,0 +1,49 @@
+//! The record in which a member describes itself (R28).
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::{RecordError, from_json};
+use crate::id::Kind;
+
+/// The value of the owned record `m`. It is constant for the life of a process.
+///
+/// Readers ignore unknown fields and features, so additions do not need a new format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(in crate::node) struct MetadataRecord {
+    pub(in crate::node) format: u8,
+    /// The names of the features that the member supports.
+    #[serde(default)]
+    pub(in crate::node) features: BTreeSet<String>,
+    /// The URL of the member's HTTP API.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) http: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::node) allow: Vec<AllowListRecord>,
+}
+
+/// The values that a member allows for one argument of a kind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::node) struct AllowListRecord {
+    pub(in crate::node) kind: Kind,
+    pub(in crate::node) field: String,
+    pub(in crate::node) hashes: BTreeSet<String>,
+}
+
+impl MetadataRecord {
+    /// The format that this release reads and writes.
+    pub(in crate::node) const FORMAT: u8 = 1;
+
+    pub(in crate::node) fn read(bytes: &[u8]) -> Result<Self, RecordError> {
+        #[derive(Deserialize)]
+        struct Header {
+            format: u8,
+        }
+        match from_json::<Header>(bytes)?.format {
+            Self::FORMAT => from_json(bytes),
+            other => Err(RecordError::Format(other)),
+        }
+    }
+}
