@@ -33,7 +33,7 @@ use super::{
     events,
     history::{self, History},
     limits::{self, Limits},
-    logs, members,
+    logs, member_logs, members,
     metrics::{self, Missed},
     server::{Server, closed},
     specs,
@@ -200,7 +200,9 @@ impl Interface {
     /// tokio runtime.
     pub fn open(&self, supervisor: Supervisor<()>) {
         let events = supervisor.events().through(HistoryRecorder(Arc::clone(&self.inner.history)));
+        let streams = supervisor.accept_raw_streams();
         if self.inner.supervisor.set(supervisor).is_ok() {
+            tokio::spawn(member_logs::serve(self.clone(), streams, self.inner.closing.subscribe()));
             tokio::spawn(self.clone().follow(events));
         }
     }

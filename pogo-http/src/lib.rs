@@ -36,6 +36,7 @@ mod history;
 mod interface;
 mod limits;
 mod logs;
+mod member_logs;
 mod members;
 mod metrics;
 mod proxy;

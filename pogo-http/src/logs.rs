@@ -1,4 +1,4 @@
-//! `/v1/children/{id}/logs`: a child's recent output, proxied from its member if necessary.
+//! `/v1/children/{id}/logs`: a child's recent output, fetched from its member if necessary.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -6,7 +6,7 @@ use axum::{
     Json,
     body::{Body, Bytes},
     extract::State,
-    http::header::{CACHE_CONTROL, CONTENT_TYPE},
+    http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName},
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt, stream};
@@ -29,11 +29,16 @@ use super::{
     error::ApiError,
     extract::{ChildPath, QueryParams},
     limits,
+    member_logs::{self, LogRequest},
+    proxy,
     stream::json,
 };
 
 /// Keep-alive interval. It stops proxies from closing an idle stream and detects disconnects.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+pub(super) const KEEP_ALIVE: Duration = Duration::from_secs(15);
+/// The headers of a response that follows the output.
+pub(super) const STREAM_HEADERS: [(HeaderName, &str); 2] =
+    [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -56,28 +61,54 @@ pub(super) async fn show(
     QueryParams(query): QueryParams<LogQuery>,
 ) -> Result<Response, ApiError> {
     let supervisor = api.supervisor()?;
+    let request = LogRequest { child: id, lines: query.lines, follow: query.follow };
     if query.at.is_none()
-        && let Some(child) = supervisor.lookup(&id).await?
+        && let Some(child) = supervisor.lookup(&request.child).await?
         && let Some(holder) = child.member
         && holder != supervisor.me().await?.id.name
     {
-        let path = super::proxy::logs_path(&id, query.lines, query.follow, &holder);
-        return super::proxy::forward(&api, &holder, &path).await;
+        return remote(&api, &holder, &request).await;
     }
     if let Some(at) = &query.at
         && supervisor.me().await?.id.name.as_str() != at.as_str()
     {
         return Err(ApiError::misdirected(at));
     }
-    if query.follow {
-        return follow(&api, &id, query.lines).await;
+    local(&api, &request).await
+}
+
+/// Fetches output from another member. Falls back to HTTP, which a store without `calls` and a
+/// 0.1.0 member need.
+async fn remote(
+    api: &Interface,
+    member: &MemberName,
+    request: &LogRequest,
+) -> Result<Response, ApiError> {
+    let direct = match member_logs::fetch(api.supervisor()?, member, request).await {
+        Ok(response) => return Ok(response),
+        Err(error) => error,
+    };
+    let path = proxy::logs_path(&request.child, request.lines, request.follow, member);
+    let members = api.supervisor()?.members().await?;
+    let peer = members.iter().find(|it| it.id.name == *member);
+    let peer = peer.ok_or_else(|| ApiError::unreachable(member, "it has left"))?;
+    proxy::forward(api, peer, &path).await.map_err(|http| {
+        ApiError::unreachable(member, format!("through the backend: {direct}; over HTTP: {http}"))
+    })
+}
+
+/// Returns the output that this member has captured.
+pub(super) async fn local(api: &Interface, request: &LogRequest) -> Result<Response, ApiError> {
+    let id = &request.child;
+    if request.follow {
+        return follow(api, id, request.lines).await;
     }
-    match api.output().last(&id, query.lines) {
+    match api.output().last(id, request.lines) {
         Some(lines) => {
             let lines: Vec<&Line> = lines.iter().map(Arc::as_ref).collect();
             Ok(Json(lines).into_response())
         }
-        None => Err(no_output_error(&api, &id).await),
+        None => Err(no_output_error(api, id).await),
     }
 }
 
@@ -142,9 +173,8 @@ fn body(
     lines: impl futures_util::Stream<Item = Bytes> + Send + 'static,
     permit: OwnedSemaphorePermit,
 ) -> Response {
-    let headers = [(CONTENT_TYPE, "text/event-stream"), (CACHE_CONTROL, "no-cache")];
     let lines = Body::from_stream(lines.map(Ok::<_, Infallible>));
-    (headers, with_guard(lines, permit)).into_response()
+    (STREAM_HEADERS, with_guard(lines, permit)).into_response()
 }
 
 fn event(line: &Line) -> Bytes {

@@ -1,4 +1,4 @@
-//! Proxies log requests to the member that runs the child.
+//! Proxies log requests to the HTTP API of the member that runs the child.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -26,7 +26,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Interface, error::ApiError, text::segment};
+use super::{Interface, text::segment};
 
 /// Timeout for receiving the peer's response headers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,26 +37,19 @@ pub(super) fn logs_path(id: &ChildId, lines: usize, follow: bool, at: &MemberNam
     format!("/v1/children/{id}/logs?lines={lines}&follow={follow}&at={at}")
 }
 
-/// Sends a GET request to `member` and streams its response back.
+/// Sends a GET request to `peer` and streams its response back. The error describes the cause.
 pub(super) async fn forward(
     api: &Interface,
-    member: &MemberName,
+    peer: &MemberView,
     path: &str,
-) -> Result<Response, ApiError> {
-    let members = api.supervisor()?.members().await?;
-    let peer = members.iter().find(|it| it.id.name == *member);
-    let Some((peer, (address, is_encrypted))) = peer.and_then(|it| Some((it, http_address(it)?)))
-    else {
-        return Err(ApiError::unreachable(member, "it advertises no HTTP address"));
-    };
+) -> Result<Response, String> {
+    let (address, is_encrypted) = http_address(peer).ok_or("it advertises no HTTP address")?;
     let boot = peer.id.boot.to_string();
     let response = timeout(RESPONSE_TIMEOUT, send(api, (address, is_encrypted), &boot, path)).await;
-    let response =
-        response.map_err(|_late| ApiError::unreachable(member, "the request timed out"))?;
-    let response =
-        response.map_err(|why| ApiError::unreachable(member, format!("{address}: {why}")))?;
+    let response = response.map_err(|_late| "the request timed out")?;
+    let response = response.map_err(|why| format!("{address}: {why}"))?;
     if response.status() == StatusCode::UNAUTHORIZED {
-        return Err(ApiError::unreachable(member, "it rejected this member's token"));
+        return Err("it rejected this member's token".to_owned());
     }
     Ok(response)
 }
@@ -133,9 +126,29 @@ async fn exchange(
 
 #[cfg(test)]
 mod tests {
+    use pogo_core::runtime::{MemoryOnly, Supervisor};
     use serde_json::json;
 
     use super::*;
+    use crate::{Pen, Settings, serve_with};
+
+    #[tokio::test]
+    async fn request_reaches_only_the_intended_process() {
+        let builder = Supervisor::<MemoryOnly>::builder("proxy").backend("memory://proxy");
+        let (member, settings) = (builder.start().await.unwrap(), Settings::default());
+        let id = ChildId::new("a/1").unwrap();
+        settings.output.write(&id, ("m", 1), Pen::Stdout, "hello".to_owned());
+        let server = serve_with(&member, "127.0.0.1:0", settings).await.unwrap();
+        let mut peer = member.members().await.unwrap().remove(0);
+        peer.http = Some(format!("http://{}", server.address().unwrap()));
+
+        let api = Interface::new(server.address().unwrap(), Settings::default());
+        let path = logs_path(&id, 1, false, &peer.id.name);
+        let body = forward(&api, &peer, &path).await.unwrap().collect().await.unwrap().to_bytes();
+        assert!(String::from_utf8_lossy(&body).contains("hello"), "{body:?}");
+        peer.id.boot = pogo_core::id::BootId::from_random(1);
+        assert!(forward(&api, &peer, &path).await.unwrap_err().contains("a different process"));
+    }
 
     #[test]
     fn wildcard_http_address_uses_the_backend_ip() {

@@ -9,7 +9,7 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use tokio::{
-    io::{AsyncReadExt, ReadHalf},
+    io::{AsyncRead, AsyncReadExt},
     sync::watch,
     time::{Instant, timeout},
 };
@@ -20,12 +20,15 @@ use super::{
     local_runs::LocalRuns,
     mailbox::{Envelope, Payload, Responder},
     outbound::{GO_AWAY, HEARTBEAT, HEARTBEAT_INTERVAL},
+    raw_streams::PREAMBLE,
     wire::{self, Outcome, RequestHeader, ResponseHeader},
 };
 use crate::{id::ChildId, membership::Stream, runtime::run::Run, spec::limits};
 
 /// If at least this many requests are pending, responses are written in batches.
 const BATCH_THRESHOLD: usize = 4;
+/// A live caller sends heartbeats, so a silence of this length means that it is gone.
+const IDLE_TIMEOUT: Duration = HEARTBEAT_INTERVAL.saturating_mul(4);
 /// Upper bound on a caller's timeout: one day, in milliseconds.
 const MAX_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1000;
 
@@ -68,9 +71,14 @@ impl Drop for CloseGuard {
 /// Serves requests until the stream closes or delivers a malformed frame.
 pub(super) async fn serve(
     local_runs: Arc<LocalRuns>,
-    stream: Stream,
+    mut stream: Stream,
     mut is_leaving: watch::Receiver<bool>,
 ) {
+    let mut first = [0; PREAMBLE.len()];
+    let Ok(Ok(_)) = timeout(IDLE_TIMEOUT, stream.read_exact(&mut first)).await else { return };
+    if first == PREAMBLE {
+        return local_runs.raw_streams.deliver(stream);
+    }
     let (reader, writer) = tokio::io::split(stream);
     let inbound = Arc::new(Inbound { out: FrameWriter::new(writer), open: Mutex::default() });
     let _guard = CloseGuard(Arc::clone(&inbound));
@@ -88,7 +96,7 @@ pub(super) async fn serve(
     // The connection ends as soon as reading or writing ends.
     tokio::select! {
         _ = inbound.out.flush_loop() => {}
-        _ = inbound.read(&local_runs, reader) => {}
+        _ = inbound.read(&local_runs, first.as_slice().chain(reader)) => {}
         () = announce_leave => {}
     }
 }
@@ -97,11 +105,10 @@ impl Inbound {
     async fn read(
         self: &Arc<Self>,
         local_runs: &LocalRuns,
-        mut reader: ReadHalf<Stream>,
+        mut reader: impl AsyncRead + Unpin,
     ) -> io::Result<()> {
         let mut buffer = BytesMut::with_capacity(8 * 1024);
-        // A live caller sends heartbeats, so a long silence means that it is gone.
-        while timeout(HEARTBEAT_INTERVAL * 4, reader.read_buf(&mut buffer)).await?? > 0 {
+        while timeout(IDLE_TIMEOUT, reader.read_buf(&mut buffer)).await?? > 0 {
             while let Some((header, body)) = wire::take(&mut buffer).map_err(io::Error::other)? {
                 match header {
                     RequestHeader::Call { number, within_ms, child, kind, replies } => {

@@ -4,28 +4,33 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use rustc_hash::FxHashMap;
 
+use super::raw_streams::Acceptors;
 use crate::{id::ChildId, runtime::run::Run};
 
-/// Local runs by child id. If two runs of a child overlap, the newer one receives the calls.
+/// The destinations of a member's inbound calls and streams.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct LocalRuns(RwLock<FxHashMap<ChildId, Arc<Run>>>);
+pub(in crate::runtime) struct LocalRuns {
+    /// If two runs of a child overlap, the newer one receives the calls.
+    by_child: RwLock<FxHashMap<ChildId, Arc<Run>>>,
+    pub(super) raw_streams: Acceptors,
+}
 
 impl LocalRuns {
     /// Registers a run that is starting.
     pub(in crate::runtime) fn begin(&self, run: Arc<Run>) {
-        let mut runs = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = self.by_child.write().unwrap_or_else(PoisonError::into_inner);
         runs.insert(run.start.child.clone(), run);
     }
 
     /// Unregisters a run that has exited, unless a newer run has replaced it.
     pub(in crate::runtime) fn end(&self, run: &Run) {
-        let mut runs = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut runs = self.by_child.write().unwrap_or_else(PoisonError::into_inner);
         if runs.get(&run.start.child).is_some_and(|it| it.start.run == run.start.run) {
             runs.remove(&run.start.child);
         }
     }
 
     pub(super) fn run(&self, child: &ChildId) -> Option<Arc<Run>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(child).cloned()
+        self.by_child.read().unwrap_or_else(PoisonError::into_inner).get(child).cloned()
     }
 }

@@ -17,6 +17,7 @@ mod listener;
 mod local_runs;
 mod mailbox;
 mod outbound;
+mod raw_streams;
 mod request;
 mod router;
 #[cfg(test)]

@@ -63,8 +63,8 @@ pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
 /// Routes the outgoing calls of one member.
 #[derive(Debug)]
 pub(in crate::runtime) struct Router {
-    local_runs: Arc<LocalRuns>,
-    directory: Box<dyn Directory>,
+    pub(super) local_runs: Arc<LocalRuns>,
+    pub(super) directory: Box<dyn Directory>,
     statuses: Mutex<BTreeMap<ChildId, ChildStatus>>,
     connections: Mutex<BTreeMap<MemberName, Arc<Slot>>>,
     timer: CallTimer,
