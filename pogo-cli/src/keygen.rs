@@ -17,6 +17,9 @@ use pogo::{
 /// Reference the key file in every member's backend URL, as in `gossip://0.0.0.0:7946?key=pogo.key`
 /// or `libp2p://0.0.0.0:7947?psk=pogo.key`. Anyone with the key can join. --out creates a file that
 /// only you can read, and never overwrites an existing file.
+///
+/// Members reload the file, which may hold several keys. To rotate a key, finish each step on all
+/// members before the next: append the new key, move it to the top, and remove the old key.
 #[derive(Debug, Clone, Args)]
 pub struct KeygenArgs {
     /// Write the key into this new file instead of to standard output

@@ -32,6 +32,7 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `calls=HOST:PORT` | Listen address for calls from other members |
 /// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
+/// | `calls_legacy_handshake=no` | Rejects calls from and to 0.1.0 members, which lack forward secrecy |
 ///
 /// Remove `new=yes` after the first start. If the store is wiped later, a new process with this
 /// setting can acquire claims immediately, while their previous holders are still running.
@@ -184,7 +185,7 @@ mod tests {
             (
                 "etcd://a?tll=5s",
                 "expected one of: name, ttl, new, user, password_file, ca, cert, key, domain, calls, \
-                 calls_key, calls_advertise",
+                 calls_key, calls_advertise, calls_legacy_handshake",
             ),
             ("redis://a", "expected one of: etcd, etcds"),
         ] {

@@ -4,7 +4,12 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use pogo_core::backend::NoHostPort;
 
-use crate::{address::HostPort, engine::Form, key::Key, timing::Timing};
+use crate::{
+    address::HostPort,
+    engine::Form,
+    key::{Key, KeyRing},
+    timing::Timing,
+};
 
 /// The backend's name: its URL scheme.
 pub(crate) const NAME: &str = "gossip";
@@ -14,13 +19,11 @@ pub(crate) const NAME: &str = "gossip";
 /// # Examples
 ///
 /// ```no_run
-/// use std::path::Path;
-///
-/// use pogo_membership_gossip::{GossipConfig, key::Key};
+/// use pogo_membership_gossip::{GossipConfig, key::KeyRing};
 ///
 /// let config = GossipConfig::new("0.0.0.0:7946".parse()?)
 ///     .seeds(["node-1", "node-2:7946"])?
-///     .key(Key::read(Path::new("/etc/pogo/cluster.key"))?)
+///     .keys(KeyRing::watch("/etc/pogo/cluster.key")?)
 ///     .data("/var/lib/pogo");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -28,7 +31,8 @@ pub(crate) const NAME: &str = "gossip";
 pub struct GossipConfig {
     pub(crate) bind: SocketAddr,
     pub(crate) seeds: Vec<HostPort>,
-    pub(crate) key: Option<Key>,
+    pub(crate) key: Option<KeyRing>,
+    pub(crate) legacy_handshake: bool,
     pub(crate) plaintext: bool,
     pub(crate) timing: Timing,
     pub(crate) advertise: Option<HostPort>,
@@ -80,6 +84,7 @@ impl GossipConfig {
             bind,
             seeds: Vec::new(),
             key: None,
+            legacy_handshake: true,
             plaintext: false,
             timing,
             advertise: None,
@@ -111,8 +116,22 @@ impl GossipConfig {
     /// Sets the pre-shared key that encrypts and authenticates traffic. All members need the same
     /// key.
     #[must_use]
-    pub fn key(mut self, key: Key) -> Self {
-        self.key = Some(key);
+    pub fn key(self, key: Key) -> Self {
+        self.keys(KeyRing::fixed(key))
+    }
+
+    /// Like [`key`](Self::key), with keys that can be rotated.
+    #[must_use]
+    pub fn keys(mut self, keys: KeyRing) -> Self {
+        self.key = Some(keys);
+        self
+    }
+
+    /// Sets whether to connect to 0.1.0 members, whose handshake has no forward secrecy. The default
+    /// is `true`. Newer members always use Noise with each other. Without a key, this has no effect.
+    #[must_use]
+    pub const fn legacy_handshake(mut self, is_allowed: bool) -> Self {
+        self.legacy_handshake = is_allowed;
         self
     }
 

@@ -2,7 +2,6 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
-    path::Path,
     sync::Arc,
 };
 
@@ -15,7 +14,7 @@ use crate::{
     address::HostPort,
     config::{GossipConfig, NAME},
     engine::Form,
-    key::Key,
+    key::KeyRing,
     membership::GossipMembership,
     timing::Timing,
 };
@@ -29,7 +28,8 @@ use crate::{
 /// | Parameter | Meaning |
 /// |---|---|
 /// | `seeds=A,B` | Members to contact, as `HOST` or `HOST:PORT`. A name may resolve to many members, including this one. |
-/// | `key=FILE` | The cluster's pre-shared key: 64 hex digits, or 32 bytes in base64. |
+/// | `key=FILE` | The cluster's pre-shared keys, one per line. The file is reloaded; see [`KeyRing`]. |
+/// | `legacy_handshake=no` | Reject 0.1.0 members, whose handshake has no forward secrecy. |
 /// | `plaintext=yes` | Run without a key even if other machines can reach `BIND`. |
 /// | `cluster=NAME` | Cluster name. Peers of other clusters are rejected. Default: `pogo`. |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if that is taken. |
@@ -103,6 +103,7 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let form = url.choice("form", &[("alone", Form::Alone), ("never", Form::Never)])?;
     let plaintext = url.choice("plaintext", &[("yes", true)])?;
     let data = url.take("data");
+    let legacy_handshake = url.choice("legacy_handshake", &[("yes", true), ("no", false)])?;
     // Report misspelled parameters before trying to read the key file.
     url.finish()?;
 
@@ -121,7 +122,10 @@ pub(crate) fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
         None => {}
     }
     if let Some(file) = key {
-        config = config.key(Key::read(Path::new(&file)).map_err(|error| setting(&error))?);
+        config = config.keys(KeyRing::watch(file).map_err(|error| setting(&error))?);
+        config = config.legacy_handshake(legacy_handshake.unwrap_or(true));
+    } else if legacy_handshake.is_some() {
+        return Err(setting(&"`legacy_handshake` needs `key`"));
     }
     config.check().map_err(|error| setting(&error))?;
     Ok(Parsed { config, cluster: ClusterName::new(cluster)?, name, naming })
@@ -179,6 +183,7 @@ mod tests {
     use tempfile::NamedTempFile;
 
     use super::*;
+    use crate::key::Key;
 
     const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
@@ -224,7 +229,7 @@ mod tests {
         let file = key_file();
         let url = format!(
             "gossip://0.0.0.0?seeds=a,b:1&name=one&key={}&preset=wan&cluster=blue\
-             &advertise=10.0.0.1&form=never&data=/var/lib/pogo",
+             &advertise=10.0.0.1&legacy_handshake=no&form=never&data=/var/lib/pogo",
             file.path().display()
         );
         let parsed = parsed(&url).unwrap();
@@ -232,6 +237,7 @@ mod tests {
             .seeds(["a:7946", "b:1"].map(|seed| seed.trim_end_matches(":7946")))
             .unwrap()
             .key(Key::from_text(KEY).unwrap())
+            .legacy_handshake(false)
             .timing(Timing::WAN)
             .advertise("10.0.0.1")
             .unwrap()
@@ -276,6 +282,7 @@ mod tests {
             ("gossip://127.0.0.1?form=maybe", "expected one of: alone, never"),
             ("gossip://127.0.0.1?plaintext=no", "expected one of: yes"),
             ("gossip://127.0.0.1?key=no/such.key", "cannot read the key file no/such.key"),
+            ("gossip://127.0.0.1?legacy_handshake=no", "`legacy_handshake` needs `key`"),
             ("gossip://127.0.0.1?cluster=", "cluster name is empty"),
             ("gossip://127.0.0.1?name=", "member name is empty"),
             ("gossip://127.0.0.1?data=", "`data` is empty: set it to a directory path"),

@@ -3,7 +3,11 @@
 use std::{path::PathBuf, time::Duration};
 
 use libp2p::Multiaddr;
-use pogo_gossip::{engine::Form, key::Key, timing::Timing};
+use pogo_gossip::{
+    engine::Form,
+    key::{Key, KeyRing},
+    timing::Timing,
+};
 
 use crate::{
     address::{AddressError, PeerAddress, is_relayed, listen},
@@ -34,7 +38,7 @@ pub struct Libp2pConfig {
     pub(crate) bootstrap: Vec<PeerAddress>,
     pub(crate) key: Option<PathBuf>,
     pub(crate) allow: Option<AllowList>,
-    pub(crate) psk: Option<Key>,
+    pub(crate) psk: Option<KeyRing>,
     pub(crate) open: bool,
     pub(crate) mdns: bool,
     pub(crate) relays: Vec<PeerAddress>,
@@ -143,8 +147,14 @@ impl Libp2pConfig {
 
     /// Requires every peer to prove that it has this key.
     #[must_use]
-    pub fn pre_shared_key(mut self, key: Key) -> Self {
-        self.psk = Some(key);
+    pub fn pre_shared_key(self, key: Key) -> Self {
+        self.pre_shared_keys(KeyRing::fixed(key))
+    }
+
+    /// Like [`pre_shared_key`](Self::pre_shared_key), with keys that can be rotated.
+    #[must_use]
+    pub fn pre_shared_keys(mut self, keys: KeyRing) -> Self {
+        self.psk = Some(keys);
         self
     }
 

@@ -23,6 +23,7 @@ mod wire;
 pub use pogo_gossip::{
     driver::{Refusals, Traffic},
     engine::Form,
+    key::KeyRing,
     timing::Timing,
 };
 

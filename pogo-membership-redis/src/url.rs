@@ -43,6 +43,7 @@ const MASTER: &str = "mymaster";
 /// | `calls=HOST:PORT` | Listen address for calls from other members |
 /// | `calls_key=FILE` | Pre-shared key for calls, the same on all members |
 /// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
+/// | `calls_legacy_handshake=no` | Rejects calls from and to 0.1.0 members, which lack forward secrecy |
 ///
 /// If the sentinels require a password, set `POGO_REDIS_SENTINEL_PASSWORD`.
 #[derive(Debug)]

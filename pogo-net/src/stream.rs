@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::wire::{
     ANSWER_BYTES, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, Nonce, Opener, Refusal, Refused, Reject,
-    Sealer, SecurityContext, check_answer_head, check_hello_head, is_for_calls,
+    Sealer, SecurityContext, check_answer_head, check_hello_head, is_for_calls, noise,
 };
 
 /// Maximum plaintext size of one frame.
@@ -94,8 +94,39 @@ pub async fn accept_handshake(
     };
     let security = security.ok_or(Some(Refusal::Foreign))?;
     tcp.read_exact(rest).await.map_err(classify_io_error)?;
+    let authenticated = if noise::is_offered(security, &hello) {
+        accept_noise(tcp, security, &hello).await?
+    } else {
+        accept_legacy(tcp, security, &hello).await?
+    };
+    Ok((authenticated, purpose))
+}
+
+async fn accept_noise(
+    mut tcp: TcpStream,
+    security: &SecurityContext,
+    hello: &[u8; HELLO_BYTES],
+) -> Result<Authenticated, Option<Refusal>> {
+    let (accepting, message) = match noise::Accepting::start(security, hello) {
+        Ok(started) => started,
+        Err(refused) => return Err(reject(tcp, refused).await),
+    };
+    let answer = [noise::ACCEPTED.as_slice(), &message].concat();
+    tcp.write_all(&answer).await.map_err(classify_io_error)?;
+    let mut reply = [0; noise::MESSAGE_BYTES];
+    tcp.read_exact(&mut reply).await.map_err(classify_io_error)?;
+    let (sealer, opener) =
+        accepting.finish(security, &reply).map_err(|_error| Some(Refusal::Seal))?;
+    Ok(Authenticated { tcp, sealer, opener })
+}
+
+async fn accept_legacy(
+    mut tcp: TcpStream,
+    security: &SecurityContext,
+    hello: &[u8; HELLO_BYTES],
+) -> Result<Authenticated, Option<Refusal>> {
     let salt = random().map_err(classify_io_error)?;
-    let mut welcome = match security.accept(&hello, &salt) {
+    let mut welcome = match security.accept(hello, &salt) {
         Ok(welcome) => welcome,
         Err(refused) => return Err(reject(tcp, refused).await),
     };
@@ -105,7 +136,7 @@ pub async fn accept_handshake(
     let mut proof = vec![0; welcome.opener.length(header).map_err(Some)?];
     tcp.read_exact(&mut proof).await.map_err(classify_io_error)?;
     welcome.opener.check_proof(&mut proof).map_err(Some)?;
-    Ok((Authenticated { tcp, sealer: welcome.sealer, opener: welcome.opener }, purpose))
+    Ok(Authenticated { tcp, sealer: welcome.sealer, opener: welcome.opener })
 }
 
 async fn reject(mut tcp: TcpStream, (refusal, answer): Refused) -> Option<Refusal> {
@@ -134,12 +165,21 @@ pub async fn dial_handshake(
     mut tcp: TcpStream,
     security: &SecurityContext,
 ) -> Result<Authenticated, Failed> {
-    let (hello, dialling) = security.dial(random()?).map_err(io::Error::other)?;
+    let (hello, dialling) =
+        security.dial(noise::offer(security, random()?)).map_err(io::Error::other)?;
     let mut answer = [0; ANSWER_BYTES];
     let (head, rest) = answer.split_first_chunk_mut::<HEAD_BYTES>().ok_or(Reject::Foreign)?;
     tcp.set_nodelay(true)?;
     tcp.write_all(&hello).await?;
     tcp.read_exact(head).await?;
+    if *head == noise::ACCEPTED {
+        let mut message = [0; noise::MESSAGE_BYTES];
+        tcp.read_exact(&mut message).await?;
+        let (reply, (sealer, opener)) = noise::respond(security, (&hello, &dialling), &message)
+            .map_err(|_error| Reject::Foreign)?;
+        tcp.write_all(&reply).await?;
+        return Ok(Authenticated { tcp, sealer, opener });
+    }
     check_answer_head(*head)?;
     tcp.read_exact(rest).await?;
     let (mut sealer, opener) = dialling.welcomed(&answer)?;
@@ -252,7 +292,7 @@ impl AsyncWrite for SecureStream {
         let this = &mut *self;
         ready!(this.write_out(cx))?;
         let part = buf.get(..buf.len().min(MAX_FRAME_PLAINTEXT)).unwrap_or_default();
-        let mut sealed = Vec::with_capacity(part.len() + 32);
+        let mut sealed = Vec::with_capacity(part.len() + 64);
         this.authenticated.sealer.seal_bytes(part, &mut sealed).map_err(io::Error::other)?;
         this.out.extend_from_slice(&sealed);
         // The data is now buffered. The next write or flush sends any remainder.

@@ -10,6 +10,8 @@ mod documented_settings;
 mod fencing;
 mod gossip;
 mod http;
+#[cfg(target_os = "linux")]
+mod keys;
 #[cfg(feature = "libp2p")]
 mod libp2p;
 mod lifecycle;

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+pub use super::key_ring::KeyRing;
 use super::{BackendUrl, random};
 
 /// A cluster's pre-shared key. Any process with the key can join. Without it, peer traffic can be
@@ -46,6 +47,12 @@ pub enum KeyError {
         path: PathBuf,
         /// The parse error.
         source: Box<Self>,
+    },
+    /// The file has more than [`KeyRing::MAX_KEYS`] keys.
+    #[error("{count} keys, but at most {} are allowed: remove the unused ones", KeyRing::MAX_KEYS)]
+    TooMany {
+        /// The number of keys in the file.
+        count: usize,
     },
     /// The key itself was given instead of the path of a key file.
     #[error(
@@ -93,26 +100,13 @@ impl Key {
         })
     }
 
-    /// Reads a key from a file.
+    /// Reads a file with a single key, once. Use [`KeyRing::watch`] to support key rotation.
     ///
     /// # Errors
     /// Returns [`KeyError`] if the file is unreadable or invalid. The error never includes its
     /// content.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
-        if path.to_str().is_some_and(|text| Self::from_text(text).is_ok()) && !path.exists() {
-            return Err(KeyError::InPlace);
-        }
-        let unreadable = |source| KeyError::Unreadable { path: path.to_owned(), source };
-        let no_key = |source| KeyError::NoKey { path: path.to_owned(), source: Box::new(source) };
-        let text = match BackendUrl::read_text(path, Self::FILE_BYTES) {
-            Ok(text) => text,
-            // The file probably contains raw bytes.
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(no_key(KeyError::Malformed { found: "binary data".to_owned() }));
-            }
-            Err(error) => return Err(unreadable(error)),
-        };
-        Self::from_text(&text).map_err(no_key)
+        read_key_file(path, Self::FILE_BYTES, Self::from_text)
     }
 
     /// Encodes the key as 64 hex digits, the format of a key file.
@@ -130,6 +124,26 @@ impl Key {
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Key(..)")
+    }
+}
+
+/// Reads and parses a key file of at most `limit` bytes.
+pub(super) fn read_key_file<T>(
+    path: &Path,
+    limit: u64,
+    parse: fn(&str) -> Result<T, KeyError>,
+) -> Result<T, KeyError> {
+    if path.to_str().is_some_and(|text| parse(text).is_ok()) && !path.exists() {
+        return Err(KeyError::InPlace);
+    }
+    let no_key = |source| KeyError::NoKey { path: path.to_owned(), source: Box::new(source) };
+    match BackendUrl::read_text(path, limit) {
+        Ok(text) => parse(&text).map_err(no_key),
+        // The file probably contains raw bytes.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err(no_key(KeyError::Malformed { found: "binary data".to_owned() }))
+        }
+        Err(source) => Err(KeyError::Unreadable { path: path.to_owned(), source }),
     }
 }
 

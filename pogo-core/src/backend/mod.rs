@@ -6,6 +6,7 @@
 
 mod host;
 pub mod key;
+mod key_ring;
 mod secrets;
 mod url;
 mod user_input;

@@ -9,6 +9,7 @@ mod behaviour;
 mod call_streams;
 mod dials;
 mod events;
+mod key_rotation;
 mod links;
 mod mdns;
 mod relays;
@@ -93,6 +94,10 @@ pub(crate) enum TaskEvent {
     RelayFound(usize, Vec<Multiaddr>),
     /// Check the allow-list file for changes.
     ReloadAllowList,
+    /// Check for peers whose pre-shared key was removed.
+    CheckKeys,
+    /// Such a peer passed or failed a new handshake.
+    Reauthenticated { peer: Identity, has_key: bool },
 }
 
 impl From<LinkEvent<Payload>> for TaskEvent {
@@ -107,6 +112,8 @@ pub(crate) struct Node {
     key: PeerKey,
     me: Identity,
     security: Arc<SecurityContext>,
+    /// Peers that are repeating the handshake, because their pre-shared key was removed.
+    reauthenticating: BTreeSet<Identity>,
     allow: Option<AllowList>,
     bootstrap: Vec<PeerAddress>,
     dial_timeout: Duration,
@@ -313,6 +320,8 @@ impl Node {
             TaskEvent::Relay(relay) => self.find_relay(relay),
             TaskEvent::RelayFound(relay, found) => self.dial_relay(relay, found),
             TaskEvent::ReloadAllowList => self.enforce_allow_list(),
+            TaskEvent::CheckKeys => self.check_keys(),
+            TaskEvent::Reauthenticated { peer, has_key } => self.on_reauthenticated(peer, has_key),
         }
     }
 

@@ -87,6 +87,7 @@ pub(super) async fn open(
     let mut network = node(swarm, (key, me), config, cluster, Arc::clone(&counters)).await?;
     let (published, ways) = (network.places.published.subscribe(), Arc::clone(&network.ways));
     network.spawn(Arc::clone(&ways).accept_loop());
+    network.begin_key_checks();
     Ok(Opened { network, engine, gauges: Gauges { identity: me, published, counters, ways } })
 }
 
@@ -169,7 +170,8 @@ async fn node(
         swarm,
         key,
         me,
-        security: Arc::new(SecurityContext { cluster, key: config.psk }),
+        security: Arc::new(SecurityContext::new(cluster, config.psk)),
+        reauthenticating: BTreeSet::new(),
         allow: config.allow,
         bootstrap: config.bootstrap,
         dial_timeout: dial_timeout(&config.timing),

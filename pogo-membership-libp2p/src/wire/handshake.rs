@@ -7,16 +7,21 @@
 //! ```
 //!
 //! libp2p has already authenticated both peer ids. The HMAC covers both ids and both nonces, so it
-//! cannot be replayed or used by another peer.
+//! cannot be replayed or used by another peer. Each side uses its first key and accepts any of its
+//! keys.
 
-use std::io;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Mutex,
+};
 
 use hmac::{Hmac, KeyInit, Mac};
-use pogo_core::id::ClusterName;
+use pogo_core::{id::ClusterName, store::lock};
 use pogo_gossip::{
     codec::{Refusal, decode, encode},
     driver::random,
-    key::Key,
+    key::{Key, KeyRing},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::Sha256;
@@ -36,11 +41,40 @@ const PURPOSE: &[u8] = b"pogo libp2p hello 1";
 type Nonce = [u8; 32];
 type Proof = [u8; 32];
 
-/// The cluster name and optional pre-shared key that peers must match.
-#[derive(Debug, Clone)]
+/// The cluster name and optional pre-shared keys that peers must match.
+#[derive(Debug)]
 pub(crate) struct SecurityContext {
-    pub(crate) cluster: ClusterName,
-    pub(crate) key: Option<Key>,
+    cluster: ClusterName,
+    ring: Option<KeyRing>,
+    /// The key that each connected peer used in its latest handshake.
+    peer_keys: Mutex<BTreeMap<Identity, Key>>,
+}
+
+impl SecurityContext {
+    pub(crate) fn new(cluster: ClusterName, ring: Option<KeyRing>) -> Self {
+        Self { cluster, ring, peer_keys: Mutex::default() }
+    }
+
+    pub(crate) const fn is_keyed(&self) -> bool {
+        self.ring.is_some()
+    }
+
+    /// Returns whether `peer` has passed a handshake with a current or former key.
+    pub(crate) fn has_authenticated(&self, peer: Identity) -> bool {
+        lock(&self.peer_keys).contains_key(&peer)
+    }
+
+    /// Returns the connected peers whose key has been removed, and forgets disconnected peers.
+    pub(crate) fn peers_with_removed_key(&self, connected: &BTreeSet<Identity>) -> Vec<Identity> {
+        let keys = self.keys();
+        let mut peers = lock(&self.peer_keys);
+        peers.retain(|peer, _| connected.contains(peer));
+        peers.iter().filter(|(_, key)| !keys.contains(key)).map(|(peer, _)| *peer).collect()
+    }
+
+    fn keys(&self) -> Vec<Key> {
+        self.ring.as_ref().map(KeyRing::keys).unwrap_or_default()
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -138,7 +172,7 @@ pub(crate) async fn run_handshake(
     let mine = Hello {
         version: VERSION,
         cluster: security.cluster.as_str().to_owned(),
-        has_key: security.key.is_some(),
+        has_key: security.is_keyed(),
         nonce: random()?,
     };
     write_message(stream, &mine).await?;
@@ -158,7 +192,8 @@ pub(crate) async fn run_handshake(
         Answer::No(reject_reason) => return Err(HandshakeError::Rejected(reject_reason)),
         Answer::Welcome(given) => given,
     };
-    let is_right = is_proof(security, (other, &theirs.nonce), (me, &mine.nonce), given.as_ref());
+    let is_right =
+        authenticate(security, (other, &theirs.nonce), (me, &mine.nonce), given.as_ref());
     let verdict = if is_right { Answer::Welcome(None) } else { Answer::No(RejectReason::Key) };
     write_message(stream, &verdict).await?;
     match read_message(stream).await? {
@@ -182,13 +217,14 @@ fn reject_reason(mine: &Hello, theirs: &Hello, admits: bool) -> Option<RejectRea
     }
 }
 
-/// Builds the HMAC by which `prover` shows that it has the pre-shared key, if one is set.
+/// Builds the HMAC by which `prover` shows that it has `key`.
 fn mac(
     security: &SecurityContext,
+    key: &Key,
     (prover, its): (Identity, &Nonce),
     (other, others): (Identity, &Nonce),
 ) -> Option<Hmac<Sha256>> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(security.key.as_ref()?.bytes()).ok()?;
+    let mut mac = Hmac::<Sha256>::new_from_slice(key.bytes()).ok()?;
     for part in
         [PURPOSE, &prover.key(), &other.key(), its, others, security.cluster.as_str().as_bytes()]
     {
@@ -202,20 +238,24 @@ fn proof(
     prover: (Identity, &Nonce),
     other: (Identity, &Nonce),
 ) -> Option<Proof> {
-    mac(security, prover, other).map(|mac| mac.finalize().into_bytes().into())
+    mac(security, security.keys().first()?, prover, other)
+        .map(|mac| mac.finalize().into_bytes().into())
 }
 
-fn is_proof(
+/// Verifies a peer's HMAC, and records which key it used.
+fn authenticate(
     security: &SecurityContext,
     prover: (Identity, &Nonce),
     other: (Identity, &Nonce),
     given: Option<&Proof>,
 ) -> bool {
-    match (mac(security, prover, other), given) {
-        (None, None) => true,
-        (Some(mac), Some(given)) => mac.verify_slice(given).is_ok(),
-        (Some(_), None) | (None, Some(_)) => false,
-    }
+    let Some(given) = given else { return !security.is_keyed() };
+    let matches = |key: &Key| {
+        mac(security, key, prover, other).is_some_and(|mac| mac.verify_slice(given).is_ok())
+    };
+    let Some(key) = security.keys().into_iter().find(matches) else { return false };
+    lock(&security.peer_keys).insert(prover.0, key);
+    true
 }
 
 async fn write_message<T: Serialize>(
@@ -279,7 +319,7 @@ mod tests {
 
     fn security(cluster: &str, key: Option<u8>) -> SecurityContext {
         let key = key.map(|byte| Key::from_bytes([byte; Key::BYTES]));
-        SecurityContext { cluster: ClusterName::new(cluster).unwrap(), key }
+        SecurityContext::new(ClusterName::new(cluster).unwrap(), key.map(KeyRing::fixed))
     }
 
     fn peer() -> Identity {

@@ -64,7 +64,9 @@ impl Listener {
         let listener = TcpListener::bind(config.bind)?;
         listener.set_nonblocking(true)?;
         let addr = listener.local_addr()?;
-        let security = SecurityContext::new(cluster, config.key.as_ref()).for_calls();
+        let security = SecurityContext::with_keys(cluster, config.keys.clone())
+            .legacy_handshake(config.legacy_handshake)
+            .for_calls();
         let switchboard = Arc::new(Switchboard::default());
         let (open, closed) = oneshot::channel();
         let accept_loop = accept_loop(listener, security.clone(), Arc::clone(&switchboard));

@@ -19,7 +19,10 @@ use std::{
 };
 
 use pogo_core::{
-    backend::{HostPort, key::Key},
+    backend::{
+        HostPort,
+        key::{Key, KeyRing},
+    },
     id::ClusterName,
     membership::{MembershipError, Session},
     store::lock,
@@ -57,7 +60,8 @@ pub const PORT: u16 = 7947;
 #[derive(Debug, Clone, PartialEq)]
 pub struct CallsConfig {
     bind: SocketAddr,
-    key: Option<Key>,
+    keys: Option<KeyRing>,
+    legacy_handshake: bool,
     advertise: Option<HostPort<PORT>>,
 }
 
@@ -89,10 +93,26 @@ impl CallsConfig {
     /// # Errors
     /// Returns [`CallsConfigError::Unprotected`] if `key` is `None` and `bind` is not loopback.
     pub const fn new(bind: SocketAddr, key: Option<Key>) -> Result<Self, CallsConfigError> {
-        if key.is_none() && !bind.ip().is_loopback() {
-            return Err(CallsConfigError::Unprotected { bind });
+        match key {
+            Some(key) => Ok(Self::with_keys(bind, KeyRing::fixed(key))),
+            None if bind.ip().is_loopback() => {
+                Ok(Self { bind, keys: None, legacy_handshake: true, advertise: None })
+            }
+            None => Err(CallsConfigError::Unprotected { bind }),
         }
-        Ok(Self { bind, key, advertise: None })
+    }
+
+    /// Creates settings that listen on `bind`, with keys that can be rotated.
+    pub const fn with_keys(bind: SocketAddr, keys: KeyRing) -> Self {
+        Self { bind, keys: Some(keys), legacy_handshake: true, advertise: None }
+    }
+
+    /// Sets whether to connect to 0.1.0 members, whose handshake has no forward secrecy. The default
+    /// is `true`. Newer members always use Noise with each other. Without a key, this has no effect.
+    #[must_use]
+    pub const fn legacy_handshake(mut self, is_allowed: bool) -> Self {
+        self.legacy_handshake = is_allowed;
+        self
     }
 
     /// Sets the host name or IP address that other members connect to, if it differs from the

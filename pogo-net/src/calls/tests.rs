@@ -151,3 +151,25 @@ async fn port_is_free_once_its_last_member_has_gone_and_shared_until_then() {
         assert!(second.listener.is_some());
     }
 }
+
+#[tokio::test]
+async fn stream_survives_a_rotation_and_the_old_key_is_rejected() {
+    let (store, file) = (MemoryBackend::isolated(), tempfile::NamedTempFile::new().unwrap());
+    let [old, new] = [1, 2].map(|byte| Key::from_bytes([byte; Key::BYTES]).to_text());
+    std::fs::write(&file, &old).unwrap();
+    let keys = KeyRing::watch(&file).unwrap();
+    let rotating = CallsConfig::with_keys("127.0.0.1:0".parse().unwrap(), keys.clone());
+    let one = Member::join(&store, 1, Some(rotating.clone())).await;
+    let other = Member::join(&store, 2, Some(rotating)).await;
+    let mut incoming = other.presence.incoming_streams().unwrap();
+    let mut there = one.presence.open_stream(&other.me).await.unwrap();
+    let mut here = incoming.recv().await.unwrap()().unwrap();
+    for text in [format!("{old}\n{new}"), format!("{new}\n{old}"), new] {
+        std::fs::write(&file, text).unwrap();
+        keys.reload().unwrap();
+        send(&mut there, &[7]).await;
+        assert_eq!(here.read_u8().await.unwrap(), 7);
+    }
+    let stale = Member::join(&store, 3, Some(config(Some(1)))).await;
+    assert!(stale.refusal(&other.me).await.contains("the member has another `calls_key`"));
+}

@@ -1,17 +1,18 @@
 //! Parses the call settings in a backend URL.
 
-use std::{net::SocketAddr, path::Path};
+use std::net::SocketAddr;
 
-use pogo_core::backend::{BackendError, BackendUrl, HostPort, key::Key};
+use pogo_core::backend::{BackendError, BackendUrl, HostPort, key::KeyRing};
 
 use super::{CallsConfig, PORT};
 
-/// The raw URL parameters `calls=HOST:PORT`, `calls_key=FILE` and `calls_advertise=HOST:PORT`.
+/// The raw URL parameters `calls`, `calls_key`, `calls_advertise` and `calls_legacy_handshake`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallsUrl {
     calls: Option<String>,
     key: Option<String>,
     advertise: Option<String>,
+    legacy_handshake: Result<Option<bool>, BackendError>,
 }
 
 impl CallsUrl {
@@ -21,6 +22,7 @@ impl CallsUrl {
             calls: url.take("calls"),
             key: url.take("calls_key"),
             advertise: url.take("calls_advertise"),
+            legacy_handshake: url.choice("calls_legacy_handshake", &[("yes", true), ("no", false)]),
         }
     }
 
@@ -30,6 +32,10 @@ impl CallsUrl {
     /// Returns [`BackendError::Setting`] if a parameter is invalid or the key cannot be read.
     pub fn read(self, scheme: &str) -> Result<Option<CallsConfig>, BackendError> {
         let setting = |reason: &dyn ToString| BackendError::setting(scheme, &reason.to_string());
+        let legacy_handshake = self.legacy_handshake?;
+        if legacy_handshake.is_some() && self.key.is_none() {
+            return Err(setting(&"`calls_legacy_handshake` needs `calls_key`"));
+        }
         let Some(calls) = self.calls else {
             let alone =
                 self.key.map(|_| "calls_key").or_else(|| self.advertise.map(|_| "calls_advertise"));
@@ -52,9 +58,13 @@ impl CallsUrl {
                  `calls=10.0.0.5:{PORT}`, or `calls=0.0.0.0:{PORT}` for all of them"
             ))
         })?;
-        let key = self.key.map(|file| Key::read(Path::new(&file))).transpose();
+        let key = self.key.map(KeyRing::watch).transpose();
         let key = key.map_err(|error| setting(&format!("`calls_key`: {error}")))?;
-        let config = CallsConfig::new(bind, key).map_err(|error| setting(&error))?;
+        let config = match key {
+            Some(keys) => CallsConfig::with_keys(bind, keys),
+            None => CallsConfig::new(bind, None).map_err(|error| setting(&error))?,
+        };
+        let config = config.legacy_handshake(legacy_handshake.unwrap_or(true));
         match self.advertise {
             Some(address) => config.advertise(&address).map(Some).map_err(|error| setting(&error)),
             None => Ok(Some(config)),
@@ -73,6 +83,8 @@ fn bind(text: &str) -> Option<SocketAddr> {
 
 #[cfg(test)]
 mod tests {
+    use pogo_core::backend::key::Key;
+
     use super::*;
 
     fn read(query: &str) -> Result<Option<CallsConfig>, String> {
@@ -91,6 +103,8 @@ mod tests {
         let path = file.path().display();
         let given = read(&format!("calls=0.0.0.0&calls_key={path}&calls_advertise=shop-1:80"));
         let wanted = CallsConfig::new("0.0.0.0:7947".parse().unwrap(), Some(key)).unwrap();
+        let noise_only = read(&format!("calls=0.0.0.0&calls_key={path}&calls_legacy_handshake=no"));
+        assert_eq!(noise_only, Ok(Some(wanted.clone().legacy_handshake(false))));
         assert_eq!(given, Ok(Some(wanted.advertise("shop-1:80").unwrap())));
         let local = CallsConfig::new("127.0.0.1:0".parse().unwrap(), None).unwrap();
         assert_eq!(read("calls=localhost:0"), Ok(Some(local)));
@@ -102,6 +116,8 @@ mod tests {
             ("calls=0.0.0.0", "set `calls_key` to a file"),
             ("calls_key=x", "`calls_key` needs `calls`"),
             ("calls_advertise=x", "`calls_advertise` needs `calls`"),
+            ("calls=127.0.0.1&calls_legacy_handshake=no", "needs `calls_key`"),
+            ("calls_legacy_handshake=maybe", "expected one of: yes, no"),
             ("calls=", "`calls=10.0.0.5:7947`"),
             ("calls=shop-1", "must be an address of this machine"),
             ("calls=10.0.0.5:99999", "the maximum is 65535"),

@@ -2,10 +2,18 @@
 //!
 //! The byte-string labels in this file look like prose but are part of the wire protocol.
 
-use std::{fmt, hash::Hasher};
+use std::{
+    fmt,
+    hash::Hasher,
+    sync::{Arc, Mutex},
+};
 
 use chacha20poly1305::{AeadInPlace, KeyInit, XChaCha20Poly1305, XNonce};
-use pogo_core::{backend::key::Key, id::ClusterName};
+use pogo_core::{
+    backend::key::{Key, KeyRing},
+    id::ClusterName,
+    store::lock,
+};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Refusal, VERSION};
@@ -21,19 +29,38 @@ pub(super) const NONCE: usize = 24;
 pub(super) const TAG: usize = 16;
 pub(super) const KEY_ID: usize = 4;
 
-/// The ciphers derived from a cluster's name and optional pre-shared key.
+/// The ciphers derived from a cluster's name and optional pre-shared keys. They follow changes to
+/// the key file.
 #[derive(Debug, Clone)]
 pub struct SecurityContext {
-    current: KeySet,
-    is_for_calls: bool,
+    keys: Arc<Keys>,
+    allows_legacy: bool,
 }
 
+#[derive(Debug)]
+struct Keys {
+    cluster: ClusterName,
+    /// `None` in plaintext mode.
+    ring: Option<KeyRing>,
+    is_for_calls: bool,
+    /// The cached ciphers, with the generation of the ring that they were derived from.
+    derived: Mutex<Option<(u64, KeySets)>>,
+}
+
+/// The ciphers of each key, in file order.
+type KeySets = Arc<[Arc<KeySet>]>;
+
 /// The datagram and stream ciphers derived from one key.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct KeySet {
     pub(super) id: KeyId,
     pub(super) datagrams: CipherContext,
+    /// Authenticates hellos, and derives the keys of legacy streams.
     pub(super) streams: CipherContext,
+    /// The pre-shared key of the Noise handshake. `None` in plaintext mode.
+    pub(super) noise_psk: Option<Key>,
+    /// The HMAC key for key proofs on Noise streams. `None` in plaintext mode.
+    pub(super) proof_key: Option<Key>,
 }
 
 /// A cipher with associated data that binds messages to a protocol version and cluster.
@@ -55,40 +82,81 @@ enum Cipher {
 impl SecurityContext {
     /// Creates the context for `cluster`. Without a key, traffic is sent in plaintext.
     pub fn new(cluster: &ClusterName, key: Option<&Key>) -> Self {
-        Self { current: KeySet::new(cluster, key), is_for_calls: false }
+        Self::with_keys(cluster, key.cloned().map(KeyRing::fixed))
+    }
+
+    /// Creates a context that sends with the first key of `ring` and accepts all of its keys.
+    pub fn with_keys(cluster: &ClusterName, ring: Option<KeyRing>) -> Self {
+        let keys =
+            Keys { cluster: cluster.clone(), ring, is_for_calls: false, derived: Mutex::default() };
+        Self { keys: Arc::new(keys), allows_legacy: true }
+    }
+
+    /// Sets whether peers without Noise are accepted. Plaintext mode ignores this setting.
+    #[must_use]
+    pub fn legacy_handshake(mut self, is_allowed: bool) -> Self {
+        self.allows_legacy = is_allowed || !self.is_keyed();
+        self
     }
 
     /// Derives the context for call connections. Its stream keys are independent of gossip's.
     #[must_use]
     pub fn for_calls(&self) -> Self {
-        let mut calls = Self { current: self.current.clone(), is_for_calls: true };
-        calls.current.streams = self.current.streams.derive(b"pogo: calls of children.");
-        calls
+        let (cluster, ring) = (self.keys.cluster.clone(), self.keys.ring.clone());
+        let keys = Keys { cluster, ring, is_for_calls: true, derived: Mutex::default() };
+        Self { keys: Arc::new(keys), allows_legacy: self.allows_legacy }
     }
 
     /// Returns whether this context is for call connections.
-    pub(super) const fn is_for_calls(&self) -> bool {
-        self.is_for_calls
+    pub(super) fn is_for_calls(&self) -> bool {
+        self.keys.is_for_calls
+    }
+
+    pub(super) const fn allows_legacy(&self) -> bool {
+        self.allows_legacy
+    }
+
+    pub(super) fn cluster(&self) -> &ClusterName {
+        &self.keys.cluster
+    }
+
+    /// Returns a counter that increases whenever the keys change.
+    pub(super) fn generation(&self) -> u64 {
+        self.keys.ring.as_ref().map_or(0, KeyRing::generation)
+    }
+
+    /// Returns the ciphers of all current keys.
+    pub(super) fn key_sets(&self) -> KeySets {
+        let mut derived = lock(&self.keys.derived);
+        let generation = self.generation();
+        derived.take_if(|(cached, _)| *cached != generation);
+        let derive =
+            |key: Option<&Key>| Arc::new(KeySet::new(self.cluster(), key, self.is_for_calls()));
+        let (_, sets) = derived.get_or_insert_with(|| match &self.keys.ring {
+            Some(ring) => (generation, ring.keys().iter().map(Some).map(derive).collect()),
+            None => (generation, [derive(None)].into()),
+        });
+        Arc::clone(sets)
     }
 
     /// Returns the ciphers for outgoing messages.
-    pub(super) const fn current(&self) -> &KeySet {
-        &self.current
+    pub(super) fn current(&self) -> Result<Arc<KeySet>, Refusal> {
+        self.key_sets().first().cloned().ok_or(Refusal::Key)
     }
 
     /// Returns the ciphers for the key with fingerprint `id`.
-    pub(super) fn find(&self, id: KeyId) -> Result<&KeySet, Refusal> {
-        if self.current.id == id { Ok(&self.current) } else { Err(Refusal::Key) }
+    pub(super) fn find(&self, id: KeyId) -> Result<Arc<KeySet>, Refusal> {
+        self.key_sets().iter().find(|keys| keys.id == id).cloned().ok_or(Refusal::Key)
     }
 
     /// Returns whether a pre-shared key is set.
     pub(super) fn is_keyed(&self) -> bool {
-        self.current.id != KeyId::default()
+        self.keys.ring.is_some()
     }
 }
 
 impl KeySet {
-    fn new(cluster: &ClusterName, key: Option<&Key>) -> Self {
+    fn new(cluster: &ClusterName, key: Option<&Key>, is_for_calls: bool) -> Self {
         let root = key.map_or(Cipher::Plain { seed: 0 }, |key| {
             Cipher::Keyed(XChaCha20Poly1305::new(key.bytes().into()))
         });
@@ -102,10 +170,21 @@ impl KeySet {
             // Set one bit, because an all-zero id means plaintext mode.
             id[0] |= 1;
         }
+        let subkey = |label: &Nonce| match &root {
+            Cipher::Keyed(cipher) => Some(Key::from_bytes(keystream(cipher, label))),
+            Cipher::Plain { .. } => None,
+        };
+        let streams = seal(b"pogo: sealing streams...");
         Self {
             id,
             datagrams: seal(b"pogo: sealing datagrams."),
-            streams: seal(b"pogo: sealing streams..."),
+            streams: if is_for_calls {
+                streams.derive(b"pogo: calls of children.")
+            } else {
+                streams
+            },
+            noise_psk: subkey(b"pogo: noise handshake v1"),
+            proof_key: subkey(b"pogo: noise key proof v1"),
         }
     }
 }

@@ -21,7 +21,7 @@ impl SecurityContext {
         packet: &P,
         nonce: &Nonce,
     ) -> Result<Vec<u8>, Refusal> {
-        let keys = self.current();
+        let keys = self.current()?;
         let mut datagram = Vec::with_capacity(256);
         datagram.push(VERSION);
         datagram.extend_from_slice(&keys.id);

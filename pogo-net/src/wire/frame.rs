@@ -5,30 +5,68 @@ use std::fmt;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    MAX_MESSAGE, Nonce, Refusal, codec,
-    crypto::{CipherContext, TAG},
+    MAX_MESSAGE, Nonce, Refusal, SecurityContext, codec,
+    crypto::{CipherContext, KeyId, TAG},
+    noise,
 };
 
 /// Size of a frame header, which is the body length as a little-endian `u32`.
 pub const FRAME_HEADER: usize = 4;
 
 /// Encrypts the outgoing frames of a stream.
-pub struct Sealer {
-    seal: CipherContext,
-    count: u64,
-}
+pub struct Sealer(Cipher<noise::Encryptor>);
 
 /// Authenticates and decrypts the incoming frames of a stream.
 pub struct Opener {
-    seal: CipherContext,
-    count: u64,
+    cipher: Cipher<noise::Decryptor>,
     /// The current frame size limit, which is minimal until the peer has authenticated.
     max_length: usize,
 }
 
+enum Cipher<N> {
+    Noise(N),
+    Legacy(LegacyCipher),
+}
+
+/// One direction of a stream after the legacy handshake.
+pub(super) struct LegacyCipher {
+    pub(super) cipher: CipherContext,
+    /// The number of the next frame.
+    pub(super) count: u64,
+    /// The key of the handshake. The stream ends if it is removed from `security`.
+    pub(super) key: KeyId,
+    pub(super) security: SecurityContext,
+}
+
+impl LegacyCipher {
+    fn seal(&mut self, out: &mut Vec<u8>, start: usize) -> Result<(), Refusal> {
+        let framed = out.get_mut(start..).and_then(|it| it.split_first_chunk_mut::<FRAME_HEADER>());
+        let (header, message) = framed.ok_or(Refusal::Truncated)?;
+        *header = encode_header(message.len() + TAG)?;
+        let tag = self.cipher.seal(&frame_nonce(self.count), message)?;
+        self.count += 1;
+        out.extend_from_slice(&tag);
+        Ok(())
+    }
+
+    fn open<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Refusal> {
+        if self.security.generation() > 0 {
+            self.security.find(self.key)?;
+        }
+        let (message, tag) = frame.split_last_chunk_mut::<TAG>().ok_or(Refusal::Truncated)?;
+        self.cipher.open(&frame_nonce(self.count), message, tag)?;
+        self.count += 1;
+        Ok(message)
+    }
+}
+
 impl Sealer {
-    pub(super) const fn new(seal: CipherContext) -> Self {
-        Self { seal, count: 0 }
+    pub(super) const fn noise(cipher: noise::Encryptor) -> Self {
+        Self(Cipher::Noise(cipher))
+    }
+
+    pub(super) const fn legacy(cipher: LegacyCipher) -> Self {
+        Self(Cipher::Legacy(cipher))
     }
 
     /// Appends the empty frame by which the dialler proves that it has the key.
@@ -63,7 +101,7 @@ impl Sealer {
     /// remains usable.
     pub fn seal_bytes(&mut self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), Refusal> {
         let start = out.len();
-        out.reserve(FRAME_HEADER + bytes.len() + TAG);
+        out.reserve(FRAME_HEADER + bytes.len() + 1 + TAG);
         out.extend_from_slice(&[0; FRAME_HEADER]);
         out.extend_from_slice(bytes);
         let closed = self.close(out, start);
@@ -75,29 +113,29 @@ impl Sealer {
 
     /// Finishes the frame at offset `start`: sets its length, encrypts it and appends the tag.
     fn close(&mut self, out: &mut Vec<u8>, start: usize) -> Result<(), Refusal> {
-        let framed = out.get_mut(start..).and_then(|it| it.split_first_chunk_mut::<FRAME_HEADER>());
-        let (header, message) = framed.ok_or(Refusal::Truncated)?;
-        if message.len() > MAX_MESSAGE {
+        if out.len() > start + FRAME_HEADER + MAX_MESSAGE {
             return Err(Refusal::Oversized);
         }
-        let length = u32::try_from(message.len() + TAG).map_err(|_error| Refusal::Oversized)?;
-        *header = length.to_le_bytes();
-        let tag = self.seal.seal(&frame_nonce(self.count), message)?;
-        self.count += 1;
-        out.extend_from_slice(&tag);
-        Ok(())
+        match &mut self.0 {
+            Cipher::Noise(cipher) => cipher.seal(out, start),
+            Cipher::Legacy(cipher) => cipher.seal(out, start),
+        }
     }
 }
 
 impl Opener {
+    pub(super) const fn noise(cipher: noise::Decryptor) -> Self {
+        Self { cipher: Cipher::Noise(cipher), max_length: noise::MAX_FRAME }
+    }
+
     /// Creates the dialler's opener. The acceptor was authenticated by its handshake response.
-    pub(super) const fn authenticated(seal: CipherContext) -> Self {
-        Self { seal, count: 0, max_length: MAX_MESSAGE + TAG }
+    pub(super) const fn authenticated(cipher: LegacyCipher) -> Self {
+        Self { cipher: Cipher::Legacy(cipher), max_length: MAX_MESSAGE + TAG }
     }
 
     /// Creates the acceptor's opener, which first expects the dialler's authentication frame.
-    pub(super) const fn unauthenticated(seal: CipherContext) -> Self {
-        Self { seal, count: 0, max_length: TAG }
+    pub(super) const fn unauthenticated(cipher: LegacyCipher) -> Self {
+        Self { cipher: Cipher::Legacy(cipher), max_length: TAG }
     }
 
     /// Returns the body length encoded in `header`.
@@ -144,11 +182,16 @@ impl Opener {
     }
 
     fn unseal<'a>(&mut self, frame: &'a mut [u8]) -> Result<&'a [u8], Refusal> {
-        let (message, tag) = frame.split_last_chunk_mut::<TAG>().ok_or(Refusal::Truncated)?;
-        self.seal.open(&frame_nonce(self.count), message, tag)?;
-        self.count += 1;
-        Ok(message)
+        match &mut self.cipher {
+            Cipher::Noise(cipher) => cipher.open(frame),
+            Cipher::Legacy(cipher) => cipher.open(frame),
+        }
     }
+}
+
+/// Encodes the header of a frame whose body has `length` bytes.
+pub(super) fn encode_header(length: usize) -> Result<[u8; FRAME_HEADER], Refusal> {
+    u32::try_from(length).map(u32::to_le_bytes).map_err(|_error| Refusal::Oversized)
 }
 
 /// Returns the nonce for frame number `count`, which is unique under the stream's key.
@@ -162,12 +205,12 @@ fn frame_nonce(count: u64) -> Nonce {
 
 impl fmt::Debug for Sealer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sealer").field("count", &self.count).finish_non_exhaustive()
+        f.debug_struct("Sealer").finish_non_exhaustive()
     }
 }
 
 impl fmt::Debug for Opener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opener").field("count", &self.count).finish_non_exhaustive()
+        f.debug_struct("Opener").finish_non_exhaustive()
     }
 }

@@ -1,10 +1,16 @@
-//! The stream handshake: both sides prove that they have the pre-shared key and derive per-stream
-//! keys. Rejection reasons are sent in plaintext, so that the dialler can report them to the
-//! operator.
+//! The hello that starts every stream, and the legacy handshake.
+//!
+//! The legacy handshake derives the stream keys from the pre-shared key and two salts, so it has no
+//! forward secrecy. It serves 0.1.0 peers and plaintext mode; all other streams continue with
+//! [Noise](super::noise). Rejection reasons are sent in plaintext, so that the dialler can report
+//! them to the operator.
+
+use std::sync::Arc;
 
 use super::{
     Nonce, Opener, Refusal, Sealer, SecurityContext, VERSION,
     crypto::{CipherContext, KEY_ID, KeyId, KeySet, NONCE, TAG, Tag},
+    frame::LegacyCipher,
 };
 
 const MAGIC: &[u8; 4] = b"pogo";
@@ -19,15 +25,15 @@ pub const HELLO_BYTES: usize = MAGIC.len() + 1 + KEY_ID + NONCE + TAG;
 pub const ANSWER_BYTES: usize = HEAD_BYTES + NONCE + TAG;
 
 const WELCOME: u8 = 0;
+/// The response to a legacy hello if Noise is required. A 0.1.0 peer reports a newer version.
+const UPGRADE_REQUIRED: [u8; HEAD_BYTES] = *b"pogo\x02\x01";
 
 /// The reason an outbound connection was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum Reject {
-    /// The remote peer uses another protocol version.
-    #[error(
-        "the remote peer uses protocol version {0}, but this member uses {VERSION}: run the same \
-         version of pogo on both"
-    )]
+    /// The remote peer uses another protocol version, or this version without the required Noise
+    /// handshake.
+    #[error("{}", describe_version(*.0))]
     Version(u8),
     /// The remote peer uses a different key.
     #[error("the remote peer uses another key: give every member the same `key` file")]
@@ -77,7 +83,8 @@ pub type Refused = (Refusal, Option<[u8; HEAD_BYTES]>);
 /// The dialler's state while it waits for the handshake response.
 #[derive(Debug)]
 pub struct Dialling {
-    keys: KeySet,
+    security: SecurityContext,
+    pub(super) keys: Arc<KeySet>,
     salt: Nonce,
 }
 
@@ -99,20 +106,36 @@ impl SecurityContext {
     /// # Errors
     /// Never fails in practice, because the encrypted message is empty.
     pub fn dial(&self, salt: Nonce) -> Result<([u8; HELLO_BYTES], Dialling), Refusal> {
-        let keys = self.current().clone();
+        let keys = self.current()?;
         let tag = keys.streams.seal(&salt, &mut [])?;
         let mut hello = [0; HELLO_BYTES];
         let magic = if self.is_for_calls() { CALLS_MAGIC } else { MAGIC };
         put(&mut hello, &[magic, &[VERSION], &keys.id, &salt, &tag]);
-        Ok((hello, Dialling { keys, salt }))
+        Ok((hello, Dialling { security: self.clone(), keys, salt }))
     }
 
-    /// Verifies a hello and builds the response. `salt` must be random.
+    /// Verifies a hello and builds the legacy response. `salt` must be random.
     ///
     /// # Errors
     /// Returns the reason for rejecting the hello, and the response to send, if any.
     pub fn accept(&self, hello: &[u8; HELLO_BYTES], salt: &Nonce) -> Result<Welcome, Refused> {
-        let silently = |refusal| (refusal, None);
+        let (keys, dialler) = self.verify(hello)?;
+        if !self.allows_legacy() {
+            return Err((Refusal::Version(VERSION), Some(UPGRADE_REQUIRED)));
+        }
+        let joint = keys.streams.derive(&dialler);
+        let tag = joint.seal(salt, &mut []).map_err(|refusal| (refusal, None))?;
+        let mut answer = [0; ANSWER_BYTES];
+        put(&mut answer, &[MAGIC, &[VERSION, WELCOME], salt, &tag]);
+        let [forth, back] = self.directions(keys.id, &joint, salt);
+        Ok(Welcome { answer, sealer: Sealer::legacy(back), opener: Opener::unauthenticated(forth) })
+    }
+
+    /// Verifies a hello. Returns the ciphers of its key, and its salt.
+    pub(super) fn verify(
+        &self,
+        hello: &[u8; HELLO_BYTES],
+    ) -> Result<(Arc<KeySet>, Nonce), Refused> {
         let (head, _) = hello.split_first_chunk().ok_or((Refusal::Truncated, None))?;
         check_hello_head(*head)?;
         let (id, dialler, tag) = parts(hello).ok_or((Refusal::Truncated, None))?;
@@ -126,13 +149,18 @@ impl SecurityContext {
         })?;
         let opened = keys.streams.open(&dialler, &mut [], &tag);
         opened.map_err(|refusal| (refusal, Some(Reject::Cluster.answer())))?;
+        Ok((keys, dialler))
+    }
 
-        let joint = keys.streams.derive(&dialler);
-        let tag = joint.seal(salt, &mut []).map_err(silently)?;
-        let mut answer = [0; ANSWER_BYTES];
-        put(&mut answer, &[MAGIC, &[VERSION, WELCOME], salt, &tag]);
-        let (forth, back) = directions(&joint, salt);
-        Ok(Welcome { answer, sealer: Sealer::new(back), opener: Opener::unauthenticated(forth) })
+    /// Derives the dialler's send and receive ciphers. The labels are part of the wire protocol.
+    fn directions(&self, key: KeyId, joint: &CipherContext, acceptor: &Nonce) -> [LegacyCipher; 2] {
+        let stream = joint.derive(acceptor);
+        [b"pogo dialler to acceptor", b"pogo acceptor to dialler"].map(|label| LegacyCipher {
+            cipher: stream.derive(label),
+            count: 0,
+            key,
+            security: self.clone(),
+        })
     }
 }
 
@@ -184,15 +212,23 @@ impl Dialling {
         let tag = rest.first_chunk::<TAG>().ok_or(Reject::Foreign)?;
         let joint = self.keys.streams.derive(&self.salt);
         joint.open(salt, &mut [], tag).map_err(|_refusal| Reject::Foreign)?;
-        let (forth, back) = directions(&joint, salt);
-        Ok((Sealer::new(forth), Opener::authenticated(back)))
+        if !self.security.allows_legacy() {
+            return Err(Reject::Version(VERSION));
+        }
+        let [forth, back] = self.security.directions(self.keys.id, &joint, salt);
+        Ok((Sealer::legacy(forth), Opener::authenticated(back)))
     }
 }
 
-/// Derives the dialler's send and receive ciphers. The labels are part of the wire protocol.
-fn directions(joint: &CipherContext, acceptor: &Nonce) -> (CipherContext, CipherContext) {
-    let stream = joint.derive(acceptor);
-    (stream.derive(b"pogo dialler to acceptor"), stream.derive(b"pogo acceptor to dialler"))
+fn describe_version(version: u8) -> String {
+    if version == VERSION {
+        return "the remote peer supports only the legacy handshake, which this member's URL turns \
+                off: upgrade that peer".to_owned();
+    }
+    format!(
+        "the remote peer uses protocol version {version}, but this member uses {VERSION}: run the \
+         same version of pogo on both"
+    )
 }
 
 fn version_of(head: [u8; HEAD_BYTES]) -> Option<u8> {
@@ -201,15 +237,15 @@ fn version_of(head: [u8; HEAD_BYTES]) -> Option<u8> {
     rest.first().copied().filter(|_| is_known)
 }
 
-fn parts(hello: &[u8; HELLO_BYTES]) -> Option<(KeyId, Nonce, Tag)> {
+pub(super) fn parts(hello: &[u8; HELLO_BYTES]) -> Option<(KeyId, Nonce, Tag)> {
     let rest = hello.get(MAGIC.len() + 1..)?;
     let (id, rest) = rest.split_first_chunk()?;
     let (salt, rest) = rest.split_first_chunk()?;
     Some((*id, *salt, *rest.first_chunk()?))
 }
 
-/// Concatenates `parts` into `bytes`, which must have their total length.
-fn put(bytes: &mut [u8], parts: &[&[u8]]) {
+/// Concatenates `parts` into the start of `bytes`.
+pub(super) fn put(bytes: &mut [u8], parts: &[&[u8]]) {
     for (place, byte) in bytes.iter_mut().zip(parts.iter().copied().flatten()) {
         *place = *byte;
     }

@@ -9,18 +9,20 @@
 //!
 //! A call connection starts with "pogc", and `pogo-core` defines the contents of its frames.
 //!
-//! A [`SecurityContext`] holds the cluster name and pre-shared key. With a key, messages are encrypted with
-//! XChaCha20-Poly1305. Datagrams use random nonces. Each direction of a stream has its own key,
-//! derived from both salts, and uses the frame number as the nonce. Altered, replayed, dropped,
-//! reordered or spliced frames therefore fail authentication. Without a key, the tag is a checksum
-//! that detects accidents but provides no security.
+//! A [`SecurityContext`] holds the cluster name and pre-shared keys. Datagrams are encrypted with
+//! XChaCha20-Poly1305 and random nonces. Streams use Noise, which replaces the response and frame
+//! body above, unless the peer supports only the legacy handshake. In both cases each direction has
+//! its own key and a counter as the nonce. Altered, replayed, dropped, reordered or spliced frames
+//! therefore fail authentication. Without a key, the tag is a checksum that detects accidents but
+//! provides no security.
 //!
-//! This module performs no I/O. Callers supply the nonces, salts and message types.
+//! This module performs no network I/O. Callers supply the nonces, salts and message types.
 
 mod crypto;
 mod datagram;
 mod frame;
 mod handshake;
+pub(crate) mod noise;
 
 use pogo_core::codec;
 pub use pogo_core::codec::{MAX_MESSAGE, Refusal};
