@@ -6,7 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 PATH+=:/usr/sbin:/sbin
 
 QUICK_STAGES=(fmt rules scripts clippy pure test)
-STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network stores containers browser api)
+STAGES=("${QUICK_STAGES[@]}" agent doctest doc package demo sim counts network wan stores containers browser api)
 
 mkdir -p "${CARGO_TARGET_DIR:-target}/test-logs"
 TARGET=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)
@@ -42,6 +42,7 @@ stages:
   sim         random clusters keep every invariant in the simulator
   counts      messages, allocations, instructions and memory stay within their limits
   network     agents under partitions and packet loss, in network namespaces
+  wan         every member is replaced and the key is rotated, across three simulated regions
   stores      the etcd and Redis backends against real servers that fail
   containers  the container image, the Compose files and the Debian package
   browser     the dashboard in Chromium

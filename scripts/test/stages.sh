@@ -137,6 +137,21 @@ stage_network() {
     with_network_privileges "${NEXTEST[@]}" network --test network
 }
 
+stage_wan() {
+    local agents backend processes=() process status=0
+    agents=$(by_tier 3 9)
+    build_programs
+    # The backends run side by side, because both mostly wait for the network.
+    for backend in gossip libp2p; do
+        with_network_privileges scripts/wan_bench.py "$TARGET/debug/pogo" --backend "$backend" --agents "$agents" \
+            --children "$(by_tier 100 1000)" --observe "$(by_tier 0 20)" &
+        processes+=($!)
+    done
+    for process in "${processes[@]}"; do wait "$process" || status=$?; done
+    echo "summary: $agents agents on gossip and on libp2p"
+    return "$status"
+}
+
 # Exports the names of the etcd and Redis images, so that each test does not have to look for them.
 export_store_images() {
     local images image
