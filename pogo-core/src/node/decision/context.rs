@@ -116,7 +116,7 @@ impl PlanContext<'_> {
         let requirement = self.requirement(spec)?;
         // An exclusive child must not start before this member has read a current snapshot.
         let apart = self.takeover_gate.clone();
-        apart.or_else(|| self.validity.gate(requirement, self.now, self.members))
+        apart.or_else(|| self.validity.gate(&spec.id, requirement, self.now, self.members))
     }
 
     /// Returns a blocking reason if the spec's quorum size is not a majority of the cluster (R17).

@@ -115,9 +115,10 @@ impl Validity {
         counted.nth(others).map_or(Timestamp::ZERO, |(sent, _)| *sent + self.window)
     }
 
-    /// Returns the reason why a run with this requirement cannot start now, if any.
+    /// Returns the reason why a run of `id` with this requirement cannot start now, if any.
     pub(super) fn gate(
         &self,
+        id: &ChildId,
         requirement: Requirement,
         now: Timestamp,
         members: &Members,
@@ -126,7 +127,10 @@ impl Validity {
             Requirement::Lease { .. } => PendingReason::LeaseLapsed,
             Requirement::Quorum { size } => PendingReason::NoQuorum { size },
         };
-        (self.until(requirement, members) <= now).then_some(reason)
+        // Only probes sent after a grace period was lengthened count. A store shows the change to every member.
+        let lengthened = self.prior_graces.lengthened_at(id).filter(|_| self.ttl.is_none());
+        let needed_until = lengthened.map_or(now, |at| now.max(at + self.window));
+        (self.until(requirement, members) <= needed_until).then_some(reason)
     }
 
     /// Returns true if the requirement had already expired when the lease and probe results were

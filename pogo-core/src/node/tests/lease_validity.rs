@@ -660,3 +660,17 @@ fn shortened_grace_period_applies_once_the_new_version_has_run() {
     solo.report("e", &child, ReportPhase::Running);
     assert_eq!(solo.failover_seconds(&child), Some(2));
 }
+
+#[test]
+fn longer_grace_period_starts_only_after_a_quorum_has_answered_again() {
+    let child = TestNode::child_of_then_a("a");
+    for (reachable, starts) in [(&["b"][..], 1), (&["b", "c"][..], 2)] {
+        let mut solo = TestNode::five(&child);
+        solo.hear_for(WINDOW * 12, &["b", "c", "d", "e"]);
+        solo.ready(&child);
+        solo.start_or_replace(quorum(&child, 3).shutdown(LONG_GRACE));
+        solo.exit(&child, ExitReason::Normal);
+        solo.hear_for(WINDOW / 2, reachable);
+        assert_eq!(solo.started.len(), starts, "{reachable:?}");
+    }
+}

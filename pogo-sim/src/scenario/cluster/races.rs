@@ -22,7 +22,7 @@ impl Cluster {
             self.spread(from, 1 + self.shape.seconds / 20, stop_during_update);
         }
         if self.builder.chance(150) {
-            self.spread(from, 1, shorten_grace);
+            self.spread(from, 1, change_grace);
         }
     }
 }
@@ -83,20 +83,24 @@ fn stop_during_update(cluster: &mut Cluster) {
     }
 }
 
-/// Starts quorum children that use all of a long grace period, isolates a minority, and then
-/// shortens the grace period on the majority side.
-fn shorten_grace(cluster: &mut Cluster) {
+/// Starts quorum children that use all of their grace period, and isolates a minority. Then either
+/// the majority shortens the grace period, or the minority lengthens it.
+fn change_grace(cluster: &mut Cluster) {
     let mut rest = cluster.hosts.clone();
     let minority = cluster.builder.take(&mut rest, ((cluster.hosts.len() - 1) / 2).max(1));
-    let Some(via) = cluster.builder.pick(&rest) else { return };
+    let lengthens = cluster.builder.chance(500);
+    let Some(via) = cluster.builder.pick(if lengthens { &minority } else { &rest }) else { return };
     let detection = cluster.detection();
+    let (short, long) =
+        (cluster.builder.duration(1, 100), Duration::from_millis(detection + 3_000));
+    let (before, after) = if lengthens { (short, long) } else { (long, short) };
     let plan = ChildPlan {
         stop: Stop::Ignored,
-        grace: Duration::from_millis(detection + 3_000),
+        grace: before,
         exclusivity: Some(Exclusivity::Quorum { size: majority(cluster.shape) }),
         ..ChildPlan::default()
     };
-    // New ids, so that every member that knows these children also knows the long grace period.
+    // New ids, so that every member that knows these children also knows the first grace period.
     let ids = children(cluster.ids.len(), 2);
     cluster.builder.now /= 2;
     cluster.builder.op(Op::Start { via: via.clone(), children: ids.clone(), plan });
@@ -104,7 +108,7 @@ fn shorten_grace(cluster: &mut Cluster) {
     cluster.builder.op(Op::Cut(vec![minority.into_iter().collect()]));
     for child in ids {
         cluster.builder.wait(0, detection / 2);
-        let plan = ChildPlan { grace: cluster.builder.duration(1, 100), ..plan };
+        let plan = ChildPlan { grace: after, ..plan };
         cluster.builder.op(Op::Update { via: via.clone(), child, plan });
     }
     cluster.builder.wait(detection * 2, detection * 3);
