@@ -55,9 +55,9 @@ pub(super) struct DuplicatesEnd {
 
     /// The members whose latest attempt to join was rejected.
     refused: BTreeSet<MemberName>,
-    /// The children that call `keep`. A newer checkpoint supersedes their instances even if no
-    /// other instance runs (R9).
-    checkpointing: BTreeSet<ChildId>,
+    /// For each child, the processes on which it has called `keep`. A checkpoint supersedes the
+    /// instances of other processes even if its writer has ended (R9).
+    checkpoint_writers: BTreeMap<ChildId, BTreeSet<BootId>>,
 }
 
 /// The deadlines that the last fact may have changed. They are recomputed at the next fact, when
@@ -84,7 +84,7 @@ impl DuplicatesEnd {
             failed: BTreeMap::new(),
 
             refused: BTreeSet::new(),
-            checkpointing: BTreeSet::new(),
+            checkpoint_writers: BTreeMap::new(),
         }
     }
 
@@ -139,6 +139,9 @@ impl DuplicatesEnd {
         boot: BootId,
         picture: &Picture,
     ) -> Result<(), Violation> {
+        if self.checkpoint_writers.get(child).is_some_and(|all| all.iter().any(|it| *it != boot)) {
+            return Ok(());
+        }
         let others = || picture.of(child).iter().filter(|one| one.boot != boot);
         let was_ready = |one: &Instance| one.ready.is_some();
         let before = self.yielded.insert(child.clone(), (boot, now));
@@ -215,7 +218,7 @@ impl Law for DuplicatesEnd {
             Fact::Refused { host, .. } => drop(self.refused.insert(host.clone())),
             Fact::Joined { host } => drop(self.refused.remove(host)),
             Fact::StopAsked { host, child, reason: "superseded", .. }
-                if !self.refused.contains(host) && !self.checkpointing.contains(child) =>
+                if !self.refused.contains(host) =>
             {
                 let boot = picture.hosts.get(host).map(|host| host.boot);
                 self.check_yield(now, child, boot.unwrap_or(BootId::from_random(0)), picture)?;
@@ -269,7 +272,10 @@ impl Law for DuplicatesEnd {
         _: &Picture,
     ) -> Result<(), Violation> {
         if let Observation::CheckpointRequested(checkpoint) = observation {
-            self.checkpointing.insert(checkpoint.child.clone());
+            self.checkpoint_writers
+                .entry(checkpoint.child.clone())
+                .or_default()
+                .insert(checkpoint.boot);
         }
         Ok(())
     }

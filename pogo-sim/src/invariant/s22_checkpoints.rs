@@ -40,8 +40,6 @@ struct Writer {
     started: Timestamp,
     inherited: Option<u64>,
     is_superseded: bool,
-    /// The latest checkpoint that the instance wrote or that its inherited state derives from.
-    checkpoint: Option<u64>,
     /// When each state was written, by number.
     states: BTreeMap<u64, Timestamp>,
     acked: Vec<(u64, AckedWrite)>,
@@ -79,15 +77,6 @@ impl History {
         ancestors
             .filter_map(|it| it.inherited)
             .any(|it| source.states.contains_key(&it) && state <= Some(it))
-    }
-
-    /// Returns whether a duplicate of `writer` handed over state without ever having a checkpoint.
-    /// If that history survives, its state is consumed and nothing remains to inherit.
-    fn has_rival_handover(&self, writer: &Writer) -> bool {
-        let rivals =
-            self.writers.iter().filter(|it| it.boot != writer.boot && it.checkpoint.is_none());
-        !writer.is_exclusive
-            && rivals.flat_map(|it| it.states.values()).any(|at| *at > writer.decided)
     }
 }
 
@@ -135,9 +124,6 @@ impl Checkpoints {
         let source = history.source_of(*inherited);
         let decided = now.earlier_by(started.decided);
         for writer in history.writers.iter().rev().filter(|it| !it.acked.is_empty()) {
-            if self.backend != BackendKind::Store && history.has_rival_handover(writer) {
-                continue;
-            }
             let is_newer = |state: u64| {
                 source.is_none_or(|source| {
                     source.precedes(writer)
@@ -243,7 +229,6 @@ impl Law for Checkpoints {
             Fact::Started(started) => {
                 self.check_start(now, started, picture)?;
                 let history = self.histories.entry(started.child.clone()).or_default();
-                let checkpoint = history.source_of(started.inherited).and_then(|it| it.checkpoint);
                 history.writers.push(Writer {
                     host: started.host.clone(),
                     boot: started.boot,
@@ -254,7 +239,6 @@ impl Law for Checkpoints {
                     started: now,
                     inherited: started.inherited,
                     is_superseded: false,
-                    checkpoint,
                     states: BTreeMap::new(),
                     acked: Vec::new(),
                 });
@@ -286,7 +270,6 @@ impl Law for Checkpoints {
             Observation::CheckpointRequested(Checkpoint { child, boot, run, state }) => {
                 if let Some(writer) = self.writer(child, |it| it.boot == *boot && it.run == *run) {
                     writer.states.insert(*state, now);
-                    writer.checkpoint = Some(*state);
                 }
             }
             Observation::CheckpointAcked(checkpoint) => {

@@ -1529,10 +1529,10 @@ fn store_checkpoint_acknowledged_after_data_loss() {
     holds("store-checkpoint-acknowledged-after-data-loss.plan");
 }
 
-/// Of two diverged duplicates, the history that has only a handover survives (S22, R9).
+/// A duplicate that has no checkpoint hands over state during a partition (S22, R9).
 #[test]
-fn duplicate_without_checkpoints_may_survive() {
-    holds("duplicate-without-checkpoints-may-survive.plan");
+fn checkpoint_survives_handover_of_duplicate() {
+    holds("checkpoint-survives-handover-of-duplicate.plan");
 }
 
 /// A restart waits for the store, and applies to a child that was started meanwhile (S6).

@@ -122,3 +122,32 @@ fn failure_after_a_handover_reports_the_loss() {
     solo.input(Input::ChildExited { child: id("x"), run: solo.run_of("x"), end });
     assert_eq!(losses(&solo), 1);
 }
+
+#[test]
+fn checkpoint_survives_a_handover_that_was_consumed_across_a_partition() {
+    let mut solo = without_cas();
+    solo.running("x");
+    solo.keeps("x", 1, b"mine");
+    let (key, consumed) =
+        (state_key(&id("x")), Record { value: None, ..left_elsewhere(&solo, None) });
+    solo.store.insert(key.clone(), consumed.clone());
+    solo.event(membership::Event::Shared(vec![(key, consumed)]));
+    assert_eq!(inherited_after(&solo, "x").unwrap(), "mine");
+}
+
+#[test]
+fn checkpoint_outdates_an_instance_that_has_only_had_handovers() {
+    let mut solo = without_cas();
+    solo.running("x");
+    for _ in 0..10 {
+        solo.request(Request::Restart(id("x")));
+        solo.leaves("x", b"handover");
+        solo.ready("x");
+    }
+    let (key, theirs) = (state_key(&id("x")), left_elsewhere(&solo, None));
+    solo.store.insert(key.clone(), theirs.clone());
+    solo.event(membership::Event::Shared(vec![(key, theirs)]));
+    assert_eq!(solo.stopped.last().unwrap().2, StopReason::Superseded);
+    solo.leaves("x", b"stale");
+    assert_eq!(last_inherited(&solo), b"other");
+}

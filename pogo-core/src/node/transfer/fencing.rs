@@ -76,6 +76,17 @@ impl Node {
         overlaps || (can_diverge && local.state.merges())
     }
 
+    /// Restores the local checkpoint if a duplicate deleted the record after consuming a handover of its own.
+    pub(super) fn on_state_deleted(&mut self, id: &ChildId, version: Version) {
+        let local = self.children.get(id).and_then(Child::local);
+        let continues = local.is_some_and(|it| {
+            !matches!(it.phase, Phase::Stopping { cause: StopCause::Terminated })
+        });
+        if continues && version.author != self.boot && !self.session.has_compare_and_set() {
+            self.rewrite_checkpoint(id);
+        }
+    }
+
     /// Resolves the conflict between the local instance and state that another member just wrote.
     pub(super) fn on_foreign_state(
         &mut self,
@@ -108,6 +119,9 @@ impl Node {
                 return;
             }
             false
+        } else if !local.state.has_checkpoint() {
+            // Handovers raise the sequence number too, but only checkpoints are acknowledged.
+            true
         } else if theirs.absorb_by.is_some() {
             if theirs.lineage == stored.next()
                 && !local.state.has_written()

@@ -72,7 +72,10 @@ impl Node {
         let own =
             stored.available().filter(|_| stored.is_written_by(self.boot) && !is_checkpointing);
         stored.replace(record.stamp, value.as_ref());
-        let Some(value) = value else { return Ok(()) };
+        let Some(value) = value else {
+            self.on_state_deleted(id, record.stamp.version);
+            return Ok(());
+        };
         if record.stamp.version.author != self.boot {
             // An author that had seen this member's state would have used a higher number.
             if value.absorb_by.is_none() && Some(value.lineage) <= own {
