@@ -59,6 +59,7 @@ struct Drained {
     stopped: Vec<ChildId>,
     left_behind: Vec<ChildId>,
     state_lost: Vec<ChildId>,
+    interrupted: Vec<ChildId>,
 }
 
 pub(super) async fn cordon(
@@ -91,7 +92,7 @@ pub(super) async fn drain(
     let within = query.within.as_deref().map_or_else(|| Ok(api.drain()), parse_duration)?;
     let member = name.to_string();
     let outcome = api.supervisor()?.drain_with_report(&name, within).await?;
-    let Some(DrainReport { children: drained, state_lost, .. }) = outcome else {
+    let Some(DrainReport { children: drained, state_lost, interrupted, .. }) = outcome else {
         // The drain continues asynchronously on the other member.
         let done = Done { member, result: "asked", children: None };
         return Ok((StatusCode::ACCEPTED, Json(done)));
@@ -101,6 +102,7 @@ pub(super) async fn drain(
         stopped: drained.stopped,
         left_behind: drained.left_behind,
         state_lost,
+        interrupted,
     };
     Ok((StatusCode::OK, Json(Done { member, result: "drained", children: Some(children) })))
 }

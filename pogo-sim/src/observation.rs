@@ -3,7 +3,7 @@
 //! Unlike a [`Fact`](crate::trace_event::Fact), an observation does not change the simulator's model of
 //! the cluster and is not stored in the trace.
 
-use pogo_core::id::{BootId, ChildId, RunId};
+use pogo_core::id::{BootId, ChildId, MemberName, RunId};
 
 /// An event in the simulated application.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +24,14 @@ pub enum Observation {
         /// The result of the lookup.
         route: Route,
     },
+    /// A run on this process was granted a busy guard.
+    Busy(BootId, RunId),
+    /// A run on this process dropped its busy guard.
+    Idle(BootId, RunId),
+    /// A member found that it cannot run a child.
+    Rejected(MemberName, ChildId),
+    /// A member is eligible again for a child that it had rejected.
+    RejectionWithdrawn(MemberName, ChildId),
     /// A client requested a replace or restart, which must not create the child.
     UpdateRequested(ChildId),
     /// A request failed with an error that means "not applied".

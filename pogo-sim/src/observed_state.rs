@@ -532,7 +532,8 @@ impl Picture {
 /// Returns whether an exit counts as a failure: an error, a panic or an unrequested abort.
 fn is_failure(instances: &[Instance], run: RunId, how: &str) -> bool {
     let told = instances.iter().any(|one| one.run == run && one.stopping.is_some());
-    how.starts_with("failed") || how.starts_with("panicked") || (how == "aborted" && !told)
+    ["failed", "panicked", "cannot be started"].iter().any(|it| how.starts_with(it))
+        || (how == "aborted" && !told)
 }
 
 fn links<'a>(

@@ -31,10 +31,10 @@ pub use pogo_core::{
         StartChildError, Started, Status, StopReason, Terminated,
     },
     runtime::{
-        Backend, BackendError, BackendUrl, Backends, Batch, Builder as BuilderOver, CallError,
-        Callable, Calling, Child, ChildContext, ChildError, ChildKinds, ChildWatch, DrainOutcome,
-        EventItem, Events, Exit, HandOverError, Histogram, KeepError, MemoryOnly, Metrics, Naming,
-        Replied, ReplyTo, Snapshot, StartError, StateError, StopDeadline, Stopped,
+        Backend, BackendError, BackendUrl, Backends, Batch, Builder as BuilderOver, BusyGuard,
+        CallError, Callable, Calling, Child, ChildContext, ChildError, ChildKinds, ChildWatch,
+        DrainOutcome, EventItem, Events, Exit, HandOverError, Histogram, KeepError, MemoryOnly,
+        Metrics, Naming, Replied, ReplyTo, Snapshot, StartError, StateError, StopDeadline, Stopped,
         Supervisor as SupervisorOver, WaitError,
     },
     spec::{

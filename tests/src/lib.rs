@@ -9,3 +9,8 @@ pub mod cluster;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/library.md")]
 pub struct Library;
+
+/// Runs the example in `docs/moves.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/moves.md")]
+pub struct Moves;

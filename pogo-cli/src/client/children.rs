@@ -369,6 +369,10 @@ fn to_text(explanation: &Explanation) -> String {
     let excluded = explanation.excluded.iter();
     let excluded = excluded.map(|(member, why)| format!("{member} {}", display::exclusion(why)));
     section("ineligible members", excluded.collect());
+    let rejected = explanation.rejected.iter().map(|(member, why)| format!("{member}: {why}"));
+    section("members that cannot run the child", rejected.collect());
+    let busy = explanation.busy_on.iter().map(|member| format!("the child is busy on {member}"));
+    section("delayed move", busy.collect());
     let reports = explanation.reports.iter();
     section(
         "instance status, by member",

@@ -81,6 +81,9 @@ struct Drained {
     /// Older agents omit this field.
     #[serde(default)]
     state_lost: Vec<String>,
+    /// Older agents omit this field.
+    #[serde(default)]
+    interrupted: Vec<String>,
 }
 
 pub(super) async fn cordon(
@@ -133,14 +136,16 @@ fn to_text(done: &Done, waited: bool) -> String {
     for id in &children.left_behind {
         text.extend(["        ", &printable(id), "\n"]);
     }
-    if !children.state_lost.is_empty() {
-        text.extend([
-            &format!("{:>7} ", children.state_lost.len()),
-            "lost their state (see the member's log)\n",
-        ]);
-    }
-    for id in &children.state_lost {
-        text.extend(["        ", &printable(id), "\n"]);
+    for (what, children) in [
+        ("interrupted (still busy at the timeout)", &children.interrupted),
+        ("lost their state (see the member's log)", &children.state_lost),
+    ] {
+        if !children.is_empty() {
+            text.extend([&format!("{:>7} ", children.len()), what, "\n"]);
+        }
+        for id in children {
+            text.extend(["        ", &printable(id), "\n"]);
+        }
     }
     text
 }
@@ -184,6 +189,8 @@ mod tests {
         let mut response = serde_json::json!({"member": "a", "result": "drained", "moved": ["x"], "stopped": [], "left_behind": []});
         let render = |response| to_text(&serde_json::from_value(response).unwrap(), false);
         assert!(render(response.clone()).contains("1 moved"));
+        response["interrupted"] = serde_json::json!(["y"]);
+        assert!(render(response.clone()).ends_with("busy at the timeout)\n        y\n"));
         response["state_lost"] = serde_json::json!(["x"]);
         assert!(
             render(response).ends_with("1 lost their state (see the member's log)\n        x\n")

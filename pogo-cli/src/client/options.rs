@@ -43,7 +43,7 @@ pub enum ClientCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Updates the spec of an existing child and restarts it
+    /// Updates the spec of an existing child and restarts it, unless only labels change
     ///
     /// Only the given options change. Use `pogo lookup ID --spec` to see the full spec.
     Replace {
@@ -167,7 +167,8 @@ pub enum ClientCommand {
     Drain {
         /// Member name
         member: String,
-        /// Timeout for moving the children [default: the agent's --drain setting]
+        /// Timeout for moving the children, including the wait for busy ones such as scheduled runs
+        /// [default: the agent's --drain setting]
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         within: Option<Duration>,
         /// When draining another member, wait up to this long for it to leave

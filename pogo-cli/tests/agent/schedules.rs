@@ -133,3 +133,20 @@ fn slow_scheduled_run_times_out_and_overlapping_runs_are_skipped() {
         .find_map(|line| line.strip_prefix("pogo_schedule_runs_total{outcome=\"skipped\"} "));
     assert!(skipped.unwrap().parse::<u64>().unwrap() >= 2, "{page}");
 }
+
+#[test]
+fn drain_lists_the_scheduled_run_that_it_interrupts() {
+    let dir = tempfile::tempdir().unwrap();
+    let agent = agent(dir.path());
+    let mut args = shell("echo begin; exec tail -f /dev/null");
+    args["schedule"] = json!("* * * * * *");
+    agent.run_child("p", &json!({"kind": "command", "args": args}));
+    wait_for("the run has begun", || {
+        lines(&agent, "p").into_iter().find(|(_, text)| text == "begin")
+    });
+    let child = agent.get("/v1/children/p").json();
+    let output =
+        agent.command(&["drain", child["member"].as_str().unwrap(), "--within", "100ms", "--json"]);
+    let result: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!((&result["interrupted"], output.status.code()), (&json!(["p"]), Some(3)));
+}

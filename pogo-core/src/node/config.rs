@@ -25,6 +25,9 @@ pub struct Config {
     pub restart: RestartPolicy,
     /// The maximum number of concurrent planned moves to this member (R7).
     pub max_moves: NonZeroU32,
+    /// Whether a move to this member waits for [`Output::CheckChild`](super::Output::CheckChild).
+    /// Enable this only if the driver responds to that output, as a supervisor does.
+    pub check_moves: bool,
     /// How long to wait for a crashed member to return before taking over its children (R14).
     pub failover_delay: Duration,
     /// The interval between full reconciliation passes.
@@ -51,6 +54,7 @@ impl Default for Config {
             min_members: NonZeroU32::MIN,
             restart: RestartPolicy::default(),
             max_moves: NonZeroU32::MIN.saturating_add(255),
+            check_moves: false,
             failover_delay: Duration::ZERO,
             sync_interval: Duration::from_secs(5),
             start_timeout: Duration::from_secs(30),

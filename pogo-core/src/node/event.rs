@@ -87,6 +87,18 @@ pub enum Event {
         /// The cause of the loss.
         reason: String,
     },
+    /// This member cannot run a child, and leaves it to the other members.
+    Rejected {
+        /// The child's id.
+        id: ChildId,
+        /// The error of the check or run that failed.
+        reason: String,
+    },
+    /// This member is eligible again for a child that it had rejected.
+    RejectionWithdrawn {
+        /// The child's id.
+        id: ChildId,
+    },
     /// An initial child's spec differs from the existing one, which is kept.
     InitialDiffers {
         /// The child's id.

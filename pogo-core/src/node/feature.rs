@@ -30,6 +30,8 @@ macro_rules! features {
 features! {
     /// Placement follows allow-lists of more than 256 values.
     LongAllowLists => "long-allow-lists",
+    /// Placement skips members that cannot run a child, so that failed moves are undone.
+    Rejections => "rejections",
 }
 
 impl std::fmt::Display for Feature {

@@ -1,5 +1,7 @@
 //! The inputs that the driver passes to the node.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +9,7 @@ use super::request::Request;
 use crate::{
     id::{BootId, ChildId, MemberId, RequestId, RunId},
     membership::{Answer, Capabilities, Event},
-    spec::Finding,
+    spec::{ChildSpec, Finding},
     time::Timestamp,
 };
 
@@ -91,6 +93,30 @@ pub enum Input {
         /// What the run did.
         usage: StateUsage,
     },
+    /// A run that holds no busy guard requests one. The node responds with
+    /// [`super::Output::BusyGranted`], or eventually stops the run.
+    ChildBusy {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The request's sequence number within the run.
+        number: u64,
+    },
+    /// A run dropped its last busy guard, or cancelled its request for one.
+    ChildIdle {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+    },
+    /// The response to [`super::Output::CheckChild`].
+    ChildChecked {
+        /// The spec that was checked.
+        spec: Arc<ChildSpec>,
+        /// A short reason if this member cannot run the child. It is sent to every member.
+        result: Result<(), String>,
+    },
 }
 
 /// How a run uses its state. The node uses this to decide when state is consumed or lost.
@@ -107,6 +133,9 @@ pub enum StateUsage {
     Unsaved,
     /// The run is about to exit and never used state, so it has none to lose.
     Stateless,
+    /// The run is about to fail after it could not decode state that it received. Any state in its
+    /// [`RunEnd`] is that state, unchanged.
+    Undecodable,
 }
 
 /// The lease deadline and peer probe results, which decide whether strict and quorum children may

@@ -296,6 +296,12 @@ pub struct Explanation {
     pub order: Vec<MemberName>,
     /// Members that are not eligible, and why.
     pub excluded: Vec<(MemberName, Exclusion)>,
+    /// Members that found that they cannot run this child, and why. They are not eligible either.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejected: Vec<(MemberName, String)>,
+    /// The member that keeps the child until it is no longer busy, if a move is waiting for that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub busy_on: Option<MemberName>,
     /// Every live member that reports the child, and the phase it reports.
     pub reports: Vec<(MemberName, String)>,
     /// The child's recent transitions on this member, oldest first. Each has the form

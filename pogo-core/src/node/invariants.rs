@@ -57,9 +57,10 @@ impl Node {
             {
                 return violation(format!("{id}: its owner is not eligible"));
             }
+            let (pools, key) = (&self.children.pools, ChildKey::new(id.as_str()));
             let best = child
                 .pool
-                .and_then(|pool| self.children.pools.owner(pool, ChildKey::new(id.as_str())));
+                .and_then(|it| pools.unless_rejected(it, key, pools.owner(it, key)?, child));
             if child.pool.is_some() && best != child.owner() {
                 return violation(format!("{id}: its owner is not the highest-ranked member"));
             }

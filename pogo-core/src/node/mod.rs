@@ -69,6 +69,7 @@ use self::{
     cluster::{Children, Members},
     decision::{Gates, LostMembers, Moves, Validity},
     requests::{Departure, Requests},
+    runs::OwnRejections,
     session::{Outbox, Publisher, Session},
     timers::{Timer, Timers},
 };
@@ -93,6 +94,7 @@ pub struct Node {
     members: Members,
     children: Children,
     moves: Moves,
+    rejections: OwnRejections,
     publisher: Publisher,
     outbox: Outbox,
     requests: Requests,
@@ -131,6 +133,7 @@ impl Node {
             members: Members::new(boot),
             children: Children::default(),
             moves: Moves::default(),
+            rejections: OwnRejections::new(),
             publisher: Publisher::default(),
             outbox: Outbox::default(),
             requests: Requests::default(),
@@ -167,6 +170,9 @@ impl Node {
             Input::ChildUsesState { child, run, usage } => self.on_state_usage(&child, run, usage),
             Input::ChildExited { child, run, end } => self.on_exited(&child, run, end),
             Input::ChildStuck { child, run } => self.on_stuck(&child, run),
+            Input::ChildBusy { child, run, number } => self.on_busy(child, run, number),
+            Input::ChildIdle { child, run } => self.on_idle(&child, run),
+            Input::ChildChecked { spec, result } => self.on_checked(&spec, result),
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),
         }
@@ -220,6 +226,7 @@ impl Node {
                 Timer::Request(request) => self.on_request_due(request),
                 Timer::Validity => self.on_validity_due(),
                 Timer::Moves => self.on_moves_due(),
+                Timer::Recheck => self.on_recheck_due(),
                 Timer::Leaving => self.on_departure_due(),
             }
         }

@@ -64,6 +64,18 @@ pub enum Output {
         /// The error, if the checkpoint was rejected.
         refusal: Option<String>,
     },
+    /// Confirm that no planned move will stop a run until it sends [`super::Input::ChildIdle`].
+    BusyGranted {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The sequence number of the request.
+        number: u64,
+    },
+    /// Check whether this member can run a child, without starting it. Respond with
+    /// [`super::Input::ChildChecked`].
+    CheckChild(Arc<ChildSpec>),
     /// Reply to a client request.
     Reply(RequestId, Reply),
     /// Publish an event to subscribers (R27).

@@ -123,6 +123,8 @@ pub struct DrainReport {
     pub children: Drained,
     /// The children for which this member emitted [`HandoverLost`](super::Event::HandoverLost) during the drain, sorted by id.
     pub state_lost: Vec<ChildId>,
+    /// The children that were still busy when the drain had to stop them, sorted by id.
+    pub interrupted: Vec<ChildId>,
 }
 
 /// An error from starting or replacing a child.

@@ -25,6 +25,8 @@ pub(super) enum Timer {
     Validity,
     /// Lets queued moves begin if the current batch is slow (R7).
     Moves,
+    /// Repeats the checks of the children that this member has rejected (R31).
+    Recheck,
     /// Times out a drain, the final state writes or the leave request.
     Leaving,
 }

@@ -95,7 +95,7 @@ enum Source {
 
 impl<B: Backends> Builder<B> {
     pub(super) fn new(scope: String) -> Self {
-        let config = Config::default();
+        let config = Config { check_moves: true, ..Config::default() };
         Self {
             scope,
             cluster: None,

@@ -69,11 +69,12 @@ pub trait Child: Send + Sync + 'static {
     }
 
     /// Checks whether this member can run a child with these arguments. Called before each start
-    /// attempt, and only on the member that makes the attempt.
+    /// attempt, and before a child is moved here. It should be quick and have no side effects.
     ///
     /// # Errors
-    /// An error ends the attempt as [`Unstartable`](crate::node::ExitReason::Unstartable). The
-    /// failure counts against the child on this member only (R11).
+    /// An error prevents the move, or ends the attempt as
+    /// [`Unstartable`](crate::node::ExitReason::Unstartable). The child is then placed on another
+    /// eligible member if there is one, and the check is repeated every 30 seconds.
     fn accepts(&self, _args: &Self::Args) -> Result<(), ChildError> {
         Ok(())
     }

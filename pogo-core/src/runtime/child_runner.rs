@@ -25,7 +25,7 @@ use crate::{
     id::{IdError, Kind, MemberName, RunId},
     membership::Incoming,
     node::{Input, StartChild, StopReason},
-    spec::Shutdown,
+    spec::{ChildSpec, Shutdown},
     time::{Clock, Timestamp},
 };
 
@@ -154,6 +154,16 @@ impl ChildRunner {
     /// Executes [`Output::Kept`](crate::node::Output::Kept).
     pub fn kept(&self, run: RunId, number: u64, refusal: Option<String>) {
         self.runs.kept(run, number, refusal);
+    }
+
+    /// Executes [`Output::BusyGranted`](crate::node::Output::BusyGranted).
+    pub fn grant_busy(&self, run: RunId, number: u64) {
+        self.runs.grant_busy(run, number);
+    }
+
+    /// Executes [`Output::CheckChild`](crate::node::Output::CheckChild).
+    pub fn check(&self, spec: Arc<ChildSpec>) {
+        self.runs.check(spec);
     }
 
     /// Returns a client that calls children on behalf of this member. It uses the argument to

@@ -7,6 +7,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc::WeakUnboundedSender;
 
 use super::{
+    busy::BusyGuard,
     calls::{Callable, ReplyTo},
     error::Stopped,
     fence::Fence,
@@ -102,7 +103,7 @@ impl<S> ChildContext<S> {
         &self.run.start.child
     }
 
-    /// Returns the spec that this run was started with.
+    /// Returns the spec that this run was started with. Its labels may have changed since.
     pub fn spec(&self) -> &ChildSpec {
         &self.run.start.spec
     }
@@ -178,6 +179,39 @@ impl<S> ChildContext<S> {
         self.run.until(|control| control.stop.clone()).await
     }
 
+    /// Marks the child as busy, so that it is not moved until the returned guard is dropped.
+    ///
+    /// Rebalancing waits indefinitely, and a drain waits until its deadline. A guard does not delay
+    /// any other stop, such as a termination, a replacement or the loss of a lease. If several guards
+    /// overlap, the child is busy until the last one is dropped.
+    ///
+    /// Taking a guard involves no network traffic. On a draining member, a child that is not
+    /// already busy gets no guard: the call waits for the stop request instead. Temporary children
+    /// are exempt from that, because they never move.
+    ///
+    /// # Errors
+    /// Returns the reason if the child has been asked to stop. Leave the work to its successor.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    ///
+    /// # Examples
+    /// ```
+    /// use pogo_core::runtime::{ChildContext, Exit};
+    ///
+    /// # async fn process_batch() {}
+    /// async fn work(cx: ChildContext) -> Exit {
+    ///     cx.ready();
+    ///     while let Ok(_guard) = cx.busy().await {
+    ///         process_batch().await;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    pub async fn busy(&self) -> Result<BusyGuard, StopReason> {
+        BusyGuard::acquire(&self.run).await
+    }
+
     /// Marks the child as complete. After this run ends, no member restarts the child, regardless
     /// of the run's result and the restart setting.
     pub fn finished(&self) {
@@ -241,14 +275,15 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     ///
     /// # Errors
     /// Returns [`StateError`] if the state is not a valid `S`, contained a NaN, or is nested more than
-    /// 127 levels deep. The stored state is unchanged.
+    /// 127 levels deep. The stored state is unchanged. If the run then fails, the child moves
+    /// to another eligible member with that state.
     #[doc(alias("restore", "load"))]
     pub fn inherited(&self) -> Result<Option<S>, StateError> {
         let state = self.run.start.inherited.as_ref().map(decode).transpose();
         if TypeId::of::<S>() != TypeId::of::<()>() {
             self.run.record_read(matches!(state, Ok(Some(_))));
         }
-        state
+        state.inspect_err(|_| self.run.record_undecodable())
     }
 
     /// Waits for state handed over by an instance that this one superseded, for example after a
@@ -256,7 +291,8 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     /// arrival.
     ///
     /// # Errors
-    /// Returns [`StateError`] if the state cannot be deserialized as `S`. That state is discarded.
+    /// Returns [`StateError`] if the state cannot be deserialized as `S`. That state is discarded,
+    /// unless it came from a start-first move and the run then fails. The move is undone in that case.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -264,7 +300,7 @@ impl<S: Serialize + DeserializeOwned + 'static> ChildContext<S> {
     pub async fn absorbed(&self) -> Result<S, StateError> {
         self.run.record_merging();
         let state = self.run.until(|control| control.states().absorbed.pop_front()).await;
-        decode(&state)
+        decode(&state).inspect_err(|_| self.run.record_unmerged(state))
     }
 
     /// Sets the state that the next instance inherits after a requested stop. A later call to this

@@ -139,6 +139,9 @@ impl Driver {
                 };
         }
         self.observers.flush(self.node.inspect());
+        for id in self.node.inspect().interrupted() {
+            tracing::warn!(target: LOG, child = %id, "a busy child was interrupted in order to leave");
+        }
         self.ready.send_replace(false);
         self.ready
     }
@@ -348,19 +351,24 @@ impl Driver {
             }
             Output::Absorb { run, state, .. } => self.runs.absorb(run, state),
             Output::Kept { run, number, refusal, .. } => self.runs.kept(run, number, refusal),
+            Output::BusyGranted { run, number, .. } => self.runs.grant_busy(run, number),
+            Output::CheckChild(spec) => self.runs.check(spec),
             Output::Reply(id, mut reply) => {
                 if let Reply::Drained(children) = reply {
                     let state_lost = self.node.inspect().state_lost();
-                    reply = Reply::DrainReport(Box::new(DrainReport { children, state_lost }));
+                    let interrupted = self.node.inspect().interrupted();
+                    reply = Reply::DrainReport(Box::new(DrainReport {
+                        children,
+                        state_lost,
+                        interrupted,
+                    }));
                 }
                 if let Some(asker) = self.inbox.replies.remove(&id) {
                     drop(asker.send(reply));
                 }
             }
             Output::Event(event) => {
-                if let crate::node::Event::HandoverLost { id, reason } = &event {
-                    tracing::warn!(target: LOG, child = %id, %reason, "child state was lost");
-                }
+                log_problem(&event);
                 self.router.observe(&event);
                 self.collector.note(now.mono, &event, self.node.inspect());
                 self.observers.publish(event, self.node.inspect());
@@ -368,6 +376,15 @@ impl Driver {
             Output::Stopped => return true,
         }
         false
+    }
+}
+
+/// Logs the events that need an operator's attention.
+fn log_problem(event: &crate::node::Event) {
+    if let crate::node::Event::HandoverLost { id, reason } = event {
+        tracing::warn!(target: LOG, child = %id, %reason, "child state was lost");
+    } else if let crate::node::Event::Rejected { id, reason } = event {
+        tracing::warn!(target: LOG, child = %id, %reason, "this member cannot run the child");
     }
 }
 

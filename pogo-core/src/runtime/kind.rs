@@ -28,6 +28,11 @@ pub(super) trait Runnable: Send + Sync {
     /// Checks that the arguments can be deserialized.
     fn check(&self, args: &Args) -> Result<(), String>;
 
+    /// Checks everything that this member can check without starting the child.
+    fn accepts(&self, args: &Args) -> Result<(), String> {
+        self.check(args)
+    }
+
     /// Returns the allow-list of children that this member runs, or `None` if it runs all.
     fn only(&self) -> Option<Only>;
 
@@ -85,6 +90,10 @@ impl<C: Child> Typed<C> {
 impl<C: Child> Runnable for Typed<C> {
     fn check(&self, args: &Args) -> Result<(), String> {
         decode::<C::Args>(args).map(drop)
+    }
+
+    fn accepts(&self, args: &Args) -> Result<(), String> {
+        self.0.accepts(&decode(args)?).map_err(|refusal| error_text(&*refusal))
     }
 
     fn only(&self) -> Option<Only> {

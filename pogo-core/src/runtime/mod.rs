@@ -14,6 +14,7 @@
 
 mod batch;
 mod builder;
+mod busy;
 mod calls;
 mod child;
 mod child_runner;
@@ -51,6 +52,7 @@ pub use crate::backend::{
 
 pub use self::{
     builder::Builder,
+    busy::BusyGuard,
     calls::{Asker, CallError, Callable, Calling, ClusterView, PendingStream, Replied, ReplyTo},
     child::{Child, ChildError, Exit},
     child_runner::{ChildKinds, ChildRunner},

@@ -27,6 +27,7 @@ use tokio::{
 };
 
 use super::{
+    busy::Guards,
     calls::Mailbox,
     driver::Command,
     fence::{Fence, Fenced},
@@ -36,7 +37,7 @@ use super::{
 use crate::{
     id::{MemberName, RunId},
     node::{ExitReason, RunEnd, StartChild, StateUsage, StopReason},
-    spec::Finding,
+    spec::{ChildSpec, Finding, Handover},
 };
 
 /// Maximum length of an error or panic message, in bytes. The message is sent to every member.
@@ -53,6 +54,12 @@ pub(super) enum Notice {
     Checkpoint(RunId, u64, Bytes),
     /// How the child uses its state.
     UsesState(RunId, StateUsage),
+    /// The child requested a busy guard, with a sequence number.
+    Busy(RunId, u64),
+    /// The child dropped its last busy guard.
+    Idle(RunId),
+    /// The result of checking whether this member can run a spec. It belongs to no run.
+    Checked(Arc<ChildSpec>, Result<(), String>),
     /// The child's future has ended, and the tasks that it spawned are being aborted.
     Ending(RunId),
     /// The child's future and all its tasks have been dropped.
@@ -89,6 +96,8 @@ pub(super) struct Control {
     pub(super) finished: bool,
     /// Allocated lazily, because most children are stateless.
     states: Option<Box<States>>,
+    /// Allocated lazily, because most children never take a busy guard.
+    pub(super) guards: Option<Arc<Guards>>,
     /// How far the child has got in reading its inherited state.
     reading: Reading,
     stage: Stage,
@@ -107,14 +116,24 @@ enum Reading {
 
 impl Control {
     /// Returns what the node needs to know to decide whether this exit loses state.
-    fn usage_at_exit(&self, reason: &ExitReason) -> Option<StateUsage> {
+    fn usage_at_exit(&mut self, reason: &ExitReason) -> Option<StateUsage> {
+        let has_failed = matches!(reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
+        // A run that has written state of its own has recovered from a decoding error.
+        if has_failed
+            && let Some(states) = &mut self.states
+            && states.is_undecodable
+            && states.handed_over.is_none()
+            && states.checkpoints.last == 0
+        {
+            states.handed_over = states.to_return.take();
+            return Some(StateUsage::Undecodable);
+        }
         let is_stateful = self.reading != Reading::NotRequested || self.states.is_some();
         if self.states.as_ref().is_some_and(|it| it.handover_failed)
             || (is_stateful && *reason == ExitReason::Aborted)
         {
             return Some(StateUsage::Unsaved);
         }
-        let has_failed = matches!(reason, ExitReason::Failed(_) | ExitReason::Panicked(_));
         (has_failed && !is_stateful).then_some(StateUsage::Stateless)
     }
 
@@ -134,6 +153,10 @@ pub(super) struct States {
     pub(super) handover_failed: bool,
     /// Whether the child has called `absorbed`.
     merges: bool,
+    /// Whether the child received state that it could not decode.
+    is_undecodable: bool,
+    /// The only copy of such state, which is handed back if the run fails.
+    to_return: Option<Bytes>,
     pub(super) checkpoints: Checkpoints,
 }
 
@@ -270,6 +293,20 @@ impl Run {
         }
     }
 
+    /// Records that the child could not decode its inherited state.
+    pub(super) fn record_undecodable(&self) {
+        self.control().states().is_undecodable = true;
+    }
+
+    /// Records that the child could not decode the state of an instance that it superseded. After a
+    /// start-first move, that is the state of its predecessor.
+    pub(super) fn record_unmerged(&self, state: Bytes) {
+        if self.start.spec.handover == Handover::StartFirst {
+            self.control().states().to_return = Some(state);
+            self.record_undecodable();
+        }
+    }
+
     /// Records that the child merges the state of superseded instances.
     pub(super) fn record_merging(&self) {
         if !std::mem::replace(&mut self.control().states().merges, true) {
@@ -357,7 +394,7 @@ impl Run {
         control.tasks.take()
     }
 
-    fn notify(&self, notice: Notice) {
+    pub(super) fn notify(&self, notice: Notice) {
         // Sending fails only if the driver is gone, in which case the run is already being aborted.
         drop(self.notices.send(notice));
     }
@@ -434,7 +471,7 @@ pub(super) fn error_text(error: &(dyn Error + Send + Sync)) -> String {
     shorten(text)
 }
 
-fn panic_text(panic: &(dyn Any + Send)) -> String {
+pub(super) fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic
         .downcast_ref::<&str>()
         .map(|text| (*text).to_owned())

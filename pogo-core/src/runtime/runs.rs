@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    panic::{AssertUnwindSafe, catch_unwind},
     sync::Arc,
     time::Duration,
 };
@@ -21,13 +22,13 @@ use super::{
     driver::Command,
     fence::Fence,
     kind::Kinds,
-    run::{Notice, Prepared, Run},
+    run::{Notice, Prepared, Run, panic_text, shorten},
     simulated_pause::Gate,
 };
 use crate::{
     id::{MemberName, RunId},
     node::{Input, StartChild, StopReason},
-    spec::Shutdown,
+    spec::{ChildSpec, Shutdown},
     time::Timestamp,
 };
 
@@ -184,6 +185,26 @@ impl Runs {
         }
     }
 
+    /// Completes a run's request for a busy guard.
+    pub(super) fn grant_busy(&self, id: RunId, number: u64) {
+        if let Some(live) = self.live.get(&id) {
+            live.run.update(|control| control.guards.get_or_insert_default().grant(number));
+        }
+    }
+
+    /// Checks whether this member can run `spec`. The check is application code, which may block or
+    /// panic, so it runs on the application's runtime (R24).
+    pub(super) fn check(&self, spec: Arc<ChildSpec>) {
+        let (code, notices) = (self.kinds.code(&spec.kind), self.notices.clone());
+        self.runtime.spawn(async move {
+            let code = code.ok_or_else(|| format!("kind {} is unknown", spec.kind));
+            let result = catch_unwind(AssertUnwindSafe(|| code?.accepts(&spec.args)))
+                .unwrap_or_else(|panic| Err(format!("panicked: {}", panic_text(&*panic))));
+            // Sending fails only if the driver is gone.
+            drop(notices.send(Notice::Checked(spec, result.map_err(shorten))));
+        });
+    }
+
     /// Handles a notice from a run and returns the resulting node input, if any.
     pub(super) fn notice(&mut self, now: Timestamp, notice: Notice) -> Option<Input> {
         match notice {
@@ -203,6 +224,15 @@ impl Runs {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildUsesState { child, run, usage })
             }
+            Notice::Busy(run, number) => {
+                let child = self.live.get(&run)?.run.start.child.clone();
+                Some(Input::ChildBusy { child, run, number })
+            }
+            Notice::Idle(run) => {
+                let child = self.live.get(&run)?.run.start.child.clone();
+                Some(Input::ChildIdle { child, run })
+            }
+            Notice::Checked(spec, result) => Some(Input::ChildChecked { spec, result }),
             Notice::Ending(run) => {
                 let stuck_timeout = self.live.get(&run)?.stuck_timeout(now);
                 self.set_alarm(run, now + stuck_timeout, Alarm::Stuck);

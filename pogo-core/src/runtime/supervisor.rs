@@ -164,7 +164,7 @@ impl<B> Supervisor<B> {
     }
 
     /// Replaces the spec of an existing child. Its state is handed over if the kind is unchanged. A
-    /// concurrent termination wins.
+    /// concurrent termination wins. A change to labels alone does not restart the child.
     ///
     /// # Errors
     /// Returns `NotFound` if the child does not exist. Nothing was changed unless
@@ -275,8 +275,9 @@ impl<B> Supervisor<B> {
         Ok(report.map_or(DrainOutcome::Asked, |report| DrainOutcome::Drained(report.children)))
     }
 
-    /// Like [`drain`](Self::drain), but also lists the children whose state was lost. Returns `None`
-    /// if `member` is another member, whose drain continues in the background.
+    /// Like [`drain`](Self::drain), but also lists the children that lost their state or were
+    /// interrupted while busy. Returns `None` if `member` is another member, whose drain continues
+    /// in the background.
     ///
     /// # Errors
     /// Returns the same errors as [`drain`](Self::drain).

@@ -6,6 +6,7 @@ mod allow_lists;
 mod calls;
 mod cluster;
 mod failures;
+mod harmless_moves;
 mod logging;
 mod moving;
 mod observing;

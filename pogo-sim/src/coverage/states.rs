@@ -109,6 +109,23 @@ pub(super) const STATES: &[State] = &[
     state("planned join in steady state", By::Fact(steady_state_join)),
     state("view changed while a child starts or stops", By::Fact(view_changed_midway)),
     state("request outcome unknown", By::Observation(|it, _| *it == Observation::OutcomeUnknown)),
+    state("busy guard granted", By::Observation(|it, _| matches!(it, Observation::Busy(..)))),
+    state(
+        "move prevented",
+        By::Observation(
+            |it, picture| matches!(it, Observation::Rejected(_, child) if !picture.of(child).is_empty()),
+        ),
+    ),
+    state(
+        "failed child handed on",
+        By::Observation(
+            |it, picture| matches!(it, Observation::Rejected(_, child) if picture.of(child).is_empty()),
+        ),
+    ),
+    state(
+        "rejection withdrawn",
+        By::Observation(|it, _| matches!(it, Observation::RejectionWithdrawn(..))),
+    ),
     state("request not applied", By::Observation(|it, _| *it == Observation::NotApplied)),
     state("replace or restart during a stop", By::Observation(update_during_stop)),
     state("grace period shortened during a partition", By::Fact(grace_shortened)),

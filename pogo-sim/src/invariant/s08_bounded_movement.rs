@@ -1,18 +1,19 @@
-//! S8: a child moves only because a view or a cordon changed.
+//! S8: a child moves only because a view or a cordon changed, or a member rejected it.
 //!
 //! A join moves children only to the new member. A leave moves children only from the leaving
 //! member. In steady state, no child moves.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use pogo_core::{
-    id::BootId,
+    id::{BootId, ChildId},
     record::{Stage, Stamp},
     time::Timestamp,
 };
 
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
+    observation::Observation,
     observed_state::{Host, Instance, Picture},
     trace_event::{Fact, Started},
 };
@@ -23,13 +24,15 @@ pub(super) struct BoundedMovement {
     window: Duration,
     quarantine: Duration,
     release: Duration,
+    /// When a member last rejected each child (R31).
+    rejected: BTreeMap<ChildId, Timestamp>,
 }
 
 impl BoundedMovement {
     /// Creates the invariant. A start waits until peers have its report, which takes up to two
     /// detection windows if they do not respond (R11). A quarantine lasts for `quarantine`.
     pub(super) fn new(knowledge: Knowledge, window: Duration, quarantine: Duration) -> Self {
-        Self { knowledge, window, quarantine, release: Duration::ZERO }
+        Self { knowledge, window, quarantine, release: Duration::ZERO, rejected: BTreeMap::new() }
     }
 
     /// Sets how long a released child stays reserved for its successor.
@@ -93,6 +96,7 @@ impl BoundedMovement {
         let gives_up =
             from.boot != last.boot || from.leaving || !from.view.contains_key(&last.boot);
         gives_up
+            || self.rejected.get(&started.child).is_some_and(|at| *at >= last.held)
             || last_cordon(picture) + self.in_flight(picture) >= last.held
             || self.gained_since(from, started.boot, last, picture)
             || self.gained_since(to, last.boot, last, picture)
@@ -109,6 +113,18 @@ impl BoundedMovement {
 impl Law for BoundedMovement {
     fn name(&self) -> &'static str {
         "S8 bounded movement"
+    }
+
+    fn on_observation(
+        &mut self,
+        now: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        if let Observation::Rejected(_, child) = observation {
+            self.rejected.insert(child.clone(), now);
+        }
+        Ok(())
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {

@@ -23,6 +23,7 @@ use super::{
     knowledge::{Knowledge, all_reachable},
 };
 use crate::{
+    observation::Observation,
     observed_state::{Instance, Picture},
     steady_state::Rest,
     trace_event::{Fact, Started},
@@ -260,6 +261,20 @@ impl RestartIntensity {
 impl Law for RestartIntensity {
     fn name(&self) -> &'static str {
         "S9 restart intensity"
+    }
+
+    fn on_observation(
+        &mut self,
+        _: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        // Failures that lead to a rejection count only on that member (R31).
+        if let Observation::Rejected(_, child) = observation {
+            self.quarantined.remove(child);
+            self.chains.retain(|(_, id), _| id != child);
+        }
+        Ok(())
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {

@@ -467,6 +467,12 @@ impl Executor for TaskExecutor {
     fn kept(&mut self, run: RunId, number: u64, refusal: Option<String>) {
         self.0.kept(run, number, refusal);
     }
+    fn grant_busy(&mut self, run: RunId, number: u64) {
+        self.0.grant_busy(run, number);
+    }
+    fn check(&mut self, spec: Arc<ChildSpec>) {
+        self.0.check(spec);
+    }
     fn renew(&mut self, session: u64, until: Timestamp) {
         self.0.renew(session, until);
     }

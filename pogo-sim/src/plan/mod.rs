@@ -5,6 +5,7 @@
 //! that never heals.
 
 mod child;
+mod defect;
 mod mode;
 mod op;
 mod options;
@@ -15,6 +16,7 @@ use std::{fmt, str::FromStr, time::Duration};
 pub(crate) use self::options::{RESEND, TAIL};
 pub use self::{
     child::{ChildPlan, KIND, Start, Stop, Then},
+    defect::Defect,
     mode::Mode,
     op::Op,
     options::{BackendKind, Options, parse_mode},

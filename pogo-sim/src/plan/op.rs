@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 
 use pogo_core::id::{ChildId, MemberName};
 
-use super::{ChildPlan, PlanError, StoreOp, millis, parse_millis, parse_word};
+use super::{ChildPlan, Defect, PlanError, StoreOp, millis, parse_millis, parse_word};
 
 /// A fault or client request in a plan.
 ///
@@ -72,6 +72,22 @@ pub enum Op {
         child: ChildId,
         /// The mean time between two checkpoints.
         every: Duration,
+    },
+    /// Makes every instance of a child alternate between busy and idle, until the plan ends.
+    Busy {
+        /// The child that takes busy guards.
+        child: ChildId,
+        /// The mean duration of each busy or idle period.
+        every: Duration,
+    },
+    /// Makes a member unable to start a child for the rest of the run. This fault is never healed.
+    Unfit {
+        /// The affected member.
+        member: MemberName,
+        /// The child that the member cannot run.
+        child: ChildId,
+        /// How the problem shows.
+        defect: Defect,
     },
     /// Stops a child and removes it from the cluster.
     Terminate {
@@ -207,6 +223,8 @@ impl fmt::Display for Op {
             Self::Replace { via, child, plan } => write!(f, "replace {via} {child} {plan}"),
             Self::Update { via, child, plan } => write!(f, "update {via} {child} {plan}"),
             Self::Checkpoint { child, every } => write!(f, "checkpoint {child} {}", millis(*every)),
+            Self::Busy { child, every } => write!(f, "busy {child} {}", millis(*every)),
+            Self::Unfit { member, child, defect } => write!(f, "unfit {member} {child} {defect}"),
             Self::Terminate { via, child } => write!(f, "terminate {via} {child}"),
             Self::Restart { via, child } => write!(f, "restart {via} {child}"),
             Self::Cordon { via, member } => write!(f, "cordon {via} {member}"),
@@ -256,6 +274,8 @@ impl FromStr for Op {
             }
             "update" => Self::Update { via: words.id()?, child: words.id()?, plan: words.plan()? },
             "checkpoint" => Self::Checkpoint { child: words.id()?, every: words.millis()? },
+            "busy" => Self::Busy { child: words.id()?, every: words.millis()? },
+            "unfit" => Self::Unfit { member: words.id()?, child: words.id()?, defect: words.id()? },
             "terminate" => Self::Terminate { via: words.id()?, child: words.id()? },
             "restart" => Self::Restart { via: words.id()?, child: words.id()? },
             "cordon" => Self::Cordon { via: words.id()?, member: words.id()? },

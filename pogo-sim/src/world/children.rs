@@ -67,6 +67,10 @@ impl World {
         if self.start_real(host, start) {
             return;
         }
+        if let Some(defect) = self.defect_of_start(host, start) {
+            let step = ChildStep::Unfit(defect);
+            return self.plan_step(process, &start.child, start.run, self.options.latency, step);
+        }
         self.write_later(process.clone(), &start.child, start.run);
         let step = match plan.start {
             Start::Ready(mean) => Some((mean, ChildStep::Ready)),
@@ -186,8 +190,12 @@ impl World {
             | ChildStep::Panics
             | ChildStep::Writes
             | ChildStep::Checkpoints
+            | ChildStep::Busy(_)
+            | ChildStep::Unfit(_)
                 if is_blocked => {}
             ChildStep::Checkpoints => self.checkpoint(process, child, run),
+            ChildStep::Busy(is_busy) => self.set_busy(process, child.clone(), run, is_busy),
+            ChildStep::Unfit(defect) => self.fail_start(process, child, run, defect),
             ChildStep::Writes => self.write(process, child, run),
             ChildStep::Ready => self.child_ready(process, child, run, plan),
             ChildStep::Ends => self.child_ends(process, child, run, ExitReason::Normal, None),

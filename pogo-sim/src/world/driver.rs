@@ -18,7 +18,10 @@ use super::{
     node_config,
     stalls::Stall,
 };
-use crate::{coverage::Watch, invariant::Observer, plan::BackendKind, trace_event::Fact};
+use crate::{
+    coverage::Watch, invariant::Observer, observation::Observation, plan::BackendKind,
+    trace_event::Fact,
+};
 
 /// Pause before a join that was refused is tried again.
 pub(super) const JOIN_PAUSE: Duration = Duration::from_millis(250);
@@ -40,7 +43,8 @@ impl World {
         let clock = host.clock.starting(self.now);
         let boot = boot_id(self.draws, name, start);
         let seed = self.draws.bits("node", name.as_str(), start);
-        let config = node_config(&self.options, metadata);
+        let mut config = node_config(&self.options, metadata);
+        config.check_moves = self.has_defects || self.executor_factory.is_some();
         let node = Node::new(config, boot, seed, clock.read(self.now));
         let real =
             self.executor_factory.as_mut().map(|executor_factory| (executor_factory.make)(name));
@@ -263,6 +267,8 @@ impl World {
             Output::Kept { child, run, number, refusal } => {
                 self.kept(name, child, run, number, refusal);
             }
+            Output::BusyGranted { run, number, .. } => self.grant_busy(name, run, number),
+            Output::CheckChild(spec) => self.begin_check(name, spec),
             Output::Reply(id, reply) => self.replied(name, id, &reply),
             Output::Event(event) => self.handle_node_event(name, event),
             Output::Stopped => self.stopped(name),
@@ -291,6 +297,14 @@ impl World {
         match &event {
             node::Event::Bug { what } => {
                 return self.record(Fact::NodeBroke { host, what: what.clone() });
+            }
+            node::Event::Rejected { id, .. } => {
+                self.observe(&Observation::Rejected(host, id.clone()))
+            }
+            node::Event::RejectionWithdrawn { id } => {
+                self.observe(&Observation::RejectionWithdrawn(host.clone(), id.clone()));
+                // The member publishes this as a cordon and an uncordon (R31).
+                self.record(Fact::Cordon(host));
             }
             node::Event::HandoverLost { id, .. } => {
                 self.record(Fact::HandoverLost { host, child: id.clone() });

@@ -1,17 +1,18 @@
 //! The events that the simulation can schedule.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use pogo_core::{
     id::{ChildId, FencingToken, MemberName, RequestId, RunId},
     node::{Answer, MembershipRequest, Request},
+    spec::ChildSpec,
 };
 
 use super::{
     backend::{BackendOutput, Session},
     clients::Attempt,
 };
-use crate::plan::Op;
+use crate::plan::{Defect, Op};
 
 /// Identifies one process on a host. Events scheduled for an earlier process are dropped.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +42,8 @@ pub(super) enum SimEvent {
     Answer(Process, RequestId, Answer),
     /// A child instance takes its next step.
     Child(Process, ChildId, RunId, ChildStep),
+    /// A process finishes checking whether it can run a child.
+    Check(Process, Arc<ChildSpec>),
     /// A child's write reaches the external resource with its fencing token.
     Write(ChildId, FencingToken),
     /// A process tries to call a child, and waits this long before its next attempt.
@@ -72,6 +75,7 @@ impl SimEvent {
             | Self::Deliver(process)
             | Self::Answer(process, ..)
             | Self::Child(process, ..)
+            | Self::Check(process, _)
             | Self::Request(process, ..)
             | Self::Leave(process, _)
             | Self::Delivery(process, _)
@@ -111,6 +115,10 @@ pub(super) enum ChildStep {
     Writes,
     /// The instance calls `keep`.
     Checkpoints,
+    /// The instance requests (`true`) or drops (`false`) a busy guard.
+    Busy(bool),
+    /// The instance fails because its member cannot run it.
+    Unfit(Defect),
     /// The instance was aborted and has not ended.
     Stuck,
 }

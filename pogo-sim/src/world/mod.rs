@@ -5,6 +5,7 @@
 //! event becomes a [`Fact`], which the invariants check.
 
 mod backend;
+mod busy_children;
 mod calls;
 mod checkpoints;
 mod children;
@@ -24,6 +25,7 @@ mod plan_execution;
 mod real_children;
 mod stalls;
 mod store;
+mod unfit_members;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -54,7 +56,7 @@ use crate::{
     observation::Observation,
     observed_state::Picture,
     oracle::Oracle,
-    plan::{ChildPlan, Options, Plan},
+    plan::{ChildPlan, Defect, Op, Options, Plan},
     queue::Queue,
     store::Strength,
     trace_event::Fact,
@@ -123,6 +125,11 @@ pub(crate) struct World {
     hosts: BTreeMap<MemberName, Host>,
     twins: BTreeMap<MemberName, Twin>,
     twins_started: u64,
+    /// The children that each member cannot run.
+    defects: BTreeMap<(MemberName, ChildId), Defect>,
+    /// Whether the plan has such members. If not, moves are not checked, which keeps the timing of
+    /// saved plans.
+    has_defects: bool,
     clients: Clients,
     picture: Picture,
     oracle: Oracle,
@@ -180,6 +187,8 @@ impl World {
             hosts: BTreeMap::new(),
             twins: BTreeMap::new(),
             twins_started: 0,
+            defects: BTreeMap::new(),
+            has_defects: plan.ops.iter().any(|(_, op)| matches!(op, Op::Unfit { .. })),
             clients: Clients::default(),
             picture: Picture {
                 delay: options.feed_delay(options.delay),
@@ -274,6 +283,7 @@ impl World {
             SimEvent::Child(process, child, run, step) => {
                 self.child_step(&process, &child, run, step);
             }
+            SimEvent::Check(process, spec) => self.finish_check(&process, spec),
             SimEvent::Write(child, token) => self.record(Fact::Wrote { child, token }),
             SimEvent::Call(process, child, backoff) => self.route_call(process, child, backoff),
             SimEvent::Attempt(via, ask) => self.ask_again(via, ask),

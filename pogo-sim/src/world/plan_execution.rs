@@ -89,6 +89,8 @@ impl World {
                 );
             }
             Op::Checkpoint { child, every } => self.checkpoint_all(child, every),
+            Op::Busy { child, every } => self.begin_busy_period(child, every),
+            Op::Unfit { member, child, defect } => self.defects.extend([((member, child), defect)]),
             Op::Terminate { via, child } => self.submit(via, Action::Terminate(child)),
             Op::Restart { via, child } => self.submit(via, Action::Restart(child)),
             Op::Cordon { via, member } => self.submit(via, Action::Cordon(member)),

@@ -2,6 +2,7 @@
 
 use std::{
     fmt::{self, Debug},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -11,7 +12,7 @@ use pogo_core::{
     id::{ChildId, MemberName, RunId},
     membership::MemberMetadata,
     node::{ChildInfo, Event, Input, StartChild, StopReason},
-    spec::Shutdown,
+    spec::{ChildSpec, Shutdown},
     time::Timestamp,
 };
 
@@ -25,6 +26,9 @@ pub(crate) trait Executor: Debug {
     fn absorb(&mut self, run: RunId, state: Bytes);
     /// Reports the result of a checkpoint to the instance that requested it.
     fn kept(&mut self, run: RunId, number: u64, refusal: Option<String>);
+    fn grant_busy(&mut self, run: RunId, number: u64);
+    /// Checks whether the member can run a child, without starting it.
+    fn check(&mut self, spec: Arc<ChildSpec>);
     /// Sets the lease deadline of the numbered session.
     fn renew(&mut self, session: u64, until: Timestamp);
     /// Pauses or resumes all children of the process.
@@ -154,6 +158,9 @@ impl World {
             }
             Input::ChildKeeps { .. } => "keeps",
             Input::ChildUsesState { .. } => "uses state",
+            Input::ChildBusy { .. } => "busy",
+            Input::ChildIdle { .. } => "idle",
+            Input::ChildChecked { .. } => "checked",
             _ => return,
         };
         self.handle(host, label, input);

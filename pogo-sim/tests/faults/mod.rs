@@ -7,6 +7,7 @@ mod infrastructure;
 mod links;
 mod processes;
 mod stores;
+mod unfit_members;
 
 use std::time::Duration;
 

@@ -119,7 +119,7 @@ async fn process_aborts_if_the_store_is_paused_while_its_child_blocks() {
 async fn process_aborts_if_its_child_was_stuck_before_the_deadline() {
     let server = EtcdServer::start().await;
     let mut pair = Pair::over(&server, "stuck").await;
-    let other = spec(&pair.child).label("another", "spec");
+    let other = spec(&pair.child).restart(pogo::Restart::Transient);
     pair.birch.replace_child(other).await.expect("it is accepted");
     let stuck = |status: &Status| *status == Status::Stuck;
     shows(&pair.birch, &pair.child, "it is stuck", |it| stuck(&it.status)).await;

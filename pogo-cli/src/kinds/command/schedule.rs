@@ -208,6 +208,8 @@ impl Scheduler<'_> {
         due: SystemTime,
         limit: Option<Duration>,
     ) -> Result<bool, pogo::ChildError> {
+        // The guard is held until the result is stored. Without one, the successor executes this run.
+        let Ok(_guard) = self.cx.busy().await else { return Ok(true) };
         let before = state.clone();
         state.begin(due);
         // If the child stops before the program starts, the successor executes this run.

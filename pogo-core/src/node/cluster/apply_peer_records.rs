@@ -49,6 +49,10 @@ impl Node {
                     update.value.as_ref().map(|bytes| Report::unpack(bytes)).transpose()?;
                 self.on_report(&id, by, report);
             }
+            OwnedKey::Rejection(id) => {
+                let reason = update.value.as_ref().map(|bytes| from_packed(bytes)).transpose()?;
+                self.set_rejection(&id, by, reason);
+            }
             OwnedKey::Want(id) => {
                 if let Some(member) = self.members.get_mut(by) {
                     if update.value.is_some() {
@@ -208,6 +212,7 @@ impl Node {
                 self.on_report(&id, boot, None);
             }
         }
+        self.sweep_rejections(boot, gone);
         for id in wants {
             if gone.owned(boot, &OwnedKey::Want(id.clone()).to_key()) {
                 if let Some(member) = self.members.get_mut(boot) {

@@ -135,5 +135,6 @@ impl Child {
             && claim.is_idle()
             && state.available().is_none()
             && crashes.is_empty()
+            && !self.has_rejections()
     }
 }

@@ -295,7 +295,7 @@ impl Children {
         }
     }
 
-    fn place(&mut self, id: &ChildId) {
+    pub(super) fn place(&mut self, id: &ChildId) {
         self.set_owner(id, Pools::owner);
     }
 
@@ -307,7 +307,9 @@ impl Children {
         let Some(row) = self.seek(id) else { return };
         let (pool, key) = (self.get(id).and_then(|child| child.pool), self.table.columns.key(row));
         let owner_and_score = pool.and_then(|pool| {
-            self.pools.owner_and_score(pool, key, choose(&self.pools, pool, key)?)
+            let chosen = choose(&self.pools, pool, key)?;
+            let owner = self.pools.unless_rejected(pool, key, chosen, self.get(id)?)?;
+            self.pools.owner_and_score(pool, key, owner)
         });
         let (owner, score) = owner_and_score.unzip();
         let score = pool.map_or(UNWANTED, |_| score.unwrap_or(UNOWNED));

@@ -130,6 +130,21 @@ impl Desired {
         self.value().is_some_and(|value| Some(value) == other.value())
     }
 
+    /// Returns whether `next` changes only labels, so that a running instance can continue (R30).
+    pub(super) fn differs_only_in_labels(&self, next: &Self) -> bool {
+        let (Some(old), Some(new)) = (self.value(), next.value()) else { return false };
+        // The feed may skip versions. The generation begins again after a stop, and a label may
+        // have been changed and changed back.
+        let is_same_child = new.generation > SpecRecord::FIRST && new.generation >= old.generation;
+        let is_relabelled =
+            new.spec.labels != old.spec.labels || new.generation > old.generation.next();
+        is_same_child
+            && is_relabelled
+            && self.spec().is_some()
+            && new.restarts_asked == old.restarts_asked
+            && *new.spec == ChildSpec { labels: new.spec.labels.clone(), ..(*old.spec).clone() }
+    }
+
     /// Returns the process that reserved a temporary child's single start (R5).
     pub(in crate::node) fn spent_by(&self) -> Option<BootId> {
         match self.stage() {

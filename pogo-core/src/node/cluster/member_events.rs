@@ -118,6 +118,9 @@ impl Node {
             self.children.revisit(child);
         }
         self.children.replace_member(boot, &self.members);
+        for child in &member.rejected {
+            self.set_rejection(child, boot, None);
+        }
         self.publisher.view_changed();
         self.check_changed_quorums();
         self.note_lost(&member.info.id, reason);

@@ -36,12 +36,21 @@ pub(in crate::node) struct Member {
     pub(in crate::node) view: Option<ViewRecord>,
     /// The children for which the member has requested a handover (R7).
     pub(super) wants: BTreeSet<ChildId>,
+    /// The children that the member cannot run (R31).
+    pub(super) rejected: BTreeSet<ChildId>,
 }
 
 impl Member {
     fn new(info: MemberInfo) -> Self {
         let allowed = Allowed::of(&info.metadata.kinds);
-        Self { info, record: None, allowed, view: None, wants: BTreeSet::new() }
+        Self {
+            info,
+            record: None,
+            allowed,
+            view: None,
+            wants: BTreeSet::new(),
+            rejected: BTreeSet::new(),
+        }
     }
 
     /// Returns whether the member retains children that it does not own, because it is cordoned and

@@ -78,12 +78,16 @@ impl Node {
         }
         let known = self.children.get(id).and_then(Child::desired);
         let desired = Desired::new(record, value);
-        let twin = known.filter(|known| known.has_same_value(&desired)).map(Desired::stamp);
+        let twin = known
+            .filter(|it| it.has_same_value(&desired) || it.differs_only_in_labels(&desired))
+            .map(Desired::stamp);
         self.emit_overwritten(id, &desired);
         self.set_desired(id, desired);
         self.pin_initial_tombstone(id);
         if let Some(twin) = twin {
             self.adopt_desired_version(id, twin);
+        } else {
+            self.reconsider_rejection(id);
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ mod members;
 mod merge_shared_records;
 mod metadata;
 mod optional_child_fields;
+mod rejections;
 mod reports;
 
 pub use self::allow_list::Only;

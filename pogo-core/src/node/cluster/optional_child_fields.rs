@@ -7,7 +7,7 @@ use crate::{
     id::BootId,
     node::{
         claim::Claim,
-        runs::{FailureHistory, Local},
+        runs::{Check, FailureHistory, Local},
         transfer::StoredState,
     },
     spec::ChildSpec,
@@ -31,6 +31,10 @@ pub(in crate::node) struct Detail {
     pub(in crate::node) claim: Claim,
     /// Whether this member has requested a handover of the child (R7).
     pub(in crate::node) wanted_here: bool,
+    /// Whether this member has checked that it can run the child (R31).
+    pub(in crate::node) check: Check,
+    /// Whether this member has stopped a healthy run of the child for a move (R31).
+    pub(in crate::node) has_moved_away: bool,
     pub(in crate::node) history: Vec<(WallTime, &'static str)>,
     /// The deadline of the child's timer, if one is set.
     pub(in crate::node) due: Option<Timestamp>,
@@ -46,6 +50,8 @@ impl Detail {
             crashes: Crashes::NONE,
             claim: Claim::NONE,
             wanted_here: false,
+            check: Check::Needed,
+            has_moved_away: false,
             history: Vec::new(),
             due: None,
             rare: None,
@@ -54,7 +60,20 @@ impl Detail {
 
     /// Returns whether every field has its initial value.
     pub(super) fn is_empty(&self) -> bool {
-        let Self { reports, local, state, crashes, claim, wanted_here, history, due, rare } = self;
+        // A check matters only next to a report or rejection, and can be repeated.
+        let Self {
+            reports,
+            local,
+            state,
+            crashes,
+            claim,
+            wanted_here,
+            check: _,
+            has_moved_away,
+            history,
+            due,
+            rare,
+        } = self;
         local.is_none()
             && reports.is_empty()
             && history.is_empty()
@@ -62,6 +81,7 @@ impl Detail {
             && *claim == Claim::NONE
             && crashes.is_untouched()
             && !wanted_here
+            && !has_moved_away
             && due.is_none()
             && rare.is_none()
     }
@@ -85,13 +105,23 @@ pub(in crate::node) struct Rare {
     pub(in crate::node) not_before: Option<Timestamp>,
     /// The receiver of the last withdrawn release, and the time of the withdrawal (R7).
     pub(in crate::node) passed_on: Option<(BootId, Timestamp)>,
+    /// The members that cannot run the child, with their reasons (R31).
+    pub(super) rejections: Vec<(BootId, String)>,
 }
 
 impl Rare {
-    pub(super) const NONE: Self =
-        Self { terminated: None, former: None, not_before: None, passed_on: None };
+    pub(super) const NONE: Self = Self {
+        terminated: None,
+        former: None,
+        not_before: None,
+        passed_on: None,
+        rejections: Vec::new(),
+    };
 
     pub(super) const fn is_empty(&self) -> bool {
-        matches!(self, Self { terminated: None, former: None, not_before: None, passed_on: None })
+        matches!(
+            self,
+            Self { terminated: None, former: None, not_before: None, passed_on: None, .. }
+        ) && self.rejections.is_empty()
     }
 }

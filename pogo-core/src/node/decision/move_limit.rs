@@ -29,6 +29,8 @@ pub(in crate::node) struct Moves {
     /// The requested moves that count towards the current batch, with their request times.
     fresh: BTreeMap<ChildId, Timestamp>,
     waiting: BTreeSet<ChildId>,
+    /// The requested moves that wait for a busy child. They do not count towards the limit (R30).
+    delayed: BTreeSet<ChildId>,
 }
 
 impl Moves {
@@ -53,6 +55,17 @@ impl Moves {
 impl Node {
     /// Requests a handover of the child from its holder, or withdraws the request.
     pub(super) fn apply_want(&mut self, id: &ChildId, want: bool) {
+        self.update_want(id, want);
+        if self.moves.wants(id)
+            && self.children.get(id).is_some_and(|it| it.busy_holder().is_some())
+        {
+            self.moves.delayed.insert(id.clone());
+        } else {
+            self.moves.delayed.remove(id);
+        }
+    }
+
+    fn update_want(&mut self, id: &ChildId, want: bool) {
         self.moves.waiting.remove(id);
         if want == self.moves.wants(id) || (!want && is_mutated("want is never taken back")) {
             return;
@@ -91,6 +104,6 @@ impl Node {
     }
 
     fn is_at_move_limit(&self) -> bool {
-        self.moves.wanted.len() >= self.config.max_moves.get() as usize
+        self.moves.wanted.len() - self.moves.delayed.len() >= self.config.max_moves.get() as usize
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     node::{
         PendingReason,
         cluster::{Child, Desired, Member, RemoteReport},
-        runs::{Local, Phase, StopCause},
+        runs::{Activity, Check, Local, Phase, StopCause},
         wire::ReportPhase,
     },
     record::Version,
@@ -45,6 +45,12 @@ pub(super) enum Step {
     Retry,
     /// Request a handover from the current holder (R7).
     Want,
+    /// Check that this member can run the child, before moving it here (R31).
+    Check,
+    /// Make this member eligible again for a child that it has rejected (R31).
+    WithdrawRejection,
+    /// Publish that a move waits for the busy local run (R30).
+    DelayMove,
     /// Mark a temporary child as complete, because its only run has ended (R5).
     MarkDone,
     /// Complete or hand over a transient child whose run exited normally (R4).
@@ -76,6 +82,9 @@ pub(super) enum DropReason {
 
 /// Returns the next step for `child`.
 pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> Step {
+    if child.is_rejected_by(context.me) && is_rejection_obsolete(child, context) {
+        return Step::WithdrawRejection;
+    }
     match (child.wanted(), child.local()) {
         (None, None) => Step::Nothing,
         (None, Some(local)) => plan_unwanted(local, context),
@@ -85,6 +94,15 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
         (Some((spec, _)), Some(local)) => plan_local(id, child, spec, local, context),
         (Some((spec, version)), None) => plan_absent(child, spec, version, context),
     }
+}
+
+/// Returns whether a rejected child has ended, runs here after all, or has no other member to go to.
+/// In the last case, retrying it here is better than leaving it pending (R31).
+fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
+    let has_alternative = child.is_held_elsewhere()
+        || child.owner().is_some_and(|owner| context.members.reads_rejections(owner));
+    let runs_here = child.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }));
+    child.wanted().is_none() || runs_here || !has_alternative
 }
 
 /// Plans for a local instance whose child was terminated, has completed or has no spec record.
@@ -188,12 +206,23 @@ fn plan_local(
         return Step::Drop(DropReason::Superseded);
     }
     if let Some(better) = yields_to(child, local, context) {
-        return plan_yield(child, spec, local, &better);
+        let step = plan_yield(child, spec, local, &better);
+        let must_wait = local.is_busy() && matches!(step, Step::Stop(StopCause::Moving { .. }));
+        return if must_wait { plan_busy(child, local, context) } else { step };
     }
     if let Some(step) = plan_move(id, child, spec, local, context) {
         return step;
     }
     plan_due(child, local, context)
+}
+
+/// Plans for an instance that would move if it were not busy (R30).
+fn plan_busy(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
+    if local.activity == Activity::DelaysMove {
+        plan_due(child, local, context)
+    } else {
+        Step::DelayMove
+    }
 }
 
 fn plan_leave(local: &Local) -> Step {
@@ -273,6 +302,8 @@ fn plan_move(
             only_waits_for_its_claim(child, local).then_some(Step::Drop(DropReason::Cordoned))
         }
         _ if spec.restart == Restart::Temporary => None,
+        None if !draining => None,
+        _ if local.is_busy() => Some(plan_busy(child, local, context)),
         // Publish the report first. The previous holder keeps its release until it sees that
         // report.
         _ if matches!(&local.phase, Phase::Preparing(needs) if needs.report) => None,
@@ -285,8 +316,9 @@ fn plan_move(
                 None
             }
         }
+        // Another attempt would only delay the handover (R31).
+        Some(_) if local.run.is_none() && child.is_rejected_by(context.me) => Some(Step::Nothing),
         Some(_) => None,
-        None if !draining => None,
         None if local.run.is_some() => Some(Step::Stop(StopCause::NobodyEligible)),
         None => Some(Step::Drop(DropReason::NobodyEligible)),
     }
@@ -515,7 +547,13 @@ fn plan_held(
     if let Some(step) = waiting(context.wait_for_lost(spec), context) {
         return step;
     }
-    if spec.handover == Handover::StartFirst && holder.is_running() {
+    match child.detail().check {
+        Check::Needed if context.config.check_moves => return Step::Check,
+        Check::Pending => return Step::Nothing,
+        Check::Needed | Check::Passed => {}
+    }
+    if spec.handover == Handover::StartFirst && holder.is_running() && !holder.report.delays_move()
+    {
         Step::Prepare
     } else {
         Step::Want

@@ -55,6 +55,9 @@ impl Node {
             | Step::Launch
             | Step::Retry
             | Step::Want
+            | Step::Check
+            | Step::WithdrawRejection
+            | Step::DelayMove
             | Step::MarkDone
             | Step::Conclude
             | Step::Stop(_)
@@ -86,6 +89,9 @@ impl Node {
         match step {
             Step::Nothing => self.wait_until(id, None),
             Step::Want => {}
+            Step::Check => self.begin_check(id),
+            Step::WithdrawRejection => self.withdraw_rejection(id),
+            Step::DelayMove => self.delay_move(id),
             Step::WaitUntil(at) => self.wait_until(id, Some(at)),
             Step::Blocked(reason) => self.wait_for_gate(id, &reason),
             Step::Prepare => self.prepare(id),
@@ -213,6 +219,16 @@ impl Node {
             | StopCause::SupervisorStopped => local.spec.shutdown,
             StopCause::OwnershipLost => self.last_grace(&local.spec),
         };
+        if cause == StopCause::SupervisorStopped && local.is_busy() {
+            self.departure.interrupted.insert(id.clone());
+        }
+        let is_healthy = matches!(local.phase, Phase::Running { .. }) && local.failures.is_clear();
+        if is_healthy
+            && matches!(cause, StopCause::Moving { .. })
+            && let Some(child) = self.children.get_mut(id)
+        {
+            child.detail_mut().has_moved_away = true;
+        }
         let reason = cause.reason(|boot| self.members.name(boot).cloned());
         if let StopCause::Superseded { by } = &cause
             && let Some(by) = self.members.name(*by).cloned()

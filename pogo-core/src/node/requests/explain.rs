@@ -42,6 +42,7 @@ impl Node {
             .pool
             .into_iter()
             .flat_map(|pool| self.children.pools.candidates(pool))
+            .filter(|(boot, _)| !child.is_rejected_by(*boot))
             .map(|(_, candidate)| candidate)
             .collect();
         let order = ranked(ChildKey::new(id.as_str()), &candidates);
@@ -64,6 +65,8 @@ impl Node {
             owner: child.owner().and_then(|owner| self.members.name(owner)).cloned(),
             order: order.into_iter().map(|candidate| candidate.name().clone()).collect(),
             excluded: excluded.collect(),
+            rejected: self.rejecting_members(child),
+            busy_on: self.delaying_member(child).and_then(|it| self.members.name(it)).cloned(),
             reports,
             history: child
                 .detail()
@@ -84,7 +87,7 @@ impl Node {
                 .pool
                 .into_iter()
                 .flat_map(|pool| self.children.pools.candidates(pool))
-                .filter(|(other, _)| *other != boot)
+                .filter(|(other, _)| *other != boot && !child.is_rejected_by(*other))
                 .map(|(_, candidate)| candidate)
                 .collect();
             match owner(ChildKey::new(id.as_str()), &others) {

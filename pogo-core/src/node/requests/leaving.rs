@@ -33,6 +33,8 @@ pub(in crate::node) struct Departure {
     first_running: Option<ChildId>,
     /// The children whose state was lost since this member began to leave.
     pub(super) state_lost: BTreeSet<ChildId>,
+    /// The children that were busy when this member had to stop them (R30).
+    pub(in crate::node) interrupted: BTreeSet<ChildId>,
 }
 
 /// A child's outcome in a drain. A later outcome replaces an earlier one.

@@ -168,6 +168,11 @@ impl<'a> Inspect<'a> {
         self.0.departure.state_lost.iter().cloned().collect()
     }
 
+    /// Returns the busy children that this member stopped in order to leave, sorted by id.
+    pub fn interrupted(&self) -> Vec<ChildId> {
+        self.0.departure.interrupted.iter().cloned().collect()
+    }
+
     /// Returns a child's spec if the child should be running.
     pub fn wanted(&self, id: &ChildId) -> Option<Arc<ChildSpec>> {
         self.0.children.get(id)?.wanted().map(|(spec, _)| Arc::clone(spec))

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::local::{AfterExport, Phase, StopCause};
+use super::{
+    busy::Activity,
+    local::{AfterExport, Phase, StopCause},
+};
 use crate::{
     id::{ChildId, RunId},
     membership::{Expect, Put},
@@ -31,12 +34,10 @@ impl Node {
         if local.run != Some(run) {
             return;
         }
-        local.run = None;
+        (local.run, local.activity) = (None, Activity::Idle);
+        local.end_probation_if_stable(self.now.mono);
         // An unsent checkpoint could otherwise be written after those of the next run.
         self.outbox.cancel_checkpoints(id);
-        let Some(local) = self.children.edit(id).and_then(Child::local_mut) else {
-            return;
-        };
         let restart = local.spec.restart;
         let spec = std::sync::Arc::clone(&local.spec);
         let asked = match &local.phase {
@@ -74,16 +75,30 @@ impl Node {
         }
         let reason = end.reason.clone();
         self.emit_event(Event::RunExited { id: id.clone(), run, reason, completed });
-        if !completed {
-            self.check_state_at_exit(id, asked.as_ref(), &end);
+        if completed {
+            self.complete(id);
+        } else {
+            self.after_exit(id, asked, end);
         }
+        self.rejoin_when_clear();
+    }
+
+    /// Restarts or hands over a child whose run ended without completing it.
+    fn after_exit(&mut self, id: &ChildId, asked: Option<StopCause>, end: RunEnd) {
+        // A start-first successor returns the state that it received and could not decode (R31).
+        let local = self.children.get(id).and_then(Child::local);
+        let returns_state = asked.is_none()
+            && end.state.is_some()
+            && local.is_some_and(|it| it.is_on_probation && it.state.is_undecodable());
+        if returns_state && self.reject_after_failure(id, &end.reason) {
+            return self.pass_on(id, end.state);
+        }
+        self.check_state_at_exit(id, asked.as_ref(), &end);
         match asked {
-            _ if completed => self.complete(id),
             Some(cause) => self.after_stop(id, &cause, end),
             None if self.is_leaving() => self.pass_on(id, end.state),
             None => self.after_failure(id, &end.reason),
         }
-        self.rejoin_when_clear();
     }
 
     /// Completes a transient child that exited normally, or hands it over if this member is now
@@ -162,6 +177,7 @@ impl Node {
             let until = self.retry_at(id);
             self.set_phase(id, Phase::Backoff { until }, "failed");
         }
+        self.reject_after_failure(id, reason);
     }
 
     /// Decides what happens to a stopped child and its state, based on why it was stopped.

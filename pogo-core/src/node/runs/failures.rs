@@ -91,6 +91,13 @@ impl Failures {
         self.is_excessive(policy)
     }
 
+    /// Marks the failures as specific to this member, so that the next holder does not inherit them.
+    pub(super) fn attribute_to_member(&mut self) {
+        if let Some(counted) = &mut self.0 {
+            counted.is_refused = true;
+        }
+    }
+
     /// Sets the reason for a quarantine that no local failure caused.
     pub(super) fn blame(&mut self, policy: &RestartPolicy, why: String) {
         self.counted(policy).last = why;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::failures::Failures;
+use super::{busy::Activity, failures::Failures};
 use crate::{
     id::{BootId, FencingToken, MemberName, RunId, StateSequence},
     node::{
@@ -26,6 +26,9 @@ pub(in crate::node) struct Local {
     /// The current run, if any.
     pub(in crate::node) run: Option<RunId>,
     pub(in crate::node) attempt: u32,
+    pub(in crate::node) activity: Activity,
+    /// Whether the child moved here and has not yet run stably (R31).
+    pub(super) is_on_probation: bool,
     /// Optional report fields, allocated on first use.
     extras: Option<Box<ReportExtras>>,
     /// The application state that its next attempt inherits.
@@ -252,6 +255,8 @@ impl Local {
             phase: Phase::Preparing(Needs::default()),
             run: None,
             attempt: 0,
+            activity: Activity::Idle,
+            is_on_probation: false,
             extras: None,
             state: InstanceState::default(),
             beside: None,
@@ -318,6 +323,7 @@ impl Local {
         } else {
             failure.clone()
         };
+        let delays_move = self.activity == Activity::DelaysMove;
         Report {
             version: self.version,
             phase,
@@ -325,8 +331,8 @@ impl Local {
             failures: self.failures.published_count(),
             token,
             endpoint: endpoint.clone(),
-            more: (finding.is_some() || failure.is_some())
-                .then(|| Box::new(More { finding: finding.clone(), failure })),
+            more: (finding.is_some() || failure.is_some() || delays_move)
+                .then(|| Box::new(More { finding: finding.clone(), failure, delays_move })),
         }
     }
 

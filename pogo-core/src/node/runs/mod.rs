@@ -1,6 +1,8 @@
 //! The life cycle of local instances, from preparation to removal.
 
+mod busy;
 mod exits;
+mod failed_moves;
 mod failures;
 
 mod local;
@@ -8,4 +10,8 @@ mod status;
 
 mod starts;
 
-pub(in crate::node) use self::local::{AfterExport, FailureHistory, Local, Phase, StopCause};
+pub(in crate::node) use self::{
+    busy::Activity,
+    failed_moves::{Check, OwnRejections},
+    local::{AfterExport, FailureHistory, Local, Phase, StopCause},
+};

@@ -5,7 +5,10 @@
 
 use std::sync::Arc;
 
-use super::local::{Local, Needs, Phase};
+use super::{
+    failed_moves::Check,
+    local::{Local, Needs, Phase},
+};
 use crate::{
     id::{BootId, ChildId, StateSequence},
     membership::{Expect, Health, Put},
@@ -30,6 +33,7 @@ impl Node {
         let released = last_release(child, version, self.boot);
         let mut local = Local::new(version, Arc::clone(spec), self.now.mono);
         local.returns = self.validity.returns();
+        local.is_on_probation = child.needs_probation(released);
         let mut waits = former.and_then(|former| former.apply_to(&mut local, self.now.mono));
         let mut excessive = false;
         if let Some(report) = released.filter(|_| !is_mutated("release forgets failures")) {
@@ -73,6 +77,9 @@ impl Node {
             );
             child.change_rare(|it| it.not_before = None);
             child.forget_claim_denial();
+            if !child.is_rejected_by(self.boot) {
+                child.detail_mut().check = Check::Needed;
+            }
             child.detail_mut().local = Some(Box::new(local));
         }
         self.children.index_local(id);
@@ -152,15 +159,16 @@ impl Node {
         self.outbox.put(put, Purpose::Spent(id.clone()));
     }
 
-    /// Adopts the winning version after two members concurrently wrote the same spec, so that the
-    /// child does not run again (R3).
+    /// Adopts a new version without running the child again. Either two members concurrently wrote
+    /// the same spec (R3), or only labels changed (R30).
     pub(in crate::node) fn adopt_desired_version(&mut self, id: &ChildId, former: Stamp) {
         let Some(child) = self.children.edit(id) else { return };
-        let Some((_, version)) = child.wanted() else { return };
+        let Some((spec, version)) = child.wanted() else { return };
+        let spec = Arc::clone(spec);
         let is_it =
             |local: &&mut Local| local.version == former.version && !local.is_reserving_start();
         let Some(local) = child.local_mut().filter(is_it) else { return };
-        local.version = version;
+        (local.version, local.spec) = (version, spec);
         self.publisher.report_changed(id);
         if former.stage > Stage::Live
             && let Some(record) = self.staged_record(id, former.stage)

@@ -175,6 +175,7 @@ impl Node {
         }
         let local = self.children.local_ids();
         self.publisher.republish(&local, self.moves.wanted());
+        self.rejections.keys().for_each(|id| self.publisher.rejection_changed(id));
         self.begin_settling();
         self.try_settle();
         self.losses.reset_agreement();

@@ -45,6 +45,10 @@ impl Publisher {
         self.dirty.insert(OwnedKey::Want(id.clone()));
     }
 
+    pub(in crate::node) fn rejection_changed(&mut self, id: &ChildId) {
+        self.dirty.insert(OwnedKey::Rejection(id.clone()));
+    }
+
     pub(in crate::node) fn view_changed(&mut self) {
         self.dirty.insert(OwnedKey::View);
     }
@@ -135,6 +139,9 @@ impl Node {
                 }
                 let to = local.moving_to().and_then(|to| self.members.name(to)).cloned();
                 local.to_report(child.detail().claim.token(), to).pack().ok()
+            }
+            OwnedKey::Rejection(id) => {
+                to_packed(&self.children.get(id)?.rejection_by(self.boot)?).ok()
             }
             OwnedKey::View => to_packed(&self.members.view(self.session.cordons)).ok(),
             OwnedKey::Want(id) => self

@@ -151,7 +151,8 @@ fn crash_is_not_attributed_to_a_child_without_a_claim() {
         solo.join("b");
         let version = solo.node.inspect().record(&id("x")).unwrap().0.version;
         let mut told = Report::unpack(&report(version, ReportPhase::Starting)).unwrap();
-        let more = |why: &str| wire::More { finding: None, failure: Some(why.to_owned()) };
+        let more =
+            |why: &str| wire::More { failure: Some(why.to_owned()), ..wire::More::default() };
         told.more = waits_for.map(more).map(Box::new);
         solo.owned("b", &OwnedKey::Report(id("x")), Some(told.pack().unwrap()));
         solo.down("b", DownReason::Failed);

@@ -35,7 +35,7 @@ fn completion_never_beats_a_newer_spec() {
     let mut solo = TestNode::new();
     solo.start(spec("x").restart(Restart::Transient)).unwrap();
     solo.ready("x");
-    let changed = spec("x").restart(Restart::Transient).label("v", "2");
+    let changed = with_other_args(spec("x")).restart(Restart::Transient);
     let mode = StartMode::StartOrReplace;
     solo.request(Request::Start { specs: vec![changed], mode, all_or_nothing: false });
     assert_eq!(solo.stopped.last().unwrap().2, StopReason::Replaced);

@@ -2,10 +2,12 @@
 
 mod allow_lists;
 mod backpressure;
+mod busy;
 mod checkpoints;
 mod claims;
 mod eviction;
 mod exits_during_leave;
+mod failed_moves;
 mod failing;
 mod fencing;
 mod incomplete_drains;
@@ -65,6 +67,10 @@ struct TestNode {
     /// How often the node read the lease and probe results.
     contact_reads: usize,
     started: Vec<StartChild>,
+    /// The number of busy guards granted.
+    grants: usize,
+    /// The unanswered checks.
+    checks: Vec<Arc<ChildSpec>>,
     stopped: Vec<(ChildId, RunId, StopReason)>,
     /// The shutdown mode of the last stop.
     shutdown: Option<Shutdown>,
@@ -106,6 +112,10 @@ fn id(text: &str) -> ChildId {
 
 fn spec(child: &str) -> ChildSpec {
     ChildSpec::of_kind(id(child), Kind::new("k").unwrap(), Args::from_value(&json!(child)))
+}
+
+fn with_other_args(spec: ChildSpec) -> ChildSpec {
+    ChildSpec { args: Args::from_value(&json!("other")), ..spec }
 }
 
 fn report(version: Version, phase: ReportPhase) -> bytes::Bytes {
@@ -150,6 +160,8 @@ impl TestNode {
             contact: Contact::default(),
             contact_reads: 0,
             started: Vec::new(),
+            grants: 0,
+            checks: Vec::new(),
             stopped: Vec::new(),
             shutdown: None,
             kept: Vec::new(),
@@ -216,6 +228,8 @@ impl TestNode {
                 Output::Kept { number, refusal, .. } => self.kept.push((number, refusal)),
                 Output::Reply(request, reply) => self.replies.push((request, reply)),
                 Output::Event(event) => self.events.push(event),
+                Output::BusyGranted { .. } => self.grants += 1,
+                Output::CheckChild(spec) => self.checks.push(spec),
                 Output::Stopped => self.stops += 1,
                 Output::ReadContact => {
                     self.contact_reads += 1;
@@ -393,6 +407,16 @@ impl TestNode {
     /// Delivers a report from member `name` about an instance of `version`.
     fn report_of(&mut self, name: &str, child: &str, version: Version, phase: ReportPhase) {
         self.owned(name, &OwnedKey::Report(id(child)), Some(report(version, phase)));
+    }
+
+    /// Delivers the spec of a child that already runs on `b`.
+    fn learn_of_remote(&mut self, spec: ChildSpec) {
+        let (mut donor, child) = (Self::new(), spec.id.clone());
+        donor.start(spec).unwrap();
+        let version = donor.node.inspect().record(&child).unwrap().0.version;
+        self.report_of("b", child.as_str(), version, ReportPhase::Running);
+        self.store.extend(donor.store.clone());
+        self.event(membership::Event::Shared(donor.store.into_iter().collect()));
     }
 
     fn want(&mut self, name: &str, child: &str) {

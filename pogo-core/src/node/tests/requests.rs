@@ -19,7 +19,7 @@ fn same_spec_again_writes_nothing() {
 fn another_spec_is_a_conflict_unless_it_is_to_replace() {
     let mut solo = TestNode::new();
     solo.running("x");
-    let other = spec("x").label("v", "2");
+    let other = with_other_args(spec("x"));
     assert!(matches!(solo.start(other.clone()), Err(StartChildError::Conflict { .. })));
     let mode = StartMode::Replace;
     solo.request(Request::Start { specs: vec![other], mode, all_or_nothing: false });

@@ -3,7 +3,7 @@
 use super::{requests::without_cas, *};
 
 fn write(solo: &mut TestNode, mode: StartMode, version: &str) {
-    let specs = vec![spec("x").label("v", version)];
+    let specs = vec![ChildSpec { id: id("x"), ..spec(version) }.label("v", version)];
     solo.request(Request::Start { specs, mode, all_or_nothing: false });
 }
 

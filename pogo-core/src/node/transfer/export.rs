@@ -201,7 +201,7 @@ impl Node {
             None
         } else {
             match (state.usage(), &end.reason) {
-                (Some(StateUsage::Stateless), _) => None,
+                (Some(StateUsage::Stateless | StateUsage::Undecodable), _) => None,
                 (_, ExitReason::Failed(_) | ExitReason::Panicked(_)) => {
                     Some(end.reason.to_string())
                 }

@@ -216,6 +216,11 @@ impl InstanceState {
         self.progress().usage
     }
 
+    /// Returns whether the latest run failed after it could not decode its state.
+    pub(in crate::node) fn is_undecodable(&self) -> bool {
+        self.usage() == Some(StateUsage::Undecodable)
+    }
+
     pub(super) fn merges(&self) -> bool {
         self.progress().merges
     }

@@ -94,6 +94,8 @@ pub(super) enum OwnedKey {
     Metadata,
     /// `r/<id>`: the status of an instance.
     Report(ChildId),
+    /// `u/<id>`: the reason why the member is unable to run a child (R31).
+    Rejection(ChildId),
     /// `v`: the member's membership view.
     View,
     /// `w/<id>`: a handover request (R7).
@@ -106,6 +108,7 @@ impl OwnedKey {
             None if key.as_str() == "m" => Ok(Self::Metadata),
             None if key.as_str() == "v" => Ok(Self::View),
             Some(("r", id)) => Ok(Self::Report(id.parse()?)),
+            Some(("u", id)) => Ok(Self::Rejection(id.parse()?)),
             Some(("w", id)) => Ok(Self::Want(id.parse()?)),
             _ => Err(RecordError::Key),
         }
@@ -121,6 +124,7 @@ impl OwnedKey {
         match self {
             Self::Metadata => Key::new("m"),
             Self::Report(id) => Key::joined("r/", id.as_str()),
+            Self::Rejection(id) => Key::joined("u/", id.as_str()),
             Self::View => Key::new("v"),
             Self::Want(id) => Key::joined("w/", id.as_str()),
         }
@@ -209,24 +213,34 @@ pub(super) struct More {
     /// The last failure of a completed or released child, or the reason why a starting child cannot
     /// get its claim.
     pub(super) failure: Option<String>,
+    /// Whether a move waits for this busy instance (R30). Encoded as an optional trailing byte, which
+    /// 0.1.0 ignores.
+    #[serde(skip)]
+    pub(super) delays_move: bool,
 }
 
 impl Report {
     pub(super) fn pack(&self) -> Result<Bytes, RecordError> {
         let report = to_packed(self)?;
         let Some(more) = &self.more else { return Ok(report) };
-        postcard::to_extend(more, Vec::from(report))
-            .map(Bytes::from)
-            .map_err(|e| RecordError::Bytes(e.to_string()))
+        let mut bytes = postcard::to_extend(more, Vec::from(report))
+            .map_err(|e| RecordError::Bytes(e.to_string()))?;
+        bytes.extend(more.delays_move.then_some(1));
+        Ok(bytes.into())
     }
 
     pub(super) fn unpack(bytes: &[u8]) -> Result<Self, RecordError> {
         let (mut report, rest) = take_packed::<Self>(bytes)?;
         if !rest.is_empty() {
-            let more = postcard::from_bytes(rest).map_err(|e| RecordError::Bytes(e.to_string()))?;
-            report.more = Some(more);
+            let (more, rest) = postcard::take_from_bytes::<More>(rest)
+                .map_err(|e| RecordError::Bytes(e.to_string()))?;
+            report.more = Some(Box::new(More { delays_move: rest.first() == Some(&1), ..more }));
         }
         Ok(report)
+    }
+
+    pub(super) fn delays_move(&self) -> bool {
+        self.more.as_ref().is_some_and(|more| more.delays_move)
     }
 
     /// Returns the failure message. See [`More::failure`].
@@ -277,6 +291,7 @@ pub(super) struct ViewRecord {
     pub(super) members: Vec<BootId>,
     pub(super) digest: u64,
     /// Number of cordon and uncordon operations applied. Odd while the member is cordoned.
+    /// Withdrawing a rejection counts as one of each (R31).
     ///
     /// The member publishes this itself, so that peers see its last start before they stop placing
     /// children on it. A counter distinguishes views from before and after a reverted cordon (R6).
@@ -379,7 +394,8 @@ mod tests {
             endpoint: Option<String>,
         }
         let finding = Finding::new(&serde_json::json!({"up": true})).unwrap();
-        let more = More { finding: Some(finding), failure: Some("x".to_owned()) };
+        let more =
+            More { finding: Some(finding), failure: Some("x".to_owned()), ..More::default() };
         let version = Version::of(7, BootId::from_random(1), Some(b"x"));
         let report = Report {
             version,
@@ -430,7 +446,7 @@ mod tests {
     #[test]
     fn deepest_finding_is_read_and_a_deeper_one_refused() {
         let finding = Some(Finding::new(&nested(limits::FINDING_DEPTH)).unwrap());
-        let more = More { finding, failure: None };
+        let more = More { finding, ..More::default() };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
         let refusal = FindingError::TooDeep { depth: 101, max: limits::FINDING_DEPTH };
         assert_eq!(Finding::new(&nested(101)), Err(refusal));
@@ -441,7 +457,7 @@ mod tests {
         const RESERVED: &str = "$serde_json::private::RawValue";
         let finding = Finding::new(&std::collections::BTreeMap::from([(RESERVED, "{")]));
         assert!(matches!(finding, Err(FindingError::NotJson { .. })), "{finding:?}");
-        let more = More { finding: Some(Finding::new(RESERVED).unwrap()), failure: None };
+        let more = More { finding: Some(Finding::new(RESERVED).unwrap()), ..More::default() };
         assert_eq!(from_packed(&to_packed(&more).unwrap()), Ok(more));
     }
 

@@ -388,3 +388,36 @@ async fn children_are_aborted_when_their_driver_goes_away() {
     };
     assert_eq!(end.reason, ExitReason::Aborted);
 }
+
+#[tokio::test]
+async fn grant_of_a_cancelled_request_does_not_yield_a_guard() {
+    let mut fixture = Fixture::new(|_, cx| async move {
+        assert!(futures_util::FutureExt::now_or_never(cx.busy()).is_none());
+        assert_eq!(cx.busy().await.unwrap_err(), StopReason::Terminated);
+        Ok(())
+    });
+    fixture.start();
+    assert!(matches!(fixture.next_input().await, Input::ChildBusy { number: 1, .. }));
+    assert!(matches!(fixture.next_input().await, Input::ChildIdle { .. }));
+    assert!(matches!(fixture.next_input().await, Input::ChildBusy { number: 2, .. }));
+    fixture.runs.grant_busy(RUN, 1);
+    tokio::task::yield_now().await;
+    fixture.stop(Shutdown::Unbounded);
+    assert_eq!(fixture.end().await.reason, ExitReason::Normal);
+}
+
+#[tokio::test]
+async fn run_is_busy_until_its_last_guard_is_dropped() {
+    let mut fixture = Fixture::new(|_, cx| async move {
+        let first = cx.busy().await.unwrap();
+        let _second = cx.busy().await.unwrap();
+        drop(first);
+        Ok(cx.tell(&"still busy")?)
+    });
+    fixture.start();
+    assert!(matches!(fixture.next_input().await, Input::ChildBusy { .. }));
+    assert!(matches!(fixture.next_input().await, Input::ChildReady { .. }));
+    fixture.runs.grant_busy(RUN, 1);
+    assert!(matches!(fixture.next_input().await, Input::ChildFound { .. }));
+    assert!(matches!(fixture.next_input().await, Input::ChildIdle { .. }));
+}

@@ -5,6 +5,7 @@
 
 mod faults;
 pub(crate) mod infrastructure_faults;
+mod moves;
 mod options;
 mod races;
 mod store;
@@ -67,6 +68,7 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
         cluster.add_infrastructure_faults(from);
     }
     cluster.add_races(from);
+    cluster.add_move_obstacles(from);
     let mut plan = cluster.builder.plan;
     store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);

@@ -1,0 +1,146 @@
+//! Checks before a move, and rejections (R31).
+
+use super::*;
+
+/// Returns a node that owns a child which runs on `b`, and has begun to check it.
+fn checking() -> (TestNode, String) {
+    let mut solo = TestNode::with(&Config { check_moves: true, ..Config::default() });
+    let child = TestNode::child_of("a");
+    solo.join("b");
+    solo.upgrade("b");
+    solo.learn_of_remote(spec(&child));
+    assert!(!solo.wants(&child));
+    (solo, child)
+}
+
+/// Returns a node that has just taken over a healthy child from `b`.
+fn moved_here() -> (TestNode, String) {
+    let (mut solo, child) = checking();
+    answer_check(&mut solo, Ok(()));
+    solo.report("b", &child, ReportPhase::Released { to: boot("a"), lineage: None });
+    solo.owned("b", &OwnedKey::Report(id(&child)), None);
+    (solo, child)
+}
+
+fn answer_check(solo: &mut TestNode, result: Result<(), &str>) {
+    let spec = solo.checks.remove(0);
+    solo.input(Input::ChildChecked { spec, result: result.map_err(str::to_owned) });
+}
+
+fn rejects(solo: &TestNode, child: &str) -> bool {
+    matches!(solo.published.get(&OwnedKey::Rejection(id(child)).to_key()), Some(Some(_)))
+}
+
+fn fail(solo: &mut TestNode, child: &str, times: usize) {
+    for _ in 0..times {
+        solo.exit(child, ExitReason::Failed("no".to_owned()));
+        solo.advance(Duration::from_secs(2));
+    }
+}
+
+#[test]
+fn failed_check_prevents_the_move_until_it_passes_and_views_agree() {
+    let (mut solo, child) = checking();
+    for _ in 0..2 {
+        answer_check(&mut solo, Err("no directory"));
+        assert!(rejects(&solo, &child) && !solo.wants(&child));
+        solo.advance(Duration::from_secs(30));
+    }
+    let explanation = solo.node.inspect().explain(&id(&child)).unwrap();
+    assert_eq!(explanation.rejected, [(member_id("a").name, "no directory".to_owned())]);
+    assert_eq!(explanation.order, [member_id("b").name]);
+    answer_check(&mut solo, Ok(()));
+    assert!(!rejects(&solo, &child) && !solo.wants(&child));
+    solo.agree("b");
+    assert!(solo.wants(&child));
+}
+
+#[test]
+fn check_of_replaced_arguments_is_ignored() {
+    let (mut solo, child) = checking();
+    let specs = vec![ChildSpec { id: id(&child), ..spec("other") }];
+    solo.request(Request::Start { specs, mode: StartMode::Replace, all_or_nothing: false });
+    answer_check(&mut solo, Ok(()));
+    assert!(!solo.wants(&child));
+    answer_check(&mut solo, Ok(()));
+    assert!(solo.wants(&child));
+}
+
+#[test]
+fn rejection_ends_with_the_child() {
+    let (mut solo, child) = checking();
+    answer_check(&mut solo, Err("no"));
+    solo.terminate(&child);
+    assert!(!rejects(&solo, &child));
+}
+
+#[test]
+fn last_eligible_member_keeps_trying() {
+    let (mut solo, child) = checking();
+    answer_check(&mut solo, Err("no"));
+    solo.down("b", DownReason::Failed);
+    solo.exit(&child, ExitReason::Unstartable("no".to_owned()));
+    solo.advance(Duration::from_secs(1));
+    assert_eq!((rejects(&solo, &child), solo.started.len()), (false, 2));
+}
+
+#[test]
+fn move_is_undone_after_three_failures_and_retried_only_on_request() {
+    let (mut solo, child) = moved_here();
+    fail(&mut solo, &child, 3);
+    assert_eq!((rejects(&solo, &child), solo.started.len()), (true, 3));
+    solo.want("b", &child);
+    let release = solo.published[&OwnedKey::Report(id(&child)).to_key()].as_ref().unwrap();
+    let release = Report::unpack(release).unwrap();
+    assert_eq!((release.released_to(), release.failures), (Some(boot("b")), 0));
+    solo.report("b", &child, ReportPhase::Running);
+    solo.advance(Duration::from_secs(3_600));
+    assert!(rejects(&solo, &child) && solo.checks.is_empty());
+    solo.request(Request::Restart(id(&child)));
+    assert!(!rejects(&solo, &child));
+}
+
+#[test]
+fn start_timeout_undoes_the_move_at_once() {
+    let (mut solo, child) = moved_here();
+    solo.advance(Config::default().start_timeout);
+    solo.exit(&child, ExitReason::Aborted);
+    assert!(rejects(&solo, &child));
+}
+
+#[test]
+fn failures_after_a_stable_run_do_not_undo_the_move() {
+    let (mut solo, child) = moved_here();
+    solo.ready(&child);
+    solo.advance(Duration::from_secs(10));
+    fail(&mut solo, &child, 4);
+    assert!(!rejects(&solo, &child));
+}
+
+#[test]
+fn child_is_not_left_to_a_member_that_ignores_rejections() {
+    let (mut solo, child) = (TestNode::new(), TestNode::child_of("a"));
+    solo.join("b");
+    solo.start(spec(&child)).unwrap();
+    for is_upgraded in [false, true] {
+        solo.exit(&child, ExitReason::Unstartable("no".to_owned()));
+        assert_eq!(rejects(&solo, &child), is_upgraded);
+        solo.upgrade("b");
+        solo.advance(Duration::from_secs(1));
+    }
+}
+
+#[test]
+fn rejection_that_a_snapshot_lacks_is_forgotten() {
+    let (mut solo, child) = (TestNode::new(), TestNode::child_of("b"));
+    let owner = |solo: &TestNode| solo.node.inspect().owner(&id(&child)).unwrap().boot;
+    solo.join("b");
+    solo.owned("b", &OwnedKey::Rejection(id(&child)), Some(to_packed(&"no").unwrap()));
+    solo.running(&child);
+    assert_eq!(owner(&solo), boot("a"));
+    solo.event(membership::Event::Reset { rolled_back: false });
+    solo.join("b");
+    solo.event(membership::Event::Shared(solo.store.clone().into_iter().collect()));
+    solo.event(membership::Event::Synced);
+    assert_eq!(owner(&solo), boot("b"));
+}
