@@ -64,6 +64,20 @@ fn idle_needs_no_children() {
     assert!((1.0..1e6).contains(&figure(&trials[0], "bytes_per_s_per_node")), "{trials:?}");
 }
 
+#[test]
+fn rolling_restart_loses_no_state_and_fails_no_call() {
+    let size = ["--nodes", by_tier("3", "10"), "--children", by_tier("30", "1000")];
+    let trial = &trials(&[&size[..], &["--scenario", "rolling", "--trials", "1"]].concat())[0];
+    assert_eq!((&trial["state_lost"], &trial["calls_failed"]), (&0.into(), &0.into()), "{trial}");
+    assert!(figure(trial, "moves_per_child") >= 1.0 && figure(trial, "calls") > 30.0, "{trial}");
+}
+
+#[test]
+fn load_bound_gives_a_new_agent_exactly_its_share() {
+    let trial = &trials(&["--scenario=join", "--children=6", "--trials=1", "--max-load=1"])[0];
+    assert_eq!((&trial["moved"], &trial["moved_minimum"]), (&2.into(), &2.into()), "{trial}");
+}
+
 // The next three tests are shorter versions of the benchmarks in docs/benchmarks.md.
 
 #[test]

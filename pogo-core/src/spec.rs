@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::id::{ChildId, IdError, Kind, check_text};
 use crate::id_string::Text;
+pub use crate::placement::rules::PlacementRules;
 
 /// Size limits. Input that exceeds a limit is rejected without effect, and the error states both
 /// the size and the limit.
@@ -121,6 +122,12 @@ pub enum SpecError {
         /// The maximum allowed.
         max: Duration,
     },
+    /// The placement rules contradict each other or those of the child's group.
+    #[error("conflicting placement rules: {reason}")]
+    Placement {
+        /// A description of the conflict.
+        reason: String,
+    },
 }
 
 /// Determines whether a child is restarted after it exits.
@@ -194,16 +201,6 @@ impl fmt::Display for Exclusivity {
             Self::Strict => f.write_str("strict"),
         }
     }
-}
-
-/// Constraints on which members may run a child.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-#[non_exhaustive]
-pub struct PlacementRules {
-    /// Labels that a member must have.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub require: Labels,
 }
 
 /// A child's arguments, as canonical JSON: sorted keys, no white space.
@@ -525,7 +522,7 @@ impl ChildSpec {
             return Err(SpecError::ArgsTooDeep { depth, max: limits::ARGS_DEPTH });
         }
         check_labels("labels", &self.labels)?;
-        check_labels("required labels", &self.placement.require)?;
+        self.placement.validate()?;
         if self.shutdown == Shutdown::Grace(Duration::ZERO) {
             return Err(SpecError::ZeroGrace);
         }

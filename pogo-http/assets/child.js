@@ -106,10 +106,11 @@ export class ChildPage {
     id("child-spec").textContent = printableLines(JSON.stringify(child.spec, null, 2));
   }
 
-  why({ owner, order, excluded, rejected = [], busy_on: busyOn, reports, history }) {
+  why({ owner, placement = [], order, excluded, rejected = [], busy_on: busyOn, reports, history }) {
     const list = (title, lines, tag = "ul") => (lines.length === 0 ? [] : [make("h4", "", title), make(tag, "", ...lines.map((line) => make("li", "", line)))]);
     id("child-why").replaceChildren(
       make("p", "", owner ? `Assigned to ${owner}.` : "No member is eligible to run this child."),
+      ...list("Load bound and placement rules", placement),
       ...list("Eligible members, in order of preference", order, "ol"),
       ...list("Ineligible members", excluded.map(([member, why]) => `${member} ${exclusion(why)}`)),
       ...list("Members that cannot run the child", rejected.map(([member, why]) => `${member}: ${why}`)),

@@ -54,9 +54,12 @@ pub(super) fn read(spec: &RawValue) -> Result<(ChildSpec, bool), ApiError> {
 /// Decodes a spec that is already in canonical form. This fast path builds no `Value` tree.
 fn parse_canonical(spec: &RawValue) -> Option<ChildSpec> {
     let spec: ChildSpec = serde_json::from_str(spec.get()).ok()?;
-    let labels = spec.labels.iter().chain(&spec.placement.require);
+    let rules = &spec.placement;
+    let labels = spec.labels.iter().chain(&rules.require).chain(rules.prefer());
+    let names = [rules.spread(), rules.spread_by(), rules.colocate()];
     let is_normalized = |name: &str| text::name(name).is_ok_and(|normalized| normalized == name);
-    let are_normalized = labels.flat_map(<[_; 2]>::from).all(|name| is_normalized(name));
+    let are_normalized = labels.flat_map(<[_; 2]>::from).all(|name| is_normalized(name))
+        && names.into_iter().flatten().all(is_normalized);
     (are_normalized && is_normalized(spec.id.as_str()) && is_normalized(spec.kind.as_str()))
         .then_some(spec)
 }

@@ -45,6 +45,7 @@ use crate::{
     interrupts::Hangups,
     kinds::{
         command::Command,
+        counter::Counter,
         idle::Idle,
         service_monitor::{Board, ServiceMonitor},
     },
@@ -341,6 +342,9 @@ fn builder(
         .children(settings.children.clone())
         .kind(Recorded::new(monitor, spans.clone()))
         .kind(Recorded::new(Idle, spans.clone()));
+    if args.counters {
+        builder = builder.kind(Recorded::new(Counter, spans.clone()));
+    }
     if let Some(programs) = programs {
         builder = builder.kind(Recorded::new(programs, spans));
     }
@@ -352,6 +356,12 @@ fn builder(
     }
     for (label, value) in &settings.labels {
         builder = builder.label(label, value);
+    }
+    if let Some(bound) = settings.placement.max_load {
+        builder = builder.max_load(bound.factor());
+    }
+    if let Some(delay) = settings.placement.rebalance_delay {
+        builder = builder.rebalance_delay(delay);
     }
     settings.restarts(builder)
 }

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
+use pogo::placement::MaxLoad;
 
 use crate::text::{address, backend, duration, label, option_name, parsed};
 
@@ -70,6 +71,9 @@ pub struct AgentArgs {
     /// This member's share of children relative to others; 0 runs none [default: 1]
     #[arg(long, value_name = "N", value_parser = parsed::<u16>)]
     pub weight: Option<u16>,
+    /// Limit every member to this multiple of its share of children, e.g. 1.25 [default: no limit]
+    #[arg(long, value_name = "FACTOR", value_parser = parsed::<MaxLoad>)]
+    pub max_load: Option<MaxLoad>,
     /// Namespace for children; scopes in the same cluster are independent
     #[arg(long, value_name = "SCOPE", default_value = "pogo", value_parser = option_name)]
     pub scope: String,
@@ -88,4 +92,7 @@ pub struct AgentArgs {
     /// Append the start and end time of each run to this file
     #[arg(long, value_name = "FILE", hide = true)]
     pub spans: Option<PathBuf>,
+    /// Offer the `counter` kind, which the rolling benchmark uses
+    #[arg(long, hide = true)]
+    pub counters: bool,
 }

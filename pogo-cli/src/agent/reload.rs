@@ -48,6 +48,7 @@ impl Reload {
             weight,
             programs,
             restarts,
+            placement,
             children: _,
         } = settings;
         let known = &self.settings;
@@ -59,6 +60,7 @@ impl Reload {
             ("labels", labels != known.labels),
             ("weight", weight != known.weight),
             ("restart", restarts != known.restarts),
+            ("placement", placement != known.placement),
             // Peers place children using the allow-list that this member advertised at startup.
             ("allowed programs", programs != known.programs),
         ]

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use pogo::ChildSpec;
+use pogo::{ChildSpec, placement::MaxLoad};
 use serde::{Deserialize, Deserializer, de::Error as _};
 use toml::Spanned;
 
@@ -31,8 +31,19 @@ pub(super) struct Settings {
     pub(super) weight: u16,
     pub(super) programs: AllowedPrograms,
     pub(super) restarts: Restarts,
+    pub(super) placement: Placement,
     /// The initial children from the `[children]` table.
     pub(super) children: Vec<ChildSpec>,
+}
+
+/// The `[placement]` table.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Placement {
+    #[serde(deserialize_with = "max_load")]
+    pub(super) max_load: Option<MaxLoad>,
+    #[serde(deserialize_with = "delay")]
+    pub(super) rebalance_delay: Option<Duration>,
 }
 
 /// Restart backoff and quarantine timing for failing children.
@@ -50,6 +61,7 @@ struct File {
     agent: AgentTable,
     command: CommandTable,
     restart: Restarts,
+    placement: Placement,
     children: ChildrenTable,
 }
 
@@ -132,6 +144,17 @@ impl Default for Restarts {
     }
 }
 
+/// Deserializes a load bound from a number, with or without quotes.
+fn max_load<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<MaxLoad>, D::Error> {
+    let value = serde_json::Value::deserialize(deserializer)?;
+    text::parsed(&value.to_string()).map(Some).map_err(D::Error::custom)
+}
+
+/// Deserializes a duration that may be zero.
+fn delay<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+    text::duration(&String::deserialize(deserializer)?).map(Some).map_err(D::Error::custom)
+}
+
 /// Deserializes a non-zero duration.
 fn period<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let period = text::duration(&String::deserialize(deserializer)?).map_err(D::Error::custom)?;
@@ -192,6 +215,10 @@ impl Settings {
             weight: args.weight.or(file.agent.weight).unwrap_or(1),
             programs,
             restarts: file.restart,
+            placement: Placement {
+                max_load: args.max_load.or(file.placement.max_load),
+                ..file.placement
+            },
             children: file.children.path.as_deref().map_or_else(|| Ok(Vec::new()), children)?,
         })
     }

@@ -2,6 +2,7 @@
 
 mod options;
 mod report;
+mod rolling;
 mod traffic;
 mod trial;
 
@@ -10,7 +11,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use pogo::{AllBackends, BackendError, Backends, IdError, SpecError};
+use pogo::{AllBackends, BackendError, Backends, IdError, SpecError, placement::MaxLoad};
 use pogo_core::membership::MembershipError;
 
 pub use self::options::{BenchArgs, Scenario};
@@ -90,6 +91,12 @@ pub enum BenchError {
         /// The number of running children that the agent lists.
         running: usize,
     },
+    /// The load bound did not fill an agent in time.
+    #[error("an agent still runs fewer than {least} children after 60 s")]
+    NotBalanced {
+        /// The lower limit of each agent's load.
+        least: usize,
+    },
     /// No agent is running.
     #[error("no agent is running")]
     NoMember,
@@ -156,6 +163,7 @@ pub async fn run(args: BenchArgs) -> Result<Verdict, BenchError> {
             backend: plan.template.scheme().to_owned(),
             nodes: args.nodes,
             children: args.children,
+            max_load: args.max_load.map(MaxLoad::factor),
             trial: number,
             results,
         })?;
@@ -188,5 +196,15 @@ fn plan(args: &BenchArgs) -> Result<Plan, BenchError> {
     let run_id = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let (nodes, children, looks) = (args.nodes, args.children, args.looks);
     let program = args.program.clone().map_or_else(std::env::current_exe, Ok)?;
-    Ok(Plan { program, scenario, template, nodes, children, looks, meter, run_id })
+    Ok(Plan {
+        program,
+        scenario,
+        template,
+        nodes,
+        children,
+        looks,
+        max_load: args.max_load,
+        meter,
+        run_id,
+    })
 }

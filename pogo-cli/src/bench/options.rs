@@ -3,8 +3,9 @@
 use std::{fmt, path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum, value_parser};
+use pogo::placement::MaxLoad;
 
-use crate::text::{backend, duration};
+use crate::text::{backend, duration, parsed};
 
 /// Benchmarks a cluster of agent processes on this machine
 ///
@@ -26,12 +27,17 @@ use crate::text::{backend, duration};
 /// - heal: pauses one agent until its children fail over, then resumes it. `healed` is the time
 ///   until each child has one instance again. `duplicates` counts the extra instances that remain,
 ///   and any overlaps that the pause did not cause.
+/// - rolling: restarts every agent in turn, gracefully, while calling its children. These are
+///   stateful counters. Reports `state_lost`, `calls_failed` and `moves_per_child`. With --max-load,
+///   a trial waits 30 s more, until the last agent is filled. With etcd or Redis, add
+///   `calls=127.0.0.1:0` to the URL.
 ///
 /// With etcd or Redis, each trial appends a number to the cluster name and leaves its data behind,
 /// so use a disposable store. With `--backend 'gossip://127.0.0.1:0?data=DIR'`, each agent of each
 /// trial leaves a subdirectory in DIR.
 ///
-/// Exit codes: 1 if a child was lost or ran twice, 2 for a usage error.
+/// Exit codes: 1 if a child or its state was lost, a child ran twice or a call failed; 2 for a
+/// usage error.
 #[derive(Debug, Clone, Args)]
 #[command(verbatim_doc_comment)]
 pub struct BenchArgs {
@@ -48,6 +54,9 @@ pub struct BenchArgs {
     /// Number of children; may be 0 for the `idle` scenario
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = value_parser!(u32).range(0..=1_000_000))]
     pub children: u32,
+    /// Load bound of the agents, e.g. 1.25 [default: no bound]
+    #[arg(long, value_name = "FACTOR", value_parser = parsed::<MaxLoad>)]
+    pub max_load: Option<MaxLoad>,
     /// Number of trials
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
     pub trials: u32,
@@ -77,6 +86,8 @@ pub enum Scenario {
     Acknowledged,
     /// Pause an agent until it is declared failed, then resume it
     Heal,
+    /// Restart every agent in turn while calling stateful children
+    Rolling,
 }
 
 impl Scenario {
@@ -84,7 +95,7 @@ impl Scenario {
     pub(super) const fn min_nodes(self) -> u16 {
         match self {
             Self::Start | Self::Idle => 1,
-            Self::Failover | Self::Join | Self::Acknowledged | Self::Heal => 2,
+            Self::Failover | Self::Join | Self::Acknowledged | Self::Heal | Self::Rolling => 2,
         }
     }
 }
@@ -98,6 +109,7 @@ impl fmt::Display for Scenario {
             Self::Idle => "idle",
             Self::Acknowledged => "acknowledged",
             Self::Heal => "heal",
+            Self::Rolling => "rolling",
         })
     }
 }

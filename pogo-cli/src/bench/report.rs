@@ -14,6 +14,8 @@ pub(super) struct Row {
     pub(super) backend: String,
     pub(super) nodes: u16,
     pub(super) children: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) max_load: Option<f64>,
     pub(super) trial: u32,
     #[serde(flatten)]
     pub(super) results: Measurements,
@@ -46,6 +48,18 @@ pub(super) struct Measurements {
     /// Number of children that placement assigns to the new agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) moved_minimum: Option<usize>,
+    /// Mean number of moves per child in a rolling restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) moves_per_child: Option<f64>,
+    /// Number of times that a child continued without its latest state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) state_lost: Option<usize>,
+    /// Number of calls made since the rolling restart began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) calls: Option<usize>,
+    /// Number of those calls that got no reply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) calls_failed: Option<usize>,
     /// Number of children not running at the end of the trial.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lost: Option<usize>,
@@ -75,9 +89,10 @@ pub(super) struct Measurements {
 }
 
 impl Measurements {
-    /// Returns `true` if no child was lost or ran twice.
+    /// Returns `true` if no child or state was lost, no child ran twice and no call failed.
     pub(super) fn is_clean(&self) -> bool {
-        self.lost.unwrap_or(0) == 0 && self.duplicates.unwrap_or(0) == 0
+        [self.lost, self.state_lost, self.calls_failed].iter().all(|it| it.unwrap_or(0) == 0)
+            && self.duplicates.unwrap_or(0) == 0
     }
 
     /// Returns the measured values with their names, in column order.
@@ -93,6 +108,10 @@ impl Measurements {
             ("healed_ms", self.healed_ms),
             ("moved", self.moved.map(count)),
             ("moved_minimum", self.moved_minimum.map(count)),
+            ("moves_per_child", self.moves_per_child),
+            ("state_lost", self.state_lost.map(count)),
+            ("calls", self.calls.map(count)),
+            ("calls_failed", self.calls_failed.map(count)),
             ("lost", self.lost.map(count)),
             ("duplicates", doubled.map(count)),
             ("list_ms", self.list_ms),
@@ -211,7 +230,8 @@ mod tests {
             ..Measurements::default()
         };
         let (scenario, backend) = ("start".to_owned(), "gossip".to_owned());
-        let trial = Row { scenario, backend, nodes: 3, children: 10, trial: 1, results };
+        let trial =
+            Row { scenario, backend, nodes: 3, children: 10, max_load: None, trial: 1, results };
         assert_eq!(
             serde_json::to_value(&trial).unwrap(),
             json!({

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::try_join_all;
 use pogo::{
     Args, ChildId, ChildSpec, Kind, MemberName, SpecError,
-    placement::{Candidate, ChildKey, owner},
+    placement::{Candidate, ChildKey, MaxLoad, owner},
 };
 use tokio::time::{sleep, timeout};
 
@@ -34,6 +34,7 @@ pub(super) struct Plan {
     pub(super) nodes: u16,
     pub(super) children: u32,
     pub(super) looks: Duration,
+    pub(super) max_load: Option<MaxLoad>,
     /// The source of traffic counters for the `idle` scenario.
     pub(super) meter: Option<Meter>,
     /// A timestamp that makes cluster names unique across benchmark runs.
@@ -42,18 +43,19 @@ pub(super) struct Plan {
 
 /// One trial's cluster.
 #[derive(Debug)]
-struct Trial {
-    names: Vec<String>,
-    fleet: Fleet,
-    ledger: Ledger,
+pub(super) struct Trial {
+    pub(super) names: Vec<String>,
+    pub(super) fleet: Fleet,
+    pub(super) ledger: Ledger,
     specs: Vec<ChildSpec>,
-    children: BTreeSet<String>,
+    max_load: Option<MaxLoad>,
+    pub(super) children: BTreeSet<String>,
 }
 
 /// A child that is not running after this timeout counts as lost.
 const LOST_AFTER: Duration = Duration::from_secs(60);
 /// A cluster in which no run begins for this long has settled.
-const QUIET: Duration = Duration::from_secs(1);
+pub(super) const QUIET: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// In larger clusters, one agent is polled until it lists all children before the rest are polled.
 const MAX_POLLED_AT_ONCE: usize = 5;
@@ -65,11 +67,14 @@ impl Plan {
     pub(super) async fn run(&self, number: u32) -> Result<Measurements, BenchError> {
         let ledger = Ledger::default();
         let template = self.template.apart(&format!("{}-{number}", self.run_id));
-        let fleet = Fleet::of(self.program.clone(), template, ledger.clone())?;
-        let specs = specs(self.children)?;
+        let mut fleet = Fleet::of(self.program.clone(), template, ledger.clone())?;
+        let is_stateful = self.scenario == Scenario::Rolling;
+        fleet.flags.extend(is_stateful.then(|| "--counters".to_owned()));
+        fleet.flags.extend(self.max_load.map(|bound| format!("--max-load={bound}")));
+        let specs = specs(if is_stateful { "counter" } else { "idle" }, self.children)?;
         let children = specs.iter().map(|spec| spec.id.to_string()).collect();
         let names = (1..=self.nodes).map(|n| format!("pogo-{n}")).collect();
-        let mut trial = Trial { names, fleet, ledger, specs, children };
+        let mut trial = Trial { names, fleet, ledger, specs, max_load: self.max_load, children };
         let results = match self.scenario {
             Scenario::Start => trial.start().await,
             Scenario::Failover => trial.fail_over(number).await,
@@ -80,6 +85,7 @@ impl Plan {
             },
             Scenario::Acknowledged => trial.acknowledged(number).await,
             Scenario::Heal => trial.heal(number).await,
+            Scenario::Rolling => trial.rolling().await,
         }?;
         trial.fleet.read_spans()?;
         let results = Measurements {
@@ -156,7 +162,13 @@ impl Trial {
         self.start_cluster(self.names.len() - 1).await?;
         self.settle().await;
         let newcomer = self.names.last().cloned().unwrap_or_default();
-        let expected = placed_on(&newcomer, &self.names, &self.children)?;
+        let expected = match self.load_limits() {
+            Some((least, most)) => {
+                let excess = self.names.iter().map(|it| self.children_of(it).saturating_sub(most));
+                least.max(excess.sum())
+            }
+            None => placed_on(&newcomer, &self.names, &self.children)?,
+        };
         let begun = self.ledger.now();
         let written = self.fleet.spans_written()?;
         self.fleet.hold_spans(true);
@@ -226,7 +238,10 @@ impl Trial {
 
     /// Starts `agents` agents and all children. Returns when the request was sent and when every
     /// agent listed all children as running.
-    async fn start_cluster(&mut self, agents: usize) -> Result<(Duration, Duration), BenchError> {
+    pub(super) async fn start_cluster(
+        &mut self,
+        agents: usize,
+    ) -> Result<(Duration, Duration), BenchError> {
         let names: Vec<_> = self.names.iter().take(agents).cloned().collect();
         self.fleet.start_all(&names).await?;
         let members = self.fleet.members();
@@ -295,7 +310,7 @@ impl Trial {
     }
 
     /// Waits until no run has started or ended for [`QUIET`].
-    async fn settle(&self) {
+    pub(super) async fn settle(&self) {
         while let Some(rest) =
             (self.ledger.totals().changed_at + QUIET).checked_sub(self.ledger.now())
         {
@@ -303,8 +318,15 @@ impl Trial {
         }
     }
 
-    fn children_of(&self, agent: &str) -> usize {
+    pub(super) fn children_of(&self, agent: &str) -> usize {
         self.ledger.by_member().get(agent).map_or(0, BTreeSet::len)
+    }
+
+    /// Returns the lower and upper limit of each agent's load, if there is a bound.
+    pub(super) fn load_limits(&self) -> Option<(usize, usize)> {
+        let (bound, children, agents) =
+            (self.max_load?, self.children.len(), self.names.len() as u64);
+        Some((bound.lower_limit(children, 1, agents), bound.upper_limit(children, 1, agents)))
     }
 
     /// Picks the agent to kill or freeze in trial `number`, round-robin.
@@ -325,7 +347,9 @@ impl Trial {
 }
 
 /// Polls until `holds` returns `true`. Returns `false` after [`LOST_AFTER`].
-async fn in_time(holds: impl Fn() -> Result<bool, BenchError>) -> Result<bool, BenchError> {
+pub(super) async fn in_time(
+    holds: impl Fn() -> Result<bool, BenchError>,
+) -> Result<bool, BenchError> {
     let deadline = Instant::now() + LOST_AFTER;
     while !holds()? {
         if Instant::now() > deadline {
@@ -346,10 +370,10 @@ async fn list_ms(member: &Member) -> Result<f64, BenchError> {
     Ok(ms(Duration::try_from_secs_f64(middle / 1e3).unwrap_or_default()))
 }
 
-fn specs(children: u32) -> Result<Vec<ChildSpec>, SpecError> {
-    let kind = Kind::new("idle")?;
+fn specs(name: &str, children: u32) -> Result<Vec<ChildSpec>, SpecError> {
+    let kind = Kind::new(name)?;
     let args = Args::new(&())?;
-    let id = |n| ChildId::new(format!("idle/{n}"));
+    let id = |n| ChildId::new(format!("{name}/{n}"));
     let spec = |n| Ok(ChildSpec::of_kind(id(n)?, kind.clone(), args.clone()));
     (1..=children).map(spec).collect()
 }
@@ -381,7 +405,8 @@ mod tests {
     #[test]
     fn new_member_gets_a_fair_share() {
         let names = ["pogo-1", "pogo-2", "pogo-3"].map(str::to_owned);
-        let children = specs(1000).unwrap().iter().map(|spec| spec.id.to_string()).collect();
+        let children =
+            specs("idle", 1000).unwrap().iter().map(|spec| spec.id.to_string()).collect();
         let due = |name| placed_on(name, &names, &children).unwrap();
         assert_eq!(due("pogo-1") + due("pogo-2") + due("pogo-3"), 1000);
         assert!((250..420).contains(&due("pogo-3")), "{}", due("pogo-3"));

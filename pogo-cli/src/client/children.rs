@@ -224,6 +224,7 @@ fn spec(id: &str, kind: &str, args: &SpecArgs) -> Result<ChildSpec, ClientError>
     for (label, value) in &args.require {
         spec = spec.require(label, value);
     }
+    spec = args.placement.apply(spec);
     if args.strict {
         spec.exclusivity = Some(Exclusivity::Strict);
     } else if let Some(size) = args.quorum {
@@ -363,6 +364,7 @@ fn to_text(explanation: &Explanation) -> String {
             text.extend(["  ", &printable(line), "\n"]);
         }
     };
+    section("load bound and placement rules", explanation.placement.clone());
     let order = explanation.order.iter().enumerate();
     let order = order.map(|(at, member)| format!("{}. {member}", at + 1)).collect();
     section("eligible members, in order of preference", order);

@@ -30,7 +30,8 @@ use serde::Serialize;
 
 pub(crate) use self::connection::Connection;
 pub use self::options::{
-    ApplyArgs, ChildFilter, ClientCommand, ReplaceArgs, SpecArgs, StartArgs, Target, When,
+    ApplyArgs, ChildFilter, ClientCommand, PlacementArgs, ReplaceArgs, SpecArgs, StartArgs, Target,
+    When,
 };
 use crate::text::{NameError, printable_json, printable_lines};
 

@@ -3,9 +3,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand, ValueEnum, builder::PossibleValuesParser};
-use pogo::{Restart, Status};
+use pogo::{ChildSpec, Restart, Status};
 
-use crate::text::{duration, label, target};
+use crate::text::{duration, label, option_name, target};
 
 /// Commands that use an agent's HTTP API.
 #[derive(Debug, Subcommand)]
@@ -291,6 +291,9 @@ pub struct SpecArgs {
     /// Run only on members with this label; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     pub require: Vec<(String, String)>,
+    /// Groups and preferences
+    #[command(flatten)]
+    pub placement: PlacementArgs,
     /// Never run two instances at once, using a lock with a fencing token (needs etcd or Redis)
     #[arg(long, conflicts_with = "quorum")]
     pub strict: bool,
@@ -320,6 +323,39 @@ pub struct ReplaceArgs {
     /// Add or update a label that the child's member must have; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     pub require: Vec<(String, String)>,
+    /// Groups and preferences
+    #[command(flatten)]
+    pub placement: PlacementArgs,
+}
+
+/// The soft placement rules of a child.
+#[derive(Debug, Clone, Args)]
+pub struct PlacementArgs {
+    /// Run on a member with this label if possible; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
+    pub prefer: Vec<(String, String)>,
+    /// Keep the children of this group on different members
+    #[arg(long, value_name = "GROUP", value_parser = option_name, conflicts_with = "colocate")]
+    pub spread: Option<String>,
+    /// With --spread, use members with different values of this label, e.g. zone
+    #[arg(long, value_name = "LABEL", value_parser = option_name, requires = "spread", conflicts_with = "colocate")]
+    pub spread_by: Option<String>,
+    /// Keep the children of this group on the same member
+    #[arg(long, value_name = "GROUP", value_parser = option_name)]
+    pub colocate: Option<String>,
+}
+
+impl PlacementArgs {
+    /// Adds the given rules to `spec`.
+    pub(super) fn apply(&self, spec: ChildSpec) -> ChildSpec {
+        let spec = self.prefer.iter().fold(spec, |spec, (label, value)| spec.prefer(label, value));
+        match (&self.spread, &self.spread_by, &self.colocate) {
+            (Some(group), Some(label), _) => spec.spread_by(group, label),
+            (Some(group), None, _) => spec.spread(group),
+            (None, _, Some(group)) => spec.colocate(group),
+            (None, _, None) => spec,
+        }
+    }
 }
 
 /// The restart policy, as a command-line value.

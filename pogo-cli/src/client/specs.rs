@@ -66,6 +66,7 @@ pub(super) async fn changed(
     }
     spec.labels.extend(change.labels.iter().cloned());
     spec.placement.require.extend(change.require.iter().cloned());
+    spec = change.placement.apply(spec);
     spec.validate()?;
     Ok(spec)
 }

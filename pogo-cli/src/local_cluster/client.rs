@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use hyper::Method;
 use pogo::{ChildSpec, MemberView};
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::client::{ClientError, Connection};
 
@@ -82,6 +82,18 @@ impl Client {
     /// Returns [`ClientError`] if the request fails.
     pub async fn metrics(&self) -> Result<String, ClientError> {
         self.connection().text("/metrics").await
+    }
+
+    /// Calls a child with the request `null`. Only slashes in `id` are escaped.
+    pub(crate) async fn call<T: DeserializeOwned>(self, id: &str) -> Result<T, ClientError> {
+        #[derive(Deserialize)]
+        struct Response<T> {
+            reply: T,
+        }
+        let path = format!("/v1/children/{}/call", id.replace('/', "%2F"));
+        let response: Response<T> =
+            self.connection().request(Method::POST, &path, Some("null".into())).await?;
+        Ok(response.reply)
     }
 
     fn connection(self) -> Connection {

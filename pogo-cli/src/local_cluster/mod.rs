@@ -40,7 +40,7 @@ pub use self::{
     resource_usage::Usage,
     run_log_reader::SpansError,
 };
-use crate::{client::ClientError, run_tracker::Ledger};
+use crate::{client::ClientError, clock::monotonic, run_tracker::Ledger};
 
 /// An error from managing local agent processes.
 #[derive(Debug, thiserror::Error)]
@@ -80,6 +80,8 @@ pub enum FleetError {
 pub struct Fleet {
     program: PathBuf,
     template: Template,
+    /// Additional command-line arguments for every agent.
+    pub(crate) flags: Vec<String>,
     ledger: Ledger,
     reader: Arc<Mutex<SpanReader>>,
     watch: JoinHandle<()>,
@@ -104,6 +106,7 @@ pub struct Member {
 /// Interval for reading the span files. It does not affect the recorded times.
 const READ_INTERVAL: Duration = Duration::from_millis(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Fleet {
@@ -125,6 +128,7 @@ impl Fleet {
         Ok(Self {
             program,
             template,
+            flags: Vec::new(),
             ledger,
             reader,
             watch,
@@ -174,9 +178,9 @@ impl Fleet {
             self.next_process += 1;
             let file = |what: &str| self.dir.path().join(format!("{number}.{what}"));
             let (spans, log) = (file("spans"), file("log"));
-            let program = self.program.as_path();
+            let (program, flags) = (self.program.as_path(), self.flags.as_slice());
             started.push(async move {
-                Process::start(Launch { program, name, url: &url, http, spans, log })
+                Process::start(Launch { program, name, url: &url, flags, http, spans, log })
                     .await
                     .map(|process| (number, process))
             });
@@ -231,6 +235,15 @@ impl Fleet {
         Ok(Some(killed))
     }
 
+    /// Shuts down an agent gracefully, starts it again and waits until all agents see it.
+    pub(crate) async fn restart(&mut self, name: &str) -> Result<(), FleetError> {
+        if let Some((number, process)) = self.processes.remove(name) {
+            process.stop(CONVERGE_TIMEOUT).await;
+            self.reader().end_process(number, monotonic())?;
+        }
+        self.start(name).await.map(drop)
+    }
+
     /// Pauses an agent with SIGSTOP, or resumes it with SIGCONT.
     ///
     /// # Errors
@@ -255,7 +268,7 @@ impl Fleet {
     /// Shuts down all agents gracefully, and kills those that do not exit in time.
     pub async fn stop(&mut self) {
         let processes = std::mem::take(&mut self.processes).into_values();
-        join_all(processes.map(|(_, process)| process.stop())).await;
+        join_all(processes.map(|(_, process)| process.stop(STOP_TIMEOUT))).await;
     }
 
     /// Returns the running agents, ordered by name.

@@ -24,6 +24,8 @@ pub(super) struct Launch<'a> {
     pub(super) program: &'a Path,
     pub(super) name: &'a str,
     pub(super) url: &'a str,
+    /// Additional command-line arguments.
+    pub(super) flags: &'a [String],
     pub(super) http: SocketAddr,
     pub(super) spans: PathBuf,
     pub(super) log: PathBuf,
@@ -58,7 +60,6 @@ struct Ready {
 }
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of log lines to include in an error.
 const TAIL: usize = 20;
 
@@ -130,9 +131,9 @@ impl Process {
     }
 
     /// Requests a graceful shutdown, and kills the process if it does not exit in time.
-    pub(super) async fn stop(mut self) {
+    pub(super) async fn stop(mut self, within: Duration) {
         let child = self.child.take();
-        let stopped = spawn_blocking(move || child.map(end));
+        let stopped = spawn_blocking(move || child.map(|child| end(child, within)));
         // This fails only if the runtime is shutting down.
         drop(stopped.await);
     }
@@ -167,6 +168,7 @@ fn spawn(launch: &Launch<'_>) -> io::Result<Child> {
     command
         .args(["agent", "--json", "--until-stdin-closes", "--http", &launch.http.to_string()])
         .args(["--name", launch.name, "--backend", launch.url])
+        .args(launch.flags)
         .arg("--spans")
         .arg(&launch.spans)
         // The pipe closes when this process exits for any reason, which stops the agent.
@@ -204,9 +206,9 @@ fn listen(stdout: ChildStdout, ended: Arc<OnceLock<Duration>>) -> oneshot::Recei
     receiver
 }
 
-fn end(mut child: Child) {
+fn end(mut child: Child, within: Duration) {
     drop(child.stdin.take());
-    let deadline = Instant::now() + STOP_TIMEOUT;
+    let deadline = Instant::now() + within;
     while Instant::now() < deadline {
         match child.try_wait() {
             Ok(None) => thread::sleep(Duration::from_millis(5)),

@@ -78,6 +78,7 @@ fn every_key_is_documented() {
         "[agent]\nx = 1",
         "[command]\nx = 1",
         "[restart]\nx = 1",
+        "[placement]\nx = 1",
     ] {
         let (_dir, file) = written("pogo.toml", table);
         let output = pogo(&["agent", "--config", &file]).output().unwrap();

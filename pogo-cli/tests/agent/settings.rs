@@ -36,6 +36,28 @@ fn flags_beat_the_environment_and_that_beats_the_file() {
 }
 
 #[test]
+fn load_bound_and_placement_rules_are_explained() {
+    let free = ["--json", "--name=a", "--http=127.0.0.1:0", "--backend=memory://placement"];
+    for value in ["2", "2.0", "\"2\""] {
+        let (_dir, path) = file(&format!("[placement]\nmax_load = {value}\n"));
+        let agent = Agent::spawn(pogo(&["agent", "--config"]).arg(path).args(free));
+        let spec = serde_json::json!({"kind": "idle", "spread": " db ", "prefer": {"disk": "ssd"}});
+        agent.run_child("x", &spec);
+        let expected = serde_json::json!([
+            "stays on a until a rule or a drain moves it",
+            "spread \"db\": 1 of 1 children on a",
+            "max_load 2.0: a has a load of 1, and its limits are 0 to 2",
+            "prefer disk=ssd: no eligible member has this label",
+        ]);
+        assert_eq!(agent.get("/v1/children/x/explain").json()["placement"], expected);
+    }
+    let (_dir, path) = file("[placement]\nmax_load = 0.8\n");
+    let output = pogo(&["agent", "--config"]).arg(path).args(free).output().unwrap();
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(message.contains("max_load must be a number from 1 to 100"), "{message}");
+}
+
+#[test]
 fn file_is_read_however_an_editor_saved_it() {
     let text = "[agent]\nname = \" caf\u{e9} \"\nhttp = \"http://127.0.0.1:0/\"\n[membership]\n\
                 backend = \"Memory://file/\"\n";

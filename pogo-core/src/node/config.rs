@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
 use super::Only;
-use crate::{id::Kind, membership::MemberMetadata, spec::Exclusivity};
+use crate::{id::Kind, membership::MemberMetadata, placement::MaxLoad, spec::Exclusivity};
 
 /// The settings of a node.
 #[derive(Debug, Clone)]
@@ -28,6 +28,10 @@ pub struct Config {
     /// Whether a move to this member waits for [`Output::CheckChild`](super::Output::CheckChild).
     /// Enable this only if the driver responds to that output, as a supervisor does.
     pub check_moves: bool,
+    /// The bound on each member's load. The lowest bound in the cluster applies (R21).
+    pub max_load: Option<MaxLoad>,
+    /// How long after a member's departure no child moves just to fill an underloaded member (R21).
+    pub rebalance_delay: Duration,
     /// How long to wait for a crashed member to return before taking over its children (R14).
     pub failover_delay: Duration,
     /// The interval between full reconciliation passes.
@@ -55,6 +59,8 @@ impl Default for Config {
             restart: RestartPolicy::default(),
             max_moves: NonZeroU32::MIN.saturating_add(255),
             check_moves: false,
+            max_load: None,
+            rebalance_delay: Duration::from_secs(30),
             failover_delay: Duration::ZERO,
             sync_interval: Duration::from_secs(5),
             start_timeout: Duration::from_secs(30),

@@ -292,6 +292,10 @@ pub struct Explanation {
     pub child: ChildInfo,
     /// The member that placement selects, or `None` if no member is eligible.
     pub owner: Option<MemberName>,
+    /// How the load bound, the child's group and its preferences apply, in words. Empty if the
+    /// placement hash alone decides.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placement: Vec<String>,
     /// Eligible members in placement order, the owner first.
     pub order: Vec<MemberName>,
     /// Members that are not eligible, and why.

@@ -1,7 +1,6 @@
 //! Internal consistency checks (S12), which the simulator runs after every step.
 
 use super::{Node, Violation, runs::Phase, timers::Timer};
-use crate::placement::ChildKey;
 
 impl Node {
     /// Checks that the node's internal state is consistent.
@@ -57,12 +56,11 @@ impl Node {
             {
                 return violation(format!("{id}: its owner is not eligible"));
             }
-            let (pools, key) = (&self.children.pools, ChildKey::new(id.as_str()));
-            let best = child
-                .pool
-                .and_then(|it| pools.unless_rejected(it, key, pools.owner(it, key)?, child));
+            let best = self.sticky_owner(child).or_else(|| self.children.hash_owner(id, child));
             if child.pool.is_some() && best != child.owner() {
-                return violation(format!("{id}: its owner is not the highest-ranked member"));
+                return violation(format!(
+                    "{id}: its owner is not the member that placement selects"
+                ));
             }
         }
         let due = self.children.iter().filter(|(_, child)| child.detail().due.is_some()).count();

@@ -17,6 +17,7 @@
 //! |---|---|
 //! | `cluster` | Local copy of members, specs and reports |
 //! | `decision` | Reconciliation |
+//! | `balance` | Load bound, groups and preferences |
 //! | `runs` | Life cycle of local instances |
 //! | `claim` | Locks for strict children |
 //! | `transfer` | Handovers and checkpoints |
@@ -31,6 +32,7 @@ pub mod inspect;
 pub mod output;
 pub mod request;
 
+mod balance;
 mod claim;
 mod cluster;
 mod decision;
@@ -47,6 +49,15 @@ use std::{collections::VecDeque, time::Duration};
 
 #[cfg(feature = "runtime")]
 pub(crate) use self::cluster::http_text;
+use self::{
+    balance::Balancer,
+    cluster::{Children, Members},
+    decision::{Gates, LostMembers, Moves, Validity},
+    requests::{Departure, Requests},
+    runs::OwnRejections,
+    session::{Outbox, Publisher, Session},
+    timers::{Timer, Timers},
+};
 pub use self::{
     cluster::Only,
     config::{Config, RestartPolicy},
@@ -64,14 +75,6 @@ pub use self::{
         Terminated,
     },
     requests::Inspect,
-};
-use self::{
-    cluster::{Children, Members},
-    decision::{Gates, LostMembers, Moves, Validity},
-    requests::{Departure, Requests},
-    runs::OwnRejections,
-    session::{Outbox, Publisher, Session},
-    timers::{Timer, Timers},
 };
 /// Requests from the node to its backend session, and their responses.
 pub use crate::membership::{Answer, MembershipRequest};
@@ -95,6 +98,7 @@ pub struct Node {
     children: Children,
     moves: Moves,
     rejections: OwnRejections,
+    balancer: Balancer,
     publisher: Publisher,
     outbox: Outbox,
     requests: Requests,
@@ -134,6 +138,7 @@ impl Node {
             children: Children::default(),
             moves: Moves::default(),
             rejections: OwnRejections::new(),
+            balancer: Balancer::default(),
             publisher: Publisher::default(),
             outbox: Outbox::default(),
             requests: Requests::default(),
@@ -227,6 +232,7 @@ impl Node {
                 Timer::Validity => self.on_validity_due(),
                 Timer::Moves => self.on_moves_due(),
                 Timer::Recheck => self.on_recheck_due(),
+                Timer::Rebalance => self.on_rebalance_due(),
                 Timer::Leaving => self.on_departure_due(),
             }
         }

@@ -163,14 +163,15 @@ pub enum StartChildError {
         /// The child's id.
         id: ChildId,
     },
-    /// The backend does not support the spec's exclusivity mode. Nothing was changed.
+    /// The backend does not support the spec's exclusivity mode, or a member is too old for its
+    /// placement rules. Nothing was changed.
     #[error("{id:?} requires {wanted}, but {backend}")]
     Unsupported {
         /// The child's id.
         id: ChildId,
-        /// The requested mode.
+        /// The requested mode or rules.
         wanted: &'static str,
-        /// A description of the backend's limitation.
+        /// A description of the limitation.
         backend: String,
     },
     /// Another spec in the same all-or-nothing batch failed. Nothing was written for this one.

@@ -27,6 +27,8 @@ pub(super) enum Timer {
     Moves,
     /// Repeats the checks of the children that this member has rejected (R31).
     Recheck,
+    /// Checks the groups and the load bound (R21).
+    Rebalance,
     /// Times out a drain, the final state writes or the leave request.
     Leaving,
 }

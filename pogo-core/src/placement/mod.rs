@@ -21,6 +21,8 @@
 
 mod bulk;
 mod keys;
+mod max_load;
+pub(crate) mod rules;
 mod score;
 mod weight;
 
@@ -31,6 +33,7 @@ use crate::id::MemberName;
 pub use self::{
     bulk::Lanes,
     keys::Keys,
+    max_load::{MaxLoad, MaxLoadError},
     score::{ChildKey, MemberKey, RoughScore, score},
     weight::cost,
 };

@@ -20,6 +20,7 @@ use crate::{
     id::{BootId, ClusterName, Kind, MemberName, Scope, check_text},
     membership::{Guarantee, Join, Membership, NameChoice},
     node::{Config, Only, RestartPolicy, http_text, is_long_enough_a_lease},
+    placement::{MaxLoad, MaxLoadError},
     spec::{ChildSpec, Exclusivity, check_labels, limits},
 };
 
@@ -55,6 +56,7 @@ pub struct Builder<B> {
     restarts: Restarts,
     min_members: u32,
     max_moves: u32,
+    max_load: Option<f64>,
     join_timeout: Duration,
     abort_past_deadline: bool,
     backends: PhantomData<fn() -> B>,
@@ -105,6 +107,7 @@ impl<B: Backends> Builder<B> {
             children: Vec::new(),
             min_members: config.min_members.get(),
             max_moves: config.max_moves.get(),
+            max_load: None,
             config,
             restarts: Restarts::default(),
             join_timeout: Duration::from_secs(15),
@@ -254,6 +257,27 @@ impl<B: Backends> Builder<B> {
         self
     }
 
+    /// Limits every member to `factor` times its weighted share of the children, rounded up.
+    /// `factor` is from 1 to 100; 1.0 gives the most even load, and 1.25 causes fewer moves.
+    ///
+    /// With a bound, a running child moves only to restore the balance. By default there is no
+    /// bound, and the hash of a child's id determines its member.
+    ///
+    /// Set the same value on every member. If values differ, the lowest applies to all.
+    pub const fn max_load(mut self, factor: f64) -> Self {
+        self.max_load = Some(factor);
+        self
+    }
+
+    /// Sets how long after a member leaves or fails no child moves just to fill an underloaded
+    /// member. Defaults to 30 s, and applies only with [`max_load`](Self::max_load).
+    ///
+    /// If this exceeds one step of a rolling restart, most children move only once.
+    pub const fn rebalance_delay(mut self, delay: Duration) -> Self {
+        self.config.rebalance_delay = delay;
+        self
+    }
+
     /// Sets how long to wait for a crashed member to return before its children fail over. Defaults
     /// to zero.
     pub const fn failover_delay(mut self, delay: Duration) -> Self {
@@ -378,6 +402,8 @@ impl<B: Backends> Builder<B> {
         }
         self.config.min_members = positive("min_members", self.min_members)?;
         self.config.max_moves = positive("max_moves", self.max_moves)?;
+        let invalid = StartError::Setting { setting: "max_load", reason: MaxLoadError::REASON };
+        self.config.max_load = self.max_load.map(MaxLoad::new).transpose().or(Err(invalid))?;
         Ok(())
     }
 

@@ -11,11 +11,14 @@ use super::{names::name, values::duration};
 pub const BODY_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum number of specs in one request.
 pub const BODY_SPECS: usize = 100_000;
+/// The keys of `placement`, which may also be given at the top level of a spec.
+const PLACEMENT_KEYS: [&str; 6] =
+    ["require", "prefer", "spread", "spread-by", "spread_by", "colocate"];
 
 /// Parses one child spec and normalizes its names.
 ///
 /// `args` is optional. `"grace": "5s"` is shorthand for `shutdown`, and
-/// `"require": {"disk": "ssd"}` is shorthand for `placement`.
+/// `"require": {"disk": "ssd"}` is shorthand for `placement`, as are the other placement rules.
 ///
 /// # Errors
 /// Returns a message that names the invalid field.
@@ -27,7 +30,11 @@ pub fn spec(mut spec: Value) -> Result<ChildSpec, String> {
         let error = error.to_string();
         // serde does not know the shorthands, so add them to its list of expected fields.
         let is_of_spec = error.starts_with("unknown field") && error.contains("`shutdown`");
-        if is_of_spec { error + ", `grace`, `require`" } else { error }
+        if is_of_spec {
+            error + ", `grace`, `require`, `prefer`, `spread`, `spread-by`, `colocate`"
+        } else {
+            error
+        }
     })
 }
 
@@ -49,14 +56,27 @@ fn complete(fields: &mut Map<String, Value>) -> Result<(), String> {
         let grace = duration(grace).map_err(|error| format!("`shutdown`: {error}"))?;
         fields.insert("shutdown".to_owned(), json(&self::shutdown(grace))?);
     }
-    if let Some(require) = fields.remove("require") {
-        put_once(fields, "placement", "require", &serde_json::json!({ "require": require }))?;
+    let rules: Map<_, _> =
+        PLACEMENT_KEYS.iter().filter_map(|key| fields.remove_entry(*key)).collect();
+    if let Some(first) = rules.keys().next() {
+        put_once(fields, "placement", first, &rules)?;
     }
     if let Some(labels) = fields.get_mut("labels") {
         name_labels(labels)?;
     }
-    if let Some(labels) = fields.get_mut("placement").and_then(|rules| rules.get_mut("require")) {
-        name_labels(labels)?;
+    for (key, rule) in
+        fields.get_mut("placement").and_then(Value::as_object_mut).into_iter().flatten()
+    {
+        match (key.as_str(), rule) {
+            ("require" | "prefer", labels) => name_labels(labels)?,
+            (_, Value::String(text)) => {
+                *text = name(text).map_err(|error| format!("`{key}` {error}"))?
+            }
+            (key, rule) if PLACEMENT_KEYS.contains(&key) && !rule.is_null() => {
+                return Err(format!("`{key}` must be a name in quotes, not {rule}"));
+            }
+            _ => {}
+        }
     }
     Ok(())
 }
@@ -140,6 +160,7 @@ mod tests {
             (json!({"id": "a", "kind": "idle", "arg": 1}), "unknown field `arg`"),
             (json!({"id": "a", "kind": "idle", "graze": "5s"}), "`grace`"),
             (json!({"id": "a", "kind": "idle", "labels": {"rack": 7}}), "as in \"7\""),
+            (json!({"id": "a", "kind": "idle", "spread": true}), "`spread` must be a name"),
             (json!(1), "expected struct"),
         ] {
             let error = spec(value).unwrap_err();

@@ -17,6 +17,7 @@ mod l5_stays_converged;
 mod l6_requests_get_responses;
 mod l7_serves_new_requests;
 mod l8_events_match_state;
+mod l9_balanced;
 mod s01_at_most_one;
 mod s02_fencing;
 mod s03_self_fence;
@@ -225,6 +226,7 @@ impl Laws {
             Box::new(l3_agreement::Agreement),
             Box::new(l4_data_loss::DataLoss::default()),
             Box::new(l8_events_match_state::Events),
+            Box::new(l9_balanced::Balanced::new(options.clone())),
             Box::new(l5_stays_converged::Quiet::new(
                 options.spread() + Duration::from_millis(250),
                 knowledge.clone(),
@@ -337,6 +339,7 @@ fn bounded_movement(
     let quarantine = options.restarts().quarantine_retry;
     s08_bounded_movement::BoundedMovement::new(knowledge, options.noticed_within(), quarantine)
         .with_handover_timeout(options.handover_timeout)
+        .with_balancing(options.clone())
 }
 
 /// Returns how long S21 forbids takeovers after a mass eviction.

@@ -2,6 +2,9 @@
 //!
 //! A join moves children only to the new member. A leave moves children only from the leaving
 //! member. In steady state, no child moves.
+//!
+//! A load bound or a group also moves a child when other children change (R21). L9 checks the result
+//! of those moves, and L5 that they end.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,6 +18,7 @@ use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
     observation::Observation,
     observed_state::{Host, Instance, Picture},
+    plan::Options,
     trace_event::{Fact, Started},
 };
 
@@ -26,18 +30,31 @@ pub(super) struct BoundedMovement {
     release: Duration,
     /// When a member last rejected each child (R31).
     rejected: BTreeMap<ChildId, Timestamp>,
+    options: Options,
 }
 
 impl BoundedMovement {
     /// Creates the invariant. A start waits until peers have its report, which takes up to two
     /// detection windows if they do not respond (R11). A quarantine lasts for `quarantine`.
     pub(super) fn new(knowledge: Knowledge, window: Duration, quarantine: Duration) -> Self {
-        Self { knowledge, window, quarantine, release: Duration::ZERO, rejected: BTreeMap::new() }
+        Self {
+            knowledge,
+            window,
+            quarantine,
+            release: Duration::ZERO,
+            rejected: BTreeMap::new(),
+            options: Options::default(),
+        }
     }
 
     /// Sets how long a released child stays reserved for its successor.
     pub(super) fn with_handover_timeout(self, release: Duration) -> Self {
         Self { release, ..self }
+    }
+
+    /// Sets the load bound and the groups.
+    pub(super) fn with_balancing(self, options: Options) -> Self {
+        Self { options, ..self }
     }
 
     /// Returns the longest time for a move: the cordon, view, handover request and release each
@@ -89,6 +106,9 @@ impl BoundedMovement {
 
     fn is_explained(&self, started: &Started, last: &Instance, picture: &Picture) -> bool {
         if last.host == started.host || started.record.map(|(stamp, _)| stamp) != last.stamp {
+            return true;
+        }
+        if self.options.max_load.is_some() || self.options.rule_of(&started.child).is_some() {
             return true;
         }
         let Some(from) = picture.hosts.get(&last.host) else { return true };

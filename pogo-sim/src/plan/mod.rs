@@ -6,6 +6,7 @@
 
 mod child;
 mod defect;
+pub(crate) mod groups;
 mod mode;
 mod op;
 mod options;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, num::NonZeroU32, str::FromStr, time::Duration};
 
-use pogo_core::{id::MemberName, node::RestartPolicy, spec::Exclusivity};
+use pogo_core::{id::MemberName, node::RestartPolicy, placement::MaxLoad, spec::Exclusivity};
 use pogo_gossip::timing::Timing;
 
 use super::{PlanError, millis, parse_millis, parse_word};
@@ -105,6 +105,12 @@ options! {
     sync_interval: Duration = Duration::from_secs(5), "sync-interval";
     /// The maximum number of concurrent moves to one member.
     max_moves: NonZeroU32 = NonZeroU32::MIN.saturating_add(255), "max-moves";
+    /// The load bound, if any.
+    max_load: Option<MaxLoad> = None, "max-load";
+    /// How long after a member's departure underloaded members are not filled.
+    rebalance_delay: Duration = Duration::from_secs(5), "rebalance-delay";
+    /// Whether members have zones, and children have `spread`, `colocate` and `prefer` rules.
+    groups: bool = false, "groups";
     /// How long a child may keep failing before it is quarantined. With 0, the number of failures
     /// decides instead.
     patience: Duration = Duration::ZERO, "patience";
@@ -289,6 +295,15 @@ impl Setting for NonZeroU32 {
     }
     fn text(&self) -> String {
         self.to_string()
+    }
+}
+
+impl Setting for Option<MaxLoad> {
+    fn read(text: &str) -> Result<Self, PlanError> {
+        (text != "none").then(|| parse_word(text)).transpose()
+    }
+    fn text(&self) -> String {
+        self.map_or_else(|| "none".to_owned(), |bound| bound.to_string())
     }
 }
 

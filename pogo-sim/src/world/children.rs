@@ -39,7 +39,8 @@ impl World {
         // The specs and state of real children are user-defined, so the simulator cannot check
         // them.
         let is_real = up.real.is_some();
-        let exact = is_real || *start.spec == plan.spec(start.child.clone(), kind);
+        let exact =
+            is_real || *start.spec == self.options.with_rule(plan.spec(start.child.clone(), kind));
         let inherited = start.inherited.as_ref().filter(|_| !is_real).map(read_state);
         self.record(Fact::Started(Started {
             host: host.clone(),

@@ -12,7 +12,7 @@ use super::{World, events::SimEvent};
 use crate::{
     observation::Observation,
     oracle::{ChangeIndex, Outcome},
-    plan::{ChildPlan, KIND},
+    plan::{ChildPlan, KIND, Options},
     trace_event::Fact,
 };
 
@@ -81,13 +81,16 @@ impl Clients {
 }
 
 impl Action {
-    fn request(&self, host: &MemberName, kind: &Kind) -> Request {
+    fn request(&self, host: &MemberName, kind: &Kind, options: &Options) -> Request {
         match self {
             Self::Spec(spec, mode) => {
                 Request::Start { specs: vec![(**spec).clone()], mode: *mode, all_or_nothing: false }
             }
             Self::Start { children, plan, mode } => Request::Start {
-                specs: children.iter().map(|id| plan.spec(id.clone(), kind.clone())).collect(),
+                specs: children
+                    .iter()
+                    .map(|id| options.with_rule(plan.spec(id.clone(), kind.clone())))
+                    .collect(),
                 mode: *mode,
                 all_or_nothing: false,
             },
@@ -149,7 +152,7 @@ impl World {
     ) -> Option<(RequestId, Request)> {
         let boot = self.process(host)?.1.boot;
         let kind = Kind::new(KIND).ok()?;
-        let request = ask.action.request(host, &kind);
+        let request = ask.action.request(host, &kind, &self.options);
         self.clients.asked += 1;
         let id = RequestId::new(self.clients.asked);
         let (children, wanted) = match &ask.action {

@@ -96,6 +96,7 @@ impl World {
         self.laws.may_rest(self.now, &self.picture, &self.oracle)?;
         self.check_sessions()?;
         self.check_digests()?;
+        self.check_rebalanced()?;
         if let Some(missing) = self.missing.as_ref().filter(|it| it.is_unchanged(self)) {
             return Err(missing.violation.clone());
         }
@@ -109,6 +110,17 @@ impl World {
         let checked = self.laws.at_rest(self.now, &rest);
         self.missing = checked.as_ref().err().and_then(|violation| Missing::of(violation, self));
         checked
+    }
+
+    /// Checks that no node is still waiting to restore the groups or the load bound (L9).
+    fn check_rebalanced(&self) -> Result<(), Violation> {
+        let is_waiting = |name: &&MemberName| {
+            self.process(name).is_some_and(|(_, up)| up.node.inspect().is_rebalancing())
+        };
+        self.expected_hosts().find(is_waiting).map_or(Ok(()), |name| {
+            let what = format!("{name} is still rebalancing");
+            Err(Violation { law: "L9 balanced", child: None, what })
+        })
     }
 
     /// Compares the nodes' view and spec hashes, as a cheap test before the full comparison (L3).

@@ -36,7 +36,7 @@ const CHECK_EVERY: u64 = 128;
 impl World {
     /// Starts the process of a host.
     pub(super) fn boot(&mut self, name: &MemberName) {
-        let metadata = self.metadata();
+        let metadata = self.metadata(name);
         let Some(host) = self.hosts.get_mut(name).filter(|host| host.up.is_none()) else { return };
         host.starts += 1;
         let start = host.starts;
@@ -89,7 +89,7 @@ impl World {
         let joiner = Joiner { process: process.clone(), name, session, boot };
         let mut clock = self.clock(&process.host);
         clock.mono = self.now;
-        let metadata = self.metadata();
+        let metadata = self.metadata(&joiner.name);
         self.backend.join(clock, joiner, metadata);
         self.deliver_backend_outputs();
     }

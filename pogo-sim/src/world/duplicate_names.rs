@@ -76,7 +76,7 @@ impl World {
             session: Session(self.sessions),
             boot: twin.boot,
         };
-        let metadata = self.metadata();
+        let metadata = self.metadata(&joiner.name);
         self.backend.join(clock, joiner, metadata);
     }
 

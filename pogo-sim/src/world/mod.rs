@@ -56,7 +56,7 @@ use crate::{
     observation::Observation,
     observed_state::Picture,
     oracle::Oracle,
-    plan::{ChildPlan, Defect, Op, Options, Plan},
+    plan::{ChildPlan, Defect, Op, Options, Plan, groups},
     queue::Queue,
     store::Strength,
     trace_event::Fact,
@@ -378,10 +378,14 @@ impl World {
         })
     }
 
-    /// Returns the metadata that every member advertises.
-    fn metadata(&self) -> MemberMetadata {
+    /// Returns the metadata that a member advertises.
+    fn metadata(&self, name: &MemberName) -> MemberMetadata {
         let real = self.executor_factory.as_ref().map(|it| it.metadata.clone());
-        real.unwrap_or_else(host::metadata)
+        let mut metadata = real.unwrap_or_else(host::metadata);
+        if self.options.groups {
+            metadata.labels.insert(groups::ZONE.to_owned(), groups::zone_of(name).to_string());
+        }
+        metadata
     }
 
     /// Returns the simulation time without skew or drift, as the backend sees it.
@@ -417,6 +421,8 @@ fn node_config(options: &Options, metadata: MemberMetadata) -> node::Config {
     config.sync_interval = options.sync_interval;
     config.restart = options.restarts();
     config.max_moves = options.max_moves;
+    config.max_load = options.max_load;
+    config.rebalance_delay = options.rebalance_delay;
     config.exclusivity = options.mode;
     config.failover_delay = options.failover_delay;
     config.accept_best_effort_claims = options.strength == Strength::BestEffort;

@@ -2,6 +2,7 @@
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "a test looks for the facts that it names")]
 
+mod balancing;
 mod children;
 mod infrastructure;
 mod links;

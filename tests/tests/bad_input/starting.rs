@@ -119,6 +119,7 @@ async fn refuses_values(cluster: &Cluster) {
     for (builder, name) in [
         (good().min_members(0), "min_members"),
         (good().max_moves(0), "max_moves"),
+        (good().max_load(0.5), "max_load"),
         (good().start_timeout(Duration::ZERO), "start_timeout"),
         (good().sync_interval(Duration::ZERO), "sync_interval"),
     ] {

@@ -299,6 +299,21 @@ impl Children {
         self.set_owner(id, Pools::owner);
     }
 
+    /// Returns the owner that the placement hash selects.
+    pub(in crate::node) fn hash_owner(&self, id: &ChildId, child: &Child) -> Option<BootId> {
+        let (pool, key) = (child.pool?, ChildKey::new(id.as_str()));
+        self.pools.unless_rejected(pool, key, self.pools.owner(pool, key)?, child)
+    }
+
+    /// Sets the owner of a balanced child. `None` selects its hash owner (R21).
+    pub(in crate::node) fn assign(&mut self, id: &ChildId, owner: Option<BootId>) {
+        let Some(child) = self.get(id) else { return };
+        let owner = owner.or_else(|| self.hash_owner(id, child));
+        if owner != child.owner() {
+            self.set_owner(id, |_, _, _| owner);
+        }
+    }
+
     fn set_owner(
         &mut self,
         id: &ChildId,

@@ -54,7 +54,12 @@ impl Node {
         let cordons = |node: &Self| node.members.get(boot).map(Member::cordons);
         let (before, kept) = (cordons(self), self.keeps(boot));
         let had_features = self.members.get(boot).is_some_and(Member::has_known_features);
+        if self.members.get(boot).is_some_and(|member| member.view.is_none()) {
+            // A first view without a metadata record reveals an older release.
+            self.balancer.member_changed();
+        }
         let change = self.members.set_view(boot, view);
+        self.wake_quorum_orphans();
         if change == ViewChange::None {
             // The member was cordoned and uncordoned between two updates.
             if cordons(self) != before {
@@ -74,6 +79,7 @@ impl Node {
     }
 
     pub(super) fn after_member_change(&mut self, boot: BootId, change: ViewChange) {
+        self.balancer.member_changed();
         if let Some(view) = self.members.get(boot).map(|member| member.to_view(self.boot)) {
             self.emit_event(Event::Member(view));
         }
@@ -111,6 +117,7 @@ impl Node {
         }
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
+        self.delay_filling();
         self.for_each_reported_by(boot, |node, child| {
             node.on_reporter_down(child, &member.info.id, reason);
         });

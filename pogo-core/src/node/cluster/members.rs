@@ -69,7 +69,7 @@ impl Member {
     }
 
     /// Returns whether the member may own any children.
-    pub(super) fn is_candidate(&self) -> bool {
+    pub(in crate::node) fn is_candidate(&self) -> bool {
         self.info.status == MemberStatus::Active
             && !self.is_cordoned()
             && self.info.metadata.weight > 0
@@ -394,7 +394,7 @@ impl Members {
         self.active().nth(AGREEMENT_MEMBERS).is_some()
     }
 
-    fn views_agree(&self) -> bool {
+    pub(in crate::node) fn views_agree(&self) -> bool {
         if self.are_many() {
             return false;
         }

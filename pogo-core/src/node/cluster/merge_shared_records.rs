@@ -106,6 +106,7 @@ impl Node {
         let former = child.filter(|child| ended && child.is_reported());
         let former = former.and_then(|child| child.wanted().map(|(spec, _)| Arc::clone(spec)));
         self.children.set_desired(id, Some(desired), &self.members);
+        self.recheck_balance(id);
         if let Some(child) = self.children.get_mut(id) {
             child.change_rare(|it| {
                 it.terminated = former.or_else(|| it.terminated.take().filter(|_| ended));

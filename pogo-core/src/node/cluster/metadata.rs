@@ -44,6 +44,7 @@ impl Node {
             format: MetadataRecord::FORMAT,
             features: Feature::ALL.iter().map(ToString::to_string).collect(),
             http: self.config.http.clone(),
+            max_load: self.config.max_load,
             allow: allow_lists.map(|(kind, only)| only.to_record(kind)).collect(),
         }
     }

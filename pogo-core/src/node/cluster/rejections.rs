@@ -75,6 +75,7 @@ impl Node {
             rare.rejections.extend(reason.map(|reason| (by, reason)));
         });
         self.children.place(id);
+        self.recheck_balance(id);
     }
 
     /// Returns the members that reject a child, with their reasons.

@@ -197,7 +197,12 @@ impl Child {
             detail.state.holder_known();
         }
         self.has_run |= report.as_ref().is_some_and(|it| it.phase == ReportPhase::Running);
-        if let Some(to) = former.as_ref().and_then(|seen| seen.report.released_to())
+        // If an offered instance disappears, this member may have missed its release.
+        let recipient = |seen: &RemoteReport| {
+            let offered = seen.report.offer().filter(|_| report.is_none());
+            seen.report.released_to().or_else(|| offered.map(|offer| offer.to))
+        };
+        if let Some(to) = former.as_ref().and_then(recipient)
             && report.as_ref().and_then(Report::released_to) != Some(to)
             && to != by
             && self.report_by(to).is_none()

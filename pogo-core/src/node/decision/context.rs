@@ -8,8 +8,10 @@ use super::{
 };
 use crate::{
     id::BootId,
+    membership::MemberStatus,
     node::{
         Config, Node, PendingReason,
+        balance::Balancer,
         cluster::{Child, Members, RemoteReport},
         runs::{Local, Phase},
     },
@@ -29,6 +31,7 @@ pub(in crate::node) struct PlanContext<'a> {
     pub(super) orphan_gate: Option<PendingReason>,
     /// Why this member cannot take over any child, if there is a reason.
     pub(in crate::node) takeover_gate: Option<PendingReason>,
+    balancer: &'a Balancer,
     validity: &'a Validity,
     losses: &'a LostMembers,
     /// How long a membership change may take to reach every member (R6).
@@ -54,6 +57,14 @@ impl PlanContext<'_> {
     pub(super) fn can_run(&self, boot: BootId, child: &Child) -> bool {
         let Some((spec, _)) = child.wanted() else { return false };
         self.members.get(boot).is_none_or(|member| member.mismatch(spec).is_none())
+    }
+
+    /// Returns whether the recipient of a balanced child's release has begun to drain. Its status
+    /// follows its last start, so waiting for it is pointless (R21).
+    pub(super) fn has_declined(&self, to: BootId, child: &Child) -> bool {
+        self.leaving == Leaving::No
+            && self.balancer.balances(child)
+            && self.members.get(to).is_some_and(|it| it.info.status == MemberStatus::Draining)
     }
 
     /// Returns whether the lease or quorum that `spec` requires has expired (R16, R17).
@@ -181,6 +192,7 @@ impl Node {
             members: &self.members,
             orphan_gate: takeover_gate.clone().or_else(|| self.orphan_gate()),
             takeover_gate,
+            balancer: &self.balancer,
             validity: &self.validity,
             losses: &self.losses,
             view_settle: self.view_settle().unwrap_or_default(),

@@ -156,8 +156,9 @@ fn plan_other_version(child: &Child, local: &Local, context: &PlanContext<'_>) -
 /// Returns whether the desired spec has the same kind and placement constraints as the local
 /// instance.
 fn may_run_alike(child: &Child, local: &Local) -> bool {
-    let alike =
-        |spec: &ChildSpec| spec.kind == local.spec.kind && spec.placement == local.spec.placement;
+    let alike = |spec: &ChildSpec| {
+        spec.kind == local.spec.kind && spec.placement.require == local.spec.placement.require
+    };
     child.wanted().is_some_and(|(spec, _)| alike(spec))
 }
 
@@ -264,6 +265,7 @@ fn plan_released(
     } else if (until.is_some_and(|until| until <= context.now)
         && !is_mutated("release never runs out"))
         || !context.members.is_live(to)
+        || context.has_declined(to, child)
     {
         Step::Drop(DropReason::NotTakenOver)
     } else {

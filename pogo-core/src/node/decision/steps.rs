@@ -19,10 +19,12 @@ const SWEEP: usize = 10_000;
 impl Node {
     /// Reconciles changed children until no step remains.
     pub(in crate::node) fn reconcile(&mut self) {
+        self.refresh_balancing_policy();
         // Each child needs only a few steps. The budget keeps a bug from hanging the member.
         let mut budget = 1_000 + 16 * self.children.len();
         while let Some(id) = self.next_to_reconcile() {
             self.expire_prior_grace(&id);
+            self.update_balanced(&id);
             let Some(child) = self.children.get(&id) else { continue };
             let step = plan(&id, child, &self.context());
             if !self.is_noop(child, &step) {
@@ -94,7 +96,7 @@ impl Node {
             Step::DelayMove => self.delay_move(id),
             Step::WaitUntil(at) => self.wait_until(id, Some(at)),
             Step::Blocked(reason) => self.wait_for_gate(id, &reason),
-            Step::Prepare => self.prepare(id),
+            Step::Prepare => self.prepare_or_forward(id),
             Step::Launch => self.launch(id),
             Step::Retry => self.prepare_again(id),
             Step::MarkDone => self.complete(id),
@@ -165,6 +167,7 @@ impl Node {
 
     /// Removes the local instance. Reconciliation then decides whether to create a new one.
     pub(in crate::node) fn drop_local(&mut self, id: &ChildId, note: &'static str) {
+        self.raise_view_barrier(id);
         let wall = self.now.wall;
         if let Some(child) = self.children.edit(id) {
             child.detail_mut().note(wall, note);

@@ -43,10 +43,21 @@ pub(super) fn yields_to<'a>(
         let theirs =
             Rank { version: seen.report.version, claim: seen.report.token.is_some(), by: seen.by };
         let better = compare(theirs, mine, local, context) == Ordering::Greater;
+        let better = offer_order(local, seen, context).unwrap_or(better);
         let owns = child.owner() == Some(seen.by);
         let better = if is_mutated("survivor by one's own view") { owns } else { better };
         is_superseded_by(child, local, seen, better, context)
     })
+}
+
+/// Returns whether the other instance ranks higher, if the two are the ends of a start-first move
+/// that balancing began. The recipient wins whatever its placement score (R21).
+fn offer_order(local: &Local, theirs: &RemoteReport, context: &PlanContext<'_>) -> Option<bool> {
+    let gives = local.extras().offer.is_some_and(|offer| offer.to == theirs.by);
+    let receives = theirs.report.offer().is_some_and(|offer| offer.to == context.me);
+    let is_move =
+        local.spec.handover == Handover::StartFirst && theirs.report.version == local.version;
+    (is_move && gives != receives).then_some(gives)
 }
 
 fn is_superseded_by(

@@ -45,7 +45,9 @@ impl Node {
             .filter(|(boot, _)| !child.is_rejected_by(*boot))
             .map(|(_, candidate)| candidate)
             .collect();
-        let order = ranked(ChildKey::new(id.as_str()), &candidates);
+        let mut order = ranked(ChildKey::new(id.as_str()), &candidates);
+        let chosen = child.owner().and_then(|owner| self.members.name(owner));
+        order.sort_by_key(|candidate| Some(candidate.name()) != chosen);
         let excluded = self.members.iter().filter_map(|member| {
             let exclusion = member.exclusion(spec?)?;
             Some((member.info.id.name.clone(), exclusion))
@@ -62,7 +64,8 @@ impl Node {
         }
         Some(Explanation {
             child: info,
-            owner: child.owner().and_then(|owner| self.members.name(owner)).cloned(),
+            owner: chosen.cloned(),
+            placement: self.placement_reasons(id, child),
             order: order.into_iter().map(|candidate| candidate.name().clone()).collect(),
             excluded: excluded.collect(),
             rejected: self.rejecting_members(child),
@@ -81,7 +84,12 @@ impl Node {
         let boot = self.members.by_name(name)?.info.id.boot;
         let mut plan =
             LeavePlan { member: name.clone(), moves: Vec::new(), unplaceable: Vec::new() };
+        let balanced = self.preview_drain(boot);
         for id in self.children.owned_by(boot) {
+            if let Some(next) = balanced.get(&id).and_then(|next| self.members.name(*next)) {
+                plan.moves.push((id, next.clone()));
+                continue;
+            }
             let Some(child) = self.children.get(&id) else { continue };
             let others: Vec<_> = child
                 .pool

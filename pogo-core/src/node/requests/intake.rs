@@ -66,11 +66,15 @@ impl Node {
     ) {
         let ids: Vec<_> = specs.iter().map(|spec| spec.id.clone()).collect();
         let mut seen = FxHashSet::with_capacity_and_hasher(ids.len(), FxBuildHasher);
+        let conflicts = self.group_conflicts(&specs, mode);
         let checked: Vec<_> = specs
             .into_iter()
             .zip(&ids)
             .map(|(spec, id)| {
-                self.check_spec(spec, seen.insert(id)).map(Arc::new).map_err(Box::new)
+                self.check_spec(spec, seen.insert(id))
+                    .and_then(|spec| conflicts.get(id).cloned().map_or(Ok(spec), Err))
+                    .map(Arc::new)
+                    .map_err(Box::new)
             })
             .collect();
         drop(seen);

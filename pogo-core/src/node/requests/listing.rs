@@ -29,7 +29,7 @@ impl<'a> Inspect<'a> {
         Self(node)
     }
 
-    pub(super) const fn node(self) -> &'a Node {
+    pub(in crate::node) const fn node(self) -> &'a Node {
         self.0
     }
 
@@ -272,6 +272,7 @@ impl Node {
             return gate;
         }
         let Some(owner) = child.owner() else { return self.unplaceable_reason(spec) };
+        let owner = self.expected_starter(&spec.id).unwrap_or(owner);
         if owner == self.boot {
             if let Some(gate) = context.validity_gate(spec).or_else(|| context.quorum_gate(spec)) {
                 return gate;

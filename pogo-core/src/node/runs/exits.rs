@@ -202,6 +202,9 @@ impl Node {
             }
             StopCause::RestartAsked => self.export(id, end.state, AfterExport::Restart),
             StopCause::Replaced if !same_kind => self.drop_local(id, "replaced"),
+            StopCause::Replaced if self.is_replaced_in_place(child) => {
+                self.export(id, end.state, AfterExport::Restart);
+            }
             // A member may have become eligible while the child was stopping.
             StopCause::Replaced | StopCause::SupervisorStopped | StopCause::NobodyEligible => {
                 self.pass_on(id, end.state);

@@ -10,7 +10,7 @@ use crate::{
     node::{
         RestartPolicy, StopReason,
         transfer::InstanceState,
-        wire::{More, Report, ReportPhase},
+        wire::{More, Offer, Report, ReportPhase},
     },
     record::Version,
     spec::{ChildSpec, Finding, Restart},
@@ -52,6 +52,8 @@ pub(in crate::node) struct ReportExtras {
     pub(in crate::node) failure: Option<String>,
     /// The backend error that keeps a starting child from getting its claim.
     pub(in crate::node) waits_for: Option<String>,
+    /// The member to which a balanced child should move (R21).
+    pub(in crate::node) offer: Option<Offer>,
 }
 
 /// The life-cycle phase of an instance.
@@ -248,7 +250,7 @@ impl Phase {
 }
 
 impl Local {
-    pub(super) fn new(version: Version, spec: Arc<ChildSpec>, taken: Timestamp) -> Self {
+    pub(in crate::node) fn new(version: Version, spec: Arc<ChildSpec>, taken: Timestamp) -> Self {
         Self {
             version,
             spec,
@@ -267,8 +269,13 @@ impl Local {
     }
 
     pub(in crate::node) fn extras(&self) -> &ReportExtras {
-        static NONE: ReportExtras =
-            ReportExtras { endpoint: None, finding: None, failure: None, waits_for: None };
+        static NONE: ReportExtras = ReportExtras {
+            endpoint: None,
+            finding: None,
+            failure: None,
+            waits_for: None,
+            offer: None,
+        };
         self.extras.as_deref().unwrap_or(&NONE)
     }
 
@@ -315,7 +322,8 @@ impl Local {
         // The successor needs the last failure to explain an inherited quarantine.
         let is_charged =
             matches!(phase, ReportPhase::Released { .. }) && self.failures.published_count() > 0;
-        let ReportExtras { endpoint, finding, failure, waits_for } = self.extras();
+        let ReportExtras { endpoint, finding, failure, waits_for, offer } = self.extras();
+        let offer = offer.filter(|_| self.is_instance());
         let failure = if phase == ReportPhase::Starting {
             waits_for.clone()
         } else if is_charged {
@@ -331,8 +339,8 @@ impl Local {
             failures: self.failures.published_count(),
             token,
             endpoint: endpoint.clone(),
-            more: (finding.is_some() || failure.is_some() || delays_move)
-                .then(|| Box::new(More { finding: finding.clone(), failure, delays_move })),
+            more: (finding.is_some() || failure.is_some() || delays_move || offer.is_some())
+                .then(|| Box::new(More { finding: finding.clone(), failure, delays_move, offer })),
         }
     }
 

@@ -674,3 +674,24 @@ fn longer_grace_period_starts_only_after_a_quorum_has_answered_again() {
         assert_eq!(solo.started.len(), starts, "{reachable:?}");
     }
 }
+
+/// The child moved from `b` to `c`, and the records of `c` are slow to reach its hash owner (R21).
+#[test]
+fn balanced_quorum_orphan_waits_for_the_views_of_all_members() {
+    let child = TestNode::child_of_then_a("a");
+    let mut solo = solo(false);
+    for name in ["b", "c", "b"] {
+        solo.join(name);
+        solo.upgrade(name);
+    }
+    let view = solo.node.members.view(2);
+    solo.owned("b", &OwnedKey::View, Some(to_packed(&view).unwrap()));
+    solo.start(quorum(&child, 2).spread("g")).unwrap();
+    for name in ["b", "c"] {
+        assert!(solo.started.is_empty());
+        let view = solo.node.members.view(if name == "b" { 2 } else { 0 });
+        solo.owned(name, &OwnedKey::View, Some(to_packed(&view).unwrap()));
+        solo.hear_for(WINDOW * 5, &["b", "c"]);
+    }
+    assert_eq!(solo.started.len(), 1);
+}

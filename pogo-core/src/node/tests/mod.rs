@@ -2,6 +2,7 @@
 
 mod allow_lists;
 mod backpressure;
+mod balancing;
 mod busy;
 mod checkpoints;
 mod claims;

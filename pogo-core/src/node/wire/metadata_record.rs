@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::{RecordError, from_json};
-use crate::id::Kind;
+use crate::{id::Kind, placement::MaxLoad};
 
 /// The value of the owned record `m`. It is constant for the life of a process.
 ///
@@ -22,6 +22,9 @@ pub(in crate::node) struct MetadataRecord {
     pub(in crate::node) http: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(in crate::node) allow: Vec<AllowListRecord>,
+    /// The member's load bound, in thousandths (R21).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::node) max_load: Option<MaxLoad>,
 }
 
 /// The values that a member allows for one argument of a kind.

@@ -5,6 +5,7 @@
 //! Callers report and drop records that cannot be decoded.
 
 mod metadata_record;
+mod offer;
 mod spec_record;
 
 use std::collections::BTreeSet;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
+pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
 use crate::{
     id::{BootId, ChildId, FencingToken, IdError, Kind, MemberName, StateSequence},
@@ -217,16 +219,22 @@ pub(super) struct More {
     /// 0.1.0 ignores.
     #[serde(skip)]
     pub(super) delays_move: bool,
+    /// The member to which a balanced child should move (R21). Encoded after the trailing byte.
+    #[serde(skip)]
+    pub(super) offer: Option<Offer>,
 }
 
 impl Report {
     pub(super) fn pack(&self) -> Result<Bytes, RecordError> {
         let report = to_packed(self)?;
         let Some(more) = &self.more else { return Ok(report) };
-        let mut bytes = postcard::to_extend(more, Vec::from(report))
-            .map_err(|e| RecordError::Bytes(e.to_string()))?;
-        bytes.extend(more.delays_move.then_some(1));
-        Ok(bytes.into())
+        let report = Vec::from(report);
+        let bytes = if more.delays_move || more.offer.is_some() {
+            postcard::to_extend(&(more, more.delays_move, more.offer), report)
+        } else {
+            postcard::to_extend(more, report)
+        };
+        bytes.map(Bytes::from).map_err(|e| RecordError::Bytes(e.to_string()))
     }
 
     pub(super) fn unpack(bytes: &[u8]) -> Result<Self, RecordError> {
@@ -234,13 +242,18 @@ impl Report {
         if !rest.is_empty() {
             let (more, rest) = postcard::take_from_bytes::<More>(rest)
                 .map_err(|e| RecordError::Bytes(e.to_string()))?;
-            report.more = Some(Box::new(More { delays_move: rest.first() == Some(&1), ..more }));
+            let (delays_move, offer) = postcard::from_bytes(rest).unwrap_or_default();
+            report.more = Some(Box::new(More { delays_move, offer, ..more }));
         }
         Ok(report)
     }
 
     pub(super) fn delays_move(&self) -> bool {
         self.more.as_ref().is_some_and(|more| more.delays_move)
+    }
+
+    pub(super) fn offer(&self) -> Option<Offer> {
+        self.more.as_ref()?.offer
     }
 
     /// Returns the failure message. See [`More::failure`].

@@ -4,7 +4,7 @@
 //! only in id, kind and arguments. A fast path matches the rest as fixed byte strings instead of
 //! parsing it.
 
-use std::{str::FromStr, sync::Arc, time::Duration};
+use std::{borrow::Cow, str::FromStr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{RecordError, from_json, to_json};
 use crate::{
     id::Generation,
+    placement::rules::SoftRules,
     record::Version,
     spec::{ChildSpec, may_be_misread},
 };
@@ -56,7 +57,7 @@ impl Encoding {
 
 /// The value of `spec/<id>`; a tombstone has none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
+#[serde(rename_all = "kebab-case", from = "Short<ChildSpec>")]
 pub(in crate::node) struct SpecRecord {
     /// The number of changes to the spec. It is only displayed, never compared.
     pub(in crate::node) generation: Generation,
@@ -98,6 +99,9 @@ impl SpecRecord {
 
     fn write_whole(&self, encoding: Encoding) -> Result<Bytes, RecordError> {
         let Self { generation, restarts_asked, over, prior_grace, ref spec } = *self;
+        let mut spec = Cow::Borrowed(&**spec);
+        let has_soft_rules = spec.placement.soft.is_some();
+        let balancing = if has_soft_rules { spec.to_mut().placement.soft.take() } else { None };
         match encoding {
             Encoding::Short => to_json(&Short {
                 generation,
@@ -105,6 +109,7 @@ impl SpecRecord {
                 over,
                 prior_grace,
                 spec: spec.without_defaults(),
+                balancing,
             }),
             Encoding::Full => to_json(self),
         }
@@ -142,7 +147,7 @@ impl SpecRecord {
 }
 
 /// The serialized form that omits default values.
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct Short<S> {
     generation: Generation,
@@ -152,6 +157,17 @@ struct Short<S> {
     #[serde(skip_serializing_if = "Option::is_none")]
     prior_grace: Option<Duration>,
     spec: S,
+    /// Stored outside the spec, because 0.1.0 drops a spec with unknown fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    balancing: Option<Box<SoftRules>>,
+}
+
+impl From<Short<ChildSpec>> for SpecRecord {
+    fn from(value: Short<ChildSpec>) -> Self {
+        let Short { generation, restarts_asked, over, prior_grace, mut spec, balancing } = value;
+        spec.placement.soft = balancing.or(spec.placement.soft);
+        Self { generation, restarts_asked, over, prior_grace, spec: spec.into() }
+    }
 }
 
 /// Decodes a new child's record on the fast path. Returns `None` if a full parse is needed,
@@ -206,6 +222,7 @@ mod tests {
             plain.clone().shutdown(Shutdown::Immediate),
             plain.clone().handover(Handover::StartFirst),
             plain.clone().require("a", "b"),
+            plain.clone().spread_by("g", "zone"),
             plain.clone().exclusivity(Exclusivity::Strict),
             plain.label("a", "b"),
         ];
@@ -247,6 +264,14 @@ mod tests {
         let record: SpecRecord = from_json(full.as_bytes()).unwrap();
         assert_eq!(record.write(Encoding::Short).unwrap(), short);
         assert_eq!(from_json(short.as_bytes()), Ok(record));
+    }
+
+    #[test]
+    fn soft_placement_rules_are_stored_where_earlier_releases_ignore_them() {
+        let text = r#"{"generation":1,"restarts-asked":0,"spec":{"id":"a","kind":"k","args":1},"balancing":{"colocate":"g"}}"#;
+        let record = SpecRecord::read(text.as_bytes()).unwrap();
+        assert_eq!(record.spec.placement.colocate(), Some("g"));
+        assert_eq!(record.write(Encoding::Short).unwrap(), text);
     }
 
     #[test]

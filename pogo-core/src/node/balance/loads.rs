@@ -1,0 +1,223 @@
+//! The location of every balanced child, and the resulting counts per member and group.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use rustc_hash::FxHashMap;
+
+use crate::{
+    id::{BootId, ChildId},
+    spec::PlacementRules,
+};
+
+/// The identity of a group of children.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum GroupKey {
+    Colocate(String),
+    Spread { name: String, label: Option<String> },
+}
+
+impl GroupKey {
+    pub(super) fn of(rules: &PlacementRules) -> Option<Self> {
+        let Some(name) = rules.spread() else {
+            return rules.colocate().map(|name| Self::Colocate(name.to_owned()));
+        };
+        Some(Self::Spread { name: name.to_owned(), label: rules.spread_by().map(str::to_owned) })
+    }
+}
+
+/// How a child is attached to its location.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Attachment {
+    /// The member holds the child, or the holder has offered it to the member.
+    Held,
+    /// The child is released to the member.
+    Released,
+    /// No member has the child. The location is the expected choice of its hash owner.
+    Orphan,
+}
+
+/// One balanced child.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Entry {
+    /// The member towards whose load the child counts.
+    pub(super) location: Option<BootId>,
+    pub(super) attachment: Attachment,
+    pub(super) group: Option<Arc<GroupKey>>,
+    /// Whether rebalancing must leave the child where it is.
+    pub(super) is_pinned: bool,
+    /// Whether this member has forwarded the child since it last had a holder.
+    pub(super) was_forwarded: bool,
+}
+
+/// A number of children per member.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Counts(BTreeMap<BootId, usize>);
+
+impl Counts {
+    pub(super) fn on(&self, member: BootId) -> usize {
+        self.0.get(&member).copied().unwrap_or(0)
+    }
+
+    /// Iterates over the members with at least one child.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (BootId, usize)> {
+        self.0.iter().map(|(member, count)| (*member, *count))
+    }
+
+    fn transfer(&mut self, from: Option<BootId>, to: Option<BootId>) {
+        if let Some(to) = to {
+            *self.0.entry(to).or_default() += 1;
+        }
+        let Some(from) = from else { return };
+        match self.on(from) {
+            0 | 1 => self.0.remove(&from),
+            count => self.0.insert(from, count - 1),
+        };
+    }
+}
+
+/// The children of one group.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Group {
+    pub(super) children: BTreeSet<ChildId>,
+    pub(super) counts: Counts,
+}
+
+/// An index of the balanced children.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Loads {
+    entries: FxHashMap<ChildId, Entry>,
+    counts: Counts,
+    groups: BTreeMap<Arc<GroupKey>, Group>,
+    /// The groups that the next rebalancing pass must check.
+    changed_groups: BTreeSet<Arc<GroupKey>>,
+    /// The number of children that are released or orphaned, which is usually zero.
+    unheld: usize,
+}
+
+impl Loads {
+    pub(super) fn get(&self, id: &ChildId) -> Option<&Entry> {
+        self.entries.get(id)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// Iterates in unspecified order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&ChildId, &Entry)> {
+        self.entries.iter()
+    }
+
+    pub(super) const fn counts(&self) -> &Counts {
+        &self.counts
+    }
+
+    pub(super) fn location(&self, id: &ChildId) -> Option<BootId> {
+        self.get(id)?.location
+    }
+
+    pub(super) fn group(&self, key: &GroupKey) -> Option<&Group> {
+        self.groups.get(key)
+    }
+
+    pub(super) fn group_of(&self, id: &ChildId) -> Option<(&GroupKey, &Group)> {
+        let key = self.get(id)?.group.as_deref()?;
+        Some((key, self.group(key)?))
+    }
+
+    /// Iterates over the spread groups with this name, each with its label.
+    pub(super) fn spread_groups<'a>(
+        &'a self,
+        wanted: &'a str,
+    ) -> impl Iterator<Item = (Option<&'a str>, &'a Group)> {
+        let first = GroupKey::Spread { name: wanted.to_owned(), label: None };
+        self.groups.range::<GroupKey, _>(first..).map_while(move |(key, group)| match &**key {
+            GroupKey::Spread { name, label } if name == wanted => Some((label.as_deref(), group)),
+            GroupKey::Spread { .. } | GroupKey::Colocate(_) => None,
+        })
+    }
+
+    /// Returns the shared copy of a group's key.
+    pub(super) fn intern(&self, key: GroupKey) -> Arc<GroupKey> {
+        let known = self.groups.get_key_value(&key).map(|(known, _)| Arc::clone(known));
+        known.unwrap_or_else(|| Arc::new(key))
+    }
+
+    /// Returns the released and orphaned children, in unspecified order.
+    pub(super) fn unheld(&self) -> Vec<ChildId> {
+        let unheld = self.iter().filter(|(_, entry)| entry.attachment != Attachment::Held);
+        unheld.take(self.unheld).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Returns the orphans, in unspecified order.
+    pub(super) fn orphans(&self) -> Vec<ChildId> {
+        let mut ids = self.unheld();
+        ids.retain(|id| self.get(id).is_some_and(|it| it.attachment == Attachment::Orphan));
+        ids
+    }
+
+    pub(super) fn insert(&mut self, id: &ChildId, entry: Entry) {
+        self.remove(id);
+        self.counts.transfer(None, entry.location);
+        self.unheld += usize::from(entry.attachment != Attachment::Held);
+        if let Some(key) = &entry.group {
+            let group = self.groups.entry(Arc::clone(key)).or_default();
+            group.children.insert(id.clone());
+            group.counts.transfer(None, entry.location);
+            self.changed_groups.insert(Arc::clone(key));
+        }
+        self.entries.insert(id.clone(), entry);
+    }
+
+    pub(super) fn remove(&mut self, id: &ChildId) {
+        let Some(entry) = self.entries.remove(id) else { return };
+        self.counts.transfer(entry.location, None);
+        self.unheld -= usize::from(entry.attachment != Attachment::Held);
+        let Some(key) = entry.group else { return };
+        if let Some(group) = self.groups.get_mut(&key) {
+            group.children.remove(id);
+            group.counts.transfer(entry.location, None);
+            if group.children.is_empty() {
+                self.groups.remove(&key);
+            }
+        }
+        self.changed_groups.insert(key);
+    }
+
+    /// Changes a child's location and returns the previous one.
+    pub(super) fn relocate(&mut self, id: &ChildId, to: Option<BootId>) -> Option<BootId> {
+        let entry = self.entries.get_mut(id)?;
+        let from = std::mem::replace(&mut entry.location, to);
+        self.counts.transfer(from, to);
+        if let Some(group) = entry.group.as_ref().and_then(|key| self.groups.get_mut(key)) {
+            group.counts.transfer(from, to);
+        }
+        from
+    }
+
+    pub(super) fn mark_forwarded(&mut self, id: &ChildId) {
+        if let Some(entry) = self.entries.get_mut(id) {
+            entry.was_forwarded = true;
+        }
+    }
+
+    /// Makes the next rebalancing pass check the child's group, if it has one.
+    pub(super) fn mark_group_of(&mut self, id: &ChildId) {
+        self.changed_groups.extend(self.entries.get(id).and_then(|it| it.group.clone()));
+    }
+
+    pub(super) fn mark_all_groups(&mut self) {
+        self.changed_groups = self.groups.keys().cloned().collect();
+    }
+
+    pub(super) fn take_changed_groups(&mut self) -> BTreeSet<Arc<GroupKey>> {
+        std::mem::take(&mut self.changed_groups)
+    }
+}

@@ -1,0 +1,86 @@
+//! Starts or forwards the balanced orphans of which this member is the hash owner.
+
+use std::sync::Arc;
+
+use super::loads::Attachment;
+use crate::{
+    id::{BootId, ChildId},
+    node::{Node, cluster::Child, runs::Local},
+    spec::Exclusivity,
+};
+
+impl Node {
+    /// Prepares a local instance, unless the child is a balanced orphan that belongs elsewhere.
+    pub(in crate::node) fn prepare_or_forward(&mut self, id: &ChildId) {
+        let Some(child) = self.children.get(id) else { return };
+        if self.awaits_view_barrier(child) {
+            self.balancer.awaits_views = true;
+            self.children.block(id);
+        } else if let Some(to) = self.forwarding_target(id, child) {
+            self.forward_orphan(id, to);
+        } else {
+            self.prepare(id);
+        }
+    }
+
+    fn forwarding_target(&self, id: &ChildId, child: &Child) -> Option<BootId> {
+        let entry = self.balancer.loads.get(id)?;
+        // If the recipient does not take the child, it starts here.
+        let is_first = entry.attachment == Attachment::Orphan && !entry.was_forwarded;
+        // The release would not carry earlier failures, or the need to look for unannounced state.
+        let has_history = child.releases().next().is_some()
+            || child.rare().former.is_some()
+            || (self.may_have_state(child) && child.unused_state().is_none());
+        entry.location.filter(|to| is_first && !has_history && *to != self.boot)
+    }
+
+    /// Releases an orphan to another member without running it (R7).
+    fn forward_orphan(&mut self, id: &ChildId, to: BootId) {
+        let Some(child) = self.children.edit(id) else { return };
+        let Some((spec, version)) = child.wanted() else { return };
+        let local = Local::new(version, Arc::clone(spec), self.now.mono);
+        let state = child.unused_state();
+        child.detail_mut().local = Some(Box::new(local));
+        child.detail_mut().note(self.now.wall, "forwarded: placement selects another member");
+        self.children.index_local(id);
+        self.balancer.loads.mark_forwarded(id);
+        self.begin_release(id, to, state);
+    }
+
+    fn is_balanced_quorum_child(&self, child: &Child) -> bool {
+        let mode = || child.wanted().map(|(spec, _)| self.exclusivity_of(spec));
+        self.balancer.balances(child) && matches!(mode(), Some(Exclusivity::Quorum { .. }))
+    }
+
+    /// Returns whether a quorum orphan must wait until all views are equal.
+    ///
+    /// A balanced child moves without its hash owner, which may see the old report disappear before
+    /// the new one arrives. The old holder changes every view when it withdraws its release, leaves
+    /// or fails. The new holder's next view then follows its report (R17).
+    fn awaits_view_barrier(&self, child: &Child) -> bool {
+        self.is_balanced_quorum_child(child)
+            && !child.releases().any(|report| report.released_to() == Some(self.boot))
+            && !self.members.are_many()
+            && !self.members.views_agree()
+    }
+
+    /// Makes every member publish a new view if the local instance, which is about to be removed,
+    /// is the release of a balanced quorum child.
+    pub(in crate::node) fn raise_view_barrier(&mut self, id: &ChildId) {
+        let released = self.children.get(id).filter(|child| child.local_release().is_some());
+        if released.is_some_and(|child| self.is_balanced_quorum_child(child)) {
+            // The parity, which says whether this member is cordoned, is unchanged.
+            self.session.cordons = self.session.cordons.wrapping_add(2);
+            let view = self.members.view(self.session.cordons);
+            self.on_member_view(self.boot, Some(view));
+        }
+    }
+
+    /// Retries the starts that wait for equal views, if the views are equal now.
+    pub(in crate::node) fn wake_quorum_orphans(&mut self) {
+        if self.balancer.awaits_views && self.members.views_agree() {
+            self.balancer.awaits_views = false;
+            self.children.unblock();
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The cluster-wide inputs to balancing, derived from the members' metadata.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Balancer;
+use crate::{
+    id::BootId,
+    node::{
+        Feature, Node,
+        cluster::{Child, Member, Members},
+    },
+    placement::MaxLoad,
+    spec::ChildSpec,
+};
+
+/// The load bound in effect, and the members that share the load.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Policy {
+    /// The lowest bound that any member has set.
+    pub(super) max_load: Option<MaxLoad>,
+    /// Whether a member's release does not support balancing. The hash then places every child.
+    pub(super) is_suspended: bool,
+    /// The weights of the members that may receive children.
+    pub(super) weights: BTreeMap<BootId, u16>,
+    /// The members that keep their children but receive none. Their load is not shared.
+    pub(super) cordoned: BTreeSet<BootId>,
+}
+
+impl Policy {
+    fn of(members: &Members) -> Self {
+        let candidates = members.iter().filter(|it| it.is_candidate());
+        Self {
+            max_load: members.iter().filter_map(Member::max_load).min(),
+            is_suspended: !members.all_support(Feature::Balancing),
+            weights: candidates.map(|it| (it.info.id.boot, it.info.metadata.weight)).collect(),
+            cordoned: members.iter().filter(|it| it.keeps()).map(|it| it.info.id.boot).collect(),
+        }
+    }
+
+    /// Returns whether a bound or a soft rule is configured for a child with this spec.
+    pub(super) const fn covers(&self, spec: &ChildSpec) -> bool {
+        self.max_load.is_some() || spec.placement.soft.is_some()
+    }
+
+    pub(super) fn balances(&self, child: &Child) -> bool {
+        !self.is_suspended && child.wanted().is_some_and(|(spec, _)| self.covers(spec))
+    }
+}
+
+impl Member {
+    pub(super) fn max_load(&self) -> Option<MaxLoad> {
+        self.record.as_ref()?.max_load
+    }
+}
+
+impl Balancer {
+    pub(in crate::node) fn balances(&self, child: &Child) -> bool {
+        self.policy.balances(child)
+    }
+
+    /// Records that a member's status or metadata may have changed.
+    pub(in crate::node) const fn member_changed(&mut self) {
+        self.is_policy_stale = true;
+    }
+}
+
+impl Node {
+    /// Recomputes the policy after a member has changed, and queues the affected children.
+    pub(in crate::node) fn refresh_balancing_policy(&mut self) {
+        if !std::mem::take(&mut self.balancer.is_policy_stale) {
+            return;
+        }
+        self.wake_quorum_orphans();
+        let old = std::mem::replace(&mut self.balancer.policy, Policy::of(&self.members));
+        let Balancer { policy: new, loads, .. } = &mut self.balancer;
+        if *new == old {
+            return;
+        }
+        // The expected destination of every orphan is chosen again.
+        for id in loads.orphans() {
+            loads.relocate(&id, None);
+        }
+        loads.mark_all_groups();
+        let has_new_member = new.weights.keys().any(|it| !old.weights.contains_key(it));
+        let mut affected = if (old.max_load, old.is_suspended) != (new.max_load, new.is_suspended) {
+            let all = self.children.iter().filter(|(_, it)| old.balances(it) || new.balances(it));
+            all.map(|(id, _)| id.clone()).collect()
+        } else if has_new_member {
+            loads.iter().map(|(id, _)| id.clone()).collect()
+        } else {
+            loads.unheld()
+        };
+        affected.sort();
+        for id in affected {
+            self.children.revisit(&id);
+        }
+        if !self.balancer.loads.is_empty() {
+            self.schedule_rebalance();
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Explains the placement of balanced children, and previews where a drain would move them.
+
+use std::collections::BTreeMap;
+
+use super::{
+    loads::GroupKey,
+    planner::{Limits, Occasion, Planner},
+};
+use crate::{
+    id::{BootId, ChildId, MemberName},
+    node::{Feature, Node, cluster::Child},
+};
+
+impl Node {
+    /// Describes how the load bound, the child's group and its preferences apply to it.
+    pub(in crate::node) fn placement_reasons(&self, id: &ChildId, child: &Child) -> Vec<String> {
+        let policy = &self.balancer.policy;
+        let Some((spec, _)) = child.wanted().filter(|(spec, _)| policy.covers(spec)) else {
+            return Vec::new();
+        };
+        if policy.is_suspended {
+            let outdated = self.members.lacking(Feature::Balancing);
+            let names: Vec<_> = outdated.map(MemberName::as_str).collect();
+            return vec![format!(
+                "max_load, spread, colocate and prefer are ignored until these members are \
+                 upgraded: {}",
+                names.join(", ")
+            )];
+        }
+        let Some(member) = self.balancer.loads.location(id) else { return Vec::new() };
+        let name = self.display_name(member);
+        let mut reasons = vec![match self.holder(child) {
+            Some((_, Some(offer))) => format!("{}; it goes to {name}", offer.reason.description()),
+            Some(_) => format!("stays on {name} until a rule or a drain moves it"),
+            None => format!("expected to start on {name}"),
+        }];
+        reasons.extend(self.group_reason(id, member));
+        reasons.extend(self.load_reason(member));
+        for (label, value) in spec.placement.prefer() {
+            let planner = self.planner();
+            let has_label = |member| planner.label(member, label) == Some(value.as_str());
+            let is_alternative = |it: &BootId| has_label(*it) && planner.can_receive(*it, child);
+            let outcome = if has_label(member) {
+                format!("{name} has this label")
+            } else if policy.weights.keys().any(is_alternative) {
+                format!("{name} lacks this label, but a preference alone moves no child")
+            } else {
+                "no eligible member has this label".to_owned()
+            };
+            reasons.push(format!("prefer {label}={value}: {outcome}"));
+        }
+        reasons
+    }
+
+    fn display_name(&self, member: BootId) -> String {
+        self.members.name(member).map_or_else(|| member.to_string(), ToString::to_string)
+    }
+
+    fn group_reason(&self, id: &ChildId, member: BootId) -> Option<String> {
+        let (key, group) = self.balancer.loads.group_of(id)?;
+        let (place, count) = if let GroupKey::Spread { label: Some(label), .. } = key {
+            let place = self.planner().label(member, label).map_or_else(
+                || format!("members without the label {label}"),
+                |value| format!("members with {label}={value}"),
+            );
+            (place, self.planner().crowding(&self.balancer.loads, id)(member).0 + 1)
+        } else {
+            (self.display_name(member), group.counts.on(member))
+        };
+        let (rule, name) = match key {
+            GroupKey::Colocate(name) => ("colocate", name),
+            GroupKey::Spread { name, .. } => ("spread", name),
+        };
+        Some(format!("{rule} {name:?}: {count} of {} children on {place}", group.children.len()))
+    }
+
+    fn load_reason(&self, member: BootId) -> Option<String> {
+        let (policy, loads) = (&self.balancer.policy, &self.balancer.loads);
+        let bound = policy.max_load.filter(|_| policy.weights.contains_key(&member))?;
+        let source = if self.members.active().all(|it| it.max_load() == Some(bound)) {
+            String::new()
+        } else {
+            let lowest = self.members.iter().find(|it| it.max_load() == Some(bound))?;
+            format!(" (settings differ, and {} has the lowest)", lowest.info.id.name)
+        };
+        let limits = Limits::new(policy, loads, 0);
+        Some(format!(
+            "max_load {bound}{source}: {} has a load of {}, and its limits are {} to {}",
+            self.display_name(member),
+            loads.counts().on(member),
+            limits.lower(member),
+            limits.upper(member),
+        ))
+    }
+
+    /// Returns where a member's balanced children would go if it were drained.
+    pub(in crate::node) fn preview_drain(&self, member: BootId) -> BTreeMap<ChildId, BootId> {
+        let (mut policy, mut loads) = (self.balancer.policy.clone(), self.balancer.loads.clone());
+        policy.weights.remove(&member);
+        let planner = Planner { policy: &policy, ..self.planner() };
+        let moves = self.children.owned_by(member).filter_map(|id| {
+            loads.get(&id)?;
+            let to = planner.destination(&loads, &id, Occasion::Move)?;
+            loads.relocate(&id, Some(to));
+            Some((id, to))
+        });
+        moves.collect()
+    }
+}

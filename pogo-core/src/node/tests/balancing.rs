@@ -1,0 +1,100 @@
+//! One member's part in the load bound and groups. The simulator tests whole clusters.
+
+use super::*;
+
+fn bounded() -> TestNode {
+    TestNode::with(&Config { max_load: "1".parse().ok(), ..Config::default() })
+}
+
+impl TestNode {
+    fn join_with_weight(&mut self, name: &str, weight: u16) {
+        let metadata = Arc::new(MemberMetadata { weight, ..metadata() });
+        let info = MemberInfo { metadata, ..info(name, MemberStatus::Active) };
+        self.event(membership::Event::MemberUp(info));
+        self.upgrade(name);
+        self.agree(name);
+    }
+
+    /// Lets a rebalancing pass run, and returns the children that a member then owns.
+    fn owned_after_pass(&mut self, name: &str) -> Vec<ChildId> {
+        self.advance(Duration::from_secs(1));
+        self.node.children.owned_by(boot(name)).collect()
+    }
+
+    fn reasons(&self, child: &str) -> String {
+        self.node.inspect().explain(&id(child)).unwrap().placement.join("\n")
+    }
+}
+
+#[test]
+fn holder_offers_the_children_above_its_weighted_share() {
+    let mut solo = bounded();
+    for number in 0..8 {
+        solo.running(&format!("c{number}"));
+    }
+    solo.join_with_weight("b", 3);
+    let offered = solo.owned_after_pass("b");
+    assert_eq!((offered.len(), solo.stopped.len()), (6, 0));
+    assert_eq!(
+        solo.reasons(offered[0].as_str()),
+        "must move: its member exceeds max_load; it goes to b\n\
+         max_load 1.0: b has a load of 6, and its limits are 6 to 6"
+    );
+    solo.down("b", DownReason::Failed);
+    assert_eq!((solo.owned_after_pass("a").len(), solo.stopped.len()), (8, 0));
+}
+
+#[test]
+fn forwarded_child_starts_on_its_hash_owner_if_it_is_not_taken() {
+    let mut solo = bounded();
+    solo.running("first");
+    solo.join_with_weight("b", 1);
+    let child = TestNode::child_of("a");
+    solo.start(spec(&child)).unwrap();
+    let forwarded = ReportPhase::Released { to: boot("b"), lineage: None };
+    assert_eq!((solo.published(&child), solo.started.len()), (Some(forwarded), 1));
+    solo.advance(Config::default().handover_timeout);
+    assert_eq!(solo.status(&child), Some(Status::Starting));
+}
+
+#[test]
+fn replacement_starts_where_the_child_ran() {
+    let mut solo = bounded();
+    let child = TestNode::child_of("b");
+    solo.running(&child);
+    solo.join_with_weight("b", 1);
+    let specs = vec![spec(&child).shutdown(Shutdown::Immediate)];
+    solo.request(Request::Start { specs, mode: StartMode::Replace, all_or_nothing: false });
+    solo.leaves(&child, b"7");
+    assert_eq!(solo.started[1].inherited.as_deref(), Some(&b"7"[..]));
+}
+
+#[test]
+fn rules_are_suspended_while_an_older_member_is_live() {
+    let mut solo = TestNode::new();
+    let child = TestNode::child_of("b");
+    solo.start(spec(&child).spread("g")).unwrap();
+    solo.join("b");
+    assert_eq!(solo.owned_after_pass("b"), [id(&child)]);
+    assert!(solo.reasons(&child).ends_with("until these members are upgraded: b"));
+    let error = solo.start(spec("x").spread("g")).unwrap_err().to_string();
+    assert!(error.ends_with("member b must be upgraded first"), "{error}");
+    solo.down("b", DownReason::Left);
+    assert!(solo.reasons(&child).ends_with("spread \"g\": 1 of 1 children on a"));
+}
+
+#[test]
+fn spec_that_contradicts_its_group_is_rejected_unless_the_whole_group_changes() {
+    let rules: [fn(ChildSpec, &str) -> ChildSpec; 2] =
+        [|it, value| it.spread_by("g", value), |it, value| it.colocate("g").require("l", value)];
+    for rule in rules {
+        let mut solo = TestNode::new();
+        solo.start(rule(spec("x"), "old")).unwrap();
+        let error = solo.start(rule(spec("y"), "new")).unwrap_err().to_string();
+        assert!(["\"x\"", "old", "new"].iter().all(|part| error.contains(part)), "{error}");
+        solo.start(rule(spec("y"), "old")).unwrap();
+        let specs = vec![rule(spec("x"), "new"), rule(spec("y"), "new")];
+        solo.request(Request::Start { specs, mode: StartMode::Replace, all_or_nothing: false });
+        solo.start(rule(spec("z"), "new")).unwrap();
+    }
+}

@@ -1,0 +1,137 @@
+//! L9: in steady state, the load bound holds, spread groups are spread and colocate groups are
+//! together (R21).
+//!
+//! Temporary children and the children of cordoned members do not move. Groups take precedence over
+//! the load bound.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use pogo_core::{
+    id::{ChildId, MemberName},
+    spec::Restart,
+    time::Timestamp,
+};
+
+use super::{Law, Violation};
+use crate::{
+    observation::Observation,
+    observed_state::Picture,
+    plan::{
+        Options,
+        groups::{Rule, zone_of},
+    },
+    steady_state::Rest,
+};
+
+#[derive(Debug)]
+pub(super) struct Balanced {
+    options: Options,
+    /// The children that a member has rejected, and that may have nowhere to go (R31).
+    rejected: BTreeSet<ChildId>,
+}
+
+/// The member of a child, and whether the child could move.
+type Placed<'a> = BTreeMap<&'a ChildId, (&'a MemberName, bool)>;
+
+impl Balanced {
+    pub(super) const fn new(options: Options) -> Self {
+        Self { options, rejected: BTreeSet::new() }
+    }
+
+    /// Checks the `placed` children out of `total`. `open` lists the members that are not cordoned.
+    fn check(
+        &self,
+        placed: &Placed<'_>,
+        total: usize,
+        open: &[&MemberName],
+    ) -> Result<(), Violation> {
+        let limit = self.options.max_load.map(|it| it.upper_limit(total, 1, open.len() as u64));
+        for (child, (host, _)) in placed.iter().filter(|(_, (_, is_movable))| *is_movable) {
+            let rule = self.options.rule_of(child);
+            let siblings = || {
+                let others = placed.iter().filter(|(id, _)| *id != child);
+                others.filter(|(id, _)| self.options.rule_of(id) == rule).map(|(_, place)| *place)
+            };
+            let on = |host: &MemberName| siblings().filter(|(at, _)| *at == host).count();
+            let near = |host: &MemberName| {
+                siblings().filter(|(at, _)| zone_of(at) == zone_of(host)).count()
+            };
+            let is_misplaced = match rule {
+                Some(Rule::Spread(_)) => open.iter().any(|other| on(other) < on(host)),
+                Some(Rule::SpreadByZone(_)) => open.iter().any(|other| near(other) < near(host)),
+                Some(Rule::Colocate(_)) => siblings().any(|(at, moves)| moves && at != *host),
+                Some(Rule::Prefer(_)) | None => limit
+                    .is_some_and(|it| placed.values().filter(|(at, _)| at == host).count() > it),
+            };
+            if is_misplaced {
+                return self.broken(
+                    Some(child),
+                    format_args!("the child must leave {host} (rule {rule:?}, limit {limit:?})"),
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Law for Balanced {
+    fn name(&self) -> &'static str {
+        "L9 balanced"
+    }
+
+    fn on_observation(
+        &mut self,
+        _: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        if let Observation::Rejected(_, child) = observation {
+            self.rejected.insert(child.clone());
+        }
+        Ok(())
+    }
+
+    fn at_rest(&mut self, _now: Timestamp, rest: &Rest<'_>) -> Result<(), Violation> {
+        let Some(node) = rest.nodes.values().next() else { return Ok(()) };
+        let hosts = rest.picture.hosts.iter().filter(|(_, it)| !node.cordoned.contains(&it.boot));
+        let open: Vec<_> = hosts.map(|(name, _)| name).collect();
+        let placed = node.children.iter().filter_map(|(child, listed)| {
+            let host = listed.member.as_ref()?;
+            let instance = rest.picture.of(child).first();
+            let is_movable = open.contains(&host)
+                && rest.is_healthy(child)
+                && !self.rejected.contains(child)
+                && instance.is_some_and(|it| it.plan.restart != Restart::Temporary);
+            Some((child, (host, is_movable)))
+        });
+        self.check(&placed.collect(), node.children.len(), &open)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_rule_passes_and_fails() {
+        let law = Balanced::new(Options {
+            groups: true,
+            max_load: "1".parse().ok(),
+            ..Options::default()
+        });
+        let hosts = ["m0", "m1", "m3"].map(|name| MemberName::new(name).unwrap());
+        let holds = |ids: [&str; 2], second: usize| {
+            let [a, b] = ids.map(|id| ChildId::new(id).unwrap());
+            let placed = [(&a, (&hosts[0], true)), (&b, (&hosts[second], true))];
+            law.check(&placed.into(), 2, &hosts.each_ref()).is_ok()
+        };
+        for (ids, good, bad) in [
+            (["c0", "c1"], 2, 0),
+            (["c4", "c5"], 0, 1),
+            (["c7", "c8"], 1, 2),
+            (["c12", "c13"], 1, 0),
+        ] {
+            assert!(holds(ids, good) && !holds(ids, bad), "{ids:?}");
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The zones and placement rules of a plan with `groups=true`. They follow from the numbers at the
+//! end of member names and child ids, so that they survive shrinking.
+
+use pogo_core::{
+    id::{ChildId, MemberName},
+    spec::ChildSpec,
+};
+
+use super::Options;
+
+/// The member label that holds the zone.
+pub(crate) const ZONE: &str = "zone";
+const ZONES: u32 = 3;
+/// The number of consecutive children that share one group of each type.
+const BLOCK: u32 = 16;
+
+/// A child's placement rule, with the number of its group or zone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rule {
+    Spread(u32),
+    SpreadByZone(u32),
+    Colocate(u32),
+    Prefer(u32),
+}
+
+fn number(name: &str) -> Option<u32> {
+    name.rsplit(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()
+}
+
+pub(crate) fn zone_of(member: &MemberName) -> u32 {
+    number(member.as_str()).unwrap_or(0) % ZONES
+}
+
+impl Options {
+    pub(crate) fn rule_of(&self, child: &ChildId) -> Option<Rule> {
+        let number = number(child.as_str()).filter(|_| self.groups)?;
+        match number % BLOCK {
+            0..4 => Some(Rule::Spread(number / BLOCK)),
+            4..7 => Some(Rule::Colocate(number / BLOCK)),
+            7..10 => Some(Rule::SpreadByZone(number / BLOCK)),
+            10..12 => Some(Rule::Prefer(number % ZONES)),
+            _ => None,
+        }
+    }
+
+    /// Adds the child's placement rule to its spec.
+    pub(crate) fn with_rule(&self, spec: ChildSpec) -> ChildSpec {
+        match self.rule_of(&spec.id) {
+            Some(Rule::Spread(group)) => spec.spread(format!("members-{group}")),
+            Some(Rule::SpreadByZone(group)) => spec.spread_by(format!("zones-{group}"), ZONE),
+            Some(Rule::Colocate(group)) => spec.colocate(format!("together-{group}")),
+            Some(Rule::Prefer(zone)) => spec.prefer(ZONE, zone.to_string()),
+            None => spec,
+        }
+    }
+}
