@@ -60,8 +60,8 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: pogo}
     spec:
-      # SIGTERM starts a drain of up to 10 s.
-      terminationGracePeriodSeconds: 30
+      # SIGTERM starts a drain of up to 10 s, or 30 s with preset=wan.
+      terminationGracePeriodSeconds: 50
       automountServiceAccountToken: false
       # Service link variables would share the POGO_ prefix with the agent's settings.
       enableServiceLinks: false

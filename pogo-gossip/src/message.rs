@@ -63,7 +63,44 @@ pub enum Message<A = SocketAddr> {
     Counted(u64),
 }
 
+/// A notice about the link itself.
+///
+/// A signal is encoded as [`Message::Answered`] with a request id that is never assigned. Version
+/// 0.1.0 ignores such a message, whereas it closes the link on an unknown message type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Signal {
+    /// The sender can decode compressed frames.
+    AcceptsCompression,
+    /// The sender is alive, although bulk data may be delaying its other messages.
+    Heartbeat,
+}
+
+impl Signal {
+    const fn id(self) -> u64 {
+        match self {
+            Self::AcceptsCompression => u64::MAX,
+            Self::Heartbeat => u64::MAX - 1,
+        }
+    }
+
+    /// Returns the message that carries this signal. It must not be sent before `Hello`.
+    pub const fn message<A>(self) -> Message<A> {
+        Message::Answered(self.id())
+    }
+}
+
 impl<A> Message<A> {
+    /// Returns whether this message carries `signal`.
+    pub const fn is_signal(&self, signal: Signal) -> bool {
+        matches!(self, Self::Answered(id) if *id == signal.id())
+    }
+
+    /// Returns whether this is the no-op that a link's reader delivers while a frame is incomplete.
+    pub(crate) const fn is_partial_frame(&self) -> bool {
+        matches!(self, Self::OwnedAck(0))
+    }
+
     /// Returns whether this message continues a multipart delta.
     pub const fn is_part(&self) -> bool {
         matches!(self, Self::Owned(delta) if delta.part > 0)

@@ -36,8 +36,8 @@ pub struct Timing {
     pub detection: Duration,
     /// Maximum time to wait for members to agree on a membership change (R6).
     pub view_settle: Duration,
-    /// Maximum interval between dials of a failed peer. Keep it within half the detection window,
-    /// because these dials discover that a partition has healed (R8).
+    /// Maximum interval between dials of a recently failed peer. Keep it within half the detection
+    /// window, because these dials discover that a partition has healed (R8).
     pub redial: Duration,
     /// Interval between anti-entropy rounds, which compare all records with a random peer.
     pub compare_interval: Duration,

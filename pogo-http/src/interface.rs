@@ -63,7 +63,7 @@ pub type Figures = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 pub struct Settings {
     /// The accepted bearer tokens. A full-access token is required on non-loopback addresses.
     pub tokens: Tokens,
-    /// Timeout for drain requests that do not specify one. Zero means 10 s.
+    /// Timeout for drain requests that do not specify one. Zero means the backend's default.
     pub drain: Duration,
     /// The captured output of local children, served as their logs.
     pub output: Output,
@@ -310,10 +310,9 @@ impl Interface {
         self.inner.settings.metrics.as_ref()
     }
 
-    /// Returns the default drain timeout.
-    pub(super) fn drain(&self) -> Duration {
-        let drain = self.inner.settings.drain;
-        if drain.is_zero() { Duration::from_secs(10) } else { drain }
+    /// Returns the configured drain timeout, if any.
+    pub(super) fn drain(&self) -> Option<Duration> {
+        Some(self.inner.settings.drain).filter(|it| !it.is_zero())
     }
 
     pub(super) fn snapshots(&self) -> &Limiter {

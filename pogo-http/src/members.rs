@@ -89,9 +89,11 @@ pub(super) async fn drain(
     MemberPath(name): MemberPath,
     QueryParams(query): QueryParams<DrainQuery>,
 ) -> Result<impl IntoResponse, ApiError> {
-    let within = query.within.as_deref().map_or_else(|| Ok(api.drain()), parse_duration)?;
+    let within = query.within.as_deref().map(parse_duration).transpose()?;
     let member = name.to_string();
-    let outcome = api.supervisor()?.drain_with_report(&name, within).await?;
+    let supervisor = api.supervisor()?;
+    let within = within.or_else(|| api.drain()).unwrap_or_else(|| supervisor.drain_timeout());
+    let outcome = supervisor.drain_with_report(&name, within).await?;
     let Some(DrainReport { children: drained, state_lost, interrupted, .. }) = outcome else {
         // The drain continues asynchronously on the other member.
         let done = Done { member, result: "asked", children: None };

@@ -104,6 +104,10 @@ impl Membership for GossipMembership {
         self.config.form == Form::Never
     }
 
+    fn is_join_progressing(&self) -> bool {
+        self.registry.is_join_progressing(&self.config)
+    }
+
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         self.registry.join(&self.config, join).await
     }

@@ -55,6 +55,15 @@ impl PeerAddress {
     }
 }
 
+impl std::fmt::Display for PeerAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Named { host, .. } => write!(f, "{}:{}", host.host, host.port()),
+            Self::Fixed(addr) => write!(f, "{addr}"),
+        }
+    }
+}
+
 fn at(ip: IpAddr, rest: &Multiaddr) -> Multiaddr {
     rest.iter().fold(Multiaddr::from(ip), Multiaddr::with)
 }

@@ -129,6 +129,10 @@ impl Membership for Libp2pMembership {
         self.config.form == Form::Never
     }
 
+    fn is_join_progressing(&self) -> bool {
+        self.registry.is_join_progressing(&self.config)
+    }
+
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         self.registry.join(&self.config, join).await
     }

@@ -25,9 +25,10 @@ use crate::{
 
 /// The `tracing` target for the agent's own messages.
 pub(super) const TARGET: &str = "agent";
-/// The default log filter: warnings, member and child events, the HTTP audit log, key reloads
-/// and program output.
-const DEFAULT_FILTER: &str = "warn,agent=info,pogo::http=info,pogo::keys=info,output=info";
+/// The default log filter: warnings, member and child events, join progress, the HTTP audit log,
+/// key reloads and program output.
+const DEFAULT_FILTER: &str =
+    "warn,agent=info,pogo::gossip::join=info,pogo::http=info,pogo::keys=info,output=info";
 /// Maximum number of bytes queued for writing.
 const QUEUE_BYTES: usize = 1024 * 1024;
 /// How long to wait for queued lines at exit.

@@ -246,8 +246,8 @@ impl RunningAgent {
     ) -> Result<End, AgentError> {
         let Self { supervisor, shutdown, scheme, address, hangups } = self;
         let is_volatile = is_volatile(&settings.backend);
-        let lifecycle =
-            Lifecycle::new(supervisor.clone(), shutdown.clone(), args.drain, is_volatile);
+        let drain = args.drain_timeout().unwrap_or_else(|| supervisor.drain_timeout());
+        let lifecycle = Lifecycle::new(supervisor.clone(), shutdown.clone(), drain, is_volatile);
         if let Some(end) = lifecycle.until_ready().await {
             return Ok(end);
         }
@@ -283,7 +283,7 @@ async fn prepare(args: &AgentArgs) -> Result<Prepared, AgentError> {
 
 fn interface_settings(args: &AgentArgs) -> Result<pogo::http::Settings, AgentError> {
     let mut http = pogo::http::Settings::default();
-    (http.tokens, http.drain) = (tokens(args)?, args.drain);
+    (http.tokens, http.drain) = (tokens(args)?, args.drain_timeout().unwrap_or_default());
     #[cfg(feature = "tls")]
     if let (Some(certificate), Some(key)) = (&args.http_cert, &args.http_key) {
         let authority = args.http_ca.as_deref();
@@ -350,6 +350,9 @@ fn builder(
     }
     if let Some(name) = &settings.name {
         builder = builder.name(name.as_str());
+    }
+    if let Some(timeout) = settings.request_timeout {
+        builder = builder.request_timeout(timeout);
     }
     if settings.accepts_best_effort_claims {
         builder = builder.accept_best_effort_claims();

@@ -80,8 +80,9 @@ pub struct AgentArgs {
     /// TOML configuration file
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Timeout for moving children to other members at shutdown
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    /// Timeout for moving children to other members at shutdown; `auto` is 30s with preset=wan,
+    /// otherwise 10s
+    #[arg(long, value_name = "DURATION", default_value = "auto", value_parser = drain_timeout)]
     pub drain: Duration,
     /// Print the ready message as JSON
     #[arg(long)]
@@ -95,4 +96,18 @@ pub struct AgentArgs {
     /// Offer the `counter` kind, which the rolling benchmark uses
     #[arg(long, hide = true)]
     pub counters: bool,
+}
+
+/// The value of `--drain auto`. It exceeds every duration that can be written.
+const AUTO: Duration = Duration::MAX;
+
+impl AgentArgs {
+    /// Returns the drain timeout, or `None` to use the backend's default.
+    pub(super) fn drain_timeout(&self) -> Option<Duration> {
+        (self.drain != AUTO).then_some(self.drain)
+    }
+}
+
+fn drain_timeout(text: &str) -> Result<Duration, String> {
+    if text.trim().eq_ignore_ascii_case("auto") { Ok(AUTO) } else { duration(text) }
 }

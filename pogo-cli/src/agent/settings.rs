@@ -26,6 +26,7 @@ pub(super) struct Settings {
     pub(super) name: Option<String>,
     pub(super) backend: String,
     pub(super) accepts_best_effort_claims: bool,
+    pub(super) request_timeout: Option<Duration>,
     pub(super) http: String,
     pub(super) labels: BTreeMap<String, String>,
     pub(super) weight: u16,
@@ -77,6 +78,8 @@ struct MembershipTable {
     #[serde(deserialize_with = "backend")]
     backend: Option<String>,
     accept_best_effort_claims: bool,
+    #[serde(deserialize_with = "period")]
+    request_timeout: Option<Duration>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -209,6 +212,7 @@ impl Settings {
         Ok(Self {
             name: args.name.clone().or(file.agent.name),
             accepts_best_effort_claims: file.membership.accept_best_effort_claims,
+            request_timeout: file.membership.request_timeout,
             backend: backend.unwrap_or_else(|| default("gossip://127.0.0.1:7946")),
             http: args.http.clone().map_or_else(|| http_from_env(http), Ok)?,
             labels,

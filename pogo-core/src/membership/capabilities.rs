@@ -57,6 +57,10 @@ pub struct Capabilities {
     /// Whether the backend reports peer probe results. Quorum mode needs them if there are no
     /// leases.
     pub contacts: bool,
+    /// The default timeout of requests such as starts and stops.
+    pub request_timeout: Duration,
+    /// The default time that a drain allows for moving children.
+    pub drain_timeout: Duration,
 }
 
 impl Capabilities {
@@ -71,6 +75,8 @@ impl Capabilities {
             view_settle,
             lease_ttl: None,
             contacts: false,
+            request_timeout: Duration::from_secs(5),
+            drain_timeout: Duration::from_secs(10),
         }
     }
 }

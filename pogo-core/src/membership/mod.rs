@@ -59,6 +59,12 @@ pub trait Membership: Debug + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether a pending `join` is making progress, for example by receiving a large
+    /// snapshot. The supervisor waits beyond [`Join::within`] for as long as this is true.
+    fn is_join_progressing(&self) -> bool {
+        false
+    }
+
     /// Joins the cluster. Returns once the first snapshot has been read.
     ///
     /// # Errors

@@ -51,11 +51,9 @@ impl HubConfig {
             compare_and_set: guarantee(self.compare_and_set),
             claims: guarantee(self.claims),
             max_value_bytes: self.max_value_bytes,
-            detection: self.detection,
-            view_settle: self.view_settle,
             // This backend uses leases only for claims.
             lease_ttl: if self.claims { Some(self.lease_ttl) } else { None },
-            contacts: false,
+            ..Capabilities::least(self.detection, self.view_settle)
         }
     }
 }

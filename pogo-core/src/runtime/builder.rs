@@ -58,6 +58,7 @@ pub struct Builder<B> {
     max_moves: u32,
     max_load: Option<f64>,
     join_timeout: Duration,
+    request_timeout: Option<Duration>,
     abort_past_deadline: bool,
     backends: PhantomData<fn() -> B>,
 }
@@ -111,6 +112,7 @@ impl<B: Backends> Builder<B> {
             config,
             restarts: Restarts::default(),
             join_timeout: Duration::from_secs(15),
+            request_timeout: None,
             abort_past_deadline: false,
             backends: PhantomData,
         }
@@ -306,8 +308,19 @@ impl<B: Backends> Builder<B> {
     }
 
     /// Sets how long [`start`](Self::start) tries to join the cluster. Defaults to 15 s.
+    ///
+    /// With gossip and libp2p, the timeout restarts whenever part of the cluster's state arrives.
     pub const fn join_timeout(mut self, timeout: Duration) -> Self {
         self.join_timeout = timeout;
+        self
+    }
+
+    /// Sets how long a request such as a start or stop may go without progress before it fails.
+    ///
+    /// Defaults to 5 s. With gossip and libp2p, it defaults to two detection windows if that is
+    /// longer: 10 s with the `lan` preset and 30 s with `wan`.
+    pub const fn request_timeout(mut self, timeout: Duration) -> Self {
+        self.request_timeout = Some(timeout);
         self
     }
 
@@ -343,6 +356,9 @@ impl<B: Backends> Builder<B> {
         let scope = Scope::new(self.scope.as_str())?;
         let backend = self.open()?;
         self.check_exclusivity(&*backend.membership)?;
+        self.config.request_timeout = self
+            .request_timeout
+            .unwrap_or_else(|| backend.membership.capabilities().request_timeout);
         let cluster = match (&self.cluster, backend.cluster) {
             (Some(cluster), _) => ClusterName::new(cluster.as_str())?,
             (None, Some(cluster)) => cluster,
@@ -392,6 +408,7 @@ impl<B: Backends> Builder<B> {
             ("start_timeout", self.config.start_timeout),
             ("handover_timeout", self.config.handover_timeout),
             ("join_timeout", self.join_timeout),
+            ("request_timeout", self.request_timeout.unwrap_or(self.config.request_timeout)),
             ("restart_intensity", self.config.restart.window),
             ("restart_delays", self.config.restart.first_delay),
             ("quarantine", self.config.restart.quarantine_retry),

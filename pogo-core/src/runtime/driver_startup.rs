@@ -121,7 +121,8 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         collector: MetricsCollector::default(),
         ready: ready_sender,
     };
-    (driver, Inner { commands: command_sender, ready, kinds: plan.kinds, router })
+    let drain_timeout = driver.capabilities.drain_timeout;
+    (driver, Inner { commands: command_sender, ready, kinds: plan.kinds, router, drain_timeout })
 }
 
 /// Submits the initial children (R20), retrying after transient backend errors.

@@ -6,6 +6,7 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    pin::pin,
     sync::Arc,
     time::Duration,
 };
@@ -56,22 +57,33 @@ impl Joiner {
         let joined = self.with_join_timeout(self.join.within, tries).await;
         let backend = self.membership.name();
         match joined {
-            Some(outcome) => outcome.map_err(|source| StartError::Join { backend, source }),
-            None => Err(StartError::JoinTimeout { backend, waited: self.join.within, last }),
+            Ok(outcome) => outcome.map_err(|source| StartError::Join { backend, source }),
+            Err(waited) => Err(StartError::JoinTimeout { backend, waited, last }),
         }
     }
 
     /// Applies the join timeout plus a margin, because a backend may form a new cluster just as the
     /// timeout expires. There is no timeout if the backend is configured to wait for other members.
+    /// A join that is making progress gets more time. The error is the time that was allowed.
     async fn with_join_timeout<T>(
         &self,
         within: Duration,
         join: impl Future<Output = T>,
-    ) -> Option<T> {
+    ) -> Result<T, Duration> {
         if self.membership.waits_for_others() {
-            return Some(join.await);
+            return Ok(join.await);
         }
-        timeout(within.saturating_add(MARGIN), join).await.ok()
+        let mut join = pin!(join);
+        let (mut allowed, mut next) = (within, within.saturating_add(MARGIN));
+        loop {
+            match timeout(next, &mut join).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(_) if self.membership.is_join_progressing() => {
+                    (allowed, next) = (allowed.saturating_add(MARGIN), MARGIN);
+                }
+                Err(_) => return Err(allowed),
+            }
+        }
     }
 
     /// Rejoins, retrying indefinitely. Notifies `name_taken` once if another member now has this
@@ -89,11 +101,11 @@ impl Joiner {
         let mut backoff = Self::backoff();
         loop {
             match self.with_join_timeout(within, self.membership.join(self.join.clone())).await {
-                Some(Ok(session)) => {
+                Ok(Ok(session)) => {
                     drop(former);
                     return session;
                 }
-                Some(Err(MembershipError::NameTaken { name })) => {
+                Ok(Err(MembershipError::NameTaken { name })) => {
                     if !std::mem::replace(&mut is_reported, true) {
                         tracing::warn!(
                             target: LOG,
@@ -105,13 +117,13 @@ impl Joiner {
                         name_taken.notify_one();
                     }
                 }
-                Some(Err(why)) => tracing::warn!(
+                Ok(Err(why)) => tracing::warn!(
                     target: LOG,
                     backend,
                     %why,
                     "cannot rejoin the cluster; retrying"
                 ),
-                None => tracing::warn!(
+                Err(within) => tracing::warn!(
                     target: LOG,
                     backend,
                     ?within,

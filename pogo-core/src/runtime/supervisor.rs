@@ -76,6 +76,7 @@ pub(super) struct Inner {
     pub(super) ready: watch::Receiver<bool>,
     pub(super) kinds: Kinds,
     pub(super) router: Arc<Router>,
+    pub(super) drain_timeout: Duration,
 }
 
 impl<B: Backends> Supervisor<B> {
@@ -254,6 +255,12 @@ impl<B> Supervisor<B> {
     /// Dropping the future does not withdraw the request.
     pub async fn uncordon(&self, member: &MemberName) -> Result<(), RequestError> {
         of_member(self.inner.request(Request::Uncordon(member.clone())).await?)
+    }
+
+    /// Returns a timeout for [`drain`](Self::drain) that suits the backend: 30 s with the `wan`
+    /// preset of gossip and libp2p, and 10 s with the other presets and built-in backends.
+    pub fn drain_timeout(&self) -> Duration {
+        self.inner.drain_timeout
     }
 
     /// Moves a member's children elsewhere within the given time, and makes the member leave.

@@ -18,7 +18,11 @@ use tokio::{
 };
 
 use super::Counters;
-use crate::{LOG, codec::Refusal, engine::LinkId};
+use crate::{
+    LOG,
+    codec::{MAX_MESSAGE, Refusal},
+    engine::LinkId,
+};
 
 /// Size of a frame's length prefix, in bytes.
 pub const FRAME_HEADER: usize = 4;
@@ -81,6 +85,15 @@ pub trait Decoder: Send + 'static {
     /// # Errors
     /// Returns a [`Refusal`] if the frame is invalid. The link is then closed.
     fn decode(&mut self, frame: &mut [u8]) -> Result<Self::Message, Refusal>;
+
+    /// Like [`decode`](Self::decode), but also returns the message's uncompressed size in bytes,
+    /// which is used for backpressure.
+    ///
+    /// # Errors
+    /// Returns a [`Refusal`] if the frame is invalid. The link is then closed.
+    fn decode_sized(&mut self, frame: &mut [u8]) -> Result<(Self::Message, usize), Refusal> {
+        Ok((self.decode(frame)?, frame.len()))
+    }
 
     /// Returns a no-op message that the reader can deliver at any time as a keepalive.
     fn sign_of_life(&self) -> Self::Message;
@@ -373,7 +386,10 @@ where
         let reading = async {
             let ended = self.read_all().await;
             if let Err(Some(refusal)) = ended {
-                tracing::warn!(target: LOG, link = self.id.0, %refusal, "closed a peer connection after an invalid frame");
+                // A connection that is replaced or whose peer exits can end in the middle of a frame.
+                if refusal != Refusal::Truncated {
+                    tracing::warn!(target: LOG, link = self.id.0, %refusal, "closed a peer connection after an invalid frame");
+                }
                 self.shared.counters.note(|it| it.refused_streams.count(refusal));
             }
         };
@@ -396,6 +412,8 @@ where
             if buffer.is_empty() {
                 // Reuse the start of the buffer, so that a quiet link touches few memory pages.
                 let _ = buffer.try_reclaim(buffer.capacity() + 1);
+            } else if self.last_delivery.is_some_and(|at| at.elapsed() >= KEEPALIVE_INTERVAL) {
+                self.deliver(vec![self.decoder.sign_of_life()], 0).await;
             }
             buffer.reserve(missing.clamp(BLOCK_BYTES / 16, BLOCK_BYTES));
             let read = self.read.read_buf(&mut buffer).await.map_err(|_error| None)?;
@@ -404,9 +422,6 @@ where
                 return if clean { Ok(()) } else { Err(Some(Refusal::Truncated)) };
             }
             self.shared.counters.note(|it| it.bytes_received += read as u64);
-            if self.last_delivery.is_some_and(|at| at.elapsed() >= KEEPALIVE_INTERVAL) {
-                self.deliver(vec![self.decoder.sign_of_life()], 0).await;
-            }
         }
     }
 
@@ -427,14 +442,20 @@ where
             }
             let mut frame = buffer.split_to(length);
             let (_, body) = frame.split_at_mut(FRAME_HEADER);
-            match self.decoder.decode(body) {
-                Ok(message) => messages.push(message),
+            match self.decoder.decode_sized(body) {
+                Ok((message, size)) => {
+                    messages.push(message);
+                    bytes += FRAME_HEADER + size;
+                }
                 Err(refusal) => {
                     refused = Some(refusal);
                     break 0;
                 }
             }
-            bytes += length;
+            // One read of compressed frames can expand to many times the receive capacity.
+            if bytes >= MAX_MESSAGE {
+                self.deliver(std::mem::take(&mut messages), std::mem::take(&mut bytes)).await;
+            }
         };
         if !messages.is_empty() {
             self.deliver(messages, bytes).await;

@@ -12,6 +12,7 @@
 //! [`Network`], which is implemented for UDP with TCP and for libp2p.
 
 mod closed_port_probe;
+pub mod compression;
 pub mod link;
 mod probe_results;
 mod session;
@@ -111,6 +112,12 @@ pub trait Network: Debug + Sized + 'static {
         self.dial(Target::Peer(peer));
     }
 
+    /// Dials a peer that has been declared failed. Such dials rarely succeed and continue for days,
+    /// so a network may use a cheaper method than for other dials.
+    fn dial_failed_peer(&mut self, peer: Self::Address) {
+        self.dial(Target::Peer(peer));
+    }
+
     /// Queues a message. Closes the link if the message cannot be queued.
     fn send(&mut self, link: LinkId, message: &Message<Self::Address>);
 
@@ -167,10 +174,19 @@ pub struct Settings<C> {
 pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabilities {
     let mut capabilities = Capabilities::least(timing.detection, timing.view_settle);
     capabilities.contacts = true;
+    // A write may wait for two detection windows if peers fail or links are slow.
+    let slowest_write = timing.detection.saturating_mul(2);
+    capabilities.request_timeout = longer(capabilities.request_timeout, slowest_write);
+    capabilities.drain_timeout = longer(capabilities.drain_timeout, slowest_write);
     if data.is_some() {
         capabilities.durability = Durability::Disk;
     }
     capabilities
+}
+
+/// `Duration::max` for constant functions.
+const fn longer(one: Duration, other: Duration) -> Duration {
+    if one.as_nanos() > other.as_nanos() { one } else { other }
 }
 
 #[doc(hidden)]

@@ -35,6 +35,12 @@ impl<N: Network> Registry<N> {
         }
     }
 
+    /// Returns whether a join over a transport for `config` is making progress.
+    pub fn is_join_progressing(&self, config: &N::Config) -> bool {
+        let mut running = self.running().into_iter();
+        running.any(|(settings, it)| settings.config == *config && it.is_join_progressing())
+    }
+
     async fn try_join(&self, config: &N::Config, join: Join) -> Result<Session, MembershipError> {
         let settings = Settings { config: config.clone(), cluster: join.cluster };
         let began = join.clock.now().mono;

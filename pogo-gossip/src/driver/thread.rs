@@ -5,7 +5,7 @@ use std::{
     io,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread,
     time::Duration,
@@ -31,6 +31,7 @@ use super::{Network, Opened, ProbeResults, Settings, random, timer::DeadlineTime
 use crate::{
     LOG,
     engine::{CallId, Effect, Engine, Input, Output, SessionId, Target},
+    message::{Message, Signal},
     peer::PeerId,
     persistence::{DataDirError, PersistOutcome, Persister},
     shared_records::SharedStore,
@@ -54,6 +55,7 @@ pub struct Transport<N: Network> {
     commands: mpsc::UnboundedSender<Command<N::Address>>,
     gauges: N::Gauges,
     sessions: AtomicU64,
+    is_join_progressing: Arc<AtomicBool>,
 }
 
 /// A command from a session to the driver thread.
@@ -116,6 +118,11 @@ impl<N: Network> Transport<N> {
     /// Returns whether the driver thread still accepts commands.
     pub fn is_running(&self) -> bool {
         !self.commands.is_closed()
+    }
+
+    /// Returns the latest result of [`Engine::is_join_progressing`].
+    pub(super) fn is_join_progressing(&self) -> bool {
+        self.is_join_progressing.load(Ordering::Relaxed)
     }
 
     /// Returns the network's shared runtime state, such as counters.
@@ -197,6 +204,7 @@ struct Driver<N: Network> {
     sessions: BTreeMap<SessionId, SessionChannels>,
     calls: BTreeMap<CallId, oneshot::Sender<Answer>>,
     next_call: u64,
+    is_join_progressing: Arc<AtomicBool>,
 }
 
 /// Channels from the driver to one session.
@@ -222,6 +230,7 @@ impl<N: Network> Driver<N> {
             persister
         });
         let (sender, commands) = mpsc::unbounded_channel();
+        let is_join_progressing = Arc::new(AtomicBool::new(false));
         let driver = Self {
             engine,
             network,
@@ -232,8 +241,10 @@ impl<N: Network> Driver<N> {
             sessions: BTreeMap::new(),
             calls: BTreeMap::new(),
             next_call: 0,
+            is_join_progressing: Arc::clone(&is_join_progressing),
         };
-        Ok((driver, Transport { commands: sender, gauges, sessions: AtomicU64::new(0) }))
+        let sessions = AtomicU64::new(0);
+        Ok((driver, Transport { commands: sender, gauges, sessions, is_join_progressing }))
     }
 
     /// Runs the event loop until the command channel closes.
@@ -393,6 +404,7 @@ impl<N: Network> Driver<N> {
             None
         };
         self.engine.handle(self.clock.now(), input);
+        self.is_join_progressing.store(self.engine.is_join_progressing(), Ordering::Relaxed);
         if let Some(persister) = &mut self.persister {
             persister.collect_changes(&mut self.engine, write);
         }
@@ -417,8 +429,16 @@ impl<N: Network> Driver<N> {
             Output::Dial(Target::Peer(addr)) if self.engine.heeds_refusal_at(&addr) => {
                 self.network.check_on(addr);
             }
+            Output::Dial(Target::Peer(addr)) if self.engine.has_no_live_peer_at(&addr) => {
+                self.network.dial_failed_peer(addr);
+            }
             Output::Dial(target) => self.network.dial(target),
-            Output::Send { link, message } => self.network.send(link, &message),
+            Output::Send { link, message } => {
+                self.network.send(link, &message);
+                if matches!(message, Message::Hello(_)) {
+                    self.network.send(link, &Signal::AcceptsCompression.message());
+                }
+            }
             Output::Close(link) => self.network.close(link),
             Output::Joined { session, me } => {
                 let port = self.sessions.get_mut(&session);

@@ -1,19 +1,24 @@
 //! Cluster bootstrap: finds an existing cluster or forms a new one (R12).
 //!
-//! The first peer to respond supplies a snapshot of the shared records. A join then waits until
-//! every known live peer is in the view and in sync. This keeps the new member from starting a
-//! child that already runs elsewhere or overwriting an existing record. The wait for a silent peer
-//! is limited to the failure detection window.
+//! The first peer to respond supplies the shared records: a snapshot, or only the differences if
+//! records were loaded from disk. A join then waits until every known live peer is in the view and
+//! in sync. This keeps the new member from starting a child that already runs elsewhere or
+//! overwriting an existing record. The wait for a silent peer is limited to the failure detection
+//! window.
 
 use std::time::Duration;
 
 use pogo_core::{membership::MembershipError, time::Timestamp};
 
-use super::{DialError, Engine, Form, LinkId, Target, timers::Timer};
+use super::{DialError, Engine, Form, LinkId, Target, join_progress::JoinProgress, timers::Timer};
 use crate::{LOG, message::Message, peer::Address, shared_records::SyncMessage};
 
 /// How long to keep retrying seeds that reject this peer before the join fails.
 const REJECTION_GRACE: Duration = Duration::from_secs(2);
+
+/// The id of an empty read whose response marks the end of an anti-entropy round. Ordinary reads
+/// and signals never use it.
+pub(super) const END_OF_ROUND: u64 = 1 << 63;
 
 /// Bootstrap progress of this peer.
 #[derive(Debug, Default)]
@@ -33,6 +38,10 @@ impl Bootstrap {
     pub(super) const fn is_done(&self) -> bool {
         matches!(self, Self::Done { .. })
     }
+
+    pub(super) fn is_reading(&self, id: LinkId) -> bool {
+        matches!(self, Self::Reading { link, .. } if *link == id)
+    }
 }
 
 impl<A: Address> Engine<A> {
@@ -42,6 +51,7 @@ impl<A: Address> Engine<A> {
             return;
         }
         let since = self.now.mono;
+        self.join_progress = JoinProgress::new(since, within);
         self.bootstrap = Bootstrap::Discovering { since, until: since + within };
         self.timers.arm(Timer::Bootstrap, since + within);
         for seed in 0..self.config.seeds {
@@ -63,7 +73,11 @@ impl<A: Address> Engine<A> {
         let link = self.links.in_step().next();
         if let Some(link) = link {
             self.bootstrap = Bootstrap::Reading { link, since, until };
-            return self.send(link, Message::Sync(SyncMessage::Pull(None)));
+            // Reconnecting is not progress, or a flapping link would extend the join forever.
+            if !self.join_progress.has_received_data {
+                self.extend_join();
+            }
+            return self.request_shared_records(link);
         }
         if let Some(rejection) = self.rejection(since) {
             return self.fail_joins(&rejection);
@@ -114,11 +128,33 @@ impl<A: Address> Engine<A> {
         self.close_all();
     }
 
-    /// Completes bootstrap after the last snapshot page has been merged.
+    /// Requests the missing shared records if `link` is the source for bootstrap.
+    pub(super) fn request_shared_records(&mut self, link: LinkId) {
+        if self.bootstrap.is_reading(link) {
+            let request = if self.is_restored {
+                self.shared.compare_subtrees()
+            } else {
+                SyncMessage::Pull(None)
+            };
+            self.send(link, Message::Sync(request));
+        }
+    }
+
+    /// Arranges for another round during bootstrap. A round that reaches its size limit ends
+    /// without a final message.
+    pub(super) fn await_end_of_round(&mut self, link: LinkId) {
+        if self.bootstrap.is_reading(link) {
+            self.send(link, Message::Get { question: END_OF_ROUND, keys: Vec::new() });
+        }
+    }
+
+    /// Handles the completion of a snapshot or an anti-entropy round on `link`.
     pub(super) fn on_copied(&mut self, link: LinkId) {
-        if matches!(self.bootstrap, Bootstrap::Reading { link: reading, .. } if reading == link) {
-            self.links.mark_copied(link);
+        if self.bootstrap.is_reading(link) {
             self.done();
+        }
+        if self.bootstrap.is_done() {
+            self.links.mark_copied(link);
         }
     }
 
@@ -135,6 +171,9 @@ impl<A: Address> Engine<A> {
         let gathering_until = self.detected_by(self.now.mono);
         self.bootstrap = Bootstrap::Done { gathering_until };
         self.timers.arm(Timer::Bootstrap, gathering_until);
+        for (link, root) in self.links.take_deferred_roots() {
+            self.on_message(link, Message::Sync(root));
+        }
         // The snapshot may be incomplete: its source may be new too, or may have received a record
         // after sending the corresponding page.
         let others: Vec<LinkId> = self.links.in_step().collect();
@@ -142,6 +181,14 @@ impl<A: Address> Engine<A> {
             let root = self.shared.compare();
             self.send(link, Message::Sync(root));
         }
+    }
+
+    /// Returns whether the join is waiting for owned records that a connected peer is sending.
+    /// Anti-entropy would fetch them again from every other peer.
+    pub(super) fn is_receiving_first_reports(&self) -> bool {
+        let is_sending = |peer| self.links.to(peer).is_some() && !self.links.is_synced_with(peer);
+        matches!(self.bootstrap, Bootstrap::Done { gathering_until } if self.now.mono < gathering_until)
+            && self.alive().any(is_sending)
     }
 
     /// Returns whether all seeds were tried and all live peers are in the view, or the wait

@@ -17,13 +17,11 @@ use crate::{
 
 /// Number of neighbours that each peer dials when the cluster is too large for a full mesh.
 const SPARSE_NEIGHBOURS: usize = 4;
-/// Average interval between dials of failed peers when the cluster is not a full mesh.
-const SEEK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between redials when the cluster is not a full mesh.
+pub(super) const SPARSE_DIAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Initial retry delay. It is short because the OS may close a killed process's connections
 /// slightly before it starts refusing new ones.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
-/// Interval between dials of a peer that failed so long ago that its records were dropped (R12).
-const EXPIRED_PEER_DIAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// State of pending and scheduled connection attempts.
 #[derive(Debug)]
@@ -32,8 +30,6 @@ pub(super) struct Dials<A> {
     backoffs: BTreeMap<Target<A>, Backoff>,
     /// Backoff for peers whose recent links closed soon after opening.
     flaps: BTreeMap<PeerId, Backoff>,
-    /// Addresses of peers that failed long ago.
-    long_gone: BTreeSet<A>,
     /// Peers whose link closed and has not been restored. A refused dial may prove that they
     /// failed.
     pub(super) disconnected: BTreeSet<PeerId>,
@@ -45,7 +41,6 @@ impl<A> Default for Dials<A> {
             dialling: BTreeSet::new(),
             backoffs: BTreeMap::new(),
             flaps: BTreeMap::new(),
-            long_gone: BTreeSet::new(),
             disconnected: BTreeSet::new(),
         }
     }
@@ -130,7 +125,7 @@ impl<A: Address> Engine<A> {
     }
 
     /// Returns a pseudorandom distance to `other`, so that each peer picks different neighbours.
-    fn distance(&self, other: PeerId) -> (u64, PeerId) {
+    pub(super) fn distance(&self, other: PeerId) -> (u64, PeerId) {
         let (low, high) = (self.config.me.min(other), self.config.me.max(other));
         let mut bytes = [0; 32];
         let (first, second) = bytes.split_at_mut(16);
@@ -163,7 +158,7 @@ impl<A: Address> Engine<A> {
         self.emit(Output::Dial(target));
     }
 
-    fn is_worth_dialling(&self, target: &Target<A>) -> bool {
+    pub(super) fn is_worth_dialling(&self, target: &Target<A>) -> bool {
         match target {
             Target::Seed(seed) => !self.has_found(*seed),
             Target::Peer(addr) => {
@@ -200,13 +195,11 @@ impl<A: Address> Engine<A> {
         let Some(target) = target.filter(|target| !waits(target)) else { return };
         let delay = match &target {
             Target::Seed(seed) => self.seed_pause(*seed),
-            Target::Peer(addr) if self.dials.long_gone.contains(addr) => EXPIRED_PEER_DIAL_INTERVAL,
+            Target::Peer(addr) if self.is_dialled_in_rotation(addr) => return,
             Target::Peer(_) if self.is_mesh() => {
                 self.next_backoff(target.clone(), self.config.timing.redial)
             }
-            Target::Peer(_) => {
-                SEEK_INTERVAL * u32::try_from(self.dead().count().max(1)).unwrap_or(1)
-            }
+            Target::Peer(_) => SPARSE_DIAL_INTERVAL,
         };
         self.timers.arm(Timer::Dial(target), self.now.mono + delay);
     }
@@ -219,27 +212,16 @@ impl<A: Address> Engine<A> {
         backoff.next_delay(random)
     }
 
-    fn dead(&self) -> impl Iterator<Item = &Update<A>> {
-        self.swim.peers().filter(|it| it.life == Life::Dead)
-    }
-
     /// Closes the links to a departed peer and stops dialling it.
     pub(super) fn disconnect(&mut self, peer: PeerId) {
         self.close_links(peer);
         self.dials.disconnected.remove(&peer);
+        self.failed.remove(peer);
         self.dials.flaps.remove(&peer);
         if let Some(addr) = self.swim.peer(peer).map(|it| it.addr.clone()) {
-            self.dials.long_gone.remove(&addr);
             let there = Target::Peer(addr);
             self.dials.backoffs.remove(&there);
             self.timers.disarm(Timer::Dial(there));
-        }
-    }
-
-    /// Slows down redialling of a failed peer whose records have been dropped.
-    pub(super) fn slow_down_dials(&mut self, peer: PeerId) {
-        if let Some(gone) = self.swim.peer(peer).filter(|it| it.life == Life::Dead) {
-            self.dials.long_gone.insert(gone.addr.clone());
         }
     }
 
@@ -253,9 +235,8 @@ impl<A: Address> Engine<A> {
     }
 
     /// Clears a peer's reconnection state after receiving its `Hello`.
-    pub(super) fn on_connected(&mut self, peer: PeerId, addr: &A) {
+    pub(super) fn on_connected(&mut self, peer: PeerId) {
         self.dials.disconnected.remove(&peer);
-        self.dials.long_gone.remove(addr);
         self.on_heard(peer);
     }
 }

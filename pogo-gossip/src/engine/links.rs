@@ -14,6 +14,7 @@ use crate::{
     message::{Hello, Message},
     owned_records::Progress,
     peer::{Address, Life, PeerId, Update},
+    shared_records::SyncMessage,
     swim::{Body, Packet},
 };
 
@@ -31,6 +32,10 @@ struct Link<A> {
     in_step: bool,
     /// Whether this peer has received all of the remote peer's shared records at least once.
     copied: bool,
+    /// The start of this peer's periodic anti-entropy round, until the remote peer completes it.
+    comparing_since: Option<Timestamp>,
+    /// An anti-entropy request that is answered once bootstrap is done.
+    deferred_root: Option<SyncMessage>,
 }
 
 /// All links.
@@ -84,6 +89,33 @@ impl<A: Address> Links<A> {
         if let Some(link) = self.by_id.get_mut(&id) {
             link.copied = true;
         }
+    }
+
+    pub(super) fn comparing_since(&self, id: LinkId) -> Option<Timestamp> {
+        self.by_id.get(&id)?.comparing_since
+    }
+
+    pub(super) fn begin_comparison(&mut self, id: LinkId, now: Timestamp) {
+        if let Some(link) = self.by_id.get_mut(&id) {
+            link.comparing_since.get_or_insert(now);
+        }
+    }
+
+    pub(super) fn end_comparison(&mut self, id: LinkId) {
+        if let Some(link) = self.by_id.get_mut(&id) {
+            link.comparing_since = None;
+        }
+    }
+
+    pub(super) fn defer_root(&mut self, id: LinkId, root: SyncMessage) {
+        if let Some(link) = self.by_id.get_mut(&id) {
+            link.deferred_root = Some(root);
+        }
+    }
+
+    pub(super) fn take_deferred_roots(&mut self) -> Vec<(LinkId, SyncMessage)> {
+        let links = self.by_id.iter_mut();
+        links.filter_map(|(id, link)| Some((*id, link.deferred_root.take()?))).collect()
     }
 
     pub(super) fn in_step(&self) -> impl Iterator<Item = LinkId> {
@@ -140,6 +172,8 @@ impl<A: Address> Engine<A> {
             subscribed: false,
             in_step: false,
             copied: false,
+            comparing_since: None,
+            deferred_root: None,
         };
         self.links.by_id.insert(id, link);
         let (peer, addr, wall) = (self.config.me, self.config.addr.clone(), self.now.wall);
@@ -167,7 +201,7 @@ impl<A: Address> Engine<A> {
         link.addr = Some(hello.addr.clone());
         self.links.by_peer.entry(hello.peer).or_default().push(id);
         self.detect_cluster_merge(hello);
-        self.on_connected(hello.peer, &hello.addr);
+        self.on_connected(hello.peer);
         self.skew.learn(self.now.mono, hello.peer, hello.wall);
         self.on_dial_succeeded(dialled.as_ref(), hello);
         self.swim.learn(self.now.mono, &hello.peers);
@@ -183,7 +217,7 @@ impl<A: Address> Engine<A> {
             // In a full mesh, each peer's records are fetched directly from that peer.
             (vec![Progress { owner: hello.peer, at: self.owned.at(hello.peer) }], false)
         } else {
-            (self.owned.progress(), true)
+            (self.live_progress(), true)
         };
         self.send(id, Message::Progress { of, others });
         self.on_clock_reading(id, dialled.as_ref(), hello.peer);

@@ -8,7 +8,9 @@ mod bootstrap;
 mod clock_skew;
 mod cluster_merge_warning;
 mod dials;
+mod failed_peers;
 mod io;
+mod join_progress;
 mod keepalive;
 mod links;
 mod naming;
@@ -25,7 +27,7 @@ mod trust;
 mod view;
 mod writes;
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use pogo_core::{
     membership::MembershipError,
@@ -42,6 +44,8 @@ use self::{
     bootstrap::Bootstrap,
     clock_skew::Skew,
     dials::Dials,
+    failed_peers::FailedPeers,
+    join_progress::JoinProgress,
     links::Links,
     outputs::Outputs,
     quorum_probes::QuorumProbes,
@@ -55,7 +59,7 @@ use self::{
 };
 use crate::{
     LOG,
-    message::Message,
+    message::{Message, Signal},
     owned_records::OwnedStore,
     peer::{Address, Life, PeerId, Update},
     shared_records::{ScopedKey, SharedStore},
@@ -74,9 +78,13 @@ pub struct Engine<A = SocketAddr> {
     shared: SharedStore,
     links: Links<A>,
     dials: Dials<A>,
+    failed: FailedPeers,
     refusals: Refusals,
     seeds: Seeds,
     bootstrap: Bootstrap,
+    join_progress: JoinProgress,
+    /// Whether shared records were loaded from disk.
+    is_restored: bool,
     view: View<A>,
     sessions: Sessions,
     writes: Writes,
@@ -110,9 +118,12 @@ impl<A: Address> Engine<A> {
             shared: SharedStore::default(),
             links: Links::default(),
             dials: Dials::default(),
+            failed: FailedPeers::default(),
             refusals: Refusals::default(),
             seeds: Seeds::default(),
             bootstrap: Bootstrap::default(),
+            join_progress: JoinProgress::new(now.mono, Duration::ZERO),
+            is_restored: false,
             view: View::new(me),
             sessions: Sessions::default(),
             writes: Writes::default(),
@@ -139,12 +150,7 @@ impl<A: Address> Engine<A> {
                 self.swim.packet(now.mono, Via::Datagram(from), packet);
             }
             Input::LinkUp { link, dialled } => self.on_link_up(link, dialled),
-            Input::Received { link, message } => {
-                self.links.heard(link);
-                if !self.handle_witness_packet(link, &message) {
-                    self.on_message(link, message);
-                }
-            }
+            Input::Received { link, message } => self.on_received(link, message),
             Input::LinkDown(link) => self.on_link_down(link),
             Input::DialFailed { target, error } => self.on_dial_failed(target, &error),
             Input::Moved(addr) => self.on_moved(addr),
@@ -195,6 +201,18 @@ impl<A: Address> Engine<A> {
         self.shared.get(key)
     }
 
+    fn on_received(&mut self, link: LinkId, message: Message<A>) {
+        self.links.heard(link);
+        self.note_join_progress(link, &message);
+        if message.is_signal(Signal::Heartbeat) {
+            if let Some(peer) = self.links.peer(link) {
+                self.swim.heartbeat(self.now.mono, peer);
+            }
+        } else if !message.is_partial_frame() && !self.handle_witness_packet(link, &message) {
+            self.on_message(link, message);
+        }
+    }
+
     fn on_timeout(&mut self) {
         self.swim.timeout(self.now.mono);
         while let Some(timer) = self.timers.pop_due(self.now.mono) {
@@ -205,6 +223,7 @@ impl<A: Address> Engine<A> {
     fn on_timer(&mut self, timer: Timer<A>) {
         match timer {
             Timer::Dial(target) => self.dial(target),
+            Timer::Rotation => self.dial_next_failed_peer(),
             Timer::AntiEntropy => {
                 self.compare();
                 self.compare_soon_for_lack_of_links();
@@ -274,6 +293,7 @@ impl<A: Address> Engine<A> {
             }
             Life::Alive | Life::Suspect => {
                 self.timers.disarm(Timer::ExpirePeer(peer));
+                self.failed.remove(peer);
                 self.require(update);
                 self.add_to_view_if_synced(peer);
                 let has_moved = self.close_links_elsewhere(update);
@@ -285,6 +305,7 @@ impl<A: Address> Engine<A> {
                 self.remove_from_view(peer);
                 self.stop_waiting_for(peer);
                 self.timers.arm(Timer::ExpirePeer(peer), self.now.mono + view::RECORD_RETENTION);
+                self.track_failure(peer, before);
                 self.redial_failed_peer(peer);
                 self.redial_seeds_of(peer);
             }
@@ -292,6 +313,7 @@ impl<A: Address> Engine<A> {
                 self.remove_from_view(peer);
                 self.stop_waiting_for(peer);
                 self.disconnect(peer);
+                self.owned.drop_owner(peer);
                 self.redial_seeds_of(peer);
                 self.timers.arm(Timer::ExpirePeer(peer), self.now.mono + view::RECORD_RETENTION);
             }
@@ -327,7 +349,7 @@ impl<A: Address> Engine<A> {
 
     /// Returns whether the cluster is small enough for a full mesh of links.
     fn is_mesh(&self) -> bool {
-        self.alive().count() < self.config.mesh
+        self.swim.living() < self.config.mesh
     }
 
     fn emit(&mut self, output: Output<A>) {

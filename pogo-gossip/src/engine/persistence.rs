@@ -12,6 +12,7 @@ use crate::{
 impl<A: Address> Engine<A> {
     /// Restores records loaded from disk. Must be called before the first input.
     pub fn bring_back(&mut self, records: SharedStore) {
+        self.is_restored = !records.is_empty();
         self.shared = records;
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pogo_core::{membership::Event, record::Record};
 
-use super::{Engine, LinkId, timers::Timer, writes::is_outranked};
+use super::{Engine, LinkId, bootstrap::END_OF_ROUND, timers::Timer, writes::is_outranked};
 use crate::{
     message::Message,
     owned_records::{Applied, Delta, Progress},
@@ -46,6 +46,7 @@ impl<A: Address> Engine<A> {
             Message::PutAck(batch) => self.on_put_ack(peer, batch),
             Message::Sync(message) => self.on_sync(peer, link, message),
             Message::Get { question, keys } => self.on_get(link, question, keys),
+            Message::Answered(END_OF_ROUND) => self.request_shared_records(link),
             Message::Answered(question) => self.on_read_response(peer, question),
             Message::Ask(round) => self.on_ask(peer, link, round),
             Message::Counted(round) => self.on_counted(peer, round),
@@ -59,7 +60,9 @@ impl<A: Address> Engine<A> {
             self.on_owned_ack(peer, mine.at);
         }
         let deltas = if others {
-            self.owned.deltas(of)
+            // The sender does not list failed peers, so avoid building their deltas.
+            let failed = self.owned.progress().into_iter().filter(|it| !self.is_live_owner(it));
+            self.owned.deltas(&of.iter().copied().chain(failed).collect::<Vec<_>>())
         } else {
             of.iter().flat_map(|it| self.owned.delta_since(it.owner, it.at)).collect()
         };
@@ -146,7 +149,11 @@ impl<A: Address> Engine<A> {
     }
 
     fn on_sync(&mut self, peer: PeerId, link: LinkId, message: SyncMessage) {
-        let is_page = matches!(message, SyncMessage::Page { .. });
+        if !self.bootstrap.is_done() && matches!(message, SyncMessage::Root { .. }) {
+            // Otherwise every peer would also send the records that bootstrap is downloading.
+            return self.links.defer_root(link, message);
+        }
+        let is_listing = matches!(message, SyncMessage::Leaves { .. });
         let Step { replies, applied, gone, finished } = self.shared.sync(peer, message);
         for reply in replies {
             self.send(link, Message::Sync(reply));
@@ -155,10 +162,13 @@ impl<A: Address> Engine<A> {
         self.notify_shared(applied, None);
         self.notify_removed(gone);
         self.forward(link, onward);
-        if is_page && finished {
+        if finished || is_listing {
+            self.links.end_comparison(link);
+        }
+        if finished {
             self.on_copied(link);
-        } else if finished && self.bootstrap.is_done() {
-            self.links.mark_copied(link);
+        } else if is_listing {
+            self.await_end_of_round(link);
         }
     }
 
@@ -174,16 +184,34 @@ impl<A: Address> Engine<A> {
         if self.bootstrap.is_done() {
             self.keep_neighbours();
         }
-        let subscribed = self.links.all_subscribed();
+        let mut subscribed = self.links.all_subscribed();
+        // Overlapping rounds on a slow link would each transfer the same differences.
+        subscribed.retain(|(_, link)| {
+            let since = self.links.comparing_since(*link);
+            since.is_none_or(|since| self.now.mono < since + self.config.timing.compare_interval)
+        });
         let pick = self.rng.below(subscribed.len().max(1));
         if let Some((_, link)) = subscribed.get(pick).copied()
             && self.bootstrap.is_done()
+            && !self.is_receiving_first_reports()
         {
-            let progress = self.owned.progress();
+            self.links.begin_comparison(link, self.now.mono);
+            let progress = self.live_progress();
             self.send(link, Message::Progress { of: progress, others: true });
             let root = self.shared.compare();
             self.send(link, Message::Sync(root));
         }
+    }
+
+    /// Returns the replica versions of this peer and of all live peers.
+    pub(super) fn live_progress(&self) -> Vec<Progress> {
+        let mut progress = self.owned.progress();
+        progress.retain(|it| self.is_live_owner(it));
+        progress
+    }
+
+    fn is_live_owner(&self, progress: &Progress) -> bool {
+        progress.owner == self.config.me || self.is_alive(progress.owner)
     }
 
     /// Garbage-collects tombstones that are no longer needed (R19).

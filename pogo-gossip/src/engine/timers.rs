@@ -10,6 +10,8 @@ use crate::peer::PeerId;
 pub(super) enum Timer<A> {
     /// Connect to the target.
     Dial(Target<A>),
+    /// Dial the next failed peer in the rotation.
+    Rotation,
     /// Run anti-entropy with a random peer.
     AntiEntropy,
     /// Send the next round of quorum probes.

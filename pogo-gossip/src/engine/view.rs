@@ -379,14 +379,21 @@ impl<A: Address> Engine<A> {
     /// Expires a departed peer in two steps: first drops its records, and later stops redialling
     /// it.
     pub(super) fn on_long_gone(&mut self, peer: PeerId) {
-        let life = self.swim.peer(peer).map(|it| it.life);
-        let had_members = self.view.hosted.get(&peer).is_some_and(|it| !it.is_empty());
-        if life == Some(Life::Dead) && had_members && self.owned.at(peer) > 0 {
-            self.owned.drop_owner(peer);
-            self.timers.arm(Timer::ExpirePeer(peer), self.now.mono + FAILED_PEER_RETENTION);
-        } else {
+        if !self.expire_records(peer) {
             self.forget_peer(peer);
         }
+    }
+
+    /// Drops the records of a failed peer that hosted members. Returns whether there were any.
+    pub(super) fn expire_records(&mut self, peer: PeerId) -> bool {
+        let life = self.swim.peer(peer).map(|it| it.life);
+        let had_members = self.view.hosted.get(&peer).is_some_and(|it| !it.is_empty());
+        let has_records = life == Some(Life::Dead) && had_members && self.owned.at(peer) > 0;
+        if has_records {
+            self.owned.drop_owner(peer);
+            self.timers.arm(Timer::ExpirePeer(peer), self.now.mono + FAILED_PEER_RETENTION);
+        }
+        has_records
     }
 
     /// Forgets a peer that is dead or has left.

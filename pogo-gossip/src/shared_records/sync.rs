@@ -37,6 +37,13 @@ impl SharedStore {
         SyncMessage::Root { hash: self.root(), at: self.arrivals }
     }
 
+    /// Returns a message that starts a round one level below the root. Unlike [`Self::compare`], a
+    /// peer answers it even during its own bootstrap.
+    pub(crate) fn compare_subtrees(&self) -> SyncMessage {
+        let nodes = (0..16).map(|index| (index, self.tree().below(1, index))).collect();
+        SyncMessage::Children { depth: 1, nodes }
+    }
+
     /// Handles a sync message from a peer. Delayed, duplicate and invalid messages are harmless.
     pub fn sync(&mut self, from: PeerId, message: SyncMessage) -> Step {
         match message {

@@ -201,6 +201,22 @@ impl<A: Address> Swim<A> {
         self.finish(now);
     }
 
+    /// Records that `peer` is alive although its replies may be delayed. Restarts its suspicion
+    /// timeout, which gives its refutation time to arrive.
+    pub fn heartbeat(&mut self, now: Timestamp, peer: PeerId) {
+        self.compensate_for_pause(now);
+        self.heard = self.heard.max(now);
+        if let Some(suspicion) = self.suspicions.get_mut(&peer) {
+            suspicion.since = suspicion.since.max(now);
+        }
+        self.finish(now);
+    }
+
+    /// Returns the number of other peers that are alive or suspected.
+    pub(crate) fn living(&self) -> usize {
+        self.peers.living()
+    }
+
     /// Declares `peer` failed immediately, because its process is known to have exited.
     pub fn proof_of_death(&mut self, now: Timestamp, peer: PeerId) {
         self.compensate_for_pause(now);

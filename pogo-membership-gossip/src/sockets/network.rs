@@ -32,6 +32,7 @@ use crate::{
     config::{GossipConfig, NAME},
     driver::{
         self, Counters, Network, Opened, Settings,
+        compression::{Compression, FrameBody},
         link::{Link, LinkEvent, SendError, Shared},
         random,
     },
@@ -88,7 +89,7 @@ pub(crate) struct Sockets {
     security: Arc<SecurityContext>,
     seeds: Vec<HostPort>,
     time_limit: Timeouts,
-    links: BTreeMap<LinkId, Link<Encoder>>,
+    links: BTreeMap<LinkId, (Link<Encoder>, Compression)>,
     /// Remote addresses of outbound links.
     dialled: BTreeMap<LinkId, SocketAddr>,
     next_link: u64,
@@ -188,17 +189,22 @@ impl Network for Sockets {
     }
 
     fn send(&mut self, link: LinkId, message: &Message) {
+        if self.compresses(link, message) {
+            return self.send_to_all(&[link], message);
+        }
         self.over(link, |open| open.send(message));
     }
 
     fn send_to_all(&mut self, links: &[LinkId], message: &Message) {
         let mut bytes = Vec::new();
         let encoded = codec::encode(message, &mut bytes);
+        let body = FrameBody::new(&bytes);
         // Encode once, but encrypt per link, because each link has its own key.
-        let seal = |Encoder(sealer): &mut Encoder, out: &mut Vec<u8>| {
-            encoded.and_then(|()| sealer.seal_bytes(&bytes, out))
-        };
         for link in links {
+            let bytes = body.bytes(self.compresses(*link, message));
+            let seal = |Encoder(sealer): &mut Encoder, out: &mut Vec<u8>| {
+                encoded.and_then(|()| sealer.seal_bytes(bytes, out))
+            };
             self.over(*link, |open| open.send_by(message, seal));
         }
     }
@@ -273,13 +279,15 @@ impl Sockets {
                     self.dialled.insert(link, addr);
                 }
                 let Authenticated { tcp, sealer, opener } = *stream;
+                let is_loopback =
+                    tcp.peer_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
                 let codec = (Encoder(sealer), Decoder(opener));
                 let (opened, reader, writer) =
                     Link::open(link, tcp.into_split(), codec, &self.shared);
                 while self.streams.try_join_next().is_some() {}
                 self.streams.spawn(reader);
                 self.streams.spawn(writer);
-                self.links.insert(link, opened);
+                self.links.insert(link, (opened, Compression::new(is_loopback)));
                 self.count_links();
                 self.inputs.push_back(Input::LinkUp { link, dialled });
             }
@@ -288,9 +296,11 @@ impl Sockets {
             }
             TaskEvent::Link(LinkEvent::Messages(delivery)) => {
                 let link = delivery.link;
-                if self.links.contains_key(&link) {
-                    let received = delivery.messages.into_iter();
-                    self.inputs.extend(received.map(|message| Input::Received { link, message }));
+                if let Some((_, compression)) = self.links.get_mut(&link) {
+                    for message in delivery.messages {
+                        compression.observe(&message);
+                        self.inputs.push_back(Input::Received { link, message });
+                    }
                 }
                 drop(delivery.permit);
             }
@@ -299,13 +309,17 @@ impl Sockets {
         }
     }
 
+    fn compresses(&self, link: LinkId, message: &Message) -> bool {
+        self.links.get(&link).is_some_and(|(_, compression)| compression.applies_to(message))
+    }
+
     /// Sends on a link, and closes the link if that fails.
     fn over(
         &mut self,
         link: LinkId,
         send: impl FnOnce(&mut Link<Encoder>) -> Result<(), SendError>,
     ) {
-        if let Some(Err(error)) = self.links.get_mut(&link).map(send) {
+        if let Some(Err(error)) = self.links.get_mut(&link).map(|(open, _)| send(open)) {
             tracing::warn!(target: LOG, link = link.0, %error, "closed a peer connection after a send error");
             self.shared.counters.note(|it| it.overflows += 1);
             self.on_link_failed(link);
@@ -314,7 +328,7 @@ impl Sockets {
 
     /// Removes a failed link and reports it to the engine once.
     fn on_link_failed(&mut self, link: LinkId) {
-        if let Some(mut broken) = self.links.remove(&link) {
+        if let Some((mut broken, _)) = self.links.remove(&link) {
             broken.forget();
             self.dialled.remove(&link);
             self.count_links();

@@ -3,9 +3,8 @@
 #[cfg(test)]
 mod tests;
 
-#[cfg(test)]
 use pogo_core::codec;
-use pogo_gossip::driver::link;
+use pogo_gossip::driver::{compression::decompress, link};
 pub use pogo_net::wire::{
     ANSWER_BYTES, Dialling, FRAME_HEADER, HEAD_BYTES, HELLO_BYTES, MAX_DATAGRAM, MAX_MESSAGE,
     Nonce, Opener, Refusal, Refused, Reject, Sealer, SecurityContext, VERSION, Welcome,
@@ -42,7 +41,12 @@ impl link::Decoder for Decoder {
     }
 
     fn decode(&mut self, frame: &mut [u8]) -> Result<Message, Refusal> {
-        self.0.open(frame)
+        self.decode_sized(frame).map(|(message, _)| message)
+    }
+
+    fn decode_sized(&mut self, frame: &mut [u8]) -> Result<(Message, usize), Refusal> {
+        let body = decompress(self.0.open_bytes(frame)?)?;
+        Ok((codec::decode(&body)?, body.len()))
     }
 
     fn sign_of_life(&self) -> Message {

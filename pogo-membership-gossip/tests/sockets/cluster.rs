@@ -205,3 +205,24 @@ async fn initial_sync_may_exceed_the_send_queue_limit() {
     .await;
     assert_eq!(one.traffic().overflows, 0);
 }
+
+#[tokio::test]
+async fn joining_member_receives_compressed_records() {
+    let one = Member::join(keyed(), "member-one").await;
+    let update = owned("r/a", &[7; 200_000]);
+    one.session.presence.publish(vec![update.clone()]).await.unwrap();
+    let mut two = Member::join(seeded(keyed(), one.addr()), "member-two").await;
+    let event = Event::Owned(one.session.me.clone(), vec![update]);
+    two.wait_for_event("owned record", |it| *it == event).await;
+    assert!(two.traffic().bytes_received < 50_000, "{:?}", two.traffic());
+}
+
+#[test]
+fn request_and_drain_timeouts_follow_the_preset() {
+    for (timing, seconds) in
+        [(Timing::LOCAL, (5, 10)), (Timing::LAN, (10, 10)), (Timing::WAN, (30, 30))]
+    {
+        let it = GossipMembership::isolated(loopback().timing(timing)).unwrap().capabilities();
+        assert_eq!((it.request_timeout.as_secs(), it.drain_timeout.as_secs()), seconds);
+    }
+}

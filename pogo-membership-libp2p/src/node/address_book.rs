@@ -1,6 +1,10 @@
 //! The address book: advertised and observed addresses of peers.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use libp2p::Multiaddr;
 
@@ -9,12 +13,17 @@ use crate::{address::is_relayed, identity::Identity, wire::address_record::Addre
 /// Maximum number of address records, far above any expected cluster size.
 const MAX_ENTRIES: usize = 8192;
 
+/// Maximum number of records of unconnected peers that are sent over a new link.
+const MAX_UNCONNECTED_SHARED: usize = 16;
+
 /// The known addresses of other peers.
 #[derive(Debug, Default)]
 pub(super) struct AddressBook {
     places: BTreeMap<Identity, AddressRecord>,
     /// The remote IP of the last direct connection to each peer.
     met: BTreeMap<Identity, IpAddr>,
+    /// Peers whose last direct connection used QUIC.
+    over_quic: BTreeSet<Identity>,
 }
 
 /// The result of merging an address record.
@@ -46,14 +55,41 @@ impl AddressBook {
             if let Some(peer) = oldest {
                 self.places.remove(&peer);
                 self.met.remove(&peer);
+                self.over_quic.remove(&peer);
             }
         }
         self.places.insert(address_record.peer, address_record);
         MergeResult::New
     }
 
-    pub(super) fn places(&self) -> impl Iterator<Item = &AddressRecord> {
-        self.places.values()
+    /// Returns the records to send over a new link: those of connected peers and the newest others.
+    /// The rest mostly belong to departed peers, and would otherwise circulate forever.
+    pub(super) fn records_to_share(
+        &self,
+        is_linked: impl Fn(Identity) -> bool,
+    ) -> Vec<AddressRecord> {
+        let (linked, mut others): (Vec<_>, Vec<_>) =
+            self.places.values().partition(|it| is_linked(it.peer));
+        others.sort_unstable_by_key(|it| Reverse(it.version));
+        others.truncate(MAX_UNCONNECTED_SHARED);
+        linked.into_iter().chain(others).cloned().collect()
+    }
+
+    /// Returns the record of `peer` if [`Self::records_to_share`] may have omitted it.
+    pub(super) fn possibly_unshared(&self, peer: Identity) -> Option<AddressRecord> {
+        self.places.get(&peer).filter(|_| self.places.len() > MAX_UNCONNECTED_SHARED).cloned()
+    }
+
+    pub(super) fn record_transport(&mut self, peer: Identity, is_quic: bool) {
+        if is_quic {
+            self.over_quic.insert(peer);
+        } else {
+            self.over_quic.remove(&peer);
+        }
+    }
+
+    pub(super) fn last_used_quic(&self, peer: Identity) -> bool {
+        self.over_quic.contains(&peer)
     }
 
     pub(super) fn record_observed_ip(&mut self, peer: Identity, ip: IpAddr) {
@@ -104,6 +140,18 @@ mod tests {
             "it was overtaken"
         );
         assert_eq!(book.addrs(peer(1)), (vec![addr(3)], vec![]));
+    }
+
+    #[test]
+    fn old_records_of_unconnected_peers_are_not_shared() {
+        let mut book = AddressBook::default();
+        for n in 1..=30 {
+            book.learn(AddressRecord::new(&keypair(n), peer(n), n.into(), &[addr(n)]).unwrap());
+        }
+        let linked = peer(1);
+        let shared = book.records_to_share(|it| it == linked).into_iter().map(|it| it.version);
+        assert!(shared.eq([1].into_iter().chain((15..=30).rev())));
+        assert!(book.possibly_unshared(peer(2)).is_some());
     }
 
     #[test]

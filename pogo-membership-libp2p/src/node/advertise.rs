@@ -12,7 +12,11 @@ use crate::{
     LOG,
     address::is_relayed,
     config::is_loopback,
-    wire::{self, address_record::AddressRecord},
+    identity::Identity,
+    wire::{
+        self,
+        address_record::{AddressRecord, MAX_ENTRIES},
+    },
 };
 
 /// Number of address records per frame.
@@ -21,6 +25,9 @@ const AT_ONCE: usize = 32;
 /// Maximum number of externally observed addresses to advertise.
 const SEEN: usize = 8;
 
+/// Maximum number of a relay's addresses in its reservations. libp2p keeps only the latest 20.
+const RESERVATION_ADDRESSES: usize = 8;
+
 /// This member's own addresses.
 #[derive(Debug)]
 pub(super) struct LocalAddresses {
@@ -28,6 +35,8 @@ pub(super) struct LocalAddresses {
     pub(super) advertised: Vec<Multiaddr>,
     /// Addresses observed by peers, such as the public side of a NAT.
     seen: BTreeSet<Multiaddr>,
+    /// Remote addresses that led back to this peer id and have been logged.
+    duplicates: BTreeSet<IpAddr>,
     mine: Option<AddressRecord>,
     pub(super) published: watch::Sender<Vec<Multiaddr>>,
     /// Whether this member is a relay, whose addresses must be included in reservations.
@@ -37,7 +46,14 @@ pub(super) struct LocalAddresses {
 impl LocalAddresses {
     pub(super) fn new(advertised: Vec<Multiaddr>, serves: bool) -> Self {
         let published = watch::Sender::default();
-        Self { advertised, seen: BTreeSet::new(), mine: None, published, serves }
+        Self {
+            advertised,
+            seen: BTreeSet::new(),
+            duplicates: BTreeSet::new(),
+            mine: None,
+            published,
+            serves,
+        }
     }
 }
 
@@ -49,19 +65,25 @@ impl Node {
         }
     }
 
-    /// Returns the addresses to advertise.
+    /// Returns the addresses to advertise. If there are too many for one record, omits the direct
+    /// addresses that are least likely to work.
     fn addresses(&self) -> Vec<Multiaddr> {
-        let (relayed, own): (Vec<&Multiaddr>, Vec<&Multiaddr>) =
-            self.swarm.listeners().partition(|addr| is_relayed(addr));
+        let own = self.swarm.listeners().filter(|addr| !is_relayed(addr));
         let direct: BTreeSet<Multiaddr> = if self.places.advertised.is_empty() {
-            let all = own.into_iter().chain(&self.places.seen);
+            let all = own.chain(&self.places.seen);
             let all: Vec<&Multiaddr> = all.filter(|addr| is_reachable(addr)).collect();
             let is_local = all.iter().all(|addr| is_loopback(addr));
             all.into_iter().filter(|addr| is_local || !is_loopback(addr)).cloned().collect()
         } else {
             self.places.advertised.iter().cloned().collect()
         };
-        direct.into_iter().chain(relayed.into_iter().cloned()).collect()
+        let relayed: Vec<Multiaddr> =
+            self.relays.addresses().take(MAX_ENTRIES / 2).cloned().collect();
+        let mut addresses = Vec::from_iter(direct);
+        addresses.sort_by_key(|addr| rank(addr, &self.places.seen));
+        addresses.truncate(MAX_ENTRIES - relayed.len());
+        addresses.extend(relayed);
+        addresses
     }
 
     /// Publishes a new address record if this member's addresses have changed.
@@ -71,7 +93,10 @@ impl Node {
             return;
         }
         if self.places.serves {
-            for addr in addresses.iter().filter(|addr| !is_relayed(addr)) {
+            // libp2p lists the most recently added address first.
+            for addr in
+                addresses.iter().take(RESERVATION_ADDRESSES).rev().filter(|addr| !is_relayed(addr))
+            {
                 self.swarm.add_external_address(addr.clone());
             }
         }
@@ -100,10 +125,11 @@ impl Node {
         self.forward_records(address_record.as_slice(), None);
     }
 
-    /// Sends all known address records over a new link.
-    pub(super) fn send_address_book(&mut self, link: LinkId) {
-        let all: Vec<AddressRecord> =
-            self.places.mine.iter().chain(self.book.places()).cloned().collect();
+    /// Sends address records over a new link, and the record of its `peer` over the other links.
+    pub(super) fn send_address_book(&mut self, link: LinkId, peer: Identity) {
+        self.forward_records(self.book.possibly_unshared(peer).as_slice(), Some(link));
+        let others = self.book.records_to_share(|it| self.is_linked(it));
+        let all: Vec<AddressRecord> = self.places.mine.clone().into_iter().chain(others).collect();
         for places in all.chunks(AT_ONCE) {
             self.send_records(link, places);
         }
@@ -130,10 +156,12 @@ impl Node {
 
     /// Warns if a non-local address responds with this member's peer id, which suggests a copied
     /// key.
-    pub(super) fn warn_of_duplicate_key(&self, addr: &Multiaddr) {
-        let here: BTreeSet<IpAddr> =
-            self.swarm.listeners().filter_map(Multiaddr::ip_addr).collect();
-        if addr.ip_addr().is_some_and(|ip| !here.contains(&ip)) {
+    pub(super) fn warn_of_duplicate_key(&mut self, addr: &Multiaddr) {
+        let own =
+            self.swarm.listeners().filter(|it| !is_relayed(it)).chain(&self.places.advertised);
+        let here: BTreeSet<IpAddr> = own.filter_map(Multiaddr::ip_addr).collect();
+        if addr.ip_addr().is_some_and(|ip| !here.contains(&ip) && self.places.duplicates.insert(ip))
+        {
             tracing::warn!(
                 target: LOG,
                 %addr,
@@ -141,6 +169,17 @@ impl Node {
                  the key file and needs one of its own"
             );
         }
+    }
+}
+
+/// Returns a sort key that puts the most promising addresses first: those that peers have `seen`,
+/// then public ones, then private ones. 172.16.0.0/12 is last, because Docker's bridges use it.
+fn rank(addr: &Multiaddr, seen: &BTreeSet<Multiaddr>) -> u8 {
+    match addr.ip_addr() {
+        ip if seen.iter().any(|it| it.ip_addr() == ip) => 0,
+        Some(IpAddr::V4(ip)) if ip.is_private() => 2 + u8::from(matches!(ip.octets(), [172, ..])),
+        Some(IpAddr::V6(ip)) if ip.is_unique_local() => 2,
+        Some(_) | None => 1,
     }
 }
 

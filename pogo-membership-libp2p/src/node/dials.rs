@@ -18,7 +18,10 @@ use pogo_gossip::{
     driver::refuses_datagrams,
     engine::{DialError, Input, Target},
 };
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
 
 use super::{Node, TaskEvent};
 use crate::{
@@ -34,6 +37,10 @@ const MAX_POSTPONEMENTS: u32 = 5;
 
 /// Head start of direct addresses over relays. It is short because they usually fail behind NAT.
 const HEAD_START: Duration = Duration::from_millis(250);
+
+/// Minimum interval between speculative QUIC dials of failed peers. An unanswered QUIC handshake
+/// sends about 10 kB.
+const QUIC_REDIAL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// One dial, requested by the engine or triggered by mDNS.
 #[derive(Debug, Default)]
@@ -61,6 +68,8 @@ pub(super) struct Dials {
     all: BTreeMap<u64, Dial>,
     by_connection: BTreeMap<ConnectionId, u64>,
     last: u64,
+    /// When a failed peer was last dialled over QUIC speculatively.
+    last_quic_redial: Option<Instant>,
 }
 
 impl Dials {
@@ -143,9 +152,32 @@ impl Node {
     /// Dials a peer's advertised addresses: TCP first, because it fails fast if the process is
     /// gone, then QUIC, then relays.
     pub(super) fn dial_peer(&mut self, peer: Identity) {
-        let (direct, relayed) = self.book.addrs(peer);
-        let (quic, tcp): (Vec<_>, Vec<_>) = direct.into_iter().partition(is_quic);
         let number = self.dials.begin(Some(Target::Peer(peer)));
+        self.dial_advertised(number, peer, true);
+    }
+
+    /// Dials a failed peer cheaply. Does not probe its ports, and rarely tries QUIC unless that
+    /// seems to be the only route.
+    pub(super) fn redial(&mut self, peer: Identity) {
+        let (direct, relayed) = self.book.addrs(peer);
+        let needs_quic =
+            relayed.is_empty() && (self.book.last_used_quic(peer) || direct.iter().all(is_quic));
+        let is_quic_due =
+            self.dials.last_quic_redial.is_none_or(|at| at.elapsed() >= QUIC_REDIAL_INTERVAL);
+        if is_quic_due && !needs_quic {
+            self.dials.last_quic_redial = Some(Instant::now());
+        }
+        let number = self.dials.begin(Some(Target::Peer(peer)));
+        if let Some(attempt) = self.dials.all.get_mut(&number) {
+            attempt.is_probed = true;
+        }
+        self.dial_advertised(number, peer, needs_quic || is_quic_due);
+    }
+
+    fn dial_advertised(&mut self, number: u64, peer: Identity, with_quic: bool) {
+        let (direct, relayed) = self.book.addrs(peer);
+        let direct = direct.into_iter().filter(|addr| with_quic || !is_quic(addr));
+        let (quic, tcp): (Vec<_>, Vec<_>) = direct.partition(is_quic);
         if tcp.is_empty() && !quic.is_empty() {
             self.probe_ports(number, peer);
         }
@@ -177,8 +209,14 @@ impl Node {
     /// Dials the given addresses of `peer` concurrently.
     pub(super) fn try_peer(&mut self, number: u64, peer: Identity, addrs: Vec<Multiaddr>) {
         let opts = DialOpts::peer_id(peer.node()).condition(PeerCondition::Always);
-        // Use a new source port, because a stalled earlier connection may still occupy the old one.
-        self.try_dial(number, opts.addresses(addrs).allocate_new_port().build());
+        // TCP needs a new source port, because a stalled connection may still occupy the old one.
+        // For QUIC, a new port would be a new endpoint with megabytes of buffers.
+        let opts = if addrs.iter().all(is_quic) {
+            opts.addresses(addrs)
+        } else {
+            opts.addresses(addrs).allocate_new_port()
+        };
+        self.try_dial(number, opts.build());
     }
 
     /// Dials addresses whose peer ids are unknown.
@@ -230,6 +268,7 @@ impl Node {
 
     /// Handles a connection that closed or failed its handshake.
     pub(super) fn on_no_link(&mut self, connection: ConnectionId, error: DialError) {
+        self.on_relay_handshake_failed(connection, &error);
         let Some((number, attempt)) = self.dials.attempt(connection) else { return };
         let is_nearby =
             matches!(attempt.target, Some(Target::Seed(it)) if it >= self.bootstrap.len());
@@ -375,7 +414,7 @@ async fn refuses(multiaddr: &Multiaddr) -> io::Result<bool> {
 }
 
 /// Formats a dial error as one line.
-fn why(error: &SwarmError) -> String {
+pub(super) fn why(error: &SwarmError) -> String {
     if let SwarmError::Transport(tried) = error {
         let each = tried.iter().map(|(addr, error)| format!("{addr}: {}", root(error)));
         return each.collect::<Vec<_>>().join("; ");
@@ -387,7 +426,7 @@ fn why(error: &SwarmError) -> String {
 }
 
 /// Returns the message of the root cause.
-fn root(error: &dyn std::error::Error) -> String {
+pub(super) fn root(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;

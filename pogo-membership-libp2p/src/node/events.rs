@@ -11,9 +11,10 @@ use pogo_gossip::{
     codec::Refusal,
     engine::{DialError, LinkId},
 };
+use tokio::time::Instant;
 
 use super::{Connection, Node, TaskEvent, behaviour::BehaviourEvent, links::HANDSHAKE_TIMEOUT};
-use crate::{LOG, identity::Identity};
+use crate::{LOG, address::is_quic, identity::Identity};
 
 impl Node {
     pub(super) fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
@@ -28,7 +29,7 @@ impl Node {
                 self.on_no_link(connection_id, error);
             }
             SwarmEvent::OutgoingConnectionError { connection_id, error, .. } => {
-                self.on_relay_missed(connection_id);
+                self.on_relay_dial_error(connection_id, &error);
                 self.on_dial_error(connection_id, &error);
             }
             SwarmEvent::IncomingConnection { connection_id, .. } => {
@@ -41,11 +42,11 @@ impl Node {
                 self.on_inbound_error(&send_back_addr, &error);
             }
             SwarmEvent::NewListenAddr { listener_id, address } => {
-                self.on_relayed(listener_id, &address);
+                self.on_reserved(listener_id, address);
                 self.advertise_addresses();
             }
-            SwarmEvent::ListenerClosed { listener_id, .. } => {
-                self.on_listener_closed(listener_id);
+            SwarmEvent::ListenerClosed { listener_id, reason, .. } => {
+                self.on_listener_closed(listener_id, reason.err());
                 self.advertise_addresses();
             }
             SwarmEvent::ExpiredListenAddr { .. } => self.advertise_addresses(),
@@ -90,14 +91,15 @@ impl Node {
     fn on_connected(&mut self, node: PeerId, connection: ConnectionId, point: &ConnectedPoint) {
         self.pending_inbound.remove(&connection);
         let addr = bare(point.get_remote_address());
-        self.on_relay_answers(connection, node, &addr);
         // A peer without an Ed25519 key never gets a link.
         let Ok(peer) = Identity::of_node(node) else { return };
         let is_relayed = point.is_relayed();
         if let Some(ip) = addr.ip_addr().filter(|_| !is_relayed) {
             self.book.record_observed_ip(peer, ip);
+            self.book.record_transport(peer, is_quic(&addr));
         }
-        let there = Connection { peer, is_new: true, is_stalled: false, addr, is_relayed };
+        let since = Instant::now();
+        let there = Connection { peer, since, is_new: true, is_stalled: false, addr, is_relayed };
         self.connections.insert(connection, there);
         self.schedule(self.dial_timeout * 2, TaskEvent::Stalled(connection));
         self.schedule(HANDSHAKE_TIMEOUT * 2, TaskEvent::Overdue(connection));

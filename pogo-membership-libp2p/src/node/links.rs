@@ -5,7 +5,10 @@ use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 use libp2p::swarm::{ConnectionId, Stream};
 use pogo_gossip::{
     codec::Refusal,
-    driver::link::{Link, LinkEvent},
+    driver::{
+        compression::Compression,
+        link::{Link, LinkEvent},
+    },
     engine::{DialError, Input, LinkId, Target},
     message::Message,
 };
@@ -15,10 +18,13 @@ use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 use super::{
     Node, Open, TaskEvent,
     address_book::MergeResult,
+    bulk_meter::{Metered, Source},
     streams::{NoStream, Opened},
 };
 use crate::{
     LOG,
+    address::is_quic,
+    config::is_loopback,
     identity::Identity,
     wire::{
         Payload, Reader, Writer,
@@ -121,6 +127,11 @@ impl Node {
         let Some(there) = self.connections.get_mut(&connection) else { return };
         there.is_new = false;
         let is_relayed = there.is_relayed;
+        let compression = Compression::new(!is_relayed && is_loopback(&there.addr));
+        // TCP is metered at the socket. QUIC streams do not block each other, so only this one matters.
+        let source = is_quic(&there.addr).then_some(Source { peer, since: there.since });
+        let stream =
+            Metered::new(stream.into_inner(), source, self.shared.arrivals.clone()).compat();
         self.swarm.behaviour_mut().streams.trust(connection);
         let id = self.new_link();
         let codec = (Writer, Reader { peer });
@@ -128,12 +139,17 @@ impl Node {
         while self.streams.try_join_next().is_some() {}
         self.streams.spawn(reader);
         self.streams.spawn(writer);
-        self.links.insert(id, Open { link, peer, connection, is_relayed });
+        let open = Open { link, compression, has_sent_hello: false, peer, connection, is_relayed };
+        self.links.insert(id, open);
         self.by_peer.entry(peer).or_default().insert((is_relayed, id));
         self.count_links();
         let dialled = self.dials.answer(connection, peer);
         self.inputs.push_back(Input::LinkUp { link: id, dialled });
-        self.send_address_book(id);
+        self.send_address_book(id, peer);
+        self.on_relay_authenticated(connection);
+        if is_relayed {
+            self.keep_relayed_link_alive(id);
+        }
         let relayed = self.by_peer.get(&peer).into_iter().flatten().filter(|(relayed, _)| *relayed);
         let relayed: Vec<LinkId> = relayed.map(|(_, link)| *link).collect();
         if relayed.len() < self.by_peer.get(&peer).map_or(0, BTreeSet::len) {
@@ -197,7 +213,12 @@ impl Node {
             // in order.
             Payload::Message(Message::Owned(delta))
                 if !from.has(delta.owner) && self.by_peer.keys().any(|it| it.has(delta.owner)) => {}
-            Payload::Message(message) => self.inputs.push_back(Input::Received { link, message }),
+            Payload::Message(message) => {
+                if let Some(open) = self.links.get_mut(&link) {
+                    open.compression.observe(&message);
+                }
+                self.inputs.push_back(Input::Received { link, message });
+            }
             Payload::Datagram(packet) => {
                 self.shared.counters.note(|it| it.datagrams_received += 1);
                 self.inputs.push_back(Input::Datagram { from, packet });

@@ -17,6 +17,9 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between dials of discovered but unconnected peers.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
+/// Maximum number of peers per retry. mDNS lists a departed peer for several minutes.
+const PEERS_PER_RETRY: usize = 2;
+
 /// How long to skip a rejected peer. It is retried because an allow-list may change.
 const REJECTION_TTL: Duration = Duration::from_secs(60);
 
@@ -29,6 +32,8 @@ pub(super) struct MdnsPeers {
     /// The engine's dial that is waiting for a first discovery.
     waiting: Option<u64>,
     is_redial_scheduled: bool,
+    /// Round-robin position among the unconnected peers.
+    retries: usize,
 }
 
 impl Node {
@@ -53,11 +58,17 @@ impl Node {
         self.advance_dial(number);
     }
 
-    fn unconnected_discovered(&self) -> Vec<(Identity, Vec<Multiaddr>)> {
+    /// Returns the next few discovered peers that have no link.
+    fn unconnected_discovered(&mut self) -> Vec<(Identity, Vec<Multiaddr>)> {
         let discovered = self.discovered.all.iter();
         let missing = discovered
             .filter(|(peer, _)| !self.is_linked(**peer) && !self.discovered.foreign.contains(peer));
-        missing.map(|(peer, addrs)| (*peer, addrs.clone())).collect()
+        let mut missing: Vec<_> = missing.map(|(peer, addrs)| (*peer, addrs.clone())).collect();
+        let first = self.discovered.retries % missing.len().max(1);
+        self.discovered.retries = first + PEERS_PER_RETRY;
+        missing.rotate_left(first);
+        missing.truncate(PEERS_PER_RETRY);
+        missing
     }
 
     /// Handles a discovery timeout as if the seed resolved only to this member.

@@ -6,12 +6,15 @@
 mod address_book;
 mod advertise;
 mod behaviour;
+mod bulk_meter;
 mod call_streams;
 mod dials;
 mod events;
+mod heartbeats;
 mod key_rotation;
 mod links;
 mod mdns;
+mod relay_warnings;
 mod relays;
 mod startup;
 mod streams;
@@ -32,7 +35,8 @@ use pogo_core::membership::MembershipError;
 use pogo_gossip::{
     driver::{
         self, Counters, Network, Opened, Settings,
-        link::{Link, LinkEvent, Shared},
+        compression::{Compression, FrameBody},
+        link::{Encoder, FRAME_HEADER, Link, LinkEvent, Shared},
     },
     engine::{Input, LinkId, Target},
     message::Message,
@@ -42,7 +46,7 @@ use pogo_gossip::{
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 pub(crate) use self::startup::has_port;
@@ -66,6 +70,10 @@ use crate::{
 pub(crate) enum TaskEvent {
     /// A link received messages or closed.
     Link(LinkEvent<Payload>),
+    /// Bulk data is arriving on a connection.
+    BulkData(bulk_meter::Source),
+    /// The next heartbeat for a relayed link is due.
+    RelayedHeartbeat(LinkId),
     /// A handshake succeeded or failed.
     HandshakeDone(HandshakeDone),
     /// The DNS lookup for a dial finished.
@@ -91,7 +99,7 @@ pub(crate) enum TaskEvent {
     /// Reconnect to a relay.
     Relay(usize),
     /// The DNS lookup for a relay finished.
-    RelayFound(usize, Vec<Multiaddr>),
+    RelayFound(usize, Result<Vec<Multiaddr>, String>),
     /// Check the allow-list file for changes.
     ReloadAllowList,
     /// Check for peers whose pre-shared key was removed.
@@ -146,6 +154,8 @@ pub(crate) struct Node {
 #[derive(Debug)]
 struct Connection {
     peer: Identity,
+    /// When the connection was established.
+    since: Instant,
     /// Whether the handshake is still pending.
     is_new: bool,
     /// Whether the handshake is so slow that dials no longer wait for it.
@@ -157,6 +167,9 @@ struct Connection {
 
 struct Open {
     link: Link<Writer>,
+    compression: Compression,
+    /// Whether the engine has sent its first message, which no other may precede.
+    has_sent_hello: bool,
     peer: Identity,
     connection: ConnectionId,
     is_relayed: bool,
@@ -260,16 +273,34 @@ impl Network for Node {
         }
     }
 
+    fn dial_failed_peer(&mut self, peer: Identity) {
+        self.redial(peer);
+    }
+
     fn send(&mut self, link: LinkId, message: &Message<Identity>) {
         if self.loopback_links.contains(&link) {
             let message = message.clone();
             return self.inputs.push_back(Input::Received { link, message });
         }
-        let Some(open) = self.links.get_mut(&link) else { return };
-        if let Err(error) = open.link.send(message) {
-            tracing::warn!(target: LOG, link = link.0, %error, "closed a peer connection after a send error");
-            self.shared.counters.note(|it| it.overflows += 1);
-            self.on_link_failed(link);
+        self.send_to_all(&[link], message);
+    }
+
+    fn send_to_all(&mut self, links: &[LinkId], message: &Message<Identity>) {
+        let mut frame = Vec::with_capacity(256);
+        let encoded = Writer.encode(message, &mut frame);
+        let body = FrameBody::new(frame.get(FRAME_HEADER..).unwrap_or_default());
+        for link in links {
+            let Some(open) = self.links.get_mut(link) else { continue };
+            open.has_sent_hello = true;
+            let body = body.bytes(open.compression.applies_to(message));
+            let sent = open
+                .link
+                .send_by(message, |_, out| encoded.and_then(|()| wire::encoded(body, out)));
+            if let Err(error) = sent {
+                tracing::warn!(target: LOG, link = link.0, %error, "closed a peer connection after a send error");
+                self.shared.counters.note(|it| it.overflows += 1);
+                self.on_link_failed(*link);
+            }
         }
     }
 
@@ -304,6 +335,8 @@ impl Node {
     fn on_task_event(&mut self, task_event: TaskEvent) {
         match task_event {
             TaskEvent::Link(news) => self.on_link(news),
+            TaskEvent::BulkData(source) => self.on_bulk_data(source),
+            TaskEvent::RelayedHeartbeat(link) => self.keep_relayed_link_alive(link),
             TaskEvent::HandshakeDone(outcome) => self.on_handshake_done(outcome),
             TaskEvent::Found(number, found) => self.on_found(number, found),
             TaskEvent::TryFallbacks(number) => self.try_fallbacks(number),

@@ -1,43 +1,89 @@
 //! Maintains reservations at circuit relays, through which peers can reach this member.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, io, time::Duration};
 
 use libp2p::{
-    Multiaddr, PeerId,
+    Multiaddr,
     core::transport::ListenerId,
     multiaddr::Protocol,
-    swarm::{ConnectionId, dial_opts::DialOpts},
+    swarm::{ConnectionId, DialError as SwarmError, dial_opts::DialOpts},
 };
+use pogo_gossip::engine::DialError;
+use tokio::time::Instant;
 
-use super::{Node, TaskEvent};
-use crate::{LOG, address::PeerAddress};
+use super::{
+    Connection, Node, TaskEvent,
+    dials::root,
+    relay_warnings::{RelayError, Warnings},
+};
+use crate::{LOG, address::PeerAddress, identity::Identity};
 
 /// Initial and maximum delay between reservation attempts.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
+/// Maximum number of circuit addresses to advertise per relay.
+const ADDRESSES_PER_RELAY: usize = 4;
+
 /// The configured relays.
 #[derive(Debug)]
 pub(super) struct Relays {
-    all: Vec<Relay>,
+    pub(super) all: Vec<Relay>,
+    /// Connections to relays that have not authenticated yet.
     dialled: BTreeMap<ConnectionId, usize>,
 }
 
 #[derive(Debug)]
-struct Relay {
+pub(super) struct Relay {
     peer_address: PeerAddress,
-    listener: Option<ListenerId>,
+    reservation: Option<Reservation>,
     pause: Duration,
+    pub(super) warnings: Warnings,
+}
+
+#[derive(Debug)]
+struct Reservation {
+    peer: Identity,
+    listener: ListenerId,
+    is_accepted: bool,
+    /// Circuit addresses. The first uses the address that this member dialled, which a relay
+    /// behind a port forward may not know. The others are reported by the relay.
+    addresses: Vec<Multiaddr>,
 }
 
 impl Relays {
     pub(super) fn new(peer_addresses: Vec<PeerAddress>) -> Self {
         let all = peer_addresses.into_iter().map(|peer_address| Relay {
             peer_address,
-            listener: None,
+            reservation: None,
             pause: RETRY_DELAY,
+            warnings: Warnings::new(Instant::now()),
         });
         Self { all: all.collect(), dialled: BTreeMap::new() }
+    }
+
+    /// Returns this member's circuit addresses, starting with the best one of each relay.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &Multiaddr> {
+        (0..ADDRESSES_PER_RELAY).flat_map(move |index| {
+            self.reservations()
+                .filter(|it| it.is_accepted)
+                .filter_map(move |it| it.addresses.get(index))
+        })
+    }
+
+    fn reservations(&self) -> impl Iterator<Item = &Reservation> {
+        self.all.iter().filter_map(|it| it.reservation.as_ref())
+    }
+
+    fn by_listener(&mut self, listener: ListenerId) -> Option<(usize, &mut Relay)> {
+        let mut all = self.all.iter_mut().enumerate();
+        all.find(|(_, relay)| relay.reservation.as_ref().is_some_and(|it| it.listener == listener))
+    }
+}
+
+impl Connection {
+    fn addr_with_peer_id(&self) -> Multiaddr {
+        self.addr.clone().with(Protocol::P2p(self.peer.node()))
     }
 }
 
@@ -50,86 +96,127 @@ impl Node {
     }
 
     pub(super) fn find_relay(&mut self, relay: usize) {
-        let Some(Relay { peer_address, listener: None, .. }) = self.relays.all.get(relay) else {
+        let Some(Relay { peer_address, reservation: None, .. }) = self.relays.all.get(relay) else {
             return;
         };
         let (peer_address, arrivals) = (peer_address.clone(), self.shared.arrivals.clone());
         self.spawn(async move {
-            let found = peer_address.find().await.unwrap_or_default();
+            let found = peer_address.find().await.map_err(|error| error.to_string());
             drop(arrivals.send(TaskEvent::RelayFound(relay, found)));
         });
     }
 
-    /// Dials a relay to learn its peer id, which the circuit address must contain.
-    pub(super) fn dial_relay(&mut self, relay: usize, found: Vec<Multiaddr>) {
-        let addrs = found
-            .into_iter()
-            .map(|multiaddr| DialOpts::unknown_peer_id().address(multiaddr).build());
-        let mut is_tried = false;
-        for opts in addrs {
+    /// Dials a relay to learn its peer id, which the circuit address must contain. Uses an existing
+    /// connection if there is one.
+    pub(super) fn dial_relay(&mut self, relay: usize, found: Result<Vec<Multiaddr>, String>) {
+        let found = match found {
+            Ok(found) => found,
+            Err(error) => return self.on_relay_failed(relay, &RelayError::Unresolved(error)),
+        };
+        let existing = self.connections.iter().find(|(_, it)| {
+            !it.is_new && (found.contains(&it.addr) || found.contains(&it.addr_with_peer_id()))
+        });
+        if let Some((&connection, _)) = existing {
+            return self.reserve(relay, connection);
+        }
+        let mut failure = RelayError::Unresolved("it has no address".to_owned());
+        for addr in found {
+            let opts = DialOpts::unknown_peer_id().address(addr).build();
             let connection = opts.connection_id();
-            if self.swarm.dial(opts).is_ok() {
-                self.relays.dialled.insert(connection, relay);
-                is_tried = true;
+            match self.swarm.dial(opts) {
+                Ok(()) => {
+                    self.relays.dialled.insert(connection, relay);
+                }
+                Err(error) => failure = RelayError::of_dial(&error),
             }
         }
-        if !is_tried {
-            self.relay_again(relay);
+        self.on_relay_failed(relay, &failure);
+    }
+
+    /// Requests a reservation if the connection leads to a configured relay.
+    pub(super) fn on_relay_authenticated(&mut self, connection: ConnectionId) {
+        if let Some(relay) = self.relays.dialled.remove(&connection) {
+            self.reserve(relay, connection);
         }
     }
 
-    /// Requests a reservation if the new connection leads to a configured relay.
-    pub(super) fn on_relay_answers(
+    fn reserve(&mut self, number: usize, connection: ConnectionId) {
+        let Some(there) = self.connections.get(&connection) else { return };
+        let (peer, circuit) = (there.peer, there.addr_with_peer_id().with(Protocol::P2pCircuit));
+        // A second reservation at the same relay would replace the first.
+        if self.relays.reservations().any(|it| it.peer == peer) {
+            return self.on_relay_failed(number, &RelayError::Duplicate);
+        }
+        let Some(Relay { reservation: reservation @ None, .. }) = self.relays.all.get_mut(number)
+        else {
+            return;
+        };
+        match self.swarm.listen_on(circuit.clone()) {
+            Ok(listener) => {
+                let addresses = vec![circuit.with(Protocol::P2p(self.me.node()))];
+                *reservation = Some(Reservation { peer, listener, is_accepted: false, addresses });
+            }
+            Err(error) => self.on_relay_failed(number, &RelayError::Unreachable(root(&error))),
+        }
+    }
+
+    pub(super) fn on_relay_dial_error(&mut self, connection: ConnectionId, error: &SwarmError) {
+        if let Some(relay) = self.relays.dialled.remove(&connection) {
+            self.on_relay_failed(relay, &RelayError::of_dial(error));
+        }
+    }
+
+    pub(super) fn on_relay_handshake_failed(
         &mut self,
         connection: ConnectionId,
-        peer: PeerId,
-        addr: &Multiaddr,
+        error: &DialError,
     ) {
-        let Some(number) = self.relays.dialled.remove(&connection) else { return };
+        let Some(relay) = self.relays.dialled.remove(&connection) else { return };
+        let error = if let DialError::Rejected(why) = error {
+            RelayError::Rejected(why.clone())
+        } else {
+            RelayError::Unreachable(error.to_string())
+        };
+        self.on_relay_failed(relay, &error);
+    }
+
+    /// Records a new listen address if it belongs to a reservation.
+    pub(super) fn on_reserved(&mut self, listener: ListenerId, addr: Multiaddr) {
+        let Some((_, relay)) = self.relays.by_listener(listener) else { return };
+        let Some(Reservation { is_accepted, addresses, .. }) = &mut relay.reservation else {
+            return;
+        };
+        if addresses.len() < ADDRESSES_PER_RELAY && !addresses.contains(&addr) {
+            addresses.push(addr);
+        }
+        if !std::mem::replace(is_accepted, true) {
+            relay.pause = RETRY_DELAY;
+            relay.warnings.reset();
+            tracing::info!(target: LOG, relay = %relay.peer_address, "others reach this member through a relay");
+        }
+    }
+
+    /// Schedules a reconnect if the closed listener was a reservation.
+    pub(super) fn on_listener_closed(&mut self, listener: ListenerId, error: Option<io::Error>) {
+        if let Some((number, relay)) = self.relays.by_listener(listener) {
+            relay.reservation = None;
+            self.on_relay_failed(number, &RelayError::of_reservation(error));
+        }
+    }
+
+    /// Logs the error and schedules a retry, unless another address of the relay is still in use.
+    fn on_relay_failed(&mut self, number: usize, error: &RelayError) {
         let Some(relay) = self.relays.all.get_mut(number) else { return };
-        if relay.listener.is_some() {
+        if relay.reservation.is_some() || self.relays.dialled.values().any(|it| *it == number) {
             return;
         }
-        let multiaddr =
-            addr.clone().with_p2p(peer).unwrap_or_else(|it| it).with(Protocol::P2pCircuit);
-        match self.swarm.listen_on(multiaddr) {
-            Ok(listener) => relay.listener = Some(listener),
-            Err(error) => {
-                tracing::warn!(target: LOG, relay = %addr, %error, "cannot listen through a relay; retrying");
-                self.relay_again(number);
-            }
+        // Relays may share one list that includes themselves.
+        let is_expected = self.places.serves && *error == RelayError::OwnAddress;
+        if !is_expected && relay.warnings.record(error, Instant::now()) {
+            tracing::warn!(target: LOG, "cannot use the relay {}: {error}", relay.peer_address);
+        } else {
+            tracing::debug!(target: LOG, relay = %relay.peer_address, %error, "retrying a relay");
         }
-    }
-
-    pub(super) fn on_relay_missed(&mut self, connection: ConnectionId) {
-        if let Some(relay) = self.relays.dialled.remove(&connection) {
-            self.relay_again(relay);
-        }
-    }
-
-    /// Resets a relay's backoff once its reservation yields a listen address.
-    pub(super) fn on_relayed(&mut self, listener: ListenerId, addr: &Multiaddr) {
-        let relay = self.relays.all.iter_mut().find(|it| it.listener == Some(listener));
-        if let Some(relay) = relay {
-            relay.pause = RETRY_DELAY;
-            tracing::info!(target: LOG, %addr, "others reach this member through a relay");
-        }
-    }
-
-    /// Schedules a reconnect if the closed listener was a relay reservation.
-    pub(super) fn on_listener_closed(&mut self, listener: ListenerId) {
-        let relay = self.relays.all.iter().position(|it| it.listener == Some(listener));
-        if let Some(number) = relay {
-            if let Some(relay) = self.relays.all.get_mut(number) {
-                tracing::warn!(target: LOG, relay = ?relay.peer_address, "lost a relay reservation; reconnecting");
-                relay.listener = None;
-            }
-            self.relay_again(number);
-        }
-    }
-
-    fn relay_again(&mut self, number: usize) {
-        let Some(relay) = self.relays.all.get_mut(number) else { return };
         let pause = relay.pause;
         relay.pause = (pause * 2).min(MAX_RETRY_DELAY);
         self.schedule(pause, TaskEvent::Relay(number));

@@ -10,7 +10,8 @@ use std::{
 
 use futures_util::StreamExt;
 use libp2p::{
-    Multiaddr, Swarm, SwarmBuilder, core::upgrade::Version, noise, swarm::SwarmEvent, tcp, yamux,
+    Multiaddr, Swarm, SwarmBuilder, core::upgrade::Version, identity::Keypair, noise,
+    swarm::SwarmEvent, tcp, yamux,
 };
 use pogo_core::{id::ClusterName, membership::MembershipError};
 use pogo_gossip::{
@@ -29,6 +30,7 @@ use super::{
     Gauges, Node, TaskEvent,
     advertise::LocalAddresses,
     behaviour::{Behaviour, Wanted},
+    bulk_meter::MeteredNoise,
     call_streams::CallTransport,
     links::HANDSHAKE_TIMEOUT,
     relays::Relays,
@@ -65,7 +67,9 @@ pub(super) async fn open(
     let me = Identity::of(&key.keypair).map_err(|error| misconfigured(error.to_string()))?;
     gather_entropy();
     let counters = Arc::new(Counters::default());
-    let mut swarm = swarm(&key, &config, &counters)?;
+    let (sender, arrivals) = mpsc::unbounded_channel();
+    let shared = Shared::new(sender, Arc::clone(&counters));
+    let mut swarm = swarm(&key, &config, &shared)?;
     for addr in &config.listen {
         let taken = |why: String| misconfigured(format!("cannot listen on {addr}: {why}"));
         reserve(addr).map_err(|error| taken(error.to_string()))?;
@@ -84,7 +88,7 @@ pub(super) async fn open(
             names: config.allow.as_ref().map(AllowList::names).unwrap_or_default(),
         },
     };
-    let mut network = node(swarm, (key, me), config, cluster, Arc::clone(&counters)).await?;
+    let mut network = node(swarm, (key, me), config, cluster, (shared, arrivals)).await?;
     let (published, ways) = (network.places.published.subscribe(), Arc::clone(&network.ways));
     network.spawn(Arc::clone(&ways).accept_loop());
     network.begin_key_checks();
@@ -117,20 +121,23 @@ async fn hold_key(config: &Libp2pConfig) -> Result<PeerKey, PeerKeyError> {
 fn swarm(
     key: &PeerKey,
     config: &Libp2pConfig,
-    counters: &Arc<Counters>,
+    shared: &Shared<TaskEvent>,
 ) -> Result<Swarm<Behaviour>, MembershipError> {
     let outside = !config.listen.iter().all(is_loopback);
     let wanted = Wanted { outside, relay: config.serves, mdns: config.mdns };
     let broken = |error: &dyn std::error::Error| misconfigured(error.to_string());
+    let metered = |key: &Keypair| {
+        noise::Config::new(key).map(|noise| MeteredNoise { noise, events: shared.arrivals.clone() })
+    };
     let built = SwarmBuilder::with_existing_identity(key.keypair.clone())
         .with_tokio()
-        .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)
+        .with_tcp(tcp::Config::default(), metered, yamux::Config::default)
         .map_err(|error| broken(&error))?
         .with_quic()
         .with_relay_client(noise::Config::new, yamux::Config::default)
         .map_err(|error| broken(&error))?
         .with_behaviour(|key, relayed| {
-            Ok(Behaviour::new(key, relayed, Arc::clone(counters), wanted)?)
+            Ok(Behaviour::new(key, relayed, Arc::clone(&shared.counters), wanted)?)
         })
         .map_err(|error| broken(&error))?
         .with_swarm_config(|it| {
@@ -146,7 +153,7 @@ async fn node(
     (key, me): (PeerKey, Identity),
     config: Libp2pConfig,
     cluster: ClusterName,
-    counters: Arc<Counters>,
+    (shared, arrivals): (Shared<TaskEvent>, mpsc::UnboundedReceiver<TaskEvent>),
 ) -> Result<Node, MembershipError> {
     // Wait until there is an address to advertise.
     let listening = async {
@@ -163,7 +170,6 @@ async fn node(
             "any peer that can connect may join the cluster: set `allow` or `psk` to restrict access"
         );
     }
-    let (sender, arrivals) = mpsc::unbounded_channel();
     let reviews = config.allow.is_some();
     let ways = Arc::new(CallTransport::new(swarm.behaviour().calls.new_control()));
     let mut node = Node {
@@ -188,7 +194,7 @@ async fn node(
         loopback_links: BTreeSet::new(),
         next_link: 0,
         arrivals,
-        shared: Shared::new(sender, counters),
+        shared,
         ways,
         inputs: VecDeque::new(),
         tasks: JoinSet::new(),

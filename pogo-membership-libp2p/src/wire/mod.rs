@@ -16,7 +16,10 @@ use std::collections::BTreeMap;
 
 use pogo_gossip::{
     codec::{MAX_MESSAGE, Refusal, decode, encode},
-    driver::link::{Decoder, Encoder, FRAME_HEADER},
+    driver::{
+        compression::decompress,
+        link::{Decoder, Encoder, FRAME_HEADER},
+    },
     message::Message,
     owned::{Delta, RecordSignature},
     peer::{PeerId, Update},
@@ -84,6 +87,14 @@ fn frame(frame: &FrameRef<'_>, out: &mut Vec<u8>) -> Result<(), Refusal> {
         out.truncate(start);
     }
     framed
+}
+
+/// Appends a frame whose body is already encoded.
+pub(crate) fn encoded(body: &[u8], out: &mut Vec<u8>) -> Result<(), Refusal> {
+    let length = u32::try_from(body.len()).map_err(|_error| Refusal::Oversized)?;
+    out.extend_from_slice(&length.to_le_bytes());
+    out.extend_from_slice(body);
+    Ok(())
 }
 
 /// Appends the frame of a datagram.
@@ -160,8 +171,13 @@ impl Decoder for Reader {
     }
 
     fn decode(&mut self, frame: &mut [u8]) -> Result<Payload, Refusal> {
-        let payload = read(frame)?;
-        if self.is_authorized(&payload) { Ok(payload) } else { Err(Refusal::Seal) }
+        self.decode_sized(frame).map(|(payload, _)| payload)
+    }
+
+    fn decode_sized(&mut self, frame: &mut [u8]) -> Result<(Payload, usize), Refusal> {
+        let body = decompress(frame)?;
+        let payload = read(&body)?;
+        if self.is_authorized(&payload) { Ok((payload, body.len())) } else { Err(Refusal::Seal) }
     }
 
     fn sign_of_life(&self) -> Payload {

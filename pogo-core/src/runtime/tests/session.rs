@@ -143,6 +143,40 @@ async fn sessions(fake: &Arc<Fake>) -> SessionManager {
     SessionManager::new(joiner, session)
 }
 
+/// A backend whose join makes progress until the given time and never completes.
+#[derive(Debug)]
+struct StallsAt(tokio::time::Instant);
+
+#[async_trait]
+impl Membership for StallsAt {
+    fn name(&self) -> &'static str {
+        "slow"
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::least(Duration::from_secs(1), Duration::ZERO)
+    }
+
+    fn is_join_progressing(&self) -> bool {
+        tokio::time::Instant::now() <= self.0
+    }
+
+    async fn join(&self, _join: Join) -> Result<Session, MembershipError> {
+        std::future::pending().await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn join_times_out_only_after_it_stops_progressing() {
+    let stalls_at = tokio::time::Instant::now() + Duration::from_millis(100_500);
+    let joiner = Joiner { membership: Arc::new(StallsAt(stalls_at)), ..joiner(&Fake::new(vec![])) };
+    let error = joiner.first().await.unwrap_err();
+    assert!(
+        matches!(error, StartError::JoinTimeout { waited, .. } if waited.as_secs() == 100),
+        "{error}"
+    );
+}
+
 fn unavailable() -> MembershipError {
     MembershipError::Unavailable { backend: "fake", reason: "down".to_owned() }
 }

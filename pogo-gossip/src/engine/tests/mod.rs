@@ -1,6 +1,7 @@
 //! Engines in a small virtual network.
 
 mod clocks;
+mod departed_peers;
 mod failures;
 mod joining;
 mod keepalive;
@@ -10,6 +11,7 @@ mod partial_mesh;
 mod persistence;
 mod quorum_probes;
 mod refused_dials;
+mod slow_links;
 mod writing;
 
 use std::time::Duration;

@@ -53,6 +53,8 @@ pub(super) struct Host {
     pub(super) contacts: Vec<(BootId, Timestamp)>,
     /// How long each failed peer was suspected.
     pub(super) detections: Vec<Duration>,
+    /// Bytes sent to this host over links while the bandwidth is limited.
+    pub(super) received: u32,
     held: VecDeque<Input>,
 }
 
@@ -84,6 +86,12 @@ pub(super) struct Net {
     held: Vec<(usize, usize, LinkId, Input)>,
     /// Number of snapshot pages requested.
     pub(super) pulls: usize,
+    /// Whether snapshot pages are dropped, which stalls a join on a working link.
+    pub(super) drops_pages: bool,
+    /// Bytes per second in each direction of a link, if limited.
+    pub(super) bandwidth: Option<u32>,
+    /// When each link end finishes transmitting its queue.
+    busy_until: BTreeMap<LinkId, Timestamp>,
     last: u64,
 }
 
@@ -131,6 +139,7 @@ impl Net {
             answers: BTreeMap::new(),
             contacts: Vec::new(),
             detections: Vec::new(),
+            received: 0,
             held: VecDeque::new(),
         };
         Self {
@@ -147,6 +156,9 @@ impl Net {
             dials: Vec::new(),
             held: Vec::new(),
             pulls: 0,
+            drops_pages: false,
+            bandwidth: None,
+            busy_until: BTreeMap::new(),
             last: 0,
         }
     }
@@ -173,7 +185,7 @@ impl Net {
         self.last
     }
 
-    fn clock(&self, host: usize) -> Now {
+    pub(super) fn clock(&self, host: usize) -> Now {
         let wall = self.now + self.hosts[host].ahead;
         let wall = WallTime::from_millis(1_700_000_000_000 + wall.as_nanos() / 1_000_000);
         Now { mono: self.now, wall }
@@ -331,7 +343,7 @@ impl Net {
     }
 
     /// Returns the ends on host `one` of its links to `other`.
-    fn ends_between(&self, one: usize, other: usize) -> Vec<LinkId> {
+    pub(super) fn ends_between(&self, one: usize, other: usize) -> Vec<LinkId> {
         let is_at = |end: &LinkId, host| self.ends.get(end).is_some_and(|(it, _)| *it == host);
         let between = self.ends.iter().filter(|(_, (it, far))| *it == one && is_at(far, other));
         between.map(|(end, _)| *end).collect()
@@ -406,14 +418,16 @@ impl Net {
                     usize::from(matches!(&message, Message::Swim(it) if is_question(it)));
                 let Some((_, other)) = self.ends.get(&link).copied() else { return };
                 let Some((to, _)) = self.ends.get(&other).copied() else { return };
-                if self.blackholed.contains(&link) {
+                let is_page = matches!(message, Message::Sync(SyncMessage::Page { .. }));
+                if self.blackholed.contains(&link) || (is_page && self.drops_pages) {
                     return;
                 }
+                let delay = self.transmit(to, other, &message);
                 let input = Input::Received { link: other, message };
                 if self.cuts.contains(&(host, to)) {
                     self.held.push((host, to, other, input));
                 } else {
-                    self.later(LATENCY, to, input);
+                    self.later(delay, to, input);
                 }
             }
             Output::Close(link) => {
@@ -444,6 +458,22 @@ impl Net {
                 self.hosts[host].answers.insert(call, (self.now, answer));
             }
         }
+    }
+
+    /// Returns the time until `message` has arrived at `link` on host `to`. Like a real link,
+    /// reports a partial frame in the meantime.
+    fn transmit(&mut self, to: usize, link: LinkId, message: &Message) -> Duration {
+        let Some(bandwidth) = self.bandwidth else { return LATENCY };
+        let bytes = u32::try_from(postcard::to_allocvec(message).unwrap().len()).unwrap();
+        self.hosts[to].received += bytes;
+        let start = self.busy_until.get(&link).map_or(Duration::ZERO, |at| at.since(self.now));
+        let end = start + Duration::from_secs(1) * bytes / bandwidth;
+        self.busy_until.insert(link, self.now + end);
+        let ticks = (1..).map(|tick| start + Duration::from_millis(200) * tick);
+        for after in ticks.take_while(|after| *after < end) {
+            self.later(after, to, Input::Received { link, message: Message::OwnedAck(0) });
+        }
+        end + LATENCY
     }
 
     fn dial(&mut self, host: usize, target: Target) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pogo_core::{
-    membership::PutOutcome,
+    membership::{Event, PutOutcome},
     node::Answer,
     record::{Key, Record, Stage, Stamp, Version},
 };
@@ -82,8 +82,11 @@ fn member_that_was_away_for_weeks_revives_nothing() {
     start(&mut net, 2, &[0, 1], away);
     assert_revives_nothing(&net);
     for host in [0, 1] {
-        let told = format!("{:?}", net.told(host, began));
-        assert!(!told.contains("deleted"), "host {host} was told: {told}");
+        // A restored tombstone may replicate again, but the deleted value must not.
+        for (_, event) in net.told(host, began) {
+            let Event::Shared(records) = event else { continue };
+            assert!(records.iter().all(|(_, it)| it.value.is_none()), "host {host}: {records:?}");
+        }
     }
 }
 

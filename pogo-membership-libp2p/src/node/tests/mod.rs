@@ -1,4 +1,7 @@
-//! Tests against an authenticated peer that violates the protocol.
+//! Tests with bare nodes, including an authenticated peer that violates the protocol.
+
+mod relays;
+mod traffic;
 
 use std::{sync::Arc, time::Duration};
 
@@ -76,6 +79,24 @@ impl Rogue {
             }
         };
         timeout(LONG, hearing).await.unwrap()
+    }
+
+    /// Runs the node until `condition` holds, discarding its inputs.
+    async fn run_until(&mut self, condition: impl Fn(&Node) -> bool) {
+        let running = async {
+            while !condition(&self.network) {
+                self.network.ready().await;
+                self.network.inputs.clear();
+            }
+        };
+        timeout(LONG, running).await.unwrap();
+    }
+
+    /// Runs the node in the background and returns its address.
+    fn detach(mut self) -> String {
+        let addr = self.network.swarm.listeners().next().unwrap().to_string();
+        tokio::spawn(async move { self.run_until(|_| false).await });
+        addr
     }
 
     /// Connects to the seed and sends a valid `Hello`.
