@@ -1,7 +1,7 @@
-# Contains only the static binary, which needs no shell, libraries or root.
+# Contains only the static binary and CA certificates. It needs no shell, libraries or root.
 # Build the binary and this image with scripts/image.sh.
 FROM scratch
-COPY pogo /pogo
+COPY files/ /
 USER 65534:65534
 EXPOSE 7946/tcp 7946/udp 7900/tcp
 ENTRYPOINT ["/pogo"]

@@ -29,7 +29,7 @@ fi
 export SOURCE_DATE_EPOCH
 
 # A program that is linked statically needs no library.
-depends=adduser
+depends="adduser, ca-certificates"
 if ldd "$program" 2>/dev/null | grep -q 'libc\.so'; then
     libc=$(grep -aoE 'GLIBC_2\.[0-9]+' "$program" | sort -uV | tail -n 1)
     depends+=", libc6 (>= ${libc#GLIBC_}), libgcc-s1"

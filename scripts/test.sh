@@ -48,6 +48,9 @@ stages:
   browser     the dashboard in Chromium
   api         the HTTP API matches its OpenAPI document
 
+soak tier only:
+  versions    the Redis tests, including the conformance suite, on current Valkey and Redis releases
+
 benchmark, run only if named:
   latency     checks limits on real time, one test at a time; needs an idle machine
 
@@ -114,6 +117,7 @@ main() {
     done
     if [[ ${#selected[@]} -eq 0 ]]; then
         if [[ $tier == --quick ]]; then selected=("${QUICK_STAGES[@]}"); else selected=("${STAGES[@]}"); fi
+        if [[ $tier == --soak ]]; then selected+=(versions); fi
     fi
     if [[ $tier == --soak ]]; then export POGO_SOAK=1; fi
 

@@ -4,8 +4,6 @@
 # Every build selects the whole workspace and a test or example. Any other selection would resolve different features,
 # and cargo would compile the dependencies again.
 WORKSPACE=(--locked --workspace)
-# For the two builds that need other features anyway. Their programs do little work.
-UNOPTIMIZED=(--config profile.dev.opt-level=0)
 
 is_soak() {
     [[ ${POGO_SOAK:-} == 1 ]]
@@ -26,15 +24,9 @@ build_programs() {
     cargo build "${WORKSPACE[@]}" --quiet --examples --bin pogo
 }
 
-# Builds the pogo program with its default features, statically linked on Linux, and prints its path.
-default_program() {
-    if is_soak; then
-        scripts/program.sh
-    else
-        # The next workspace build replaces debug/pogo.
-        cp "$(scripts/program.sh --dev "${UNOPTIMIZED[@]}")" "$TARGET/debug/pogo-default" &&
-            echo "$TARGET/debug/pogo-default"
-    fi
+# Builds the pogo program with all backends and prints its path. Only the soak tier uses the release build.
+tier_program() {
+    if is_soak; then scripts/program.sh; else build_programs && echo "$TARGET/debug/pogo"; fi
 }
 
 # Followed by the name of a profile in .config/nextest.toml, which selects and schedules the tests.
@@ -89,7 +81,9 @@ stage_package() {
 
 stage_demo() {
     local program failovers summary children running lost duplicates
-    program=$(default_program)
+    # The README's first command uses the default features, and must work without protoc.
+    PROTOC=false cargo check --locked --quiet --package pogo-cli --bin pogo
+    program=$(tier_program)
     "$program" demo --nodes 3 --children 300 --kill-every 4s --for "$(by_tier 14s 20s)" --json | tee "$LOGS/demo.json"
 
     failovers=$(grep -c '"event":"failover"' "$LOGS/demo.json")
@@ -104,8 +98,8 @@ stage_demo() {
 
 stage_sim() {
     # The CPU limit catches plans that never end. `cargo bench -p pogo-sim` measures the simulator's speed.
-    local program=$TARGET/debug/pogo log=$LOGS/sim.json max_cpu_seconds=600 count scenario
-    if is_soak; then program=$(default_program); else build_programs; fi
+    local program log=$LOGS/sim.json max_cpu_seconds=600 count scenario
+    program=$(tier_program)
     count=$(by_tier 400 2000)
     "$program" sim --seeds "0..$count" --nodes 5 --children 20 --seconds 60 --no-shrink --coverage --json \
         --save "$LOGS/failing-plans" >"$log" || [[ $? -eq 1 ]]
@@ -176,17 +170,44 @@ stage_stores() {
     return "$status"
 }
 
+# Checks that the pogo command $@ knows the parameters of every optional backend. It opens no connection.
+has_all_backends() {
+    local scheme output
+    for scheme in etcds rediss libp2p; do
+        output=$("$@" epoch --backend "$scheme://127.0.0.1:1?unknown=1" 2>&1) || true
+        echo "$output"
+        [[ $output == *'has no parameter "unknown"'* ]] || return 1
+    done
+}
+
+stage_versions() {
+    local server
+    for server in "${CURRENT_SERVERS[@]}"; do
+        "$(server_directory "$server")/bin/redis-server" --version
+        PATH=$(server_directory "$server")/bin:$PATH POGO_REDIS=process \
+            timeout --foreground 20m cargo test "${WORKSPACE[@]}" --test stores -- --test-threads=6 redis:: | count_passed
+    done
+    echo "summary: the Redis tests pass on ${CURRENT_SERVERS[*]}"
+}
+
 stage_containers() {
     local directory=$TARGET/test-debian package
-    POGO_PROGRAM=$(default_program)
+    rm -rf "$directory"
+    mkdir "$directory"
+    POGO_PROGRAM=$(tier_program)
+    if ! is_soak; then
+        # The development build is large, and slow to copy and compress.
+        strip -o "$directory/pogo" "$POGO_PROGRAM"
+        POGO_PROGRAM=$directory/pogo
+        export DPKG_DEB_COMPRESSOR_LEVEL=0
+    fi
     export POGO_PROGRAM
     scripts/image.sh
 
-    rm -rf "$directory"
-    mkdir "$directory"
     package=$(packaging/debian.sh "$POGO_PROGRAM" "$directory")
     dpkg-deb --extract "$package" "$directory/unpacked"
-    "$directory/unpacked/usr/bin/pogo" --version
+    has_all_backends "$directory/unpacked/usr/bin/pogo"
+    has_all_backends docker run --rm --network none pogo:local
 
     "${NEXTEST[@]}" containers --test network
 }
