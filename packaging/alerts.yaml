@@ -36,12 +36,13 @@ groups:
 
       - alert: PogoBackendUnhealthy
         expr: pogo_backend_healthy == 0
-        for: 2m
+        for: 30s
         labels: {severity: critical}
         annotations:
           summary: The backend of {{ $labels.instance }} is degraded
           description: >-
-            See the agent's log for the cause. With etcd or Redis, check that the store is running and reachable.
+            Run `pogo members` on this agent for the cause. With etcd or Redis, check that the store is reachable and
+            accepts the agent's password and certificate: children of a member that is locked out can run twice.
             With gossip, check whether the disk of the data directory is full or failing.
 
       - alert: PogoChildrenNotRunning

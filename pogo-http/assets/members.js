@@ -38,7 +38,8 @@ export class Members {
     if (!item) this.items.set(name, item = this.item(name));
     item.member = member;
     item.load = load;
-    const state = [member.status === "active" ? null : member.status, member.cordoned ? "cordoned" : null].filter(Boolean).join(", ");
+    const degraded = member.is_me && !this.model.healthy ? "backend degraded" : null;
+    const state = [member.status === "active" ? null : member.status, member.cordoned ? "cordoned" : null, degraded].filter(Boolean).join(", ");
     setText(item.state, state || "active");
     item.state.className = `tag ${state ? "warn" : "ok"}`;
     item.asked.hidden = !member.is_me;

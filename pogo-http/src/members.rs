@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::{Json, extract::State, http::StatusCode, response::IntoResponse};
 use pogo_core::{
     id::ChildId,
+    membership::Health,
     node::{DrainReport, LeavePlan, MemberView},
 };
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,13 @@ pub(super) struct ListQuery {
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub(super) enum Listed {
-    Here(MemberView),
+    Here {
+        #[serde(flatten)]
+        member: MemberView,
+        /// Why the backend is degraded. It is known only for the local member.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        degraded: Option<String>,
+    },
     /// A departed member, serialized with an extra `gone` field.
     Gone(Departed),
 }
@@ -38,7 +45,17 @@ pub(super) async fn list(
     State(api): State<Interface>,
     QueryParams(query): QueryParams<ListQuery>,
 ) -> Result<Json<Vec<Listed>>, ApiError> {
-    let here = api.supervisor()?.members().await?.into_iter().map(Listed::Here);
+    let supervisor = api.supervisor()?;
+    let mut degraded = if let Health::Degraded { reason } = supervisor.health().await? {
+        Some(reason)
+    } else {
+        None
+    };
+    let here = supervisor
+        .members()
+        .await?
+        .into_iter()
+        .map(|member| Listed::Here { degraded: degraded.take_if(|_| member.is_me), member });
     let gone = if query.gone { api.gone().list() } else { Vec::new() };
     Ok(Json(here.chain(gone.into_iter().map(Listed::Gone)).collect()))
 }

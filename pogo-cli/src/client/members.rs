@@ -23,6 +23,9 @@ struct Listed {
     member: MemberView,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     gone: Option<Departure>,
+    /// Why the queried member's backend is degraded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    degraded: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,12 +41,21 @@ pub(super) async fn list(client: &Client, gone: bool) -> Result<Answered, Client
     client.show(&members, |members| {
         let rows: Vec<_> = members.iter().map(row).collect();
         table(["MEMBER", "STATUS", "WEIGHT", "KINDS", "LABELS", "VERSION", "ADDRESS"], &rows)
+            + &members.iter().find_map(degraded_note).unwrap_or_default()
     })?;
     Ok(Answered::Done)
 }
 
-fn row(Listed { member, gone }: &Listed) -> [String; 7] {
+fn degraded_note(listed: &Listed) -> Option<String> {
+    let (name, reason) = (&listed.member.id.name, listed.degraded.as_ref()?);
+    let note =
+        format!("The backend of {name} is degraded, so this list may be out of date: {reason}");
+    Some(format!("\n{}\n", printable(&note)))
+}
+
+fn row(Listed { member, gone, degraded }: &Listed) -> [String; 7] {
     let status = match gone {
+        None if degraded.is_some() => format!("{}, DEGRADED", display::member_status(member)),
         None => display::member_status(member),
         Some(Departure { since, reason: Some(DownReason::Left) }) => {
             format!("left {}", display::ago(since))

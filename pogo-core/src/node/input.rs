@@ -29,6 +29,8 @@ pub enum Input {
     /// Rejoining is blocked because another process has this member's name. The driver keeps
     /// trying.
     NameTaken,
+    /// An attempt to rejoin through a store failed for this reason. The driver keeps trying.
+    RejoinFailed(String),
     /// An event from the backend.
     Membership(Event),
     /// The response to a backend request. Each request gets exactly one.

@@ -164,6 +164,7 @@ impl Node {
             Input::Timeout => {}
             Input::Joined { me, capabilities } => self.on_joined(me, capabilities),
             Input::NameTaken => self.on_name_taken(),
+            Input::RejoinFailed(reason) => self.on_rejoin_failed(reason),
             Input::Membership(event) => self.on_membership(event),
             Input::Answer(request, answer) => self.on_answer(request, answer),
             Input::Client(request, asked) => self.on_request(request, asked),

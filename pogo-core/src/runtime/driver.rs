@@ -188,6 +188,7 @@ impl Driver {
                 self.joined()
             }
             SessionInput::NameTaken => self.handle(Input::NameTaken),
+            SessionInput::RejoinFailed(reason) => self.handle(Input::RejoinFailed(reason)),
             SessionInput::Event(event) => self.handle(Input::Membership(event)),
             SessionInput::Ended => self.handle(Input::Membership(Event::Evicted)),
             SessionInput::Answer(request, answer) => self.handle(Input::Answer(request, answer)),

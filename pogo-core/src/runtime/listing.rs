@@ -15,6 +15,7 @@ use super::{
 };
 use crate::{
     id::{ChildId, Kind, MemberName},
+    membership::Health,
     node::{ChildInfo, Ending, Explanation, Inspect, LeavePlan, Listing, MemberView, Status},
     spec::{ChildSpec, Labels},
 };
@@ -187,6 +188,17 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn members(&self) -> Result<Vec<MemberView>, Stopped> {
         self.inner.ask(Command::Members).await
+    }
+
+    /// Returns the health of this member's backend, for example why it cannot reach its store.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] if the supervisor has stopped.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn health(&self) -> Result<Health, Stopped> {
+        self.read(|node| node.health().clone()).await
     }
 
     async fn wait_until<T>(

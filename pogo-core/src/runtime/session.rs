@@ -17,7 +17,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use tokio::{
-    sync::Notify,
+    sync::mpsc,
     time::{Instant, sleep, timeout},
 };
 
@@ -86,17 +86,23 @@ impl Joiner {
         }
     }
 
-    /// Rejoins, retrying indefinitely. Notifies `name_taken` once if another member now has this
-    /// name.
+    /// Rejoins, retrying indefinitely. Sends to `failures` once if another member now has this
+    /// name, and whenever a store is unavailable.
     ///
     /// `former` is kept until the join succeeds. A backend may forget its peers when its last
     /// session is dropped, and could then miss a name conflict (R13).
-    async fn again(self, former: State, name_taken: Arc<Notify>) -> Session {
+    async fn again(self, former: State, failures: mpsc::UnboundedSender<SessionInput>) -> Session {
         let backend = self.membership.name();
         // Detecting a name conflict can take a full lease period: the lease must be renewed or
         // expire.
         let lease = self.membership.capabilities().lease_ttl.unwrap_or_default();
         let within = self.join.within.max(lease);
+        let report = |why: String| {
+            tracing::warn!(target: LOG, backend, %why, "cannot rejoin the cluster; retrying");
+            if !lease.is_zero() {
+                drop(failures.send(SessionInput::RejoinFailed(why)));
+            }
+        };
         let mut is_reported = false;
         let mut backoff = Self::backoff();
         loop {
@@ -114,21 +120,11 @@ impl Joiner {
                             "another member has taken this member's name; stopping local children. Rename or stop \
                              one of the two members; this member rejoins once the name is free"
                         );
-                        name_taken.notify_one();
+                        drop(failures.send(SessionInput::NameTaken));
                     }
                 }
-                Ok(Err(why)) => tracing::warn!(
-                    target: LOG,
-                    backend,
-                    %why,
-                    "cannot rejoin the cluster; retrying"
-                ),
-                Err(within) => tracing::warn!(
-                    target: LOG,
-                    backend,
-                    ?within,
-                    "cannot rejoin the cluster: timed out; retrying"
-                ),
+                Ok(Err(why)) => report(why.to_string()),
+                Err(within) => report(format!("joining timed out after {within:?}")),
             }
             sleep(backoff.next_delay(self.seed)).await;
         }
@@ -146,6 +142,8 @@ pub(super) enum SessionInput {
     Joined(MemberId),
     /// Rejoining is blocked because another member has this name.
     NameTaken,
+    /// An attempt to rejoin through a store failed for this reason.
+    RejoinFailed(String),
     /// The backend sent an event.
     Event(Event),
     /// A request completed.
@@ -174,7 +172,7 @@ enum State {
     Joined(Session),
     Rejoining {
         join: BoxFuture<'static, Session>,
-        name_taken: Arc<Notify>,
+        failures: mpsc::UnboundedReceiver<SessionInput>,
     },
     /// The event stream has closed and the node has not yet asked to rejoin.
     Ended,
@@ -209,7 +207,10 @@ impl SessionManager {
         match session_input {
             SessionInput::Answer(request, _) => self.answered(request),
             SessionInput::Ended => self.end(),
-            SessionInput::Joined(_) | SessionInput::NameTaken | SessionInput::Event(_) => {}
+            SessionInput::Joined(_)
+            | SessionInput::NameTaken
+            | SessionInput::RejoinFailed(_)
+            | SessionInput::Event(_) => {}
         }
         session_input
     }
@@ -260,9 +261,9 @@ impl SessionManager {
     pub(super) fn rejoin(&mut self) {
         let former = std::mem::replace(&mut self.state, State::Ended);
         self.end();
-        let name_taken = Arc::new(Notify::new());
-        let join = self.joiner.clone().again(former, Arc::clone(&name_taken)).boxed();
-        self.state = State::Rejoining { join, name_taken };
+        let (sender, failures) = mpsc::unbounded_channel();
+        let join = self.joiner.clone().again(former, sender).boxed();
+        self.state = State::Rejoining { join, failures };
     }
 
     fn answered(&mut self, request: RequestId) {
@@ -299,9 +300,9 @@ impl State {
                     .await
                     .map_or(SessionInput::Ended, SessionInput::Event);
             }
-            Self::Rejoining { join, name_taken } => tokio::select! {
+            Self::Rejoining { join, failures } => tokio::select! {
                 joined = join => joined,
-                () = name_taken.notified() => return SessionInput::NameTaken,
+                Some(failure) = failures.recv() => return failure,
             },
             Self::Ended => future::pending().await,
         };

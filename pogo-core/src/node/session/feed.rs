@@ -231,6 +231,13 @@ impl Node {
         }
     }
 
+    /// Reports degraded health, because there is no session through which the backend could.
+    pub(in crate::node) fn on_rejoin_failed(&mut self, reason: String) {
+        if self.session.state == State::Rejoining {
+            self.on_health(Health::Degraded { reason });
+        }
+    }
+
     /// Stops the local children because another process has this member's name. That process now
     /// owns them, and duplicate resolution cannot see the instances here (R8).
     pub(in crate::node) fn on_name_taken(&mut self) {
