@@ -4,6 +4,7 @@
 //! commands in `main.rs` would compile them all twice.
 
 use std::{
+    env,
     error::Error,
     future::Future,
     io::{ErrorKind, Write},
@@ -21,7 +22,7 @@ use crate::{
     keygen::{self, KeygenArgs, PeerIdArgs},
     kinds::command,
     sim::{self, Build, SimArgs},
-    text::{is_unset, printable_lines},
+    text::{is_unset, printable_lines, without_passwords},
     verdict::Verdict,
 };
 use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand, builder::Resettable};
@@ -115,10 +116,13 @@ fn parse() -> Result<Pogo, clap::Error> {
     Pogo::from_arg_matches(&command.try_get_matches()?)
 }
 
-/// Prints help or a parse error, with control characters in the user's input escaped.
+/// Prints help or a parse error, with passwords hidden and control characters escaped.
 fn report_parse_error(error: &clap::Error) -> ExitCode {
     let text = error.to_string();
-    let shown = printable_lines(&text);
+    let inputs =
+        env::args_os().chain(["POGO_BACKEND", "POGO_HTTP"].into_iter().filter_map(env::var_os));
+    let redacted = without_passwords(&text, inputs.map(|it| it.to_string_lossy().into_owned()));
+    let shown = printable_lines(&redacted);
     // If nothing needs escaping, let clap print the message with its colours.
     let printed =
         if shown == text { error.print() } else { std::io::stderr().write_all(shown.as_bytes()) };

@@ -3,16 +3,10 @@
 use std::{io, net::SocketAddr, path::Path, sync::Arc};
 
 use pogo_core::runtime::BackendUrl;
+use pogo_net::tls::TrustedCertificates;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
-    SignatureScheme,
-    client::{
-        WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_name,
-    },
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
-    server::ParsedCertificate,
+    ClientConfig, ServerConfig,
+    pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
 };
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client};
@@ -77,79 +71,13 @@ impl Certificates {
 /// # Errors
 /// Returns [`TlsError`] if the file is unreadable or invalid.
 pub fn client_settings(authority: &Path) -> Result<Arc<ClientConfig>, TlsError> {
-    let (known, mut roots) = (certificates(authority)?, RootCertStore::empty());
-    for certificate in &known {
-        roots.add(certificate.clone()).map_err(|error| refused(authority, &error))?;
-    }
-    let standard = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider())
-        .build()
+    let verifier = TrustedCertificates::new(certificates(authority)?, provider())
         .map_err(|error| refused(authority, &error))?;
     let client = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| refused(authority, &error))?;
-    let client =
-        client.dangerous().with_custom_certificate_verifier(Arc::new(Verifier { standard, known }));
+    let client = client.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     Ok(Arc::new(client.with_no_client_auth()))
-}
-
-/// A verifier that accepts the trusted certificates themselves, as well as those they signed.
-///
-/// `openssl req -x509` marks self-signed certificates as CAs, which the standard verifier rejects
-/// as server certificates.
-#[derive(Debug)]
-struct Verifier {
-    standard: Arc<WebPkiServerVerifier>,
-    known: Vec<CertificateDer<'static>>,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        match self.standard.verify_server_cert(
-            end_entity,
-            intermediates,
-            server_name,
-            ocsp_response,
-            now,
-        ) {
-            // The validity period is checked before the CA flag, so it has already passed here.
-            Err(Error::InvalidCertificate(CertificateError::Other(_)))
-                if self.known.contains(end_entity) =>
-            {
-                verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
-                Ok(ServerCertVerified::assertion())
-            }
-            verdict => verdict,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.standard.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.standard.supported_verify_schemes()
-    }
 }
 
 fn provider() -> Arc<rustls::crypto::CryptoProvider> {

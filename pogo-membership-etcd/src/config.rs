@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use etcd_client::{Certificate, Identity, TlsOptions};
-use pogo_core::backend::{HostPort, Tls};
+use pogo_core::backend::{BackendUrl, HostPort, Reloading, Tls};
 use pogo_net::calls::CallsConfig;
 
 /// The default client port.
@@ -30,8 +30,8 @@ const MAX_TTL: Duration = Duration::from_secs(600);
 pub struct EtcdConfig {
     pub(crate) endpoints: Vec<String>,
     pub(crate) ttl: Duration,
-    pub(crate) credentials: Option<(String, String)>,
-    pub(crate) tls: Option<Tls>,
+    pub(crate) credentials: Option<Reloading<(String, String)>>,
+    pub(crate) tls: Option<Reloading<Tls>>,
     pub(crate) is_new_store: bool,
     pub(crate) calls: Option<CallsConfig>,
 }
@@ -44,7 +44,7 @@ pub enum EtcdConfigError {
     #[error("no endpoint is given: specify at least one, as in `etcd://10.0.0.1:2379`")]
     NoEndpoint,
     /// An endpoint is not an address.
-    #[error("endpoint {endpoint:?} is not HOST or HOST:PORT")]
+    #[error("endpoint {:?} is not HOST or HOST:PORT", BackendUrl::redact_address(.endpoint))]
     Endpoint {
         /// The invalid endpoint.
         endpoint: String,
@@ -103,14 +103,14 @@ impl EtcdConfig {
     /// Sets the user name and password for etcd authentication.
     #[must_use]
     pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
-        self.credentials = Some((user.into(), password.into()));
+        self.credentials = Some(Reloading::fixed((user.into(), password.into())));
         self
     }
 
     /// Enables TLS with server certificate verification.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
-        self.tls = Some(tls);
+        self.tls = Some(Reloading::fixed(tls));
         self
     }
 
@@ -144,8 +144,8 @@ impl fmt::Debug for EtcdConfig {
         f.debug_struct("EtcdConfig")
             .field("endpoints", &self.endpoints)
             .field("ttl", &self.ttl)
-            .field("user", &self.credentials.as_ref().map(|(user, _)| user))
-            .field("tls", &self.tls)
+            .field("user", &self.credentials.as_ref().map(|login| login.last().0))
+            .field("tls", &self.tls.as_ref().map(Reloading::last))
             .field("is_new_store", &self.is_new_store)
             .field("calls", &self.calls)
             .finish()

@@ -84,15 +84,16 @@ impl Connection {
             .with_connect_timeout(request_timeout)
             .with_require_leader(true)
             .with_auto_token_refresh(!pogo_core::mutant::is_mutated("login is not renewed"));
-        if let Some((user, password)) = &config.credentials {
+        if let Some(login) = &config.credentials {
+            let (user, password) = login.reload().await;
             options = options.with_user(user, password);
         }
         let mut scheme = "http";
         if let Some(tls) = &config.tls {
-            options = options.with_tls(tls_options(tls));
+            options = options.with_tls(tls_options(&tls.reload().await));
             scheme = "https";
         }
-        let user = config.credentials.as_ref().map(|(user, _)| user.clone());
+        let user = config.credentials.as_ref().map(|login| login.last().0);
         let url = format!("{scheme}://{endpoint}");
         let at = |error: MembershipError| {
             if let MembershipError::Unavailable { reason, .. } = error {
@@ -126,6 +127,10 @@ impl Connection {
     }
 
     pub(crate) fn failure(&self, error: &etcd_client::Error) -> Failure {
+        // The password was valid when this connection opened. The next one reads the file again.
+        if error.to_string().contains("authentication failed") {
+            return Failure::Broken("the password has changed; logging in again".to_owned());
+        }
         Failure::of(error, self.user.as_deref())
     }
 

@@ -34,6 +34,8 @@ const PASSWORD: &str = "POGO_ETCD_PASSWORD";
 /// | `calls_advertise=HOST:PORT` | Advertised address for calls, if not the listen address |
 /// | `calls_legacy_handshake=no` | Rejects calls from and to 0.1.0 members, which lack forward secrecy |
 ///
+/// The password and TLS files are read again for each connection.
+///
 /// Remove `new=yes` after the first start. If the store is wiped later, a new process with this
 /// setting can acquire claims immediately, while their previous holders are still running.
 #[derive(Debug)]
@@ -109,11 +111,9 @@ fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     if let Some(ttl) = ttl {
         config = config.ttl(ttl).map_err(|error| setting(&scheme, &error))?;
     }
-    if let Some((user, password)) = login.read(&scheme, PASSWORD)? {
-        config = config.credentials(user, password);
-    }
+    config.credentials = login.reloading(&scheme, PASSWORD)?;
     if is_encrypted {
-        config = config.tls(files.read(&scheme)?);
+        config.tls = Some(files.reloading(files.clone().read(&scheme)?));
     } else {
         files.refuse(&scheme, "etcds")?;
     }
@@ -164,7 +164,7 @@ mod tests {
         let path = file.path().display();
         let (config, _) =
             EtcdConfig::from_url(&format!("etcd://a?user=ann&password_file={path}")).unwrap();
-        assert_eq!(config.credentials, Some(("ann".to_owned(), "secret".to_owned())));
+        assert_eq!(config.credentials.unwrap().last(), ("ann".to_owned(), "secret".to_owned()));
         let missing = error("etcd://a?user=ann&password_file=nowhere");
         assert!(missing.contains("cannot read `password_file` (nowhere)"), "{missing}");
     }

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use pogo_core::{backend::HostPort, membership::MembershipError};
+use pogo_core::backend::HostPort;
+
+use crate::error::Failure;
 
 /// The default port of a Redis server.
 pub(crate) const PORT: u16 = 6379;
@@ -13,7 +15,8 @@ const SENTINEL_PORT: u16 = 26379;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Servers {
-    /// Standalone servers. If several are listed, the one that accepts writes is used.
+    /// Standalone servers. If several are listed, the one that accepts writes is used. A server
+    /// that turns out to be a node of a Redis Cluster is treated as such.
     Plain,
     /// Sentinels, which are asked for the primary's address.
     Sentinels {
@@ -48,11 +51,11 @@ impl Address {
     }
 
     /// Parses the target of a redirect. An empty host means the host that sent the redirect.
-    pub(crate) fn redirected(&self, node: &str) -> Result<Self, MembershipError> {
+    pub(crate) fn redirected(&self, node: &str) -> Result<Self, Failure> {
         let stored =
             node.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let Some((host, port)) = stored else {
-            return Err(crate::error::misconfigured(format!(
+            return Err(Failure::Misconfigured(format!(
                 "Redis Cluster redirected to the invalid address {node:?}"
             )));
         };

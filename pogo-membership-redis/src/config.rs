@@ -2,10 +2,13 @@
 
 use std::{fmt, time::Duration};
 
-use pogo_core::backend::Tls;
+use pogo_core::backend::{BackendUrl, Reloading, Tls};
 use pogo_net::calls::CallsConfig;
 
-use crate::address::{Address, Servers};
+use crate::{
+    address::{Address, Servers},
+    discovery::Discovered,
+};
 
 /// The default lease TTL. It balances fast failure detection against tolerance of slow renewals.
 const DEFAULT_TTL: Duration = Duration::from_secs(5);
@@ -28,12 +31,14 @@ const MAX_TTL: Duration = Duration::from_secs(600);
 #[derive(Clone)]
 pub struct RedisConfig {
     pub(crate) addresses: Vec<Address>,
+    pub(crate) discovered: Discovered,
     pub(crate) servers: Servers,
     pub(crate) ttl: Duration,
     pub(crate) database: u16,
-    pub(crate) credentials: Option<(String, String)>,
+    pub(crate) credentials: Option<Reloading<(String, String)>>,
     pub(crate) sentinel_credentials: Option<(String, String)>,
-    pub(crate) tls: Option<Tls>,
+    pub(crate) tls: Option<Reloading<Tls>>,
+    pub(crate) verifies_server: bool,
     pub(crate) is_new_store: bool,
     pub(crate) calls: Option<CallsConfig>,
 }
@@ -46,7 +51,7 @@ pub enum RedisConfigError {
     #[error("no server is given: specify one, as in `redis://10.0.0.1:6379`")]
     NoServer,
     /// An address is not of the form `HOST` or `HOST:PORT`.
-    #[error("server {address:?} is not HOST or HOST:PORT")]
+    #[error("server {:?} is not HOST or HOST:PORT", BackendUrl::redact_address(.address))]
     Address {
         /// The invalid address.
         address: String,
@@ -80,12 +85,14 @@ impl RedisConfig {
         }
         Ok(Self {
             addresses,
+            discovered: Discovered::default(),
             servers,
             ttl: DEFAULT_TTL,
             database: 0,
             credentials: None,
             sentinel_credentials: None,
             tls: None,
+            verifies_server: true,
             is_new_store: false,
             calls: None,
         })
@@ -113,7 +120,7 @@ impl RedisConfig {
     /// Sets the user name and password. Use the name `default` for password-only authentication.
     #[must_use]
     pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
-        self.credentials = Some((user.into(), password.into()));
+        self.credentials = Some(Reloading::fixed((user.into(), password.into())));
         self
     }
 
@@ -131,7 +138,15 @@ impl RedisConfig {
     /// Enables TLS with server certificate verification.
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
-        self.tls = Some(tls);
+        self.tls = Some(Reloading::fixed(tls));
+        self
+    }
+
+    /// Makes [`tls`](Self::tls) accept any server certificate. Anyone who can intercept a
+    /// connection can then read the password and change the data. Pogo logs a warning.
+    #[must_use]
+    pub const fn danger_skip_verification(mut self) -> Self {
+        self.verifies_server = false;
         self
     }
 
@@ -172,8 +187,9 @@ impl fmt::Debug for RedisConfig {
             .field("servers", &self.servers)
             .field("ttl", &self.ttl)
             .field("database", &self.database)
-            .field("user", &self.credentials.as_ref().map(|(user, _)| user))
-            .field("tls", &self.tls)
+            .field("user", &self.credentials.as_ref().map(|login| login.last().0))
+            .field("tls", &self.tls.as_ref().map(Reloading::last))
+            .field("verifies_server", &self.verifies_server)
             .field("is_new_store", &self.is_new_store)
             .field("calls", &self.calls)
             .finish_non_exhaustive()

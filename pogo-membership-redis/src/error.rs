@@ -12,7 +12,7 @@ use crate::NAME;
 
 /// The message for a server that is out of memory.
 pub(crate) const FULL: &str = "the server's memory is full (OOM): raise its `maxmemory`, or delete other data. Running \
-     children continue, but new ones cannot be started";
+     children continue and can be stopped, but new ones cannot be started";
 
 /// Whether a request is a read or a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +36,8 @@ pub(crate) enum Failure {
     Refused(String),
     /// The keys are on another node of a Redis Cluster.
     Moved(String),
+    /// Redis Cluster is moving the keys to another node. The request did not run.
+    Migrating,
     /// The session has ended, because the store generation changed or the member was removed.
     Gone,
     /// Another client made a conflicting change first.
@@ -46,6 +48,10 @@ pub(crate) enum Failure {
 
 impl Failure {
     pub(crate) fn of(error: &RedisError, user: Option<&str>) -> Self {
+        // `ASK` cannot be followed, because a script needs all of its keys on one node.
+        if matches!(error.code(), Some("ASK" | "TRYAGAIN")) {
+            return Self::Migrating;
+        }
         if let Some((node, _)) = error.redirect_node() {
             return Self::Moved(node.to_owned());
         }
@@ -121,10 +127,7 @@ impl Failure {
             )
         } else if mentions("unknown command") || mentions("cluster support disabled") {
             Self::Misconfigured(format!("the server does not support a required command: {text}"))
-        } else if ["LOADING", "CLUSTERDOWN", "TRYAGAIN", "MASTERDOWN", "BUSY "]
-            .into_iter()
-            .any(mentions)
-        {
+        } else if ["LOADING", "CLUSTERDOWN", "MASTERDOWN", "BUSY "].into_iter().any(mentions) {
             Self::Broken(text.to_owned())
         } else {
             return None;
@@ -140,9 +143,8 @@ impl Failure {
             }
             Self::TimedOut(within) => unavailable(format!("no response within {within:?}")),
             Self::Broken(reason) | Self::Refused(reason) => unavailable(reason),
-            Self::Moved(node) => misconfigured(format!(
-                "the server is a node of a Redis Cluster, and node {node} has the keys: use `redis+cluster://`"
-            )),
+            Self::Moved(node) => unavailable(format!("Redis Cluster has moved the keys to {node}")),
+            Self::Migrating => unavailable("Redis Cluster is migrating the keys to another node"),
             Self::Denied(reason) => MembershipError::Denied { backend: NAME, reason },
             Self::Misconfigured(reason) => misconfigured(reason),
             Self::Gone => MembershipError::SessionEnded,
@@ -172,9 +174,10 @@ impl Failure {
 /// Appends a suggested remedy to a connection error.
 fn with_hint(text: String) -> String {
     let has = |part: &str| text.contains(part);
-    let hint = if has("UnknownIssuer") || has("BadSignature") {
-        "the server's certificate is not signed by the CA in `ca`: check that file"
-    } else if has("NotValidForName") {
+    let hint = if has("UnknownIssuer") || has("BadSignature") || has("CaUsedAsEndEntity") {
+        "the server's certificate is not trusted: set `ca` to its CA, or to the certificate itself if it is \
+         self-signed"
+    } else if has("NotValidForName") || has("not valid for name") {
         "the server's certificate is for another name: set `domain` to that name"
     } else if has("Expired") {
         "the server's certificate has expired"

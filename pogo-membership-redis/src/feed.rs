@@ -30,6 +30,8 @@ const SHRINK: usize = 8;
 const BLOCK_FOR: Duration = Duration::from_secs(10);
 /// How often a snapshot interrupted by log trimming is retried before reconnecting.
 const MAX_SNAPSHOT_RETRIES: u32 = 5;
+/// After reading this many bytes, a member reports its position without waiting for a renewal.
+const REPORT_AFTER_BYTES: usize = 1024 * 1024;
 
 /// An entry in the change log.
 #[derive(Debug)]
@@ -37,6 +39,7 @@ pub(crate) struct Entry {
     pub(crate) number: i64,
     /// The server time at which the entry was written.
     pub(crate) at: String,
+    bytes: usize,
     pub(crate) changes: Vec<Change>,
 }
 
@@ -83,6 +86,7 @@ fn in_sequence(reply: Value, after: i64) -> Result<Option<Vec<Entry>>, Failure> 
         entries.push(Entry {
             number,
             at,
+            bytes: fields.as_slice().iter().map(|(what, value)| what.len() + value.len()).sum(),
             changes: fields.filter_map(|(what, value)| change(&what, &value)).collect(),
         });
     }
@@ -229,6 +233,7 @@ impl Feed {
     }
 
     async fn read(&mut self, shared: &Shared, reader: &Connection, limit: usize) -> Ended {
+        let mut unreported = 0;
         loop {
             self.sender.has_room().await;
             let Some(emitted) = self.emitted else { return Ended::Gap };
@@ -245,6 +250,7 @@ impl Feed {
                 Ok(Some(entries)) if entries.is_empty() && newest > emitted => return Ended::Gap,
                 Ok(Some(entries)) => {
                     for entry in entries {
+                        unreported += entry.bytes;
                         if let Err(disconnect) = self.apply(shared, entry) {
                             return Ended::Disconnected(disconnect);
                         }
@@ -252,6 +258,10 @@ impl Feed {
                 }
                 Ok(None) => return Ended::Gap,
                 Err(failure) => return failure.into(),
+            }
+            if unreported >= REPORT_AFTER_BYTES {
+                unreported = 0;
+                shared.renew_early.notify_one();
             }
         }
     }

@@ -63,7 +63,7 @@ impl StoreState {
         let mut lacks = false;
         for (key, entry) in witnesses {
             let stored = reply.text()?.and_then(|stored| i64::from_str_radix(&stored, 16).ok());
-            // Only a missing shared record proves data loss. A `last:` key expires after a day.
+            // Only a missing shared record proves data loss. A `last:` key is deleted after a day.
             let is_permanent = key.starts_with(b"/");
             lacks |= stored.map_or(is_permanent, |stored| stored < *entry);
         }

@@ -15,7 +15,10 @@ use pogo_core::{
     },
     time::Clock,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
 
 use crate::{
     LOG,
@@ -77,6 +80,7 @@ impl<'a> Attempt<'a> {
         let keys = Keys::new(&join.cluster, &join.scope);
         let from = usize::try_from(generation::random()? >> 32).unwrap_or_default();
         let connection = Connection::open(config, from, &keys).await?;
+        connection.failover.check_writable()?;
         let server = Server::of(&connection).await?;
         let known = lock(&memory).clone();
         let now = join.clock.now().wall;
@@ -269,6 +273,7 @@ impl<'a> Attempt<'a> {
             oom: OomState::new(sender.clone()),
             written: AtomicI64::new(joined),
             newest: AtomicI64::new(0),
+            renew_early: Notify::new(),
         });
         let mut feed = Feed::new(sender);
         feed.emit_snapshot(snapshot, self.entered.rolled_back);

@@ -5,7 +5,9 @@
 //! | Key after `{pogo:CLUSTER}:v1:` | Type | Content |
 //! |---|---|---|
 //! | `epoch` | string | The store generation and fencing token epoch (R18) |
-//! | `settling` | string, for one TTL | Blocks all claims while it exists |
+//! | `settling` | string, for one TTL | Blocks all claims while it exists. Release 0.1.0 knows only this key |
+//! | `settling-until` | string | Blocks all claims until this server time, even if `settling` is evicted |
+//! | `absent` | never exists | Makes Redis Cluster reject scripts during a slot migration, which could otherwise fail halfway |
 //! | `SCOPE:shared` | hash | Shared records, each prefixed with the number of the log entry that wrote it |
 //! | `SCOPE:meta` | hash | The latest log entry number, the lease clock and the last token |
 //! | `SCOPE:members` | hash | Each member's registration |
@@ -13,13 +15,15 @@
 //! | `SCOPE:links` | hash | Each member's connection id, used to reject late writes from older connections |
 //! | `SCOPE:heirs` | hash | Names that a new process is waiting to take over |
 //! | `SCOPE:last:NAME` | string | The last log entry number and incarnation under a name (R13) |
-//! | `SCOPE:segments:SESSION` | hash | The segments of a member's log of owned records |
+//! | `SCOPE:names` | sorted set | When each name was last in use. Its `last:` key is deleted a day later |
+//! | `SCOPE:cursors` | hash | Each member's session id and the last log entry that it has read |
+//! | `SCOPE:said:SESSION` | hash | The segments of a member's log of owned records |
 //! | `SCOPE:claims` | hash | The holder and token number of each claim |
 //! | `SCOPE:held:SESSION` | set | The claims of a session |
 //! | `SCOPE:gone` | set | Ended sessions whose claims have yet to be released |
 //! | `SCOPE:log`, `SCOPE:sizes` | stream, list | The change log and the size of each entry |
 //!
-//! The keys from `members` downwards expire one day after the last renewal.
+//! Only `settling` has a TTL, so the `volatile-*` eviction policies cannot delete other keys.
 
 use pogo_core::{
     id::{ClusterName, MemberId, MemberName, Scope},
@@ -29,9 +33,9 @@ use pogo_core::{
 /// The keys of one scope in one cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct Keys {
-    /// The `KEYS` of every script: `epoch`, `settling` and `meta`. Scripts derive all other keys
-    /// from the last.
-    pub(crate) script_keys: [String; 3],
+    /// The `KEYS` of every script: `epoch`, `settling`, `meta` and `absent`. Scripts derive all
+    /// other keys from these.
+    pub(crate) script_keys: [String; 4],
     scope: String,
 }
 
@@ -39,8 +43,12 @@ impl Keys {
     pub(crate) fn new(cluster: &ClusterName, scope: &Scope) -> Self {
         let cluster = format!("{{pogo:{}}}:v1:", escape(cluster.as_str()));
         let scope = format!("{cluster}{}:", escape(scope.as_str()));
-        let script_keys =
-            [format!("{cluster}epoch"), format!("{cluster}settling"), format!("{scope}meta")];
+        let script_keys = [
+            format!("{cluster}epoch"),
+            format!("{cluster}settling"),
+            format!("{scope}meta"),
+            format!("{cluster}absent"),
+        ];
         Self { script_keys, scope }
     }
 

@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use pogo_core::store::ConnectionId;
+use pogo_core::store::{ConnectionId, lock};
 use redis::cmd;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -26,8 +26,9 @@ async fn heartbeat(
     link: ConnectionId,
 ) -> Result<Heartbeat, Failure> {
     let sent = shared.clock.now().mono;
-    let arguments =
-        shared.session_args(link).into_iter().chain([shared.config.ttl_millis().into_bytes()]);
+    let read_up_to = lock(&shared.memory).known.revision;
+    let mut arguments = shared.session_args(link);
+    arguments.extend([shared.config.ttl_millis(), read_up_to.to_string()].map(String::into_bytes));
     let mut reply = connection.run(&RENEW_LEASE, &shared.keys, arguments).await?;
     shared.renewed.acknowledge(sent);
     let (newest, left, next) = (reply.number()?, reply.number()?, reply.number()?);
@@ -70,7 +71,11 @@ pub(crate) async fn keep_alive(
             due = (due + renewal_interval(shared)).max(now);
         }
         // Add a millisecond to allow for the server's clock resolution.
-        sleep_until(due.min(now + heartbeat.next + Duration::from_millis(1))).await;
+        let next = due.min(now + heartbeat.next + Duration::from_millis(1));
+        tokio::select! {
+            () = sleep_until(next) => {}
+            () = shared.renew_early.notified() => {}
+        }
     }
 }
 

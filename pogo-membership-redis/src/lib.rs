@@ -7,13 +7,15 @@
 //! * A stream of consecutively numbered entries delivers all changes.
 //!
 //! See [`RedisOnly`] for the URL parameters and [`RedisConfig`] for configuration in code. In the
-//! source, `keys.rs` has the key layout, `generation.rs` handles data loss, and `reconnect.rs`
-//! handles broken connections.
+//! source, `keys.rs` has the key layout, `generation.rs` handles data loss, `discovery.rs` finds
+//! the primary, and `reconnect.rs` handles broken connections.
 
 mod address;
 mod claims;
+mod cluster;
 mod config;
 mod connect;
+mod discovery;
 mod error;
 mod feed;
 mod generation;
@@ -27,9 +29,12 @@ mod reconnect;
 mod records;
 mod reply;
 mod scripts;
+mod sentinel;
 mod server_info;
 mod session;
 mod snapshot;
+mod tls;
+mod transport;
 mod url;
 
 pub use self::{

@@ -21,6 +21,7 @@ use crate::{
     error::Intent,
     joining::free_claims,
     membership::MAX_VALUE_BYTES,
+    records::is_removal,
     reply::{Pair, pairs},
     scripts::{PUBLISH, SET_STATUS},
     session::Shared,
@@ -135,11 +136,35 @@ pub(crate) struct RedisRecords {
     pub(crate) _task: Arc<AbortOnDrop>,
 }
 
+impl RedisRecords {
+    /// Writes only the removals in a batch that a full server has rejected, so that other writes
+    /// cannot block a stop. Returns `None` if nothing was written.
+    async fn put_removals(&self, batch: &[Put]) -> Option<Vec<PutOutcome>> {
+        let removals: Vec<Put> =
+            batch.iter().filter(|it| is_removal(&it.record)).cloned().collect();
+        if removals.is_empty() {
+            return None;
+        }
+        let mut outcomes = match put(&*self.shared, &removals).await {
+            Ok(outcomes) => outcomes,
+            Err(MembershipError::Ambiguous { .. }) => Vec::new(),
+            Err(_) => return None,
+        }
+        .into_iter();
+        let known =
+            batch.iter().map(|it| if is_removal(&it.record) { outcomes.next() } else { None });
+        Some(known.map(|outcome| outcome.unwrap_or(PutOutcome::Ambiguous)).collect())
+    }
+}
+
 #[async_trait]
 impl SharedRecords for RedisRecords {
     async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError> {
         check_size(batch.iter().filter_map(|put| put.record.value.as_ref()))?;
-        put(&*self.shared, &batch).await
+        match put(&*self.shared, &batch).await {
+            Err(error) if self.shared.oom.is_full() => self.put_removals(&batch).await.ok_or(error),
+            result => result,
+        }
     }
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {

@@ -13,12 +13,15 @@ use tokio::time::sleep;
 
 use crate::{
     LOG,
+    address::Servers,
+    cluster::track_nodes,
     connect::Connection,
     error::Failure,
     feed::Feed,
     generation::{is_intact, random},
     lease::{keep_alive, renew_as_fallback},
     scripts::REGISTER_CONNECTION,
+    sentinel::wait_for_failover,
     session::Shared,
 };
 
@@ -46,6 +49,7 @@ async fn maintain(
     loop {
         let mut disconnect = tokio::select! {
             failure = keep_alive(shared, &connection, mark) => failure.disconnect_reason(),
+            failure = watch_topology(shared, &connection) => failure.disconnect_reason(),
             disconnect = feed.follow(shared, &connection) => disconnect,
             disconnect = shared.link.failed(mark) => disconnect,
         };
@@ -71,6 +75,15 @@ async fn maintain(
         outage.end();
         shared.oom.reset();
         shared.newest.store(0, Ordering::Release);
+    }
+}
+
+/// Follows changes of the deployment until `connection` must be replaced.
+async fn watch_topology(shared: &Shared, connection: &Connection) -> Failure {
+    let config = &shared.config;
+    match &config.servers {
+        Servers::Sentinels { master } => wait_for_failover(config, master, connection).await,
+        Servers::Plain | Servers::Cluster => track_nodes(config, connection).await,
     }
 }
 

@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use pogo_core::{
     membership::MembershipError,
-    record::{Key, Record},
+    record::{Key, Record, Stage},
     store::{StoredRecord, Table, Write, decode},
 };
 use redis::cmd;
@@ -34,6 +34,11 @@ pub(crate) fn parts(value: &[u8]) -> Option<(i64, &[u8])> {
 pub(crate) fn record(key: &Key, value: &[u8]) -> Option<(i64, Record)> {
     let (number, record) = parts(value)?;
     Some((number, decode(key.as_str().as_bytes(), record)?))
+}
+
+/// Returns whether a record stops or completes a child, or deletes data. A full server accepts these.
+pub(crate) fn is_removal(record: &Record) -> bool {
+    record.value.is_none() || record.stamp.stage == Stage::Done
 }
 
 fn stored_record(key: &Key, value: Option<&[u8]>) -> StoredRecord {
@@ -85,7 +90,9 @@ impl Table for Shared {
             };
             [write.key().as_str().as_bytes().to_vec(), read.into_bytes(), write.value.clone()]
         });
-        let arguments: Vec<_> = arguments.collect();
+        let kind =
+            if writes.iter().all(|write| is_removal(write.record())) { "removals" } else { "" };
+        let arguments: Vec<_> = std::iter::once(kind.into()).chain(arguments).collect();
         let mut reply = self.change_and_track(&PUT, arguments).await?;
         let mut refused = Vec::with_capacity(writes.len());
         for write in writes {

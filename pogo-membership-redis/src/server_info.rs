@@ -1,7 +1,5 @@
 //! Reads a server's version, settings and traffic from `INFO`. Managed services may omit fields.
 
-use std::time::Duration;
-
 use pogo_core::{
     id::{ClusterName, Scope},
     membership::{Durability, MembershipError},
@@ -32,7 +30,7 @@ impl Server {
     /// Queries and validates the server's settings.
     ///
     /// # Errors
-    /// Returns `Misconfigured` if the server is too old or evicts keys.
+    /// Returns `Misconfigured` if the server is too old or evicts keys without a TTL.
     pub(crate) async fn of(connection: &Connection) -> Result<Self, MembershipError> {
         Self::check(info(connection).await?.as_deref())
     }
@@ -40,12 +38,12 @@ impl Server {
     /// Validates an `INFO` reply. `info` is `None` if this user may not run the command.
     ///
     /// # Errors
-    /// Returns `Misconfigured` if the server is too old or evicts keys.
+    /// Returns `Misconfigured` if the server is too old or evicts keys without a TTL.
     fn check(info: Option<&str>) -> Result<Self, MembershipError> {
         let Some(info) = info else {
             tracing::info!(
                 target: LOG,
-                "cannot read the server's settings with INFO: make sure that eviction is disabled and persistence is enabled"
+                "cannot read the server's settings with INFO: make sure that `maxmemory-policy` is not `allkeys-*` and that persistence is enabled"
             );
             return Ok(Self::default());
         };
@@ -58,12 +56,14 @@ impl Server {
                 )));
             }
         }
-        if let Some(policy) = field("maxmemory_policy").filter(|policy| *policy != "noeviction")
+        // The `volatile-*` policies evict only keys with a TTL, on which Pogo does not depend.
+        let is_safe = |policy: &str| policy == "noeviction" || policy.starts_with("volatile-");
+        if let Some(policy) = field("maxmemory_policy").filter(|policy| !is_safe(policy))
             && !pogo_core::mutant::is_mutated("server that evicts is taken")
         {
             return Err(misconfigured(format!(
                 "the server evicts keys when its memory is full (maxmemory-policy {policy}), which can delete members \
-                 and children: set `maxmemory-policy noeviction`"
+                 and children: set `maxmemory-policy noeviction` or `volatile-lru`"
             )));
         }
         let durability = field("aof_enabled").map(|aof| match aof {
@@ -77,12 +77,11 @@ impl Server {
 /// Runs `INFO`. Returns `None` if the command is denied or disabled.
 async fn info(connection: &Connection) -> Result<Option<String>, MembershipError> {
     let read_error = |failure: Failure| failure.into_error(Intent::Read);
-    match connection.query(&cmd("INFO"), Duration::ZERO).await {
+    match connection.query_optional(&cmd("INFO")).await {
         Ok(Value::VerbatimString { text, .. }) => Ok(Some(text)),
         Ok(reply) => {
             Ok(bytes(reply).map_err(read_error)?.and_then(|it| String::from_utf8(it).ok()))
         }
-        Err(Failure::Denied(_) | Failure::Refused(_) | Failure::Misconfigured(_)) => Ok(None),
         Err(failure) => Err(read_error(failure)),
     }
 }

@@ -13,6 +13,7 @@ use pogo_core::{
     time::Clock,
 };
 use redis::Script;
+use tokio::sync::Notify;
 
 use crate::{
     config::RedisConfig,
@@ -41,6 +42,8 @@ pub(crate) struct Shared {
     pub(crate) written: AtomicI64,
     /// The latest log entry number reported by a renewal.
     pub(crate) newest: AtomicI64,
+    /// Triggers a renewal, which reports the read position and so lets the log be trimmed.
+    pub(crate) renew_early: Notify,
 }
 
 impl Written for Shared {
@@ -67,6 +70,7 @@ impl Shared {
         arguments: impl IntoIterator<Item = Vec<u8>>,
     ) -> Result<Reply, MembershipError> {
         let (connection, link) = self.link.connection()?;
+        connection.failover.check_writable()?;
         let arguments = self.session_args(link).into_iter().chain(arguments);
         let reply = connection.run(script, &self.keys, arguments).await;
         reply.map_err(|failure| self.failed(link, failure, Intent::Write))

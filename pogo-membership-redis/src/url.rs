@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use pogo_core::{
     backend::{
-        Backend, BackendError, BackendUrl, Backends, Login, Naming, TlsFiles, percent_decode,
+        Backend, BackendError, BackendUrl, Backends, Login, Naming, Reloading, TlsFiles,
+        percent_decode,
     },
     id::{ClusterName, MemberName},
 };
 use pogo_net::calls::CallsUrl;
 
-use crate::{address::Servers, config::RedisConfig, membership::RedisMembership};
+use crate::{LOG, address::Servers, config::RedisConfig, membership::RedisMembership};
 
 /// The environment variables that can hold the server and sentinel passwords.
 const PASSWORD: &str = "POGO_REDIS_PASSWORD";
@@ -24,20 +25,23 @@ const MASTER: &str = "mymaster";
 /// * `redis+sentinel://HOST1,HOST2/CLUSTER` for Sentinel;
 /// * `redis+cluster://HOST1,HOST2/CLUSTER` for Redis Cluster.
 ///
-/// Replace `redis` with `rediss` for TLS. The port defaults to 6379, or 26379 for sentinels. A
-/// numeric path selects a database instead of a cluster name. `USER:PASSWORD@` may precede the
-/// hosts. All parameters are optional.
+/// Replace `redis` with `rediss` for TLS. `valkey` and `valkeys` are synonyms. The port defaults to
+/// 6379, or 26379 for sentinels. A numeric path selects a database instead of a cluster name.
+/// `USER:PASSWORD@` or `PASSWORD@` may precede the hosts. All parameters are optional. The password
+/// and TLS files are read again for each connection.
 ///
 /// | Parameter | Meaning |
 /// |---|---|
 /// | `cluster=NAME` | Cluster name. Defaults to `pogo` |
+/// | `db=NUMBER` | Database. Defaults to 0 |
 /// | `ttl=5s` | Lease TTL, in whole seconds from 2s to 600s |
 /// | `user=NAME` | User name |
 /// | `password_file=FILE` | Password file. Defaults to the value of `POGO_REDIS_PASSWORD` |
 /// | `master=NAME` | Name of the primary. Defaults to `mymaster` (`redis+sentinel`) |
-/// | `ca=FILE` | CA certificates in PEM format. Defaults to the system's trust store (`rediss`) |
+/// | `ca=FILE` | CA certificates, or the server's self-signed certificate, in PEM format. Defaults to the system's trust store (`rediss`) |
 /// | `cert=FILE`, `key=FILE` | Client certificate and key in PEM format (`rediss`) |
 /// | `domain=NAME` | Expected name in server certificates, if not the host name (`rediss`) |
+/// | `verify=no` | Accepts any server certificate, which is insecure (`rediss`) |
 /// | `name=NAME` | Member name. `auto` uses the host name, with a suffix if it is taken |
 /// | `new=yes` | Initializes the fencing token epoch of a new store (first start only) |
 /// | `calls=HOST:PORT` | Listen address for calls from other members |
@@ -79,50 +83,146 @@ struct Parsed {
     naming: Naming,
 }
 
-/// The parsed part of a URL between `://` and `?`.
-struct Rest<'a> {
-    login: Option<(String, String)>,
-    hosts: &'a str,
-    database: u16,
+/// The database and cluster name, as given by the path and the parameters.
+struct Location {
+    path: String,
+    database: Option<String>,
     cluster: Option<String>,
 }
 
-impl<'a> Rest<'a> {
-    fn of(scheme: &str, rest: &'a str) -> Result<Self, BackendError> {
-        let (login, rest) = match rest.rsplit_once('@') {
-            Some((login, rest)) => {
-                let (user, password) = login.split_once(':').unwrap_or((login, ""));
-                if password.is_empty() {
-                    let why = "the password before `@` is missing: write `USER:PASSWORD@`, or preferably set `user` and \
-                               `password_file`";
-                    return Err(setting(scheme, why));
-                }
-                let user = if user.is_empty() { "default" } else { user };
-                (Some((percent_decode(user)?, percent_decode(password)?)), rest)
+impl Location {
+    fn resolve(self, scheme: &str) -> Result<(u16, ClusterName), BackendError> {
+        let path = self.path.as_str();
+        let database = self.database.map(|it| it.parse::<u16>()).transpose();
+        let database = database
+            .map_err(|_invalid| setting(scheme, "invalid `db`: expected a number, as in `db=2`"))?;
+        let (database, cluster) = match (database_number(path), database, self.cluster.as_deref()) {
+            (Some(one), Some(other), _) if one != other => {
+                let why = format!("conflicting databases {one} and {other}: give one number");
+                return Err(setting(scheme, &why));
             }
-            None => (None, rest),
+            (Some(number), _, cluster) => (Some(number), cluster),
+            (None, _, cluster) if path.is_empty() || cluster == Some(path) => (database, cluster),
+            (None, _, Some(other)) => {
+                let why =
+                    format!("conflicting cluster names {other:?} and {path:?}: give one name");
+                return Err(setting(scheme, &why));
+            }
+            (None, _, None) => {
+                if let Some(why) = ambiguity(path) {
+                    // Release 0.1.0 accepted only this form, which must keep its meaning.
+                    if !scheme.starts_with("redis") || database.is_some() {
+                        return Err(setting(scheme, &why));
+                    }
+                    tracing::warn!(target: LOG, "using the cluster {path:?} in database 0, but {why}");
+                }
+                (database, Some(path))
+            }
         };
-        let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let path = percent_decode(path.trim_end_matches('/'))?;
-        let is_number =
-            !path.is_empty() && path.len() <= 4 && path.bytes().all(|it| it.is_ascii_digit());
-        let database = if is_number { path.parse().unwrap_or_default() } else { 0 };
-        let cluster = (!is_number && !path.is_empty()).then_some(path);
-        Ok(Self { login, hosts, database, cluster })
+        Ok((database.unwrap_or(0), ClusterName::new(cluster.unwrap_or("pogo"))?))
     }
+}
+
+fn database_number(text: &str) -> Option<u16> {
+    text.parse().ok().filter(|_| text.len() <= 4 && text.bytes().all(|it| it.is_ascii_digit()))
+}
+
+/// Returns a message if `path` could be either a cluster name, or a database and a cluster name.
+fn ambiguity(path: &str) -> Option<String> {
+    let (first, second) = path.split_once('/')?;
+    let (number, name) = match database_number(first) {
+        Some(number) => (number, second),
+        None => (database_number(second)?, first),
+    };
+    Some(format!(
+        "the path is ambiguous: write `/{name}?db={number}` to select a database, or \
+         `?cluster={path}` if that is the cluster's name"
+    ))
+}
+
+/// Combines the text before `@`, the login parameters and the environment variable.
+fn credentials(
+    mut url: BackendUrl,
+    userinfo: Option<&str>,
+    login: Login,
+) -> Result<Option<Reloading<(String, String)>>, BackendError> {
+    let (user_parameter, file) = (url.take("user"), url.take("password_file"));
+    let scheme = url.scheme();
+    let Some(userinfo) = userinfo else {
+        return login.or_as("default", PASSWORD).reloading(scheme, PASSWORD);
+    };
+    let has_other_password = file.is_some() || variable(PASSWORD).is_some();
+    let (user, password) = match userinfo.split_once(':') {
+        Some(both) => both,
+        None if has_other_password => {
+            let why = "the text before `@` could be a user or a second password: set `user` instead, or \
+                       remove `password_file` and POGO_REDIS_PASSWORD";
+            return Err(setting(scheme, why));
+        }
+        // `redis-cli` also reads this as a password.
+        None => ("", userinfo),
+    };
+    if password.is_empty() {
+        let why = "the password before `@` is missing: write `USER:PASSWORD@`, or preferably set `user` and \
+                   `password_file`";
+        return Err(setting(scheme, why));
+    }
+    // A complete login in the parameters takes precedence.
+    if has_other_password && let Some(login) = login.reloading(scheme, PASSWORD)? {
+        return Ok(Some(login));
+    }
+    let user = match (percent_decode(user)?, user_parameter) {
+        (user, other) if user.is_empty() => other.unwrap_or_else(|| "default".to_owned()),
+        (user, Some(other)) if user != other => {
+            return Err(setting(scheme, "`user` differs from the user before `@`: give one name"));
+        }
+        (user, _) => user,
+    };
+    Ok(Some(Reloading::fixed((user, percent_decode(password)?))))
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn with_tls(
+    mut config: RedisConfig,
+    scheme: &str,
+    files: TlsFiles,
+    verify: Option<bool>,
+) -> Result<RedisConfig, BackendError> {
+    let kind = scheme.split('+').next().unwrap_or(scheme);
+    if !matches!(kind, "rediss" | "valkeys") {
+        let encrypted = scheme.replacen(kind, &format!("{kind}s"), 1);
+        if verify.is_some() {
+            return Err(setting(scheme, &format!("`verify` needs `{encrypted}://`")));
+        }
+        files.refuse(scheme, &encrypted)?;
+        return Ok(config);
+    }
+    let tls = files.clone().read_or_trust(scheme)?;
+    if verify == Some(false) {
+        if tls.ca.is_some() {
+            return Err(setting(scheme, "`verify=no` would ignore `ca`: remove one of them"));
+        }
+        config = config.danger_skip_verification();
+    }
+    config.tls = Some(files.reloading(tls));
+    Ok(config)
 }
 
 /// Determines the deployment type from the scheme and the `master` parameter.
 fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> {
     let (kind, form) = scheme.split_once('+').unwrap_or((scheme, ""));
-    let servers = match (kind, form) {
-        ("redis" | "rediss", "") => Servers::Plain,
-        ("redis" | "rediss", "sentinel") => {
+    let is_known = matches!(kind, "redis" | "rediss" | "valkey" | "valkeys");
+    let servers = match form {
+        "" if is_known => Servers::Plain,
+        "sentinel" if is_known => {
             Servers::Sentinels { master: master.unwrap_or(MASTER).to_owned() }
         }
-        ("redis" | "rediss", "cluster") => Servers::Cluster,
+        "cluster" if is_known => Servers::Cluster,
         _ => {
-            let known = "redis, rediss, redis+sentinel, redis+cluster".to_owned();
+            let known = "redis, rediss, redis+sentinel, redis+cluster, valkey, valkeys".to_owned();
             let scheme = scheme.to_owned();
             return Err(BackendError::UnknownScheme { scheme, known });
         }
@@ -136,46 +236,37 @@ fn servers(scheme: &str, master: Option<&str>) -> Result<Servers, BackendError> 
 fn parse(mut url: BackendUrl) -> Result<Parsed, BackendError> {
     let scheme = url.scheme().to_owned();
     let servers = servers(&scheme, url.take("master").as_deref())?;
-    let rest = url.rest().to_owned();
-    let rest = Rest::of(&scheme, &rest)?;
-    let cluster = match (url.take("cluster"), rest.cluster) {
-        (Some(one), Some(other)) if one != other => {
-            let why = format!("conflicting cluster names {one:?} and {other:?}: give one name");
-            return Err(setting(&scheme, &why));
-        }
-        (one, other) => one.or(other),
-    };
-    let cluster = ClusterName::new(cluster.as_deref().unwrap_or("pogo"))?;
-    if servers == Servers::Cluster && rest.database != 0 {
-        return Err(setting(&scheme, "Redis Cluster supports only database 0"));
-    }
+    let original = url.clone();
+    let rest = original.rest();
+    let (userinfo, rest) =
+        rest.rsplit_once('@').map_or((None, rest), |(userinfo, rest)| (Some(userinfo), rest));
+    let (hosts, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let path = percent_decode(path.trim_end_matches('/'))?;
+    let location = Location { path, cluster: url.take("cluster"), database: url.take("db") };
     let (name, naming) = url.member()?;
     let (ttl, new) = (url.seconds("ttl")?, url.choice("new", &[("yes", true)])?);
     let (login, files) = (Login::take(&mut url), TlsFiles::take(&mut url));
+    let verify =
+        url.choice("verify", &[("yes", true), ("true", true), ("no", false), ("false", false)])?;
     let calls = CallsUrl::take(&mut url);
     // Report misspelled parameters first, because they can cause misleading file errors.
     url.finish()?;
 
-    let hosts = BackendUrl::hosts(rest.hosts).map_err(|fault| setting(&scheme, &fault))?;
+    let hosts = BackendUrl::hosts(hosts).map_err(|fault| setting(&scheme, &fault))?;
     let mut config = RedisConfig::new(hosts, servers).map_err(|error| setting(&scheme, &error))?;
-    config = config.database(rest.database);
+    let (database, cluster) = location.resolve(&scheme)?;
+    if config.servers == Servers::Cluster && database != 0 {
+        return Err(setting(&scheme, "Redis Cluster supports only database 0"));
+    }
+    config = config.database(database);
     if let Some(ttl) = ttl {
         config = config.ttl(ttl).map_err(|error| setting(&scheme, &error))?;
     }
-    // A password without a user is for `default`. Credentials in the URL take precedence over the
-    // environment variable.
-    let login = if rest.login.is_some() { login } else { login.or_as("default", PASSWORD) };
-    if let Some((user, password)) = login.read(&scheme, PASSWORD)?.or(rest.login) {
-        config = config.credentials(user, password);
-    }
-    if let Some(password) = std::env::var(SENTINEL_PASSWORD).ok().filter(|it| !it.is_empty()) {
+    config.credentials = credentials(original.clone(), userinfo, login)?;
+    if let Some(password) = variable(SENTINEL_PASSWORD) {
         config = config.sentinel_credentials("default", password);
     }
-    if scheme.starts_with("rediss") {
-        config = config.tls(files.read_or_trust(&scheme)?);
-    } else {
-        files.refuse(&scheme, &scheme.replacen("redis", "rediss", 1))?;
-    }
+    config = with_tls(config, &scheme, files, verify)?;
     if new == Some(true) {
         config = config.new_store();
     }
@@ -213,6 +304,11 @@ mod tests {
             ("redis://10.0.0.1/?cluster=shop", "shop", 0, "10.0.0.1:6379"),
             ("redis://10.0.0.1:7000/2?cluster=shop", "shop", 2, "10.0.0.1:7000"),
             ("redis://10.0.0.1/0", "pogo", 0, "10.0.0.1:6379"),
+            ("valkey://a/shop?db=2", "shop", 2, "a:6379"),
+            ("valkeys+sentinel://a/2?db=2", "pogo", 2, "a:26379"),
+            // These keep the meaning that they had in release 0.1.0.
+            ("redis://a/2/shop", "2/shop", 0, "a:6379"),
+            ("redis://a/12345", "12345", 0, "a:6379"),
             ("Redis+Cluster://a, b/shop/", "shop", 0, "a:6379"),
             ("redis+sentinel://a,b/shop?master=main", "shop", 0, "a:26379"),
         ] {
@@ -238,14 +334,53 @@ mod tests {
         for (url, user) in [
             (format!("redis://a?password_file={file}"), "default"),
             (format!("redis://a?user=ann&password_file={file}"), "ann"),
+            ("redis://s3cret@a".to_owned(), "default"),
+            ("redis://s3cret@a?user=ann".to_owned(), "ann"),
+            (format!("redis://bob:other@a?user=ann&password_file={file}"), "ann"),
             ("redis://:s3cret@a".to_owned(), "default"),
             ("redis://ann:s3cret@a/0".to_owned(), "ann"),
         ] {
             let (config, _) = parsed(&url);
-            assert_eq!(config.credentials, Some((user.to_owned(), "s3cret".to_owned())), "{url}");
+            assert_eq!(
+                config.credentials.as_ref().map(Reloading::last),
+                Some((user.to_owned(), "s3cret".to_owned())),
+                "{url}"
+            );
             assert!(!format!("{config:?}").contains("s3cret"));
         }
-        assert!(error("redis://ann@a").contains("`password_file`"));
+        assert!(error("redis://ann:@a").contains("`password_file`"));
+    }
+
+    #[tokio::test]
+    async fn last_password_is_used_while_its_file_is_empty_or_missing() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "first").unwrap();
+        let (config, _) = parsed(&format!("redis://a?password_file={}", file.path().display()));
+        let login = config.credentials.unwrap();
+        for content in ["second\n", ""] {
+            fs::write(&file, content).unwrap();
+            assert_eq!(login.reload().await.1, "second");
+        }
+        drop(file);
+        assert_eq!(login.reload().await.1, "second");
+    }
+
+    #[test]
+    fn errors_do_not_show_a_misplaced_password() {
+        for url in [
+            "redis://a:6379,password=sesame,ssl=True",
+            "redis://a:6379,Password=x@sesame",
+            "redis://a/0&password=sesame",
+            "redis://a?password=sesame",
+            "redis://:x?sesame=@a",
+            "redis://:x?sesame=&sesame=@a",
+            "redis://:sesame%@a",
+            "redis://ann:sesame",
+            "redis://a -a sesame",
+            "redis://sesame@a?password_file=x",
+        ] {
+            assert!(!error(url).contains("sesame"), "{}", error(url));
+        }
     }
 
     #[test]
@@ -254,6 +389,14 @@ mod tests {
             ("redis://", "no server is given"),
             ("redis://a:99999", "99999"),
             ("redis://a/shop?cluster=other", "give one name"),
+            ("redis://a/2?db=3", "conflicting databases"),
+            ("redis://a?db=shop", "expected a number"),
+            ("valkey://a/2/shop", "`/shop?db=2`"),
+            ("redis://a/shop/2?db=2", "ambiguous"),
+            ("redis://ann@a?password_file=x", "set `user`"),
+            ("redis://ann:x@a?user=bob", "give one name"),
+            ("valkey://a?verify=no", "`valkeys://`"),
+            ("rediss://a?verify=no&ca=Cargo.toml", "remove one"),
             ("redis://a?master=m", "redis+sentinel://"),
             ("redis+cluster://a/3", "only database 0"),
             ("redis://a?ttl=1s", "2s to 600s"),

@@ -11,6 +11,8 @@ pub mod calls;
 pub mod local_address;
 #[doc(hidden)]
 pub mod stream;
+#[cfg(feature = "tls")]
+pub mod tls;
 #[doc(hidden)]
 pub mod wire;
 

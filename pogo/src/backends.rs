@@ -18,7 +18,7 @@ use pogo_core::runtime::{Backend, BackendError, BackendUrl, Backends, MemoryOnly
 /// | `memory://CLUSTER?name=NAME` | None | All members in one process |
 /// | `gossip://BIND?seeds=A,B&key=FILE` | `gossip` (default) | Peer-to-peer gossip |
 /// | `etcd://HOST1,HOST2:2379/CLUSTER` | `etcd` | etcd; `etcds://` uses TLS |
-/// | `redis://HOST:6379/CLUSTER` | `redis` | Redis; also `rediss://` (TLS), `redis+sentinel://` and `redis+cluster://` |
+/// | `redis://HOST:6379/CLUSTER` | `redis` | Redis; also `rediss://` (TLS), `valkey://`, `redis+sentinel://` and `redis+cluster://` |
 /// | `libp2p://BIND?bootstrap=A,B` | `libp2p` | Gossip with public-key identities and NAT traversal |
 ///
 /// # Examples
@@ -43,11 +43,11 @@ impl Backends for AllBackends {
             "gossip" => gossip(url),
             "libp2p" => libp2p(url),
             "memory" => MemoryOnly::open(url),
-            "redis" | "rediss" => redis(url),
+            "redis" | "rediss" | "valkey" | "valkeys" => redis(url),
             _ => Err(BackendError::UnknownScheme {
                 scheme: scheme.to_owned(),
                 known: "etcd, etcds, gossip, libp2p, memory, redis, rediss, redis+sentinel, \
-                        redis+cluster"
+                        redis+cluster, valkey, valkeys"
                     .to_owned(),
             }),
         }
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!(
             error("carrier://pigeon"),
             "unknown backend \"carrier\"; expected one of: etcd, etcds, gossip, libp2p, memory, redis, \
-             rediss, redis+sentinel, redis+cluster"
+             rediss, redis+sentinel, redis+cluster, valkey, valkeys"
         );
         assert!(error("memory").contains("`://` is missing"));
     }
@@ -160,7 +160,12 @@ mod tests {
     #[cfg(feature = "redis")]
     #[test]
     fn redis_is_opened_by_its_schemes() {
-        for url in ["redis://a/shop", "redis+sentinel://a/shop", "redis+cluster://a/shop"] {
+        for url in [
+            "redis://a/shop",
+            "valkey://a/shop",
+            "redis+sentinel://a/shop",
+            "redis+cluster://a/shop",
+        ] {
             let backend = AllBackends::open(url).unwrap();
             assert_eq!(backend.membership.name(), "redis");
             assert_eq!(backend.cluster.unwrap().as_str(), "shop");

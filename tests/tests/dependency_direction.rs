@@ -24,7 +24,7 @@ const LAYERS: &[(&str, &[&[&str]])] = &[
     ("pogo-examples", &[&["pogo", "pogo-sim", "pogo-conformance"], BACKENDS, CORE]),
     ("pogo-cli", &[&["pogo", "pogo-sim", "pogo-http"], BACKENDS, CORE]),
     ("pogo", &[&["pogo-http"], BACKENDS, CORE]),
-    ("pogo-http", &[CORE]),
+    ("pogo-http", &[NET, CORE]),
     ("pogo-sim", &[GOSSIP, CORE]),
     ("pogo-conformance", &[CORE]),
     ("pogo-membership-gossip", &[GOSSIP, NET, CORE]),

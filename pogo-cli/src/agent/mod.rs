@@ -50,6 +50,7 @@ use crate::{
         service_monitor::{Board, ServiceMonitor},
     },
     run_log::{Recorded, SpanLog},
+    text::without_login,
 };
 
 /// An error from starting or running an agent.
@@ -454,16 +455,6 @@ fn with_addresses(url: &str, _query: &str) -> String {
     url.to_owned()
 }
 
-/// Removes the user name and password from `url`.
-fn without_login(url: &str) -> String {
-    let Some((scheme, tail)) = url.split_once("://") else { return String::new() };
-    let (rest, query) =
-        tail.split_once('?').map_or((tail, None), |(rest, query)| (rest, Some(query)));
-    let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
-    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
-    format!("{scheme}://{rest}{query}")
-}
-
 fn finish(end: End) -> Departure {
     match end {
         End::Cut => Departure::Cut,
@@ -488,17 +479,6 @@ fn finish(end: End) -> Departure {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn login_in_a_url_is_not_shown() {
-        for (url, shown) in [
-            ("etcd://me:pw@h:2379/c?ttl=5s", "etcd://h:2379/c?ttl=5s"),
-            ("memory://x", "memory://x"),
-            ("gossip://127.0.0.1:0?seeds=a:1,b:2", "gossip://127.0.0.1:0?seeds=a:1,b:2"),
-        ] {
-            assert_eq!(without_login(url), shown);
-        }
-    }
 
     #[test]
     fn backend_without_store_or_data_directory_is_volatile() {

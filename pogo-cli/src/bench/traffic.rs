@@ -33,7 +33,7 @@ impl Meter {
     /// Returns the counter source for a backend URL, or `None` if there is none.
     pub(super) fn of(url: &str) -> Result<Option<Self>, BackendError> {
         #[cfg(feature = "redis")]
-        if url.starts_with("redis") {
+        if url.starts_with("redis") || url.starts_with("valkey") {
             return Ok(Some(Self::Redis(url.to_owned())));
         }
         let scheme = ["gossip", "libp2p"]

@@ -42,6 +42,7 @@ use crate::{
     kinds::service_monitor::{Board, Service, ServiceMonitor},
     local_cluster::{Fleet, FleetError, Template, TemplateError},
     run_tracker::Ledger,
+    text::without_login,
     verdict::Verdict,
 };
 
@@ -121,7 +122,7 @@ pub async fn run(args: DemoArgs) -> Result<Verdict, DemoError> {
     let mode = Mode::of(&args.backend)?;
     let (services, local) = open_services(&args).await?;
     let plan = Plan {
-        backend: args.backend,
+        backend: without_login(&args.backend),
         members: (1..=args.nodes).map(|number| format!("pogo-{number}")).collect(),
         children: args.children.map_or(services.len(), usize::from),
         services,

@@ -116,7 +116,8 @@ impl Template {
             let url = format!("{scheme}://{place}{before}cluster={cluster}-{suffix}{rest}");
             return Self { url, peers: None };
         }
-        if scheme.starts_with("redis") && cluster.parse::<u16>().is_ok() {
+        let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
+        if is_redis && cluster.parse::<u16>().is_ok() {
             let start = if query.is_empty() { "?" } else { "&" };
             let url = format!("{scheme}://{place}{query}{start}cluster=pogo-{suffix}");
             return Self { url, peers: None };

@@ -2,12 +2,14 @@
 
 mod backend_url;
 mod log;
+mod redact;
 mod spec_dir;
 mod spec_files;
 mod toml;
 
 pub use pogo_http::text::*;
 
+pub(crate) use self::redact::{without_login, without_passwords};
 pub use self::{
     backend_url::backend,
     log::{log_filter, log_line},

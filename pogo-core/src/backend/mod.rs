@@ -7,6 +7,7 @@
 mod host;
 pub mod key;
 mod key_ring;
+mod reloading;
 mod secrets;
 mod url;
 mod user_input;
@@ -15,6 +16,7 @@ use std::{io, sync::Arc};
 
 pub use self::{
     host::{HostPort, NoHostPort},
+    reloading::Reloading,
     secrets::{Login, Tls, TlsFiles},
     url::{BackendUrl, percent_decode},
 };

@@ -3,7 +3,7 @@
 
 use std::{env, fs, io, path::Path};
 
-use super::{BackendError, BackendUrl};
+use super::{BackendError, BackendUrl, Reloading};
 
 /// Maximum size of a password or certificate file. It is large enough for a full CA bundle.
 const FILE_BYTES: u64 = 4 * 1024 * 1024;
@@ -57,7 +57,24 @@ impl Login {
             let why = "a password is missing: set `password_file` or the environment variable";
             BackendError::setting(scheme, &format!("{why} {variable}"))
         })?;
-        Ok(Some((user, password.trim_end_matches(['\r', '\n']).to_owned())))
+        Ok(Some((user, without_line_ending(&password))))
+    }
+
+    /// Like [`read`](Self::read), but the result can reload the password file.
+    ///
+    /// # Errors
+    /// Fails in the same cases.
+    pub fn reloading(
+        self,
+        scheme: &str,
+        variable: &str,
+    ) -> Result<Option<Reloading<(String, String)>>, BackendError> {
+        let file = self.file.clone();
+        Ok(self.read(scheme, variable)?.map(|login| {
+            Reloading::fixed(login).with_file(file.as_deref(), |(_, password), content| {
+                *password = without_line_ending(&String::from_utf8_lossy(&content));
+            })
+        }))
     }
 }
 
@@ -161,6 +178,16 @@ impl TlsFiles {
         Ok(Tls { ca, identity, domain: self.domain })
     }
 
+    /// Makes `tls`, which was loaded from these files, reloadable.
+    pub fn reloading(&self, tls: Tls) -> Reloading<Tls> {
+        Reloading::fixed(tls)
+            .with_file(self.ca.as_deref(), |tls, pem| tls.ca = Some(pem))
+            .with_file(self.cert.as_deref(), |tls, pem| {
+                tls.identity.get_or_insert_default().0 = pem
+            })
+            .with_file(self.key.as_deref(), |tls, pem| tls.identity.get_or_insert_default().1 = pem)
+    }
+
     /// Rejects TLS parameters on a plaintext URL.
     ///
     /// # Errors
@@ -175,12 +202,19 @@ impl TlsFiles {
     }
 }
 
+fn without_line_ending(password: &str) -> String {
+    password.trim_end_matches(['\r', '\n']).to_owned()
+}
+
 fn read(scheme: &str, parameter: &str, file: &str) -> Result<Vec<u8>, BackendError> {
-    let text = match BackendUrl::read_text(Path::new(file), FILE_BYTES) {
+    let otherwise = |error| format!("cannot read `{parameter}` ({file}): {error}");
+    read_file(Path::new(file)).map_err(|error| BackendError::setting(scheme, &otherwise(error)))
+}
+
+pub(super) fn read_file(file: &Path) -> io::Result<Vec<u8>> {
+    match BackendUrl::read_text(file, FILE_BYTES) {
         // A PEM file may have arbitrary bytes between certificates.
         Err(error) if error.kind() == io::ErrorKind::InvalidData => fs::read(file),
         text => text.map(String::into_bytes),
-    };
-    let otherwise = |error| format!("cannot read `{parameter}` ({file}): {error}");
-    text.map_err(|error| BackendError::setting(scheme, &otherwise(error)))
+    }
 }

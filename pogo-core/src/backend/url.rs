@@ -27,6 +27,8 @@ pub struct BackendUrl {
     rest: String,
     parameters: BTreeMap<String, String>,
     known: Vec<&'static str>,
+    /// Whether an `@` follows the `?`. The parameters may then be part of a password.
+    may_split_password: bool,
 }
 
 impl BackendUrl {
@@ -48,6 +50,13 @@ impl BackendUrl {
             ));
         }
         let (rest, query) = tail.split_once('?').unwrap_or((tail, ""));
+        if has_password_option(rest) {
+            return Err(malformed(
+                "`password=` belongs to a connection string; expected a URL such as \
+                 `rediss://HOST:PORT?password_file=FILE`",
+            ));
+        }
+        let may_split_password = query.contains('@');
         let mut parameters = BTreeMap::new();
         for pair in query.split('&').filter(|pair| !pair.trim().is_empty()) {
             let (name, value) =
@@ -55,11 +64,12 @@ impl BackendUrl {
             let name = percent_decode(Self::plain(name))?;
             let value = percent_decode(Self::plain(value))?;
             if parameters.insert(name.clone(), value).is_some() {
+                let name = if may_split_password { "***" } else { &name };
                 return Err(malformed(&format!("parameter {name:?} is given twice")));
             }
         }
         let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.trim().to_owned());
-        Ok(Self { scheme, rest, parameters, known: Vec::new() })
+        Ok(Self { scheme, rest, parameters, known: Vec::new(), may_split_password })
     }
 
     /// Strips surrounding white space, quotes and invisible characters from `text`.
@@ -70,6 +80,18 @@ impl BackendUrl {
     /// Returns an error message if the port in `HOST:PORT` is numeric but out of range.
     pub fn port_fault(address: &str) -> Option<String> {
         user_input::port_fault(address)
+    }
+
+    /// Shortens an invalid address for an error message. Anything after the host name and the next
+    /// character is replaced with `***`, because it may be a misplaced password.
+    pub fn redact_address(address: &str) -> String {
+        if let Some((_, host)) = address.rsplit_once('@') {
+            return format!("***@{}", Self::redact_address(host));
+        }
+        let mut parts =
+            address.split_inclusive(|c: char| !c.is_alphanumeric() && !"-._".contains(c));
+        let host = parts.next().unwrap_or_default();
+        format!("{host}{}", if parts.next().is_some() { "***" } else { "" })
     }
 
     /// Reads a user-supplied text file in UTF-8 or UTF-16, with or without a byte-order mark.
@@ -167,10 +189,16 @@ impl BackendUrl {
     /// Checks that every parameter has been extracted.
     ///
     /// # Errors
-    /// Returns [`BackendError::UnknownParameter`], which lists the supported parameters.
+    /// Returns [`BackendError::UnknownParameter`], which lists the supported parameters. If the
+    /// unknown name may be part of a password, returns [`BackendError::Malformed`] without it.
     pub fn finish(self) -> Result<(), BackendError> {
         match self.parameters.into_keys().next() {
             None => Ok(()),
+            Some(_) if self.may_split_password => Err(malformed(&format!(
+                "a parameter is unknown, or a password contains `?` (write it as `%3F`); the \
+                 parameters are: {}",
+                self.known.join(", ")
+            ))),
             Some(parameter) => Err(BackendError::UnknownParameter {
                 scheme: self.scheme,
                 parameter,
@@ -205,6 +233,12 @@ pub fn percent_decode(text: &str) -> Result<String, BackendError> {
         bytes.push(decoded.ok_or_else(|| malformed("`%` is not followed by two hex digits"))?);
     }
     String::from_utf8(bytes).map_err(|_bytes| malformed("a percent-encoded value is not UTF-8"))
+}
+
+/// Returns whether `rest` looks like `HOST:PORT,password=...`.
+fn has_password_option(rest: &str) -> bool {
+    let mut options = rest.split([',', ';', '&', ' ']).skip(1).filter_map(|it| it.split_once('='));
+    options.any(|(name, _)| name.eq_ignore_ascii_case("password"))
 }
 
 fn hex(digit: Option<u8>) -> Option<u8> {

@@ -40,6 +40,11 @@ impl Write<'_> {
         &self.put.key
     }
 
+    /// Returns the record to write.
+    pub const fn record(&self) -> &Record {
+        &self.put.record
+    }
+
     /// Returns the revision that the key must still have for the write to apply.
     pub fn revision(&self) -> i64 {
         self.stored.as_ref().map_or(0, |stored| stored.revision)

@@ -5,7 +5,7 @@ allow_writes_when_full()
 local name, connection, owner = ARGV[2], ARGV[3], ARGV[4]
 local refused = check_session(ARGV[1], name, connection)
 if refused then return { refused } end
-if redis.call('EXISTS', SETTLING) == 1 then return { 'settling' } end
+if is_settling() then return { 'settling' } end
 local session = string.sub(connection, 1, SESSION_BYTES)
 -- The wall clock keeps tokens increasing even if a promoted replica missed the latest ones.
 local fence = math.max(tonumber(redis.call('HGET', META, 'fence') or 0) + 1, wall)
@@ -21,7 +21,4 @@ for at = 5, #ARGV do
     end
     reply[#reply + 1] = stored
 end
--- Set the expiry now, because the holder may crash before its next renewal.
-redis.call('PEXPIRE', CLAIMS, DAY)
-redis.call('PEXPIRE', SCOPE .. 'held:' .. session, DAY)
 return reply

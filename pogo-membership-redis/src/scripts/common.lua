@@ -1,16 +1,22 @@
 -- Definitions that are prepended to every script.
 --
--- KEYS: `epoch`, `settling` and the scope's `meta`. The scope's key prefix is derived from the
--- last.
+-- KEYS: `epoch`, `settling`, the scope's `meta`, from which the scope's key prefix is derived, and
+-- `absent`. keys.rs describes all keys.
 local EPOCH, SETTLING, META = KEYS[1], KEYS[2], KEYS[3]
 local SCOPE = string.sub(META, 1, -5)
 local MEMBERS, LEASES, CONNECTIONS, SUCCESSORS = SCOPE .. 'members', SCOPE .. 'beats', SCOPE .. 'links', SCOPE .. 'heirs'
 local SHARED, CLAIMS, GONE = SCOPE .. 'shared', SCOPE .. 'claims', SCOPE .. 'gone'
 local LOG, SIZES = SCOPE .. 'log', SCOPE .. 'sizes'
--- Membership keys expire after this many ms without a renewal.
+local CURSORS, NAMES, SETTLING_UNTIL = SCOPE .. 'cursors', SCOPE .. 'names', SETTLING .. '-until'
+-- An unused member name is forgotten after this many ms.
 local DAY = 86400000
 -- Limits of the change log. A member that falls further behind reads a new snapshot.
 local MAX_ENTRIES, MAX_BYTES = 10000, 67108864
+-- This many bytes of the log are kept after all members have read them. A returning member compares
+-- its last entry to detect data loss.
+local TAIL_BYTES = 262144
+-- Maximum number of read entries removed per call.
+local TRIM_BATCH = 2000
 -- The length of the session id at the start of a connection id.
 local SESSION_BYTES = 49
 -- Maximum number of claims released per call, so that no script blocks the server for long.
@@ -26,7 +32,19 @@ end
 -- Redis rejects writes when it is out of memory, unless the script has already written something.
 -- Scripts that keep members alive call this first.
 local function allow_writes_when_full()
-    redis.call('PEXPIRE', LEASES, DAY)
+    redis.call('PERSIST', LEASES)
+end
+
+-- Returns whether claims are blocked because the store has lost data.
+local function is_settling()
+    if tonumber(redis.call('GET', SETTLING_UNTIL) or 0) > wall then return true end
+    redis.call('DEL', SETTLING_UNTIL)
+    return redis.call('EXISTS', SETTLING) == 1
+end
+
+-- Removes the TTLs that release 0.1.0 sets, because they make keys evictable.
+local function persist_keys()
+    for _, key in ipairs({ MEMBERS, CONNECTIONS, CLAIMS, GONE, LOG, SIZES }) do redis.call('PERSIST', key) end
 end
 
 -- Allocates the next log entry number.
@@ -41,7 +59,7 @@ local function append_to_log(seq, fields)
     for _, field in ipairs(fields) do size = size + #field end
     redis.call('XADD', LOG, seq .. '-1', 'at', time[1] .. '.' .. time[2], unpack(fields))
     local count = redis.call('RPUSH', SIZES, size)
-    -- The log may have expired, but its byte count does not, so reset the count.
+    -- Release 0.1.0 lets the log expire, but not its byte count.
     if count == 1 then redis.call('HSET', META, 'bytes', 0) end
     local total = redis.call('HINCRBY', META, 'bytes', size)
     local drop = 0
@@ -52,9 +70,53 @@ local function append_to_log(seq, fields)
     if drop > 0 then redis.call('XTRIM', LOG, 'MAXLEN', count - drop) end
 end
 
+-- Returns the last log entry that every member has read. A member that has reported no position,
+-- because it is joining or runs release 0.1.0, counts as having read nothing.
+local function read_by_all(newest)
+    local connections, position = redis.call('HGETALL', CONNECTIONS), newest
+    for at = 1, #connections, 2 do
+        local cursor = redis.call('HGET', CURSORS, connections[at]) or ''
+        if string.sub(cursor, 1, SESSION_BYTES) ~= string.sub(connections[at + 1], 1, SESSION_BYTES) then return 0 end
+        position = math.min(position, tonumber(string.sub(cursor, SESSION_BYTES + 1)))
+    end
+    return position
+end
+
+-- Removes the entries before the last one that every member has read, down to TAIL_BYTES.
+local function trim_read_entries()
+    local total = tonumber(redis.call('HGET', META, 'bytes') or 0)
+    if total <= TAIL_BYTES then return end
+    local count, newest = redis.call('LLEN', SIZES), tonumber(redis.call('HGET', META, 'seq'))
+    local removable = math.min(read_by_all(newest) - (newest - count + 1), TRIM_BATCH)
+    if removable <= 0 then return end
+    local drop = 0
+    for _, size in ipairs(redis.call('LRANGE', SIZES, 0, removable - 1)) do
+        if total <= TAIL_BYTES then break end
+        total, drop = total - size, drop + 1
+    end
+    redis.call('HSET', META, 'bytes', total)
+    redis.call('LTRIM', SIZES, drop, -1)
+    redis.call('XTRIM', LOG, 'MAXLEN', count - drop)
+end
+
+-- Marks a member name as in use, and forgets names that have been unused for a day.
+local function touch_name(name)
+    redis.call('ZADD', NAMES, wall, name)
+    for _, unused in ipairs(redis.call('ZRANGEBYSCORE', NAMES, '-inf', wall - DAY, 'LIMIT', 0, 100)) do
+        if redis.call('HEXISTS', MEMBERS, unused) == 1 then
+            redis.call('ZADD', NAMES, wall, unused)
+        else
+            redis.call('DEL', SCOPE .. 'last:' .. unused)
+            redis.call('HDEL', CURSORS, unused)
+            redis.call('HDEL', SUCCESSORS, unused)
+            redis.call('ZREM', NAMES, unused)
+        end
+    end
+end
+
 -- Records the member's last write, which it later checks to detect data loss.
 local function record_last_write(name, connection, seq)
-    redis.call('SET', SCOPE .. 'last:' .. name, hex(seq) .. string.sub(connection, 1, 16), 'PX', DAY)
+    redis.call('SET', SCOPE .. 'last:' .. name, hex(seq) .. string.sub(connection, 1, 16))
 end
 
 -- Returns nil if the session may write. Otherwise returns 'life' (the store generation changed),

@@ -13,7 +13,6 @@ for at = 6, #ARGV, 2 do
     fields[#fields + 1] = '>' .. name
     fields[#fields + 1] = session .. ARGV[at + 1]
 end
-redis.call('PEXPIRE', segments, DAY)
 if keep ~= '' then
     for _, number in ipairs(redis.call('HKEYS', segments)) do
         if number < keep then redis.call('HDEL', segments, number) end

@@ -8,6 +8,7 @@ local refused = check_session(ARGV[1], name, connection)
 if refused then return { refused } end
 if registration == '' then
     remove_member(name, 'l')
+    trim_read_entries()
     return { 'ok', 0, release_orphaned_claims() }
 end
 redis.call('HSET', MEMBERS, name, registration)

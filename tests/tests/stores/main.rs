@@ -58,6 +58,8 @@ mod redis;
 #[cfg(test)]
 mod restored;
 #[cfg(test)]
+mod rotation;
+#[cfg(test)]
 mod server_host;
 #[cfg(test)]
 mod slow_link;

@@ -1,4 +1,4 @@
-//! In-process supervisors on etcd, with a record of their children's runs.
+//! In-process supervisors on a store, with a record of their children's runs.
 
 use std::{
     fmt::Debug,
@@ -105,8 +105,17 @@ pub(crate) fn monotonic() -> Duration {
 
 /// Returns a supervisor builder whose children run until they are asked to stop.
 pub(crate) fn member(endpoints: &[String], cluster: &str, name: &str, ledger: &Ledger) -> Builder {
+    with_kind(bare(endpoints, cluster, name), ledger)
+}
+
+/// Like [`member`], for the store at `url`.
+pub(crate) fn member_at(url: &str, name: &str, ledger: &Ledger) -> Builder {
+    with_kind(Supervisor::builder(SCOPE).backend(url).name(name), ledger)
+}
+
+fn with_kind(builder: Builder, ledger: &Ledger) -> Builder {
     let ledger = ledger.clone();
-    bare(endpoints, cluster, name).kind_fn(KIND, move |(): (), cx: ChildContext| {
+    builder.kind_fn(KIND, move |(): (), cx: ChildContext| {
         let ledger = ledger.clone();
         async move {
             let span = ledger.open(&cx);

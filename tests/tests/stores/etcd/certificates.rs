@@ -24,6 +24,14 @@ pub(crate) struct Identity {
     pub(crate) key: String,
 }
 
+impl Identity {
+    /// Creates a certificate as `openssl req -x509` does: marked as a CA, and without host names.
+    pub(crate) fn self_signed(name: &str) -> Self {
+        let authority = Authority::new(name);
+        Self { key: authority.issuer.key().serialize_pem(), cert: authority.pem }
+    }
+}
+
 impl Authority {
     pub(crate) fn new(name: &str) -> Self {
         let mut params = CertificateParams::default();

@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    fs::File,
     sync::atomic::{AtomicBool, Ordering},
 };
 
@@ -24,6 +25,20 @@ pub(super) struct Login(AtomicBool);
 impl EtcdServer {
     /// Runs `etcdctl` on the server's machine.
     pub(crate) async fn etcdctl(&self, args: &[&str]) -> Result<String, String> {
+        self.machine.run(&self.etcdctl_command(args)).await
+    }
+
+    /// Changes the password of [`USER`]. `etcdctl` reads it only from standard input.
+    pub(crate) async fn change_password(&self, password: &str) {
+        let command = self.etcdctl_command(&["user", "passwd", USER, "--interactive=false"]);
+        self.machine.write("input", format!("{password}\n").as_bytes());
+        let input = File::open(self.machine.dir().join("input")).expect("the file was written");
+        let mut command = self.machine.command(&command);
+        let output = command.stdin(input).output().await.expect("etcdctl runs");
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    fn etcdctl_command(&self, args: &[&str]) -> Vec<String> {
         let port = self.machine.binds().client;
         let port = port.rsplit_once(':').map_or("", |(_, port)| port);
         let mut all = vec!["etcdctl".to_owned()];
@@ -36,7 +51,7 @@ impl EtcdServer {
             all.push(format!("--user=root:{ROOT_PASSWORD}"));
         }
         all.extend(args.iter().map(|&word| word.to_owned()));
-        self.machine.run(&all).await
+        all
     }
 
     pub(super) async fn admin(&self, args: &[&str]) -> String {

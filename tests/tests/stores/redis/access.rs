@@ -6,7 +6,7 @@ use pogo_membership_redis::{RedisConfig, RedisMembership, Servers, Tls};
 
 use super::{PASSWORD, RedisServer, Settings, USER, config, process};
 use crate::{
-    etcd::Authority,
+    etcd::{Authority, Identity},
     members::{Member, refusal},
 };
 
@@ -121,6 +121,29 @@ async fn tls_misconfiguration_errors_give_a_remedy() {
 }
 
 #[tokio::test]
+async fn self_signed_certificate_needs_ca_or_an_explicit_opt_out() {
+    let identity = Identity::self_signed("redis");
+    let tls = Some((identity.clone(), identity.cert.clone()));
+    let lines = vec!["tls-auth-clients no".to_owned()];
+    let server = RedisServer::start_with(Settings { tls, lines, ..Settings::default() }).await;
+    let with = |tls: Tls| config(&[server.endpoint()]).tls(tls);
+    let trusted = Tls::new().ca_pem(identity.cert);
+    for (tls, remedy) in [
+        (Tls::new(), "`ca`"),
+        (Tls::new().ca_pem(Identity::self_signed("redis").cert), "`ca`"),
+        (trusted.clone().domain("elsewhere.example"), "`domain`"),
+    ] {
+        let text = refused(with(tls)).await;
+        assert!(text.contains(remedy), "{text}");
+    }
+    let url = format!("valkeys://{}?verify=no", server.endpoint());
+    let (unverified, _) = RedisConfig::from_url(&url).expect("a valid URL");
+    for (name, config) in [("trusting", with(trusted)), ("unverified", unverified)] {
+        Member::join(&std::sync::Arc::new(RedisMembership::new(config)), "tls", name).await;
+    }
+}
+
+#[tokio::test]
 async fn slot_owner_is_found_through_any_cluster_node() {
     let lines = vec!["cluster-enabled yes".to_owned()];
     let settings = || Settings { lines: lines.clone(), ..Settings::default() };
@@ -129,8 +152,7 @@ async fn slot_owner_is_found_through_any_cluster_node() {
     has.admin(&["cluster", "addslotsrange", "0", "16383"]).await;
     has.serves_cluster().await;
     asks.meets(&has).await;
-    let plain = refused(config(&[asks.endpoint()])).await;
-    assert!(plain.contains("redis+cluster://"), "{plain}");
+    Member::join(&process(&[asks.endpoint()]), "cluster", "plain").await;
     let nodes = RedisConfig::new([asks.endpoint()], Servers::Cluster).expect("an address");
     let backend = std::sync::Arc::new(RedisMembership::new(nodes.new_store()));
     let one = Member::join(&backend, "cluster", "one").await;

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// Joins `N` members, each with a private route to the server.
-async fn members<const N: usize>(server: &RedisServer, name: &str) -> [Member; N] {
+pub(super) async fn members<const N: usize>(server: &RedisServer, name: &str) -> [Member; N] {
     let mut routes = Vec::new();
     for _ in 0..N {
         routes.push(server.route().await);
@@ -261,29 +261,4 @@ async fn no_call_of_a_member_with_ten_thousand_children_holds_up_the_server() {
         always = Some(both);
     }
     panic!("calls of more than 20 ms in each of {ROUNDS} rounds: {always:?}");
-}
-
-/// An idle member may write nothing for days. The keys used to detect data loss must not expire in
-/// that time.
-#[tokio::test]
-async fn lease_renewal_extends_key_expiry_for_an_idle_member() {
-    let server = RedisServer::start().await;
-    let members: [Member; 1] = members(&server, "calm").await;
-    claim(&members[0], "one").await;
-    members[0].publishes("report", b"it runs").await;
-    let keys = server.keys("*").await;
-    let stays = |key: &&String| !["epoch", "shared", "meta"].iter().any(|it| key.ends_with(it));
-    for key in keys.iter().filter(stays) {
-        server.admin(&["pexpire", key, "60000"]).await;
-    }
-    eventually("a renewal gives each of them its whole time again", WITHIN, || async {
-        for key in keys.iter().filter(stays) {
-            let left: i64 = server.admin(&["pttl", key]).await.parse().expect("a number");
-            if left < 3_600_000 {
-                return Err(format!("{key}: {left} ms"));
-            }
-        }
-        Ok(())
-    })
-    .await;
 }

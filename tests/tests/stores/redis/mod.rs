@@ -5,6 +5,9 @@
 mod access;
 mod conformance;
 mod faults;
+mod lockout;
+mod memory;
+mod planned_changes;
 mod sentinel;
 mod topologies;
 
@@ -206,8 +209,38 @@ impl RedisServer {
     /// Joins the cluster of another node.
     pub(crate) async fn meets(&self, other: &Self) {
         let [host, port] = other.host_and_port().await;
-        self.admin(&["cluster", "meet", &host, &port]).await;
+        self.admin(&["cluster", "meet", &host, &port, &other.bus_port()]).await;
         self.serves_cluster().await;
+    }
+
+    /// Returns the port on which Redis Cluster nodes talk to each other.
+    fn bus_port(&self) -> String {
+        let address: SocketAddr = self.machine.binds().peer.parse().expect("an address");
+        address.port().to_string()
+    }
+
+    /// Makes the running server use another certificate, and trust only clients of `authority`.
+    pub(crate) async fn rotate_certificates(&self, identity: &Identity, authority: &str) {
+        let files = [
+            ("next.crt", identity.cert.as_str()),
+            ("next.key", &identity.key),
+            ("next-ca.crt", authority),
+        ];
+        let [cert, key, ca] = files.map(|(file, pem)| {
+            self.machine.write(file, pem.as_bytes());
+            self.machine.path(file)
+        });
+        self.admin(&[
+            "config",
+            "set",
+            "tls-cert-file",
+            &cert,
+            "tls-key-file",
+            &key,
+            "tls-ca-cert-file",
+            &ca,
+        ])
+        .await;
     }
 
     /// Returns the host and port that other servers and redirected clients use.
@@ -239,6 +272,8 @@ impl RedisServer {
             add_line(format!("tls-ca-cert-file {}", path("ca.crt")));
         }
         add_line("protected-mode no".to_owned());
+        add_line(format!("cluster-port {}", self.bus_port()));
+        add_line("repl-diskless-sync-delay 0".to_owned());
         add_line(format!("dir {}", path("")));
         add_line(format!("dbfilename {}", self.dump()));
         add_line("save \"\"".to_owned());

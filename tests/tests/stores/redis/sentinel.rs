@@ -22,9 +22,9 @@ static SENTINEL: Engine = Engine {
     ports: Ports { client: 26379, metrics: 26380, peer: 26381 },
 };
 /// The name under which Sentinel monitors the primary.
-const MASTER: &str = "main";
+pub(super) const MASTER: &str = "main";
 /// Timeout for Sentinel to react to a failed or recovered primary.
-const FAILOVER: Duration = Duration::from_secs(60);
+pub(super) const FAILOVER: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct Sentinel {
@@ -52,7 +52,7 @@ impl Sentinel {
 
     pub(super) fn backend(&self) -> Arc<RedisMembership> {
         let servers = Servers::Sentinels { master: MASTER.to_owned() };
-        let config = RedisConfig::new([self.front.address().to_string()], servers);
+        let config = RedisConfig::new([self.endpoint()], servers);
         let config = config.expect("an address").ttl(TTL).expect("a lease time");
         Arc::new(RedisMembership::new(config.new_store()))
     }
@@ -78,7 +78,15 @@ impl Sentinel {
         .await;
     }
 
-    async fn redis_cli(&self, args: &[&str]) -> String {
+    pub(super) fn endpoint(&self) -> String {
+        self.front.address().to_string()
+    }
+
+    pub(super) async fn kill(&self) {
+        self.machine.kill().await;
+    }
+
+    pub(super) async fn redis_cli(&self, args: &[&str]) -> String {
         let address: SocketAddr = self.machine.binds().client.parse().expect("an address");
         let port = address.port().to_string();
         let command = ["redis-cli", "-h", "127.0.0.1", "-p", &port];

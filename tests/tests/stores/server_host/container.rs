@@ -193,9 +193,10 @@ impl Machine for Container {
         done.await.unwrap_or_else(|error| panic!("{error}"));
     }
 
-    async fn run(&self, args: &[String]) -> Result<String, String> {
-        let args = args.iter().map(String::as_str);
-        docker(["exec", "--env", "ETCDCTL_API=3", &self.name].into_iter().chain(args)).await
+    fn command(&self, args: &[String]) -> Command {
+        let mut command = Command::new("docker");
+        command.args(["exec", "--interactive", "--env", "ETCDCTL_API=3", &self.name]).args(args);
+        command
     }
 
     async fn log(&self) -> String {

@@ -6,9 +6,10 @@ mod process;
 use std::{env, fmt::Debug, fs, net::SocketAddr, path::Path};
 
 use async_trait::async_trait;
+use tokio::process::Command;
 
 use self::{container::Container, process::LocalProcess};
-use crate::proxy::Target;
+use crate::{proxy::Target, support::output};
 
 /// Describes how to start a server program.
 #[derive(Debug)]
@@ -87,8 +88,13 @@ pub(crate) trait Machine: Debug + Send + Sync {
     /// Suspends or resumes the server.
     async fn set_paused(&self, is_paused: bool);
 
+    /// Prepares a command that runs on the server's machine.
+    fn command(&self, args: &[String]) -> Command;
+
     /// Runs a command on the server's machine and returns its stdout.
-    async fn run(&self, args: &[String]) -> Result<String, String>;
+    async fn run(&self, args: &[String]) -> Result<String, String> {
+        output(self.command(args)).await
+    }
 
     /// Returns the server's log.
     async fn log(&self) -> String;

@@ -15,10 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::{Binds, Endpoints, Engine, Machine};
-use crate::{
-    support::output,
-    temp_dirs::{PID, temp_dir},
-};
+use crate::temp_dirs::{PID, temp_dir};
 
 /// A server process and its directory. Both are cleaned up on drop.
 #[derive(Debug)]
@@ -98,11 +95,11 @@ impl Machine for LocalProcess {
         self.signal(if is_paused { Signal::STOP } else { Signal::CONT });
     }
 
-    async fn run(&self, args: &[String]) -> Result<String, String> {
+    fn command(&self, args: &[String]) -> tokio::process::Command {
         let (program, args) = args.split_first().expect("a program");
         let mut command = tokio::process::Command::new(program);
         command.args(args).env("ETCDCTL_API", "3");
-        output(command).await
+        command
     }
 
     async fn log(&self) -> String {

@@ -1,0 +1,53 @@
+//! Keeps the passwords in backend URLs out of the output.
+
+/// Removes the user name and password from a valid URL.
+pub(crate) fn without_login(url: &str) -> String {
+    let Some((scheme, tail)) = url.split_once("://") else { return String::new() };
+    let (rest, query) =
+        tail.split_once('?').map_or((tail, None), |(rest, query)| (rest, Some(query)));
+    let rest = rest.rsplit_once('@').map_or(rest, |(_, rest)| rest);
+    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+    format!("{scheme}://{rest}{query}")
+}
+
+/// Hides passwords wherever `message` quotes one of `inputs`. An input can be malformed, so
+/// everything up to its end is hidden.
+pub(crate) fn without_passwords(message: &str, inputs: impl IntoIterator<Item = String>) -> String {
+    inputs.into_iter().fold(message.to_owned(), |message, input| {
+        let secret = match input.split_once("://") {
+            Some((_, tail)) if tail.contains('@') => Some(tail),
+            _ => input.to_ascii_lowercase().find("password=").and_then(|at| input.get(at..)),
+        };
+        match secret {
+            Some(secret) => message.replace(secret, "***"),
+            None => message,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn login_in_a_url_is_not_shown() {
+        for (url, shown) in [
+            ("etcd://me:pw@h:2379/c?ttl=5s", "etcd://h:2379/c?ttl=5s"),
+            ("memory://x", "memory://x"),
+            ("gossip://127.0.0.1:0?seeds=a:1,b:2", "gossip://127.0.0.1:0?seeds=a:1,b:2"),
+        ] {
+            assert_eq!(without_login(url), shown);
+        }
+    }
+
+    #[test]
+    fn quoted_password_is_hidden() {
+        for (input, shown) in [
+            ("redis://:a?b@h", "redis://***"),
+            ("h:6380,Password=a,ssl=True", "h:6380,***"),
+            ("redis://h?password_file=f", "redis://h?password_file=f"),
+        ] {
+            assert_eq!(without_passwords(input, [format!("--backend={input}")]), shown);
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Tracks the nodes of a Redis Cluster, so that a member does not depend on those in its URL.
+
+use std::future::pending;
+
+use redis::{Value, cmd};
+use tokio::time::sleep;
+
+use crate::{
+    address::Address, config::RedisConfig, connect::Connection, discovery::REFRESH_INTERVAL,
+    error::Failure, reply::Reply,
+};
+
+/// Refreshes the discovered addresses until the connection fails, and returns that error.
+pub(crate) async fn track_nodes(config: &RedisConfig, connection: &Connection) -> Failure {
+    loop {
+        match connection.query_optional(cmd("CLUSTER").arg("SLOTS")).await {
+            // The server is standalone, or the user may not run the command.
+            Ok(Value::Nil) => return pending().await,
+            Ok(reply) => {
+                if let Ok(nodes) = nodes(reply) {
+                    config.discovered.replace(nodes);
+                }
+            }
+            Err(failure) => return failure,
+        }
+        sleep(REFRESH_INTERVAL).await;
+    }
+}
+
+/// Returns the primaries and replicas in a `CLUSTER SLOTS` reply.
+fn nodes(reply: Value) -> Result<Vec<Address>, Failure> {
+    let (mut ranges, mut nodes) = (Reply::of(reply)?, Vec::new());
+    while let Some(range) = ranges.next() {
+        let mut range = Reply::of(range)?;
+        let (_first_slot, _last_slot) = (range.number()?, range.number()?);
+        while let Some(node) = range.next() {
+            let mut node = Reply::of(node)?;
+            // A node may not know its own address.
+            let host = node.text()?.filter(|host| !host.is_empty() && host != "?");
+            let port = u16::try_from(node.number()?).ok();
+            nodes.extend(host.zip(port).map(|(host, port)| Address { host, port }));
+        }
+    }
+    Ok(nodes)
+}

@@ -1,0 +1,141 @@
+//! Tests Pogo on a shared server: key eviction, the size of the change log, and full memory.
+
+use std::{sync::Arc, time::Duration};
+
+use pogo_core::{id::ClusterName, membership::PutOutcome, record::Key};
+use pogo_membership_redis::{Epoch, RedisMembership};
+
+use super::{
+    RedisServer, Settings, config,
+    faults::{claim, members},
+    process,
+};
+use crate::{
+    members::{Member, WITHIN, all_work},
+    supervisors::{Ledger, accepted, member_at, owned_by, started},
+    wait::eventually,
+};
+
+async fn evicting_server() -> Arc<RedisServer> {
+    let lines = vec!["maxmemory-policy volatile-lru".to_owned()];
+    RedisServer::start_with(Settings { lines, ..Settings::default() }).await
+}
+
+/// Makes the server evict every key that its policy allows.
+async fn evict_all(server: &RedisServer) {
+    server.admin(&["config", "set", "maxmemory", "1"]).await;
+    wait_until_no_key_has_a_ttl(server).await;
+    server.admin(&["config", "set", "maxmemory", "0"]).await;
+}
+
+async fn wait_until_no_key_has_a_ttl(server: &RedisServer) {
+    eventually("no key has a TTL", WITHIN, || async {
+        let info = server.admin(&["info", "keyspace"]).await;
+        if info.contains("expires=0,") { Ok(()) } else { Err(info) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn volatile_eviction_deletes_no_key_of_a_member() {
+    let server = evicting_server().await;
+    let members: [Member; 2] = members(&server, "lru").await;
+    let token = claim(&members[0], "one").await;
+    members[0].publishes("report", b"it runs").await;
+    // Release 0.1.0 leaves these TTLs behind.
+    for key in ["members", "links", "beats", "claims", "log", "sizes"] {
+        let key = format!("{{pogo:lru}}:v1:test:{key}");
+        assert_eq!(server.admin(&["expire", &key, "86400"]).await, "1");
+    }
+    wait_until_no_key_has_a_ttl(&server).await;
+    evict_all(&server).await;
+    assert!(server.admin(&["info", "stats"]).await.contains("evicted_keys:0"));
+    all_work(&members).await;
+    assert_eq!(claim(&members[0], "one").await, token);
+}
+
+#[tokio::test]
+async fn eviction_does_not_shorten_the_claim_delay_after_an_epoch_change() {
+    let server = evicting_server().await;
+    let slow = config(&[server.endpoint()]).ttl(Duration::from_secs(600)).expect("a lease time");
+    Epoch::bump(&slow, &ClusterName::new("delay").expect("a name"), Some(7))
+        .await
+        .expect("an epoch");
+    evict_all(&server).await;
+    let [member] = members(&server, "delay").await;
+    let claims = member.claims.as_ref().expect("Redis has claims");
+    let error = claims.acquire(&[Key::new("one")]).await.expect_err("claims are delayed");
+    assert!(error.to_string().contains("delayed"), "{error}");
+}
+
+#[tokio::test]
+async fn only_names_that_were_unused_for_a_day_are_forgotten() {
+    let server = RedisServer::start().await;
+    let [_idle, old, recent] = members(&server, "names").await;
+    for member in [old, recent] {
+        member.presence.leave().await.expect("the store is available");
+    }
+    server.admin(&["zadd", "{pogo:names}:v1:test:names", "0", "member-0", "0", "member-1"]).await;
+    eventually("the old name is deleted", WITHIN, || async {
+        let keys = server.keys("*:last:*").await;
+        if keys.len() == 2 && !keys.concat().contains("member-1") { Ok(()) } else { Err(keys) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn log_is_trimmed_once_all_members_have_read_it() {
+    const WRITES: u64 = 20;
+    let server = RedisServer::start().await;
+    let route = server.route().await;
+    let patient = config(&route.endpoints()).ttl(Duration::from_secs(40)).expect("a lease time");
+    let patient = Arc::new(RedisMembership::new(patient));
+    let reader = Member::join(&patient, "trim", "reader").await;
+    let writer = Member::join(&process(&[server.endpoint()]), "trim", "writer").await;
+    let key = |name: &str| format!("{{pogo:trim}}:v1:test:{name}");
+    route.cut_off();
+    for number in 0..WRITES {
+        writer.writes(&format!("record/{number}"), &"x".repeat(100_000)).await;
+    }
+    let newest = server.admin(&["hget", &key("meta"), "seq"]).await;
+    eventually("the writer has reported its position", WITHIN, || async {
+        let cursor = server.admin(&["hget", &key("cursors"), "writer"]).await;
+        if cursor.ends_with(&newest) { Ok(()) } else { Err(cursor) }
+    })
+    .await;
+    assert!(server.length(&key("log")).await > WRITES, "unread entries are kept");
+
+    route.reconnect();
+    eventually("the log is trimmed", WITHIN * 2, || async {
+        let length = server.length(&key("log")).await;
+        if length <= 3 { Ok(()) } else { Err(length) }
+    })
+    .await;
+    reader.sees("all records", |observed| observed.shared.len() as u64 == WRITES).await;
+    assert_eq!(reader.observed().resets.len(), 1, "no second snapshot was needed");
+}
+
+#[tokio::test]
+async fn children_can_be_stopped_on_a_full_server() {
+    let (server, ledger) = (RedisServer::start().await, Ledger::default());
+    let supervisor =
+        started(member_at(&format!("redis://{}", server.endpoint()), "a", &ledger)).await;
+    let ids = owned_by::<1>("a", &["a"]);
+    accepted(&supervisor, &ids).await;
+    eventually("the child runs", WITHIN, || async { ledger.runs_each_once(&ids) }).await;
+    server.admin(&["config", "set", "maxmemory", "1"]).await;
+    server.admin(&["script", "flush"]).await;
+    supervisor.terminate_child(&ids[0]).await.expect("the stop is accepted");
+    eventually("the child stops", WITHIN, || async { ledger.runs()[0].ended.ok_or(()) }).await;
+
+    // A rejected write in the same batch does not block a stop.
+    let [member] = members(&server, "mixed").await;
+    let mut stop = member.record("stopped", "");
+    stop.record.value = None;
+    let outcomes = member.records.put(vec![member.record("new", "value"), stop]).await;
+    assert_eq!(
+        outcomes.expect("the stop is written"),
+        [PutOutcome::Ambiguous, PutOutcome::Applied]
+    );
+    assert_eq!(member.records.get(&[Key::new("new")]).await.expect("a response"), [None]);
+}
