@@ -182,6 +182,7 @@ has_all_backends() {
 
 stage_versions() {
     local server
+    build_programs
     for server in "${CURRENT_SERVERS[@]}"; do
         "$(server_directory "$server")/bin/redis-server" --version
         PATH=$(server_directory "$server")/bin:$PATH POGO_REDIS=process \
