@@ -39,7 +39,8 @@ export class Members {
     item.member = member;
     item.load = load;
     const degraded = member.is_me && !this.model.healthy ? "backend degraded" : null;
-    const state = [member.status === "active" ? null : member.status, member.cordoned ? "cordoned" : null, degraded].filter(Boolean).join(", ");
+    const state = [member.status === "active" ? null : member.status, member.cordoned ? "cordoned" : null,
+      member.probation ? "on probation" : null, member.forgotten ? "forgotten" : null, degraded].filter(Boolean).join(", ");
     setText(item.state, state || "active");
     item.state.className = `tag ${state ? "warn" : "ok"}`;
     item.asked.hidden = !member.is_me;

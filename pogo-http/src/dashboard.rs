@@ -48,6 +48,7 @@ GET    /                                      the dashboard, for browsers
 GET    /v1/members?gone=false                 list members; gone=true adds recently departed ones
 POST   /v1/members/{name}/cordon              stop placing new children on a member
 POST   /v1/members/{name}/uncordon            allow new children on a member again
+POST   /v1/members/{name}/forget              stop counting a failed member towards quorums
 POST   /v1/members/{name}/drain?within=10s    move a member's children away, then make it leave
 GET    /v1/members/{name}/plan-leave          preview where a member's children would move
 GET    /v1/children?listing=global|local      list all or only local children; filter by

@@ -135,7 +135,11 @@ impl From<RequestError> for ApiError {
             // The request may have been applied.
             RequestError::Unknown { .. } => (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome"),
             RequestError::Refused(_) => (StatusCode::UNPROCESSABLE_ENTITY, "refused"),
-            RequestError::UnknownMember { .. } => (StatusCode::NOT_FOUND, "unknown_member"),
+            RequestError::MemberIsLive { .. } => (StatusCode::CONFLICT, "member_is_live"),
+            RequestError::NeedsUpgrade { .. } => (StatusCode::CONFLICT, "needs_upgrade"),
+            RequestError::UnknownMember { .. } | RequestError::UnknownFailedMember { .. } => {
+                (StatusCode::NOT_FOUND, "unknown_member")
+            }
             RequestError::Stopping => (StatusCode::SERVICE_UNAVAILABLE, "stopping"),
             _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
         };

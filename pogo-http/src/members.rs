@@ -1,4 +1,4 @@
-//! Handlers for `/v1/members`: list, cordon, uncordon, drain and plan a departure.
+//! Handlers for `/v1/members`: list, cordon, uncordon, forget, drain and plan a departure.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ pub(super) async fn list(
     Ok(Json(here.chain(gone.into_iter().map(Listed::Gone)).collect()))
 }
 
-/// The response to a cordon, uncordon or drain request.
+/// The response to a cordon, uncordon, forget or drain request.
 #[derive(Debug, Serialize)]
 pub(super) struct Done {
     member: String,
@@ -93,6 +93,14 @@ pub(super) async fn uncordon(
 ) -> Result<Json<Done>, ApiError> {
     api.supervisor()?.uncordon(&name).await?;
     Ok(Json(Done { member: name.to_string(), result: "uncordoned", children: None }))
+}
+
+pub(super) async fn forget(
+    State(api): State<Interface>,
+    MemberPath(name): MemberPath,
+) -> Result<Json<Done>, ApiError> {
+    api.supervisor()?.forget(&name).await?;
+    Ok(Json(Done { member: name.to_string(), result: "forgotten", children: None }))
 }
 
 #[derive(Debug, Deserialize)]

@@ -171,7 +171,8 @@ pub enum Fact {
     CopyOpened,
     /// A fault without a dedicated event began or ended.
     Disturbed(&'static str),
-    /// A request to cordon or uncordon this member was sent or answered.
+    /// A request to cordon, uncordon or forget this member was sent or answered, or its probation
+    /// began or ended.
     Cordon(MemberName),
     /// A member began to read a snapshot from the backend.
     SnapshotBegan {

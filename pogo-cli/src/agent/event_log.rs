@@ -56,6 +56,8 @@ async fn until(due: Option<Instant>) {
 #[derive(Debug)]
 struct EventLogger {
     me: Option<MemberName>,
+    /// Whether this member is on probation or forgotten.
+    is_excluded: bool,
     /// The other live members.
     live: BTreeSet<MemberName>,
     /// Members that failed and have not rejoined.
@@ -75,6 +77,7 @@ impl Default for EventLogger {
     fn default() -> Self {
         Self {
             me: None,
+            is_excluded: false,
             live: BTreeSet::new(),
             lost: BTreeSet::new(),
             stopping: BTreeMap::new(),
@@ -138,7 +141,22 @@ impl EventLogger {
         }
     }
 
+    /// Warns once if this member receives no children although no operator has cordoned it.
+    fn warn_if_excluded(&mut self, me: &MemberView) {
+        if std::mem::replace(&mut self.is_excluded, me.forgotten || me.probation) {
+            return;
+        }
+        if me.forgotten {
+            tracing::warn!(target: TARGET, "this member was forgotten; `pogo uncordon` readmits it");
+        } else if me.probation {
+            tracing::warn!(target: TARGET, "this member crashed repeatedly; it receives no children until its probation ends");
+        }
+    }
+
     fn on_member(&mut self, member: &MemberView) {
+        if member.is_me {
+            self.warn_if_excluded(member);
+        }
         let name = &member.id.name;
         if member.is_me {
             self.me = Some(name.clone());

@@ -375,6 +375,12 @@ fn to_text(explanation: &Explanation) -> String {
     section("members that cannot run the child", rejected.collect());
     let busy = explanation.busy_on.iter().map(|member| format!("the child is busy on {member}"));
     section("delayed move", busy.collect());
+    let unstable = explanation.on_probation.iter().map(ToString::to_string);
+    section("members on probation after repeated crashes", unstable.collect());
+    let forgotten = explanation.forgotten.iter().map(ToString::to_string);
+    section("forgotten members (`pogo uncordon` readmits them)", forgotten.collect());
+    let failed = explanation.failed_members.iter().map(ToString::to_string);
+    section("failed members that count against the quorum (see `pogo forget`)", failed.collect());
     let reports = explanation.reports.iter();
     section(
         "instance status, by member",

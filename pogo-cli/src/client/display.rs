@@ -41,7 +41,15 @@ pub(super) fn status(status: &Status) -> String {
 
 /// Formats a member's status, including whether it is cordoned.
 pub(super) fn member_status(member: &MemberView) -> String {
-    let cordoned = if member.cordoned { ", cordoned" } else { "" };
+    let cordoned = if member.forgotten {
+        ", forgotten"
+    } else if member.probation {
+        ", on probation"
+    } else if member.cordoned {
+        ", cordoned"
+    } else {
+        ""
+    };
     format!("{}{cordoned}", member.status)
 }
 

@@ -1,4 +1,4 @@
-//! Commands that list, cordon and drain members.
+//! Commands that list, cordon, forget and drain members.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ fn row(Listed { member, gone, degraded }: &Listed) -> [String; 7] {
     ]
 }
 
-/// The response to a cordon, uncordon or drain request.
+/// The response to a cordon, uncordon, forget or drain request.
 #[derive(Debug, Serialize, Deserialize)]
 struct Done {
     member: String,
@@ -98,7 +98,8 @@ struct Drained {
     interrupted: Vec<String>,
 }
 
-pub(super) async fn cordon(
+/// Cordons, uncordons or forgets a member.
+pub(super) async fn change(
     client: &Client,
     member: &str,
     what: &str,

@@ -224,10 +224,13 @@ pub async fn run(command: ClientCommand) -> Result<Answered, ClientError> {
         }
         C::Explain { id, target } => children::explain(&Client::of(&target)?, &id).await,
         C::Cordon { member, target } => {
-            members::cordon(&Client::of(&target)?, &member, "cordon").await
+            members::change(&Client::of(&target)?, &member, "cordon").await
+        }
+        C::Forget { member, target } => {
+            members::change(&Client::of(&target)?, &member, "forget").await
         }
         C::Uncordon { member, target } => {
-            members::cordon(&Client::of(&target)?, &member, "uncordon").await
+            members::change(&Client::of(&target)?, &member, "uncordon").await
         }
         C::Drain { member, within, wait, target } => {
             members::drain(&Client::of(&target)?, &member, within, wait).await

@@ -152,7 +152,23 @@ pub enum ClientCommand {
         target: Target,
     },
     /// Allows new children on a cordoned member again
+    ///
+    /// Also ends a member's probation, and readmits a forgotten member that has returned.
     Uncordon {
+        /// Member name
+        member: String,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Stops counting a failed member towards quorums, so that another machine can replace it
+    ///
+    /// A live member is refused. If the member returns, it receives no children and is part of no
+    /// quorum until `pogo uncordon` readmits it.
+    ///
+    /// If the unreachable members are enough for a quorum, first make sure that they are shut down.
+    /// Behind a network partition they would keep running their quorum children.
+    Forget {
         /// Member name
         member: String,
         /// Connection and output options

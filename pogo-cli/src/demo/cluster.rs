@@ -14,6 +14,9 @@ pub(crate) trait DemoCluster {
     /// Starts a member and returns how long it took to join.
     async fn start(&mut self, name: &str) -> Result<Duration, DemoError>;
 
+    /// Ends a member's probation, because the demo's kills look like a crash loop.
+    async fn uncordon(&self, name: &str) -> Result<(), DemoError>;
+
     /// Returns a member's process id and HTTP address, if it is a separate process.
     fn process(&self, name: &str) -> Option<ProcessInfo>;
 

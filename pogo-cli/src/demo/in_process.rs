@@ -73,6 +73,15 @@ impl DemoCluster for InProcessCluster {
         Ok(begun.elapsed())
     }
 
+    async fn uncordon(&self, name: &str) -> Result<(), DemoError> {
+        let member = self.members.get(name).ok_or(DemoError::NoMember)?;
+        let name = name
+            .parse::<pogo::MemberName>()
+            .map_err(io::Error::other)
+            .map_err(DemoError::System)?;
+        member.supervisor.uncordon(&name).await.map_err(io::Error::other).map_err(DemoError::System)
+    }
+
     fn process(&self, _: &str) -> Option<ProcessInfo> {
         None
     }

@@ -16,6 +16,11 @@ impl DemoCluster for Fleet {
         Ok(Self::start(self, name).await?)
     }
 
+    async fn uncordon(&self, name: &str) -> Result<(), DemoError> {
+        let client = self.member(name).ok_or(DemoError::NoMember)?.client;
+        Ok(client.uncordon(name).await?)
+    }
+
     fn process(&self, name: &str) -> Option<ProcessInfo> {
         let member = self.member(name)?;
         Some(ProcessInfo { pid: member.pid, http: member.client.address() })

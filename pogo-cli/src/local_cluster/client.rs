@@ -53,6 +53,13 @@ impl Client {
         self.connection().request(Method::GET, "/v1/members", None).await
     }
 
+    /// Uncordons a member whose name needs no percent-encoding.
+    pub(crate) async fn uncordon(&self, member: &str) -> Result<(), ClientError> {
+        let path = format!("/v1/members/{member}/uncordon");
+        let _: serde::de::IgnoredAny = self.connection().request(Method::POST, &path, None).await?;
+        Ok(())
+    }
+
     /// Starts children in one all-or-nothing request.
     ///
     /// # Errors

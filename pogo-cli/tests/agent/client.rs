@@ -86,6 +86,7 @@ fn refusals_say_what_to_do() {
 #[test]
 fn cordoned_member_takes_no_child_and_drained_one_leaves() {
     let mut agent = Agent::alone();
+    assert!(refused(&agent, &["forget", "solo"]).1.contains("is live"));
     assert!(agent.done(&["cordon", "solo"]).contains("cordoned"));
     agent.done(&["start", "a", "--kind", "idle"]);
     let explained = agent.done(&["explain", "a"]);

@@ -119,6 +119,7 @@ fn bad_requests_are_refused_with_a_reason() {
             404,
             "not_found",
         ),
+        ("POST", "/v1/members/nobody/forget", None, 404, "unknown_member"),
         ("POST", "/v1/members/nobody/cordon", None, 404, "unknown_member"),
         ("POST", "/v1/members/solo/drain?within=soon", None, 400, "bad_query"),
         ("GET", "/v1/members/nobody/plan-leave", None, 404, "unknown_member"),

@@ -30,6 +30,8 @@ macro_rules! features {
 features! {
     /// Placement follows the load bound, groups and preferences.
     Balancing => "balancing",
+    /// Failed members can be forgotten, and then no longer count towards a quorum.
+    Forget => "forget",
     /// Placement follows allow-lists of more than 256 values.
     LongAllowLists => "long-allow-lists",
     /// Placement skips members that cannot run a child, so that failed moves are undone.

@@ -173,7 +173,7 @@ pub enum PendingReason {
     },
     /// The quorum is not a majority of the members, so both sides of a partition could reach it.
     QuorumTooSmall {
-        /// The number of members, including failed ones that have not left.
+        /// The number of members, including failed ones that have not been forgotten.
         members: u32,
         /// The requested quorum size.
         size: NonZeroU32,
@@ -204,7 +204,7 @@ impl fmt::Display for PendingReason {
                 write!(f, "no live member allows {field} {value:?}")
             }
             Self::NoMemberAvailable => f.write_str(
-                "every member that could run it is cordoned, draining, joining, or an observer",
+                "every member that could run it is cordoned, on probation after crashes, draining, joining, or an observer",
             ),
             Self::ViewSettling => f.write_str("waiting for all members to see a new member"),
             Self::MassLoss => f.write_str(
@@ -221,7 +221,7 @@ impl fmt::Display for PendingReason {
             }
             Self::QuorumTooSmall { members, size } => write!(
                 f,
-                "a quorum of {size} is not a majority of {members} members: raise the quorum, or have failed members rejoin and leave"
+                "a quorum of {size} is not a majority of {members} members: raise the quorum, drain a member, or run `pogo forget NAME` for each failed member that `pogo explain` lists"
             ),
             Self::HolderStops => {
                 f.write_str("unreachable members may still run it; waiting for their stop deadline")
@@ -239,6 +239,7 @@ impl fmt::Display for PendingReason {
 /// A cluster member as seen by the local member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub struct MemberView {
     /// The member's identity.
     pub id: MemberId,
@@ -246,6 +247,12 @@ pub struct MemberView {
     pub status: MemberStatus,
     /// Whether the member is excluded from receiving new children.
     pub cordoned: bool,
+    /// Whether the member has cordoned itself for a while, because it crashed repeatedly.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub probation: bool,
+    /// Whether the member returned after it was forgotten. It is cordoned and part of no quorum.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub forgotten: bool,
     /// The member's relative share of children. An observer has weight 0.
     pub weight: u16,
     /// The labels that a spec's `require` is matched against.
@@ -306,6 +313,15 @@ pub struct Explanation {
     /// The member that keeps the child until it is no longer busy, if a move is waiting for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_on: Option<MemberName>,
+    /// The members that are cordoned for a while because they crashed repeatedly.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub on_probation: Vec<MemberName>,
+    /// The members that are cordoned because they returned after they were forgotten.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forgotten: Vec<MemberName>,
+    /// The failed members that count against the child's quorum until they are forgotten.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_members: Vec<MemberName>,
     /// Every live member that reports the child, and the phase it reports.
     pub reports: Vec<(MemberName, String)>,
     /// The child's recent transitions on this member, oldest first. Each has the form

@@ -51,7 +51,7 @@ use std::{collections::VecDeque, time::Duration};
 pub(crate) use self::cluster::http_text;
 use self::{
     balance::Balancer,
-    cluster::{Children, Members},
+    cluster::{Children, MemberFailures, Members},
     decision::{Gates, LostMembers, Moves, Validity},
     requests::{Departure, Requests},
     runs::OwnRejections,
@@ -95,6 +95,7 @@ pub struct Node {
     hlc: Hlc,
     session: Session,
     members: Members,
+    failures: MemberFailures,
     children: Children,
     moves: Moves,
     rejections: OwnRejections,
@@ -135,6 +136,7 @@ impl Node {
             hlc: Hlc::default(),
             session: Session::default(),
             members: Members::new(boot),
+            failures: MemberFailures::default(),
             children: Children::default(),
             moves: Moves::default(),
             rejections: OwnRejections::new(),
@@ -182,6 +184,7 @@ impl Node {
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),
         }
+        self.update_failures();
         self.fill_window();
         self.reconcile();
         self.continue_departure();
@@ -223,6 +226,7 @@ impl Node {
             match timer {
                 Timer::Sync => self.on_sync(),
                 Timer::Settle => self.try_settle(),
+                Timer::Probation => self.failures.invalidate(),
                 Timer::MassLoss => self.end_mass_loss(),
                 Timer::Retry => {
                     self.outbox.retry();
@@ -244,6 +248,7 @@ impl Node {
         // A zero interval would fire in an endless loop.
         let pause = (self.config.sync_interval / each).max(Duration::from_millis(1));
         self.timers.arm(Timer::Sync, self.now.mono + pause);
+        self.failures.invalidate();
         self.sweep();
         self.children.unblock();
     }

@@ -32,6 +32,8 @@ pub enum Request {
     Cordon(MemberName),
     /// Removes a cordon. The reply is [`Reply::Member`].
     Uncordon(MemberName),
+    /// Stops counting a failed member towards quorums. The reply is [`Reply::Member`].
+    Forget(MemberName),
     /// Moves a member's children elsewhere and makes it leave. For the local member, the reply is
     /// [`Reply::Drained`] when the drain ends. For another member, it is [`Reply::Member`] once the
     /// request is stored.
@@ -68,7 +70,7 @@ pub enum Reply {
     Terminated(Result<Terminated, RequestError>),
     /// The result of `Restart`: whether the child exists.
     Restarted(Result<bool, RequestError>),
-    /// The result of a cordon, an uncordon or another member's drain.
+    /// The result of a cordon, an uncordon, a forget or another member's drain.
     Member(Result<(), RequestError>),
     /// The result of draining the local member.
     Drained(Drained),
@@ -219,6 +221,26 @@ pub enum RequestError {
     UnknownMember {
         /// The requested name.
         name: MemberName,
+    },
+    /// `forget` was given the name of a live member. Nothing was changed.
+    #[error("member {name:?} is live, and only a failed member can be forgotten: drain it instead")]
+    MemberIsLive {
+        /// The requested name.
+        name: MemberName,
+    },
+    /// `forget` was given a name that no known failed member has. Nothing was changed.
+    #[error("no known failed member is named {name:?}")]
+    UnknownFailedMember {
+        /// The requested name.
+        name: MemberName,
+    },
+    /// The request needs a feature that a live member lacks. Nothing was changed.
+    #[error("member {member:?} does not support `{feature}`: upgrade every member first")]
+    NeedsUpgrade {
+        /// The required feature.
+        feature: super::Feature,
+        /// One of the members that lack it.
+        member: MemberName,
     },
     /// The supervisor is stopping or has stopped. Nothing was changed.
     #[error("the supervisor is stopping")]

@@ -12,6 +12,8 @@ pub(super) enum Timer {
     Sync,
     /// Ends the wait for membership views to agree (R6).
     Settle,
+    /// Ends this member's probation (R11).
+    Probation,
     /// Ends the failover delay after a mass loss (R22).
     MassLoss,
     /// Retries failed backend requests.

@@ -246,7 +246,8 @@ impl<B> Supervisor<B> {
         of_member(self.inner.request(Request::Cordon(member.clone())).await?)
     }
 
-    /// Undoes [`cordon`](Self::cordon).
+    /// Undoes [`cordon`](Self::cordon). Also ends a member's probation, and readmits a member that
+    /// returned after [`forget`](Self::forget).
     ///
     /// # Errors
     /// Returns a [`RequestError`]. Nothing was changed unless it is `Unknown`.
@@ -261,6 +262,24 @@ impl<B> Supervisor<B> {
     /// preset of gossip and libp2p, and 10 s with the other presets and built-in backends.
     pub fn drain_timeout(&self) -> Duration {
         self.inner.drain_timeout
+    }
+
+    /// Stops counting a failed member towards quorums, so that another machine can take its place.
+    ///
+    /// If a member with this name returns, it is cordoned and part of no quorum until
+    /// [`uncordon`](Self::uncordon) readmits it. The request is idempotent.
+    ///
+    /// If the unreachable members are enough for a quorum, first make sure that they are shut
+    /// down. Behind a partition they would not learn of the request, and children would run twice.
+    ///
+    /// # Errors
+    /// Returns a [`RequestError`], for example if the member is live or unknown, or if another
+    /// member needs an upgrade. Nothing was changed unless it is `Unknown`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not withdraw the request.
+    pub async fn forget(&self, member: &MemberName) -> Result<(), RequestError> {
+        of_member(self.inner.request(Request::Forget(member.clone())).await?)
     }
 
     /// Moves a member's children elsewhere within the given time, and makes the member leave.

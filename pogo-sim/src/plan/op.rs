@@ -117,6 +117,13 @@ pub enum Op {
         /// The member to uncordon.
         member: MemberName,
     },
+    /// Stops counting a failed member towards quorums.
+    ForgetMember {
+        /// The member that receives the request.
+        via: MemberName,
+        /// The member to forget.
+        member: MemberName,
+    },
     /// Makes every instance of a child fail.
     Fail(ChildId),
     /// Suspends a member's process, including its children and backend client. Its clock keeps
@@ -228,6 +235,7 @@ impl fmt::Display for Op {
             Self::Terminate { via, child } => write!(f, "terminate {via} {child}"),
             Self::Restart { via, child } => write!(f, "restart {via} {child}"),
             Self::Cordon { via, member } => write!(f, "cordon {via} {member}"),
+            Self::ForgetMember { via, member } => write!(f, "forget-member {via} {member}"),
             Self::Uncordon { via, member } => write!(f, "uncordon {via} {member}"),
             Self::Fail(child) => write!(f, "fail {child}"),
             Self::Pause { member, lasts } => write!(f, "pause {member} {}", millis(*lasts)),
@@ -279,6 +287,7 @@ impl FromStr for Op {
             "terminate" => Self::Terminate { via: words.id()?, child: words.id()? },
             "restart" => Self::Restart { via: words.id()?, child: words.id()? },
             "cordon" => Self::Cordon { via: words.id()?, member: words.id()? },
+            "forget-member" => Self::ForgetMember { via: words.id()?, member: words.id()? },
             "uncordon" => Self::Uncordon { via: words.id()?, member: words.id()? },
             "fail" => Self::Fail(words.id()?),
             "pause" => Self::Pause { member: words.id()?, lasts: words.millis()? },

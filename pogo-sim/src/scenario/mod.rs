@@ -3,6 +3,7 @@
 mod chaos;
 mod children;
 pub mod cluster;
+mod failed_members;
 mod formation;
 mod gossip;
 mod idle;
@@ -54,6 +55,8 @@ pub const ALL: &[Scenario] = &[
     members::JOIN,
     members::LEAVE,
     members::CRASH_EACH,
+    failed_members::CRASH_LOOP,
+    failed_members::REPLACE_MACHINE,
     children::POISON,
     children::TERMINATED_STAYS_GONE,
     children::COMPLETED_STAYS_DONE,

@@ -41,6 +41,7 @@ pub(crate) enum Action {
     Restart(ChildId),
     Cordon(MemberName),
     Uncordon(MemberName),
+    Forget(MemberName),
     /// Drains the member that receives the request. Never retried on another member.
     Drain(Duration),
 }
@@ -98,6 +99,7 @@ impl Action {
             Self::Restart(child) => Request::Restart(child.clone()),
             Self::Cordon(member) => Request::Cordon(member.clone()),
             Self::Uncordon(member) => Request::Uncordon(member.clone()),
+            Self::Forget(member) => Request::Forget(member.clone()),
             Self::Drain(deadline) => Request::Drain { member: host.clone(), deadline: *deadline },
         }
     }
@@ -107,14 +109,18 @@ impl Action {
             Self::Spec(spec, _) => (std::slice::from_ref(&spec.id), Some(ChildPlan::of_spec(spec))),
             Self::Start { children, plan, .. } => (children, Some(*plan)),
             Self::Terminate(child) => (std::slice::from_ref(child), None),
-            Self::Restart(_) | Self::Cordon(_) | Self::Uncordon(_) | Self::Drain(_) => (&[], None),
+            Self::Restart(_)
+            | Self::Cordon(_)
+            | Self::Uncordon(_)
+            | Self::Forget(_)
+            | Self::Drain(_) => (&[], None),
         }
     }
 
     /// Returns the member that this request cordons or uncordons, if any.
     const fn cordons(&self) -> Option<&MemberName> {
         match self {
-            Self::Cordon(member) | Self::Uncordon(member) => Some(member),
+            Self::Cordon(member) | Self::Uncordon(member) | Self::Forget(member) => Some(member),
             _ => None,
         }
     }

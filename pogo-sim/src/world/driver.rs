@@ -306,6 +306,17 @@ impl World {
                 // The member publishes this as a cordon and an uncordon (R31).
                 self.record(Fact::Cordon(host));
             }
+            node::Event::Member(me) if me.is_me => {
+                // A probation is a cordon that no client requested.
+                let changed = if me.probation {
+                    self.on_probation.insert(me.id.boot)
+                } else {
+                    self.on_probation.remove(&me.id.boot)
+                };
+                if changed {
+                    self.record(Fact::Cordon(host));
+                }
+            }
             node::Event::HandoverLost { id, .. } => {
                 self.record(Fact::HandoverLost { host, child: id.clone() });
             }

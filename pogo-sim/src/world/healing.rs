@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use pogo_core::{id::MemberName, spec::Exclusivity};
 
-use super::World;
+use super::{World, clients::Action};
 use crate::{
     plan::{Op, Plan},
     trace_event::Fact,
@@ -93,6 +93,22 @@ impl World {
         }
         for name in down.iter().take(self.needed.saturating_sub(live)) {
             self.boot(name);
+        }
+    }
+
+    /// Uncordons running members that are forgotten or on probation, as an operator would. A quorum
+    /// may need them, and a probation that ended later would move children in steady state.
+    pub(super) fn readmit_members(&mut self) {
+        let is_excluded = |name: &&MemberName| {
+            let process = self.process(name).filter(|_| self.picture.cordoned.contains_key(*name));
+            process.is_some_and(|(_, up)| {
+                let members = up.node.inspect().members();
+                members.iter().any(|it| it.is_me && (it.forgotten || it.probation))
+            })
+        };
+        let excluded: Vec<_> = self.expected_hosts().filter(is_excluded).cloned().collect();
+        for name in excluded {
+            self.submit(name.clone(), Action::Uncordon(name));
         }
     }
 

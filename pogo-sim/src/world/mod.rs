@@ -27,7 +27,10 @@ mod stalls;
 mod store;
 mod unfit_members;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use pogo_core::{
     id::{BootId, ChildId, MemberName},
@@ -152,6 +155,8 @@ pub(crate) struct World {
     kills: BTreeMap<(ChildId, bool), usize>,
     /// When a child last crashed its member without yet exceeding the quarantine limit (R11).
     last_strike: Timestamp,
+    /// The processes that are on probation (R11).
+    on_probation: BTreeSet<BootId>,
     /// Whether the store has lost data.
     has_lost_data: bool,
     /// The number of members needed for every child to be allowed to run.
@@ -209,6 +214,7 @@ impl World {
             last_end: Timestamp::ZERO,
             killed_unseen: None,
             kills: BTreeMap::new(),
+            on_probation: BTreeSet::new(),
             last_strike: Timestamp::ZERO,
             has_lost_data: false,
             needed: healing::needed(plan),

@@ -55,6 +55,7 @@ impl World {
         while self.violation.is_none() {
             self.run_until(self.now + CHECK_INTERVAL);
             self.boot_enough(false);
+            self.readmit_members();
             let deadline = began.max(self.last_strike) + self.options.settle;
             // L5 accepts no steady state while delayed messages may still be in flight.
             let deadline = self.picture.next_delay.map_or(deadline, |(at, _)| deadline.max(at));

@@ -94,6 +94,7 @@ impl World {
             Op::Terminate { via, child } => self.submit(via, Action::Terminate(child)),
             Op::Restart { via, child } => self.submit(via, Action::Restart(child)),
             Op::Cordon { via, member } => self.submit(via, Action::Cordon(member)),
+            Op::ForgetMember { via, member } => self.submit(via, Action::Forget(member)),
             Op::Uncordon { via, member } => self.submit(via, Action::Uncordon(member)),
         }
     }

@@ -66,6 +66,20 @@ fn poison_child_takes_three_members_down_and_no_more() {
 }
 
 #[test]
+fn crash_looping_member_is_blamed_instead_of_its_children() {
+    for backend in [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip] {
+        holds_on(backend, "crash-loop", 0..20);
+    }
+}
+
+#[test]
+fn quorum_survives_the_replacement_and_return_of_a_machine() {
+    for backend in [BackendKind::Hub, BackendKind::Store, BackendKind::Gossip] {
+        holds_on(backend, "replace-machine", 0..30);
+    }
+}
+
+#[test]
 fn terminated_child_stays_gone_through_cut_and_crash() {
     holds_under("terminated", 200);
 }

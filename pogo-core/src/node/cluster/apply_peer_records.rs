@@ -11,7 +11,8 @@ use crate::{
         Node,
         runs::{FailureHistory, Phase},
         wire::{
-            MetadataRecord, OwnedKey, RecordError, Report, ReportPhase, ViewRecord, from_packed,
+            FailuresRecord, MetadataRecord, OwnedKey, RecordError, Report, ReportPhase, ViewRecord,
+            from_json, from_packed,
         },
     },
 };
@@ -38,6 +39,10 @@ impl Node {
 
     fn on_owned_update(&mut self, by: BootId, update: &OwnedUpdate) -> Result<(), RecordError> {
         match OwnedKey::parse(&update.key)? {
+            OwnedKey::Failures => {
+                let record = update.value.as_ref().map(|bytes| from_json(bytes)).transpose()?;
+                self.on_member_failures(by, record.unwrap_or_default());
+            }
             OwnedKey::Metadata => {
                 // A rejoining member withdraws the record, but publishes the same one again.
                 if let Some(bytes) = &update.value {
@@ -127,7 +132,7 @@ impl Node {
                 && !is_mutated("death strikes nobody")
                 && let Some(child) = self.children.edit(&id)
             {
-                child.detail_mut().crashes.add(report.version, member.boot);
+                child.detail_mut().crashes.add(report.version, member);
             }
         }
         self.note_lost(member, DownReason::Failed);
@@ -149,7 +154,7 @@ impl Node {
                         report.may_be_starting() || (fresh && report.phase == ReportPhase::Running);
                     if starting && !is_mutated("death strikes nobody") {
                         is_behind = !child.detail().crashes.is_recorded();
-                        child.detail_mut().crashes.add(report.version, boot);
+                        child.detail_mut().crashes.add(report.version, member);
                         is_blamed = true;
                     }
                 }
@@ -220,6 +225,9 @@ impl Node {
                 }
                 self.children.revisit(&id);
             }
+        }
+        if gone.owned(boot, &OwnedKey::Failures.to_key()) {
+            self.on_member_failures(boot, FailuresRecord::default());
         }
         if has_view && gone.owned(boot, &OwnedKey::View.to_key()) {
             self.on_member_view(boot, None);

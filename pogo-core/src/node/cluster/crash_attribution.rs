@@ -1,9 +1,9 @@
 //! Counts members that crashed while starting a child. Three crashes quarantine the child (R11).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    id::BootId,
+    id::{BootId, MemberId, MemberName},
     node::wire::CrashesRecord,
     record::{Stamp, Version},
 };
@@ -25,6 +25,8 @@ struct Deaths {
     seen: BTreeSet<BootId>,
     /// Crashes listed in the shared record.
     recorded: BTreeSet<BootId>,
+    /// The member names of those processes, if known.
+    names: BTreeMap<BootId, MemberName>,
     stamp: Option<Stamp>,
 }
 
@@ -37,8 +39,10 @@ impl Crashes {
     }
 
     /// Counts a crash that this member observed.
-    pub(super) fn add(&mut self, version: Version, boot: BootId) {
-        self.of(version).seen.insert(boot);
+    pub(super) fn add(&mut self, version: Version, member: &MemberId) {
+        let deaths = self.of(version);
+        deaths.seen.insert(member.boot);
+        deaths.names.insert(member.boot, member.name.clone());
     }
 
     /// Applies the shared record unless a newer one is known.
@@ -49,7 +53,11 @@ impl Crashes {
         }
         deaths.stamp = Some(stamp);
         match record {
-            Some(record) => self.of(record.version).recorded = record.boots,
+            Some(record) => {
+                let deaths = self.of(record.version);
+                deaths.recorded = record.boots;
+                deaths.names.extend(record.names);
+            }
             None => self.clear(),
         }
     }
@@ -59,6 +67,7 @@ impl Crashes {
         if deaths.version.replace(version) != Some(version) {
             deaths.seen.clear();
             deaths.recorded.clear();
+            deaths.names.clear();
         }
         deaths
     }
@@ -68,7 +77,8 @@ impl Crashes {
         let deaths = self.0.as_ref()?;
         let boots: BTreeSet<_> = deaths.seen.union(&deaths.recorded).copied().collect();
         let version = deaths.version.filter(|_| !boots.is_empty())?;
-        Some(CrashesRecord { version, boots })
+        let names = deaths.names.clone().into_iter().filter(|(it, _)| boots.contains(it)).collect();
+        Some(CrashesRecord { version, boots, names })
     }
 
     /// Removes a process that turned out to be alive. Returns whether the shared record lists it.
@@ -82,6 +92,7 @@ impl Crashes {
         let before = deaths.recorded.len();
         deaths.seen.retain(|boot| !is_alive(*boot));
         deaths.recorded.retain(|boot| !is_alive(*boot));
+        deaths.names.retain(|boot, _| !is_alive(*boot));
         deaths.recorded.len() < before
     }
 
@@ -95,9 +106,28 @@ impl Crashes {
         deaths.map_or(0, |it| it.seen.union(&it.recorded).count())
     }
 
-    /// Returns whether this spec version has enough crashes to be quarantined.
-    pub(in crate::node) fn are_too_many(&self, version: Version) -> bool {
-        self.against(version) >= QUARANTINE_THRESHOLD
+    /// Iterates over the member name of each crash, which is `None` if it is unknown.
+    fn members(&self) -> impl Iterator<Item = Option<&MemberName>> {
+        self.0.iter().flat_map(|it| it.seen.union(&it.recorded).map(|boot| it.names.get(boot)))
+    }
+
+    /// Returns whether this spec version must be quarantined on the member `here`. If all crashes
+    /// were of one other member, that member is the likelier cause.
+    pub(in crate::node) fn are_too_many(
+        &self,
+        version: Version,
+        here: Option<&MemberName>,
+    ) -> bool {
+        let mut members = self.members();
+        let first = members.next().flatten();
+        let is_one_other = first.is_some() && first != here && members.all(|it| it == first);
+        self.against(version) >= QUARANTINE_THRESHOLD && !is_one_other
+    }
+
+    /// Returns whether a short run on the member `here` clears the child. It does after a
+    /// quarantine, and if only other members crashed.
+    pub(in crate::node) fn is_on_trial(&self, version: Version, here: Option<&MemberName>) -> bool {
+        self.are_too_many(version, here) || self.members().all(|it| it.is_some() && it != here)
     }
 
     /// Returns the number of extra delays before the next retry. The real culprit accumulates more

@@ -29,6 +29,7 @@ impl Node {
         }
         if !self.members.is_live(boot) {
             self.retract_crash(boot);
+            self.failures.history.retract(&info.id);
         }
         let is_new = !self.members.is_live(boot);
         let has_joined = |it: &Member| it.info.status != MemberStatus::Joining;
@@ -80,6 +81,7 @@ impl Node {
 
     pub(super) fn after_member_change(&mut self, boot: BootId, change: ViewChange) {
         self.balancer.member_changed();
+        self.failures.invalidate();
         if let Some(view) = self.members.get(boot).map(|member| member.to_view(self.boot)) {
             self.emit_event(Event::Member(view));
         }
@@ -118,6 +120,11 @@ impl Node {
         let Some(member) = self.members.remove(boot) else { return };
         self.note_loss();
         self.delay_filling();
+        if reason == DownReason::Left {
+            self.failures.history.clear(&member.info.id.name);
+        } else if member.info.status != MemberStatus::Joining {
+            self.failures.history.add(&member.info.id, self.now.mono);
+        }
         self.for_each_reported_by(boot, |node, child| {
             node.on_reporter_down(child, &member.info.id, reason);
         });

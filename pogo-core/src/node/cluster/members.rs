@@ -15,7 +15,7 @@ use crate::{
     mutant::is_mutated,
     node::{
         Exclusion, MemberView, PendingReason,
-        wire::{MetadataRecord, ViewRecord},
+        wire::{FailuresRecord, MetadataRecord, ViewRecord},
     },
     spec::ChildSpec,
     time::Timestamp,
@@ -32,6 +32,10 @@ pub(in crate::node) struct Member {
     pub(in crate::node) record: Option<Arc<MetadataRecord>>,
     /// The member's allow-lists (R28).
     pub(super) allowed: Allowed,
+    /// The member failures that the member knows of.
+    pub(in crate::node) failures: FailuresRecord,
+    /// Whether the member has returned after an operator forgot it (R17).
+    pub(in crate::node) is_forgotten: bool,
     /// The membership view that the member last published.
     pub(in crate::node) view: Option<ViewRecord>,
     /// The children for which the member has requested a handover (R7).
@@ -47,6 +51,8 @@ impl Member {
             info,
             record: None,
             allowed,
+            failures: FailuresRecord::default(),
+            is_forgotten: false,
             view: None,
             wants: BTreeSet::new(),
             rejected: BTreeSet::new(),
@@ -120,6 +126,8 @@ impl Member {
             id: self.info.id.clone(),
             status: self.info.status,
             cordoned: self.is_cordoned(),
+            probation: self.failures.probation,
+            forgotten: self.is_forgotten,
             weight: self.info.metadata.weight,
             labels: self.info.metadata.labels.clone(),
             kinds: names(&self.info.metadata.kinds),
@@ -137,6 +145,8 @@ impl Member {
 pub(in crate::node) struct Members {
     me: BootId,
     by_boot: BTreeMap<BootId, Member>,
+    /// The names that do not count towards a quorum (R17).
+    forgotten: BTreeSet<MemberName>,
     /// The deadline of the current settling period, or `None` once settled.
     settling_until: Option<Timestamp>,
     /// Whether the last settling ended because views agreed.
@@ -163,6 +173,7 @@ impl Members {
         Self {
             me,
             by_boot: BTreeMap::new(),
+            forgotten: BTreeSet::new(),
             settling_until: None,
             agreed: false,
             most_seen: 0,
@@ -200,6 +211,38 @@ impl Members {
 
     pub(in crate::node) fn iter(&self) -> impl Iterator<Item = &Member> {
         self.by_boot.values()
+    }
+
+    /// Iterates over the live members that count towards a quorum.
+    pub(in crate::node) fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.iter().filter(|member| !member.is_forgotten)
+    }
+
+    pub(in crate::node) fn is_voter(&self, boot: BootId) -> bool {
+        self.get(boot).is_some_and(|member| !member.is_forgotten)
+    }
+
+    /// Returns whether an operator has forgotten this member.
+    pub(in crate::node) fn is_self_forgotten(&self) -> bool {
+        self.get(self.me).is_some_and(|member| member.is_forgotten)
+    }
+
+    pub(super) const fn forgotten(&self) -> &BTreeSet<MemberName> {
+        &self.forgotten
+    }
+
+    /// Replaces the forgotten names, and returns the live members that this changes.
+    pub(super) fn set_forgotten(&mut self, names: BTreeSet<MemberName>) -> Vec<MemberView> {
+        let mut changed = Vec::new();
+        for member in self.by_boot.values_mut() {
+            let is_forgotten = names.contains(&member.info.id.name);
+            if std::mem::replace(&mut member.is_forgotten, is_forgotten) != is_forgotten {
+                changed.push(member.to_view(self.me));
+            }
+        }
+        self.forgotten = names;
+        self.changes += 1;
+        changed
     }
 
     pub(in crate::node) fn boots(&self) -> Vec<BootId> {
@@ -244,6 +287,9 @@ impl Members {
             None => {
                 self.by_boot.insert(boot, Member::new(info));
             }
+        }
+        if let Some(member) = self.by_boot.get_mut(&boot) {
+            member.is_forgotten = self.forgotten.contains(&member.info.id.name);
         }
         self.most_seen = self.most_seen.max(self.active().count());
         self.count(before, boot)

@@ -159,8 +159,13 @@ impl Node {
             return Ok(());
         }
         self.session.member_records.insert(name.clone(), (record.stamp, value.clone()));
+        self.failures.invalidate();
         if self.session.me.as_ref().is_some_and(|me| me.name == *name) {
-            self.set_cordoned(value.cordoned);
+            self.session.is_cordon_requested = value.cordoned;
+            if !value.cordoned && value.drain.as_ref().is_none_or(|order| order.boot != self.boot) {
+                self.failures.probation.lift();
+            }
+            self.update_cordon();
             if let Some(order) = value.drain.filter(|order| order.boot == self.boot) {
                 self.begin_drain(None, Duration::from_millis(order.deadline_ms));
             }

@@ -10,10 +10,12 @@ mod crash_attribution;
 mod desired;
 mod eligible_members;
 mod member_events;
+mod member_failures;
 mod members;
 mod merge_shared_records;
 mod metadata;
 mod optional_child_fields;
+mod probation;
 mod rejections;
 mod reports;
 
@@ -24,6 +26,7 @@ pub(in crate::node) use self::{
     child::Child,
     children::Children,
     desired::Desired,
+    member_failures::MemberFailures,
     members::{Member, Members},
     reports::RemoteReport,
 };

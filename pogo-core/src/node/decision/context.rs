@@ -133,8 +133,7 @@ impl PlanContext<'_> {
     /// Returns a blocking reason if the spec's quorum size is not a majority of the cluster (R17).
     pub(in crate::node) fn quorum_gate(&self, spec: &ChildSpec) -> Option<PendingReason> {
         let Some(Requirement::Quorum { size }) = self.requirement(spec) else { return None };
-        let members = self.losses.are_too_many(size, self.members)?;
-        Some(PendingReason::QuorumTooSmall { members, size })
+        self.losses.voters.gate(size)
     }
 
     /// Returns a blocking reason while membership views settle. A quorum child waits for actual
@@ -164,7 +163,8 @@ impl PlanContext<'_> {
         // Joining members do not count, because their children are not known yet.
         let all = size.saturating_add(size.get() - 1);
         let all_are_here = self.members.have_agreed()
-            && self.members.active().count() >= all.get() as usize
+            && self.members.active().filter(|it| self.members.is_voter(it.info.id.boot)).count()
+                >= all.get() as usize
             && self.validity.until(Requirement::Quorum { size: all }, self.members) > self.now;
         let shutdown = self.validity.prior_graces.slowest_shutdown(spec);
         self.losses.wait(size, shutdown, self.validity.window(), all_are_here)

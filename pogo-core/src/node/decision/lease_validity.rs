@@ -105,13 +105,19 @@ impl Validity {
     }
 
     fn quorum_until(&self, size: usize, members: &Members) -> Timestamp {
+        if members.is_self_forgotten() {
+            return Timestamp::ZERO;
+        }
         if let Some(ttl) = self.ttl {
-            let renewed = self.lease.filter(|_| members.len() >= size).map(|it| it.earlier_by(ttl));
+            let renewed = self
+                .lease
+                .filter(|_| members.voters().take(size).count() == size)
+                .map(|it| it.earlier_by(ttl));
             return renewed.map_or(Timestamp::ZERO, |renewed| renewed + self.window);
         }
         let size = if is_mutated("quorum of one less") { size - 1 } else { size };
         let Some(others) = size.checked_sub(2) else { return Timestamp::MAX };
-        let mut counted = self.answered.iter().filter(|(_, boot)| members.is_live(*boot));
+        let mut counted = self.answered.iter().filter(|(_, boot)| members.is_voter(*boot));
         counted.nth(others).map_or(Timestamp::ZERO, |(sent, _)| *sent + self.window)
     }
 
@@ -257,6 +263,7 @@ impl Node {
         }
         if self.validity.quorums.is_empty() {
             self.emit(Output::ProbeAll(true));
+            self.failures.invalidate();
             // With quorum children, the published view must list every visible member.
             self.publisher.view_changed();
         }

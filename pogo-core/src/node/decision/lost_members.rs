@@ -1,18 +1,14 @@
 //! Tracks members that disappeared without leaving. They may still run quorum children, so
 //! successors must wait for them (R17).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    num::NonZeroU32,
-    time::Duration,
-};
+use std::{collections::BTreeMap, num::NonZeroU32, time::Duration};
 
-use super::lease_validity::grace;
+use super::{lease_validity::grace, voters::Voters};
 use crate::{
     id::{BootId, MemberId, MemberName},
     membership::{DownReason, MemberStatus},
     mutant::is_mutated,
-    node::{Node, PendingReason, cluster::Members, wire::ViewRecord},
+    node::{Node, PendingReason, wire::ViewRecord},
     spec::Shutdown,
     time::Timestamp,
 };
@@ -29,12 +25,15 @@ pub(in crate::node) struct LostMembers {
     known: Vec<Timestamp>,
     /// Whether a member was lost before this member learned its identity.
     has_unknown_loss: bool,
+    pub(in crate::node) voters: Voters,
 }
 
 #[derive(Debug, Clone)]
 struct Loss {
     name: MemberName,
     at: Timestamp,
+    /// Whether a later process with this name has left gracefully.
+    has_name_left: bool,
     /// Entry `n` is the time since which the lost member has been absent from `n + 1` members'
     /// views.
     lacked: Vec<Timestamp>,
@@ -68,6 +67,12 @@ impl LostMembers {
         self.known.clear();
     }
 
+    /// Restarts every wait, because earlier agreement was among other voters.
+    pub(in crate::node) fn restart_waits(&mut self) {
+        self.reset_agreement();
+        self.lost.values_mut().for_each(|loss| loss.lacked.clear());
+    }
+
     /// Records that an unidentified member was lost. It may still run children even if the cluster
     /// looks complete.
     pub(in crate::node) const fn note_unknown_loss(&mut self) {
@@ -83,7 +88,7 @@ impl LostMembers {
     ) -> Wait {
         let mut last = None;
         for loss in self.lost.values().filter(|_| !is_mutated("lost members are not waited for")) {
-            let Some(since) = loss.lacked.get(size.get() as usize - 1) else {
+            let Some(since) = loss.lacked.get(self.voters.needed_for_takeover(size) - 1) else {
                 let member = loss.name.clone();
                 return Wait::Blocked(PendingReason::HolderMayRun { member });
             };
@@ -102,12 +107,12 @@ impl LostMembers {
         all_are_here: bool,
     ) -> Wait {
         let wait = self.wait_for_lost(size, shutdown, window);
-        // If the cluster has its maximum size, there can be no unknown member.
-        if (all_are_here && !self.has_unknown_loss) || is_mutated("lost members are not waited for")
-        {
+        // If the cluster has its maximum size, there can be no unknown member, unless it was replaced.
+        let is_complete = all_are_here && !self.has_unknown_loss && !self.voters.is_any_missing;
+        if is_complete || is_mutated("lost members are not waited for") {
             return wait;
         }
-        let known = self.known.get(size.get() as usize - 1);
+        let known = self.known.get(self.voters.needed_for_takeover(size) - 1);
         match (wait, known.map(|since| *since + stopped_within(shutdown, window))) {
             (blocked @ Wait::Blocked(_), _) => blocked,
             (_, None) => Wait::Blocked(PendingReason::NoQuorum { size }),
@@ -116,16 +121,10 @@ impl LostMembers {
         }
     }
 
-    /// Returns the member count, including lost members, if `size` is not a majority of it.
-    pub(super) fn are_too_many(&self, size: NonZeroU32, members: &Members) -> Option<u32> {
-        let missing: BTreeSet<_> = self
-            .lost
-            .values()
-            .map(|loss| &loss.name)
-            .filter(|name| members.by_name(name).is_none())
-            .collect();
-        let all = u32::try_from(members.len() + missing.len()).unwrap_or(u32::MAX);
-        (u64::from(all) > 2 * u64::from(size.get()) - 1).then_some(all)
+    /// Iterates over the names of the lost members. A name may repeat or be in use again.
+    pub(in crate::node) fn names(&self, now: Timestamp) -> impl Iterator<Item = &MemberName> {
+        let counts = move |loss: &&Loss| !loss.has_name_left && now.since(loss.at) < RETENTION;
+        self.lost.values().filter(counts).map(|loss| &loss.name)
     }
 }
 
@@ -146,11 +145,15 @@ impl Node {
     pub(in crate::node) fn note_lost(&mut self, member: &MemberId, reason: DownReason) {
         if reason == DownReason::Left {
             self.losses.lost.remove(&member.boot);
+            for loss in self.losses.lost.values_mut() {
+                loss.has_name_left |= loss.name == member.name;
+            }
         } else {
             let (name, at) = (member.name.clone(), self.now.mono);
-            let loss = Loss { name, at, lacked: Vec::new() };
+            let loss = Loss { name, at, has_name_left: false, lacked: Vec::new() };
             self.losses.lost.insert(member.boot, loss);
         }
+        self.failures.invalidate();
         self.recount_losses();
     }
 
@@ -176,8 +179,9 @@ impl Node {
         }
         let now = self.now.mono;
         let (me, members) = (self.boot, &self.members);
-        let views =
-            || members.iter().filter(|it| it.info.id.boot != me).filter_map(|it| it.view.as_ref());
+        let views = || {
+            members.voters().filter(|it| it.info.id.boot != me).filter_map(|it| it.view.as_ref())
+        };
         let kept = |loss: &Loss| now.since(loss.at) < RETENTION;
         self.losses.lost.retain(|_, loss| kept(loss));
         let before = self.losses.clone_counts();

@@ -24,7 +24,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// A child quarantined for member crashes is cleared after running this long. This is twice the
+/// A child suspected of member crashes is cleared after running this long. This is twice the
 /// period in which a crash is attributed to a start (R11).
 const TRIAL: Duration = Duration::from_secs(2);
 
@@ -377,8 +377,11 @@ fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
         }
         Phase::Running { since } => {
             let window = context.config.restart.window;
-            let is_on_trial =
-                local.failures.is_clear() && child.detail().crashes.are_too_many(local.version);
+            let is_on_trial = local.failures.is_clear()
+                && child
+                    .detail()
+                    .crashes
+                    .is_on_trial(local.version, context.members.name(context.me));
             let stable = *since + if is_on_trial { window.min(TRIAL) } else { window };
             if stable <= context.now { Step::ClearFailures } else { Step::WaitUntil(stable) }
         }

@@ -6,6 +6,7 @@ use crate::{
     membership::{Durability, MemberStatus},
     node::{Explanation, LeavePlan, Node, cluster::Member, wire::ReportPhase},
     placement::{ChildKey, owner, ranked},
+    spec::Exclusivity,
 };
 
 impl Inspect<'_> {
@@ -62,7 +63,22 @@ impl Node {
             let phase = local.to_report(child.detail().claim.token(), None).phase;
             reports.push((me.name.clone(), phase_name(&phase)));
         }
+        let is_quorum =
+            spec.is_some_and(|it| matches!(self.exclusivity_of(it), Exclusivity::Quorum { .. }));
+        let names = |matches: fn(&Member) -> bool| -> Vec<MemberName> {
+            self.members.iter().filter(|it| matches(it)).map(|it| it.info.id.name.clone()).collect()
+        };
         Some(Explanation {
+            on_probation: names(|member| member.failures.probation),
+            forgotten: names(|member| member.is_forgotten),
+            failed_members: self
+                .losses
+                .voters
+                .failed
+                .iter()
+                .filter(|_| is_quorum)
+                .cloned()
+                .collect(),
             child: info,
             owner: chosen.cloned(),
             placement: self.placement_reasons(id, child),

@@ -29,7 +29,7 @@ pub(in crate::node) struct Requests {
     /// The pending changes of each child, in request order.
     pub(super) changes: IndexMap<ChildId, VecDeque<OpenChange>, FxBuildHasher>,
     pub(super) window: Window,
-    /// Cordon, uncordon and drain requests.
+    /// Cordon, uncordon, drain and forget requests.
     pub(super) members: BTreeMap<RequestId, MemberChange>,
     /// The number of internal rollback requests. Their ids count down from `u64::MAX`.
     pub(super) rollbacks: u64,
@@ -161,11 +161,19 @@ pub(super) struct Found(pub(super) Option<Stamp>);
 #[derive(Debug, Clone)]
 pub(super) struct MemberChange {
     pub(super) name: MemberName,
-    pub(super) cordoned: Option<bool>,
-    pub(super) drain: Option<DrainOrder>,
+    pub(super) action: MemberAction,
     /// The last backend error.
     pub(super) failure: Option<MembershipError>,
     /// Whether an earlier attempt to write may have been applied.
     pub(super) may_have_applied: bool,
     pub(super) since: Timestamp,
+}
+
+/// A change to a member's shared record.
+#[derive(Debug, Clone)]
+pub(super) enum MemberAction {
+    Cordon,
+    Uncordon,
+    Drain(DrainOrder),
+    Forget,
 }

@@ -35,6 +35,7 @@ impl Node {
             Request::Restart(id) => self.open_one(request, id, Change::Restart),
             Request::Cordon(name) => self.on_cordon(request, name, true),
             Request::Uncordon(name) => self.on_cordon(request, name, false),
+            Request::Forget(name) => self.on_forget(request, name),
             Request::Drain { member, deadline } => self.on_drain(request, member, deadline),
         }
     }
@@ -50,9 +51,10 @@ impl Node {
             Request::Drain { member, .. } if self.is_me(&member) => {
                 return self.departure.add_waiter(request);
             }
-            Request::Cordon(_) | Request::Uncordon(_) | Request::Drain { .. } => {
-                Reply::Member(Err(stopping()))
-            }
+            Request::Cordon(_)
+            | Request::Uncordon(_)
+            | Request::Forget(_)
+            | Request::Drain { .. } => Reply::Member(Err(stopping())),
         };
         self.emit(Output::Reply(request, reply));
     }

@@ -289,6 +289,8 @@ impl Node {
             if child.rare().not_before.is_some_and(|at| at > self.now.mono) {
                 return PendingReason::FailoverDelay;
             }
+        } else if let Some(gate) = context.quorum_gate(spec) {
+            return gate;
         }
         let owner: Option<MemberName> = self.members.name(owner).cloned();
         owner.map_or(PendingReason::NoMemberAvailable, |owner| PendingReason::OwnerStarting {

@@ -1,16 +1,16 @@
-//! Executes cordon, uncordon and remote drain requests (R23).
+//! Executes cordon, uncordon, forget and remote drain requests (R17, R23).
 
 use std::time::Duration;
 
 use super::{
-    in_flight::MemberChange,
+    in_flight::{MemberAction, MemberChange},
     outcome::{timed_out, unconfirmed},
 };
 use crate::{
-    id::{MemberName, RequestId},
+    id::{BootId, MemberName, RequestId},
     membership::{Expect, MembershipError, Put},
     node::{
-        Node, Output, Reply, RequestError,
+        Feature, Node, Output, Reply, RequestError,
         session::Purpose,
         timers::Timer,
         wire::{DrainOrder, MemberRecord, member_key, to_json},
@@ -23,7 +23,8 @@ impl Node {
     }
 
     pub(super) fn on_cordon(&mut self, request: RequestId, name: MemberName, cordoned: bool) {
-        self.change_member(request, name, Some(cordoned), None);
+        let action = if cordoned { MemberAction::Cordon } else { MemberAction::Uncordon };
+        self.change_live_member(request, name, |_| action);
     }
 
     pub(super) fn on_drain(&mut self, request: RequestId, name: MemberName, deadline: Duration) {
@@ -31,27 +32,40 @@ impl Node {
             return self.begin_drain(Some(request), deadline);
         }
         let deadline_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
-        let order = self
-            .members
-            .by_name(&name)
-            .map(|member| DrainOrder { boot: member.info.id.boot, deadline_ms });
-        self.change_member(request, name, None, order);
+        self.change_live_member(request, name, |boot| {
+            MemberAction::Drain(DrainOrder { boot, deadline_ms })
+        });
     }
 
-    fn change_member(
+    pub(super) fn on_forget(&mut self, request: RequestId, name: MemberName) {
+        let error = if self.members.by_name(&name).is_some() {
+            RequestError::MemberIsLive { name }
+        } else if let Some(member) = self.members.lacking(Feature::Forget).min().cloned() {
+            RequestError::NeedsUpgrade { feature: Feature::Forget, member }
+        } else if self.has_failed(&name) {
+            return self.change_member(request, name, MemberAction::Forget);
+        } else {
+            RequestError::UnknownFailedMember { name }
+        };
+        self.emit(Output::Reply(request, Reply::Member(Err(error))));
+    }
+
+    fn change_live_member(
         &mut self,
         request: RequestId,
         name: MemberName,
-        cordoned: Option<bool>,
-        drain: Option<DrainOrder>,
+        action: impl FnOnce(BootId) -> MemberAction,
     ) {
-        if self.members.by_name(&name).is_none() {
+        let Some(boot) = self.members.by_name(&name).map(|member| member.info.id.boot) else {
             let refused = Reply::Member(Err(RequestError::UnknownMember { name }));
             return self.emit(Output::Reply(request, refused));
-        }
+        };
+        self.change_member(request, name, action(boot));
+    }
+
+    fn change_member(&mut self, request: RequestId, name: MemberName, action: MemberAction) {
         let since = self.now.mono;
-        let change =
-            MemberChange { name, cordoned, drain, failure: None, may_have_applied: false, since };
+        let change = MemberChange { name, action, failure: None, may_have_applied: false, since };
         self.requests.members.insert(request, change);
         let until = since + self.config.request_timeout;
         self.timers.arm(Timer::Request(request), until);
@@ -63,8 +77,12 @@ impl Node {
         let Some(change) = self.requests.members.get(&request).cloned() else { return };
         let known = self.session.member_records.get(&change.name);
         let mut value: MemberRecord = known.map(|(_, value)| value.clone()).unwrap_or_default();
-        value.cordoned = change.cordoned.unwrap_or(value.cordoned);
-        value.drain = change.drain.or(value.drain);
+        match change.action {
+            MemberAction::Cordon => value.cordoned = true,
+            MemberAction::Uncordon => (value.cordoned, value.forgotten) = (false, false),
+            MemberAction::Drain(order) => value.drain = Some(order),
+            MemberAction::Forget => (value.cordoned, value.forgotten) = (true, true),
+        }
         let Ok(bytes) = to_json(&value) else {
             return self.bug("a member's record has no JSON form");
         };
@@ -110,8 +128,9 @@ impl Node {
         }
     }
 
-    /// Applies a cordon or uncordon to this member and publishes its new view.
-    pub(in crate::node) fn set_cordoned(&mut self, cordoned: bool) {
+    /// Cordons this member on request or during a probation, and publishes its new view.
+    pub(in crate::node) fn update_cordon(&mut self) {
+        let cordoned = self.session.is_cordon_requested || self.failures.probation.is_active();
         if self.session.is_cordoned() == cordoned {
             return;
         }

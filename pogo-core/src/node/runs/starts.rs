@@ -53,7 +53,8 @@ impl Node {
             crashes: child.detail().crashes.against(version) > 0
                 && !child.detail().crashes.is_recorded(),
         };
-        let crashed_too_often = child.detail().crashes.are_too_many(version);
+        let crashed_too_often =
+            child.detail().crashes.are_too_many(version, self.members.name(self.boot));
         if crashed_too_often {
             let why = format!(
                 "{} members crashed while starting this child",

@@ -31,6 +31,8 @@ pub(in crate::node) struct Session {
     pub(in crate::node) is_displaced: bool,
     /// The number of cordons and uncordons of this member. It is odd while the member is cordoned.
     pub(in crate::node) cordons: u32,
+    /// Whether a client has cordoned this member.
+    pub(in crate::node) is_cordon_requested: bool,
     /// Whether views have agreed once since the first join.
     pub(in crate::node) settled_once: bool,
     /// The latest cordon and drain record for each member name.
@@ -66,6 +68,7 @@ impl Default for Session {
             is_evicted_by_store: false,
             is_displaced: false,
             cordons: 0,
+            is_cordon_requested: false,
             settled_once: false,
             member_records: BTreeMap::new(),
         }
@@ -176,6 +179,9 @@ impl Node {
         let local = self.children.local_ids();
         self.publisher.republish(&local, self.moves.wanted());
         self.rejections.keys().for_each(|id| self.publisher.rejection_changed(id));
+        if self.own_failures().is_some() {
+            self.publisher.failures_changed();
+        }
         self.begin_settling();
         self.try_settle();
         self.losses.reset_agreement();

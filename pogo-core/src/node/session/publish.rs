@@ -53,6 +53,10 @@ impl Publisher {
         self.dirty.insert(OwnedKey::View);
     }
 
+    pub(in crate::node) fn failures_changed(&mut self) {
+        self.dirty.insert(OwnedKey::Failures);
+    }
+
     const fn set_status(&mut self, status: MemberStatus) {
         self.status = Some(status);
     }
@@ -129,6 +133,7 @@ impl Node {
 
     fn owned_value(&self, key: &OwnedKey) -> Option<Bytes> {
         match key {
+            OwnedKey::Failures => to_json(self.own_failures()?).ok(),
             OwnedKey::Metadata => to_json(&self.own_metadata()).ok(),
             OwnedKey::Report(id) => {
                 let child = self.children.get(id)?;

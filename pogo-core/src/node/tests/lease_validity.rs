@@ -10,7 +10,7 @@ const WINDOW: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Creates a node whose backend provides either leases or probe results.
-fn solo(leases: bool) -> TestNode {
+pub(super) fn solo(leases: bool) -> TestNode {
     let mut solo = TestNode::joining(&Config::default());
     let mut told = capabilities();
     told.lease_ttl = leases.then_some(TTL);
@@ -27,14 +27,14 @@ fn strict(child: &str) -> ChildSpec {
     spec(child).exclusivity(Exclusivity::Strict).shutdown(Shutdown::Grace(GRACE))
 }
 
-fn quorum(child: &str, size: u32) -> ChildSpec {
+pub(super) fn quorum(child: &str, size: u32) -> ChildSpec {
     let size = NonZeroU32::new(size).unwrap();
     spec(child).exclusivity(Exclusivity::Quorum { size }).shutdown(Shutdown::Grace(GRACE))
 }
 
 impl TestNode {
     /// Renews the lease now.
-    fn renew(&mut self) {
+    pub(super) fn renew(&mut self) {
         self.contact.lease = Some(self.now.mono + TTL);
     }
 
@@ -48,7 +48,7 @@ impl TestNode {
     }
 
     /// Advances the clock while the named members keep answering probes.
-    fn hear_for(&mut self, time: Duration, names: &[&str]) {
+    pub(super) fn hear_for(&mut self, time: Duration, names: &[&str]) {
         for _ in 0..(time.as_millis() / 100) {
             self.hear(names);
             self.advance(Duration::from_millis(100));
@@ -56,14 +56,14 @@ impl TestNode {
     }
 
     /// Publishes a view of member `name` that contains `seen`.
-    fn sees(&mut self, name: &str, seen: &[&str]) {
+    pub(super) fn sees(&mut self, name: &str, seen: &[&str]) {
         let mut members: Vec<_> = seen.iter().map(|name| boot(name)).collect();
         members.sort_unstable();
         let record = ViewRecord { members, digest: 0, cordons: 0, inactive: Vec::new() };
         self.owned(name, &OwnedKey::View, Some(to_packed(&record).unwrap()));
     }
 
-    fn pending(&self, child: &str) -> Option<PendingReason> {
+    pub(super) fn pending(&self, child: &str) -> Option<PendingReason> {
         match self.status(child) {
             Some(Status::Pending { why }) => Some(why),
             _ => None,

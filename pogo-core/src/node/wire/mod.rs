@@ -4,6 +4,7 @@
 //! Reports, views and state are numerous or large, so they use postcard after a version byte.
 //! Callers report and drop records that cannot be decoded.
 
+mod failures_record;
 mod metadata_record;
 mod offer;
 mod spec_record;
@@ -13,6 +14,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+pub(super) use self::failures_record::FailuresRecord;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};
 pub(super) use self::spec_record::{Encoding, SpecRecord};
@@ -51,7 +53,7 @@ pub(super) enum SharedKey {
     State(ChildId),
     /// `strikes/<id>`: members that crashed while starting the child (R11).
     Crashes(ChildId),
-    /// `member/<name>`: cordon and drain requests for a member.
+    /// `member/<name>`: cordon, drain and forget requests for a member.
     Member(MemberName),
 }
 
@@ -94,6 +96,8 @@ pub(super) fn claim_key(id: &ChildId) -> Key {
 pub(super) enum OwnedKey {
     /// `m`: the member's features, allow-lists and HTTP URL (R28).
     Metadata,
+    /// `f`: the member failures that the member knows of (R11, R17).
+    Failures,
     /// `r/<id>`: the status of an instance.
     Report(ChildId),
     /// `u/<id>`: the reason why the member is unable to run a child (R31).
@@ -107,6 +111,7 @@ pub(super) enum OwnedKey {
 impl OwnedKey {
     pub(super) fn parse(key: &Key) -> Result<Self, RecordError> {
         match key.as_str().split_once('/') {
+            None if key.as_str() == "f" => Ok(Self::Failures),
             None if key.as_str() == "m" => Ok(Self::Metadata),
             None if key.as_str() == "v" => Ok(Self::View),
             Some(("r", id)) => Ok(Self::Report(id.parse()?)),
@@ -124,6 +129,7 @@ impl OwnedKey {
 
     pub(super) fn to_key(&self) -> Key {
         match self {
+            Self::Failures => Key::new("f"),
             Self::Metadata => Key::new("m"),
             Self::Report(id) => Key::joined("r/", id.as_str()),
             Self::Rejection(id) => Key::joined("u/", id.as_str()),
@@ -172,6 +178,9 @@ pub(super) struct CrashesRecord {
     /// The spec version that was starting.
     pub(super) version: Version,
     pub(super) boots: BTreeSet<BootId>,
+    /// The member names of those processes. Releases before 0.2.0 omit them.
+    #[serde(default)]
+    pub(super) names: Vec<(BootId, MemberName)>,
 }
 
 /// The value of `member/<name>`.
@@ -179,6 +188,9 @@ pub(super) struct CrashesRecord {
 #[serde(rename_all = "kebab-case")]
 pub(super) struct MemberRecord {
     pub(super) cordoned: bool,
+    /// Whether the member is excluded from quorums (R17). It is then cordoned too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) forgotten: bool,
     /// A drain request. It names one process, so that a restarted member is not drained again.
     pub(super) drain: Option<DrainOrder>,
 }

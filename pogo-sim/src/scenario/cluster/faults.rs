@@ -53,13 +53,13 @@ pub(super) const FAMILIES: &[Family] = &[
 ];
 
 impl Cluster {
-    fn crash(&mut self, member: &MemberName) {
+    pub(super) fn crash(&mut self, member: &MemberName) {
         let silent = self.builder.chance(500);
         self.builder.op(Op::Crash { member: member.clone(), silent });
     }
 
     /// Restarts a member immediately, before its failure is detected, or afterwards.
-    fn reboot(&mut self, member: MemberName) {
+    pub(super) fn reboot(&mut self, member: MemberName) {
         let detection = self.detection();
         match self.builder.below(3) {
             0 => self.builder.wait(0, 50),

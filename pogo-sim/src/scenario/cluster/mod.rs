@@ -5,6 +5,7 @@
 
 mod faults;
 pub(crate) mod infrastructure_faults;
+mod member_failures;
 mod moves;
 mod options;
 mod races;
@@ -69,6 +70,7 @@ pub fn plan(shape: Shape, seed: u64) -> Plan {
     }
     cluster.add_races(from);
     cluster.add_move_obstacles(from);
+    cluster.add_member_failures(from);
     let mut plan = cluster.builder.plan;
     store::remove_lock_breaking_faults(&mut plan);
     plan.ops.sort_by_key(|(at, _)| *at);
@@ -205,6 +207,7 @@ mod tests {
             " drain ",
             " shutdown ",
             " cordon ",
+            " forget-member ",
             " fail ",
             " delay ",
             " replace ",

@@ -1,0 +1,114 @@
+//! Shares what each member knows about failed members, and derives from it which members count
+//! towards a quorum (R11, R17).
+
+use std::collections::BTreeSet;
+
+use super::{
+    members::Member,
+    probation::{CrashHistory, Probation},
+};
+use crate::{
+    id::{BootId, MemberName},
+    membership::Guarantee,
+    node::{Event, Node, decision::Voters, wire::FailuresRecord},
+};
+
+/// This member's knowledge of crash loops.
+#[derive(Debug, Clone, Default)]
+pub(in crate::node) struct MemberFailures {
+    pub(super) history: CrashHistory,
+    pub(in crate::node) probation: Probation,
+    is_stale: bool,
+}
+
+impl MemberFailures {
+    /// Requests a call of [`Node::update_failures`] before the next reconciliation.
+    pub(in crate::node) const fn invalidate(&mut self) {
+        self.is_stale = true;
+    }
+}
+
+impl Node {
+    /// Stores the failures record of a member, which may be this one.
+    pub(super) fn on_member_failures(&mut self, boot: BootId, record: FailuresRecord) {
+        let Some(member) = self.members.get_mut(boot) else { return };
+        let before = std::mem::replace(&mut member.failures, record);
+        if before.probation != member.failures.probation {
+            let view = member.to_view(self.boot);
+            self.emit_event(Event::Member(view));
+        }
+        self.failures.invalidate();
+    }
+
+    /// Returns this member's failures record, unless it is empty.
+    pub(in crate::node) fn own_failures(&self) -> Option<&FailuresRecord> {
+        self.members.get(self.boot).map(|me| &me.failures).filter(|it| !it.is_empty())
+    }
+
+    /// Updates the probation, the published record and the voters, if any of their inputs changed.
+    pub(in crate::node) fn update_failures(&mut self) {
+        if !self.failures.is_stale {
+            return;
+        }
+        self.failures.history.expire(self.now.mono);
+        self.update_probation();
+        self.publish_failures();
+        self.update_voters();
+        self.failures.is_stale = false;
+    }
+
+    fn publish_failures(&mut self) {
+        let lost = self.validity.uses_quorum().then(|| self.losses.names(self.now.mono));
+        let missing = lost.into_iter().flatten().filter(|it| self.members.by_name(it).is_none());
+        let forgotten = self.session.member_records.iter().filter(|(_, (_, it))| it.forgotten);
+        let record = FailuresRecord {
+            crash_loops: self.failures.history.loops(),
+            probation: self.failures.probation.is_active(),
+            missing: missing.cloned().collect(),
+            forgotten: forgotten.map(|(name, _)| name.clone()).collect(),
+        };
+        if self.members.get(self.boot).is_some_and(|me| me.failures != record) {
+            self.on_member_failures(self.boot, record);
+            self.publisher.failures_changed();
+        }
+    }
+
+    fn update_voters(&mut self) {
+        let forgotten = self.reported_names(|member| &member.failures.forgotten);
+        let mut failed = self.reported_names(|member| &member.failures.missing);
+        failed.retain(|name| self.members.by_name(name).is_none());
+        let is_any_missing = !failed.is_empty();
+        // A member that a linearizable store does not list cannot be part of any quorum.
+        let has_one_member_list = self.session.capabilities.as_ref().is_some_and(|it| {
+            it.lease_ttl.is_some() && it.compare_and_set == Guarantee::Linearizable
+        });
+        failed.retain(|name| !has_one_member_list && !forgotten.contains(name));
+        if forgotten != *self.members.forgotten() {
+            for view in self.members.set_forgotten(forgotten) {
+                self.emit_event(Event::Member(view));
+            }
+            self.losses.restart_waits();
+            self.check_changed_quorums();
+            self.recount_losses();
+        }
+        let voters = Voters { live: self.members.voters().count(), failed, is_any_missing };
+        if self.validity.uses_quorum() && self.losses.voters != voters {
+            self.losses.voters = voters;
+            self.children.unblock();
+            self.children.notify_pending();
+        }
+    }
+
+    /// Returns the union of a set of names over all live members.
+    fn reported_names(&self, names: fn(&Member) -> &BTreeSet<MemberName>) -> BTreeSet<MemberName> {
+        let names: BTreeSet<_> = self.members.iter().flat_map(names).collect();
+        names.into_iter().cloned().collect()
+    }
+
+    /// Returns whether a member with this name is known to have failed.
+    pub(in crate::node) fn has_failed(&self, name: &MemberName) -> bool {
+        self.members.forgotten().contains(name)
+            || self.losses.names(self.now.mono).any(|lost| lost == name)
+            || self.members.iter().any(|member| member.failures.missing.contains(name))
+    }
+}

@@ -1,0 +1,43 @@
+//! Generates crash loops and requests to forget members.
+
+use super::Cluster;
+use crate::plan::Op;
+
+impl Cluster {
+    /// Adds these faults to some plans. They have their own random stream, so that the rest of a
+    /// seed's plan does not depend on them.
+    pub(super) fn add_member_failures(&mut self, from: u64) {
+        self.builder.switch_random_stream("member failures");
+        for generator in [crash_loop, forget] {
+            if self.builder.chance(250) {
+                self.spread(from, 1, generator);
+            }
+        }
+    }
+}
+
+fn crash_loop(cluster: &mut Cluster) {
+    let Some(member) = cluster.any_member() else { return };
+    for _ in 0..3 + cluster.builder.below(2) {
+        cluster.crash(&member);
+        cluster.reboot(member.clone());
+        cluster.builder.wait(200, 3_000);
+    }
+}
+
+/// Forgets a crashed or isolated member, which then returns.
+fn forget(cluster: &mut Cluster) {
+    let (Some(via), Some(member)) = (cluster.any_member(), cluster.any_member()) else { return };
+    let returns = if cluster.builder.chance(500) {
+        cluster.crash(&member);
+        Op::Boot(member.clone())
+    } else {
+        cluster.builder.op(Op::Cut(vec![[member.clone()].into()]));
+        Op::Heal
+    };
+    let detection = cluster.detection();
+    cluster.builder.wait(detection / 2, detection * 2);
+    cluster.builder.op(Op::ForgetMember { via, member });
+    cluster.builder.wait(0, 5_000);
+    cluster.builder.op(returns);
+}
