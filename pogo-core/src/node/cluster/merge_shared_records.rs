@@ -117,7 +117,7 @@ impl Node {
             return;
         }
         let Some(detail) = self.children.get_mut(id).and_then(Child::detail_if_any) else { return };
-        if detail.state.discard() && was_owner {
+        if detail.state.discard() && (was_owner || detail.state.is_written_by(self.boot)) {
             self.put_in_background(state_key(id), None);
         }
     }

@@ -133,18 +133,21 @@ impl Node {
 
     /// Rewrites the latest checkpoint over the record `current`.
     fn restore_checkpoint(&mut self, id: &ChildId, current: Option<Stamp>) {
-        let child = self.children.get(id).filter(|child| child.wanted().is_some());
-        let Some(local) = child.and_then(Child::local) else { return };
+        if let Some(state) = self.rewritable_checkpoint(id).cloned() {
+            self.write_checkpoint(id, state, current, Purpose::Restore(id.clone()));
+        }
+    }
+
+    /// Returns the local instance's latest checkpoint, if the instance may write it again.
+    pub(super) fn rewritable_checkpoint(&self, id: &ChildId) -> Option<&Bytes> {
+        let local = self.children.get(id).filter(|child| child.wanted().is_some())?.local()?;
         // What the instance has handed over is newer than its checkpoint.
         let has_exported = !local.is_instance()
             || matches!(local.phase, Phase::Exporting { .. } | Phase::Unclaiming { .. });
-        if !has_exported
+        let may_write = !has_exported
             && local.state.has_checkpoint()
-            && self.checkpoint_refusal(local).is_none()
-            && let Some((_, state)) = local.state.latest().cloned()
-        {
-            self.write_checkpoint(id, state, current, Purpose::Restore(id.clone()));
-        }
+            && self.checkpoint_refusal(local).is_none();
+        local.state.latest().filter(|_| may_write).map(|(_, state)| state)
     }
 
     /// Retries a rewrite that conflicted with `found`, unless that is a later write by this member.

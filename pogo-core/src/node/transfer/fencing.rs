@@ -11,12 +11,13 @@ use bytes::Bytes;
 
 use crate::{
     id::{BootId, ChildId},
-    membership::Expect,
+    membership::{Expect, Put},
     node::{
         Node,
         cluster::Child,
         runs::{Local, Phase, StopCause},
-        wire::StateRecord,
+        session::Purpose,
+        wire::{StateRecord, state_key},
     },
     record::{Record, Stage, Stamp, Version},
     spec::{Exclusivity, Handover},
@@ -76,14 +77,46 @@ impl Node {
         overlaps || (can_diverge && local.state.merges())
     }
 
-    /// Restores the local checkpoint if a duplicate deleted the record after consuming a handover of its own.
-    pub(super) fn on_state_deleted(&mut self, id: &ChildId, version: Version) {
-        let local = self.children.get(id).and_then(Child::local);
-        let continues = local.is_some_and(|it| {
-            !matches!(it.phase, Phase::Stopping { cause: StopCause::Terminated })
-        });
-        if continues && version.author != self.boot && !self.session.has_compare_and_set() {
-            self.rewrite_checkpoint(id);
+    /// Writes a checkpoint again if the record `stamp` has replaced it with a duplicate's handover, or with the
+    /// tombstone of that handover. This happens when a partition ends, on a backend without compare-and-set.
+    ///
+    /// The checkpoint's author keeps a copy, because its instance may yield before that record arrives.
+    pub(super) fn protect_checkpoint(
+        &mut self,
+        id: &ChildId,
+        stamp: Stamp,
+        value: Option<&StateRecord>,
+    ) {
+        if self.session.has_compare_and_set() {
+            return;
+        }
+        let Some(child) = self.children.get_mut(id) else { return };
+        let Some(kind) = child.wanted().map(|(spec, _)| spec.kind.clone()) else { return };
+        let is_terminated =
+            |it: &Local| matches!(it.phase, Phase::Stopping { cause: StopCause::Terminated });
+        if child.local().is_some_and(is_terminated) {
+            return;
+        }
+        let is_own = stamp.version.author == self.boot;
+        let checkpoint = value.filter(|it| it.is_kept);
+        let replaced =
+            child.detail_mut().state.replace_own_checkpoint(checkpoint.filter(|_| is_own));
+        if is_own || checkpoint.is_some() {
+            return;
+        }
+        if self.rewritable_checkpoint(id).is_some() {
+            // `on_foreign_state` handles a record with a value.
+            if value.is_none() {
+                self.rewrite_checkpoint(id);
+            }
+        } else if let Some(replaced) = replaced.filter(|it| it.kind == kind)
+            && let Ok(bytes) = (StateRecord { absorb_by: None, ..replaced }).pack()
+        {
+            let version = Version::of(stamp.version.hlc.saturating_add(1), self.boot, Some(&bytes));
+            let record =
+                Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(bytes) };
+            let put = Put { key: state_key(id), record, expect: Expect::Newer };
+            self.outbox.put(put, Purpose::Restore(id.clone()));
         }
     }
 

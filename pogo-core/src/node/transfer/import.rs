@@ -72,17 +72,15 @@ impl Node {
         let own =
             stored.available().filter(|_| stored.is_written_by(self.boot) && !is_checkpointing);
         stored.replace(record.stamp, value.as_ref());
-        let Some(value) = value else {
-            self.on_state_deleted(id, record.stamp.version);
-            return Ok(());
-        };
+        self.protect_checkpoint(id, record.stamp, value.as_ref());
+        let Some(value) = value else { return Ok(()) };
         if record.stamp.version.author != self.boot {
             // An author that had seen this member's state would have used a higher number.
             if value.absorb_by.is_none() && Some(value.lineage) <= own {
                 self.report_state_overwritten(id);
             }
             self.on_foreign_state(id, record.stamp.version, &value);
-        } else if let Some(local) = child.local_mut() {
+        } else if let Some(local) = self.children.get_mut(id).and_then(Child::local_mut) {
             local.state.acknowledge(value.lineage);
         }
         if value.is_inheritable() {

@@ -31,6 +31,8 @@ pub(in crate::node) struct StoredState {
     is_checkpoint: bool,
     /// Whether the previous holder may have written state that this member has not heard of.
     may_be_unannounced: bool,
+    /// The record's value, if it is a checkpoint that this member may have to write again.
+    own_checkpoint: Option<Box<StateRecord>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +52,7 @@ impl StoredState {
         highest: StateSequence::new(0),
         is_checkpoint: false,
         may_be_unannounced: false,
+        own_checkpoint: None,
     };
 
     /// Returns the sequence number of the state that the next start should inherit.
@@ -61,7 +64,7 @@ impl StoredState {
         self.stamp.as_deref().copied()
     }
 
-    pub(super) fn is_written_by(&self, author: BootId) -> bool {
+    pub(in crate::node) fn is_written_by(&self, author: BootId) -> bool {
         self.stamp().is_some_and(|stamp| stamp.version.author == author)
     }
 
@@ -119,6 +122,14 @@ impl StoredState {
         self.observe_lineage(value.map(|it| it.lineage).unwrap_or_default());
     }
 
+    /// Replaces the copy of this member's own checkpoint, and returns the previous one.
+    pub(super) fn replace_own_checkpoint(
+        &mut self,
+        value: Option<&StateRecord>,
+    ) -> Option<StateRecord> {
+        std::mem::replace(&mut self.own_checkpoint, value.cloned().map(Box::new)).map(|it| *it)
+    }
+
     /// Accepts an older stamp from a restored store, without making its state available.
     pub(super) fn roll_back(&mut self, stamp: Stamp) {
         self.stamp = Some(Box::new(stamp));
@@ -141,7 +152,8 @@ impl StoredState {
     }
 
     /// Discards the state of a child that ended. Returns whether there is a record to delete.
-    pub(in crate::node) const fn discard(&mut self) -> bool {
+    pub(in crate::node) fn discard(&mut self) -> bool {
+        self.own_checkpoint = None;
         self.may_be_unannounced = false;
         self.available.take().is_some()
     }
@@ -149,6 +161,7 @@ impl StoredState {
     /// Forgets a record that the backend no longer has.
     pub(in crate::node) fn forget(&mut self) {
         self.stamp = None;
+        self.own_checkpoint = None;
         self.is_checkpoint = false;
         self.available = None;
         self.usage = self.usage.min(Usage::Consumed);
