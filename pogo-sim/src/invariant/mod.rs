@@ -211,11 +211,7 @@ impl Laws {
             ),
             Box::new(s21_mass_eviction::MassLoss::new(mass_loss_window(options), slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
-            Box::new(s18_child_isolation::NoHarm::new(
-                start,
-                with_retries,
-                options.noticed_within(),
-            )),
+            Box::new(child_isolation(options, with_retries)),
             Box::new(s22_checkpoints::Checkpoints::new(knowledge.clone(), options.backend)),
             Box::new(s23_call_routing::CallRouting::new(knowledge.clone())),
             Box::new(s24_harmless_moves::HarmlessMoves::default()),
@@ -330,6 +326,11 @@ fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end:
 fn overlap(options: &Options, knowledge: &Knowledge) -> s07_overlap::Overlap {
     s07_overlap::Overlap::new(options.view_settle, knowledge.allowing(start_delay(options)))
         .with_request_latency(options.longest_way())
+}
+
+fn child_isolation(options: &Options, knowledge: Knowledge) -> s18_child_isolation::NoHarm {
+    s18_child_isolation::NoHarm::new(options.start_timeout, knowledge, options.noticed_within())
+        .with_balancing(options.clone())
 }
 
 fn bounded_movement(

@@ -1,7 +1,7 @@
 //! S18: one child never causes another to stop.
 //!
 //! The valid causes of a stop are a client request, a start timeout, a change of view or cordon, a
-//! leaving member, and a duplicate instance.
+//! leaving member, and a duplicate instance. A load bound or a group may also move a child (R21).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -10,6 +10,7 @@ use pogo_core::{id::ChildId, time::Timestamp};
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
     observed_state::{Instance, Picture},
+    plan::Options,
     trace_event::Fact,
 };
 
@@ -27,6 +28,7 @@ pub(super) struct NoHarm {
     start_timeout: Duration,
     knowledge: Knowledge,
     window: Duration,
+    options: Options,
     asked: BTreeMap<ChildId, Asked>,
     /// When any member's view or session last changed.
     shifted: Timestamp,
@@ -41,10 +43,16 @@ impl NoHarm {
             start_timeout,
             knowledge,
             window,
+            options: Options::default(),
             asked: BTreeMap::new(),
             shifted: Timestamp::ZERO,
             doubled: BTreeMap::new(),
         }
+    }
+
+    /// Sets the load bound and the groups.
+    pub(super) fn with_balancing(self, options: Options) -> Self {
+        Self { options, ..self }
     }
 
     fn is_explained(
@@ -80,6 +88,7 @@ impl NoHarm {
             }
             "superseded" => has_fault || shifted || self.doubled.contains_key(child),
             "supervisor stopped" => leaving,
+            "moving" if self.options.may_rebalance(child) => true,
             // At this delay, too few responses arrive in time to keep a lease or quorum.
             "ownership lost" if picture.delay * 4 >= self.window => true,
             _ => leaving || shifted || has_fault,

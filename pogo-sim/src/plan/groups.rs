@@ -43,6 +43,11 @@ impl Options {
         }
     }
 
+    /// Returns whether the load bound or a group may move the child because of other children.
+    pub(crate) fn may_rebalance(&self, child: &ChildId) -> bool {
+        self.max_load.is_some() || !matches!(self.rule_of(child), None | Some(Rule::Prefer(_)))
+    }
+
     /// Adds the child's placement rule to its spec.
     pub(crate) fn with_rule(&self, spec: ChildSpec) -> ChildSpec {
         match self.rule_of(&spec.id) {

@@ -21,7 +21,7 @@ impl TestNode {
         self.node.children.owned_by(boot(name)).collect()
     }
 
-    fn reasons(&self, child: &str) -> String {
+    fn placement_reasons(&self, child: &str) -> String {
         self.node.inspect().explain(&id(child)).unwrap().placement.join("\n")
     }
 }
@@ -36,7 +36,7 @@ fn holder_offers_the_children_above_its_weighted_share() {
     let offered = solo.owned_after_pass("b");
     assert_eq!((offered.len(), solo.stopped.len()), (6, 0));
     assert_eq!(
-        solo.reasons(offered[0].as_str()),
+        solo.placement_reasons(offered[0].as_str()),
         "must move: its member exceeds max_load; it goes to b\n\
          max_load 1.0: b has a load of 6, and its limits are 6 to 6"
     );
@@ -76,11 +76,11 @@ fn rules_are_suspended_while_an_older_member_is_live() {
     solo.start(spec(&child).spread("g")).unwrap();
     solo.join("b");
     assert_eq!(solo.owned_after_pass("b"), [id(&child)]);
-    assert!(solo.reasons(&child).ends_with("until these members are upgraded: b"));
+    assert!(solo.placement_reasons(&child).ends_with("until these members are upgraded: b"));
     let error = solo.start(spec("x").spread("g")).unwrap_err().to_string();
     assert!(error.ends_with("member b must be upgraded first"), "{error}");
     solo.down("b", DownReason::Left);
-    assert!(solo.reasons(&child).ends_with("spread \"g\": 1 of 1 children on a"));
+    assert!(solo.placement_reasons(&child).ends_with("spread \"g\": 1 of 1 children on a"));
 }
 
 #[test]
