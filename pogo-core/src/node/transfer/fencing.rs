@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Writes a checkpoint again if the record `stamp` has replaced it with a duplicate's handover, or with the
-    /// tombstone of that handover. This happens when a partition ends, on a backend without compare-and-set.
+    /// tombstone of that handover. This happens when a partition ends in which both sides could write.
     ///
     /// The checkpoint's author keeps a copy, because its instance may yield before that record arrives.
     pub(super) fn protect_checkpoint(
@@ -87,20 +87,17 @@ impl Node {
         stamp: Stamp,
         value: Option<&StateRecord>,
     ) {
-        if self.session.has_compare_and_set() {
-            return;
-        }
         let Some(child) = self.children.get_mut(id) else { return };
-        let Some(kind) = child.wanted().map(|(spec, _)| spec.kind.clone()) else { return };
-        let is_terminated =
-            |it: &Local| matches!(it.phase, Phase::Stopping { cause: StopCause::Terminated });
-        if child.local().is_some_and(is_terminated) {
+        let Some((spec, version)) = child.wanted() else { return };
+        // A stop and a new start change `version.hlc`, but a replace does not.
+        let (kind, created) = (spec.kind.clone(), version.hlc);
+        if child.local().is_some_and(|it| it.version.hlc != created) {
             return;
         }
         let is_own = stamp.version.author == self.boot;
         let checkpoint = value.filter(|it| it.is_kept);
         let replaced =
-            child.detail_mut().state.replace_own_checkpoint(checkpoint.filter(|_| is_own));
+            child.detail_mut().state.replace_own_checkpoint(created, checkpoint.filter(|_| is_own));
         if is_own || checkpoint.is_some() {
             return;
         }
@@ -115,7 +112,7 @@ impl Node {
             let version = Version::of(stamp.version.hlc.saturating_add(1), self.boot, Some(&bytes));
             let record =
                 Record { stamp: Stamp { version, stage: Stage::Live }, value: Some(bytes) };
-            let put = Put { key: state_key(id), record, expect: Expect::Newer };
+            let put = Put { key: state_key(id), record, expect: self.replacing(Some(stamp)) };
             self.outbox.put(put, Purpose::Restore(id.clone()));
         }
     }

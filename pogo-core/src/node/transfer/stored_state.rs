@@ -31,8 +31,9 @@ pub(in crate::node) struct StoredState {
     is_checkpoint: bool,
     /// Whether the previous holder may have written state that this member has not heard of.
     may_be_unannounced: bool,
-    /// The record's value, if it is a checkpoint that this member may have to write again.
-    own_checkpoint: Option<Box<StateRecord>>,
+    /// The record's value, if it is a checkpoint that this member may have to write again, and
+    /// the clock value at which its child was created.
+    own_checkpoint: Option<Box<(StateRecord, u64)>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,12 +123,16 @@ impl StoredState {
         self.observe_lineage(value.map(|it| it.lineage).unwrap_or_default());
     }
 
-    /// Replaces the copy of this member's own checkpoint, and returns the previous one.
+    /// Replaces the copy of this member's own checkpoint. Returns the previous copy if it also
+    /// belongs to the child that was created at the clock value `created`.
     pub(super) fn replace_own_checkpoint(
         &mut self,
+        created: u64,
         value: Option<&StateRecord>,
     ) -> Option<StateRecord> {
-        std::mem::replace(&mut self.own_checkpoint, value.cloned().map(Box::new)).map(|it| *it)
+        let copy = value.map(|it| Box::new((it.clone(), created)));
+        let (previous, of_child) = *std::mem::replace(&mut self.own_checkpoint, copy)?;
+        (of_child == created).then_some(previous)
     }
 
     /// Accepts an older stamp from a restored store, without making its state available.
