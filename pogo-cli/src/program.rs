@@ -43,6 +43,8 @@ enum Command {
     Sim(SimArgs),
     #[command(flatten)]
     Client(ClientCommand),
+    #[command(subcommand)]
+    Snapshot(client::snapshot::SnapshotCommand),
     Keygen(KeygenArgs),
     PeerId(PeerIdArgs),
     Epoch(EpochArgs),
@@ -82,12 +84,8 @@ pub fn main(build: Build) -> ExitCode {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
-        Command::Client(command) => match run(client::run(command)) {
-            Ok(Answered::Done) => ExitCode::SUCCESS,
-            Ok(Answered::LeftChildrenBehind) => ExitCode::from(LEFT_BEHIND),
-            Ok(_) => ExitCode::FAILURE,
-            Err(error) => fail_with_hint(&error, error.is_usage(), token_advice(&error)),
-        },
+        Command::Client(command) => client_exit_code(run(client::run(command))),
+        Command::Snapshot(command) => client_exit_code(run(client::snapshot::run(command))),
         Command::Keygen(args) => match keygen::run(&args) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => fail(&error, error.is_usage()),
@@ -109,11 +107,23 @@ pub fn main(build: Build) -> ExitCode {
 
 /// Parses the command line and environment. Blank variables count as unset.
 fn parse() -> Result<Pogo, clap::Error> {
+    Pogo::from_arg_matches(&ignore_blank_variables(Pogo::command()).try_get_matches()?)
+}
+
+fn ignore_blank_variables(command: clap::Command) -> clap::Command {
     let set = |arg: Arg| {
         if arg.get_env().is_some_and(is_unset) { arg.env(Resettable::Reset) } else { arg }
     };
-    let command = Pogo::command().mut_subcommands(|command| command.mut_args(set));
-    Pogo::from_arg_matches(&command.try_get_matches()?)
+    command.mut_args(set).mut_subcommands(ignore_blank_variables)
+}
+
+fn client_exit_code(result: Result<Answered, ClientError>) -> ExitCode {
+    match result {
+        Ok(Answered::Done) => ExitCode::SUCCESS,
+        Ok(Answered::LeftChildrenBehind) => ExitCode::from(LEFT_BEHIND),
+        Ok(_) => ExitCode::FAILURE,
+        Err(error) => fail_with_hint(&error, error.is_usage(), token_advice(&error)),
+    }
 }
 
 /// Prints help or a parse error, with passwords hidden and control characters escaped.

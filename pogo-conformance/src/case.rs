@@ -41,6 +41,8 @@ pub enum Need {
     OutlivesMembers,
     /// The backend provides [`Durability::Disk`].
     OutlivesRestart,
+    /// The backend supports [`Capabilities::collects`].
+    Collection,
     /// The harness has this fault-injection capability.
     Means(Means),
 }
@@ -54,6 +56,7 @@ impl fmt::Display for Need {
             Self::Lease => f.write_str("leases"),
             Self::OutlivesMembers => f.write_str("records that outlive all members"),
             Self::OutlivesRestart => f.write_str("records that outlive a restart of everything"),
+            Self::Collection => f.write_str("garbage collection"),
             Self::Means(means) => write!(f, "a harness that can {means}"),
         }
     }
@@ -69,6 +72,7 @@ impl Need {
             Self::Lease => promises.lease_ttl.is_some(),
             Self::OutlivesMembers => promises.durability >= Durability::Server,
             Self::OutlivesRestart => promises.durability >= Durability::Disk,
+            Self::Collection => promises.collects,
             Self::Means(_) => return None,
         })
     }
@@ -165,6 +169,9 @@ macro_rules! for_each_case {
             52 claims lease_deadline_never_goes_back_and_stands_when_cut_off [Lease, Means(CutOff)];
             53 feed slow_reader_stays_a_member [];
             54 faults works_encrypted_and_plain [Means(OtherWire)];
+            55 collection collected_records_disappear_for_all_members [Collection];
+            56 collection collection_spares_a_newer_record [Collection];
+            57 collection collection_is_not_mistaken_for_data_loss [Collection];
         }
     };
 }
@@ -194,9 +201,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_run_from_1_to_54_and_names_differ() {
+    fn numbers_run_from_1_to_57_and_names_differ() {
         let numbers: Vec<u8> = cases().iter().map(|case| case.number).collect();
-        assert_eq!(numbers, (1..=54).collect::<Vec<u8>>());
+        assert_eq!(numbers, (1..=57).collect::<Vec<u8>>());
         let names: BTreeSet<&str> = cases().iter().map(|case| case.name).collect();
         assert_eq!(names.len(), cases().len());
     }

@@ -189,6 +189,14 @@ impl Member {
         Ok(record.clone())
     }
 
+    /// Tries to garbage-collect `record`, and returns what remains at its key.
+    pub(crate) async fn collect(&self, key: &str, record: &Record) -> Outcome<Option<Record>> {
+        let batch = vec![(Key::new(key), record.stamp)];
+        let mut remaining = self.bounded("collect", self.records.collect(batch)).await??;
+        ensure!(remaining.len() == 1, "collecting one record returned {remaining:?}");
+        Ok(remaining.pop().flatten())
+    }
+
     pub(crate) async fn publish(&self, key: &str, value: Option<&[u8]>) -> Outcome {
         let value = value.map(Bytes::copy_from_slice);
         Ok(self.publish_all(vec![OwnedUpdate { key: Key::new(key), value }]).await??)

@@ -64,7 +64,8 @@ pub struct Version {
     pub hlc: u64,
     /// Breaks ties between equal clocks. Use [`is_by`](Self::is_by) to identify the writer.
     pub author: BootId,
-    /// XXH3 of the value; a tombstone hashes as the empty value.
+    /// XXH3 of the value; a tombstone hashes as the empty value. The largest number instead marks
+    /// the [permanent](Record::is_permanent) record of a finished child.
     pub hash: u64,
 }
 
@@ -96,6 +97,28 @@ impl Version {
     /// Returns whether this is the version of an initial child, or of an update to one.
     pub(crate) const fn is_initial(self) -> bool {
         self.hlc == Self::INITIAL_HLC
+    }
+
+    /// Returns the version that keeps this write's finished record from being garbage-collected.
+    /// It sorts after this version and before every other later write.
+    pub(crate) const fn pinned(self) -> Self {
+        Self { hash: u64::MAX, ..self }
+    }
+
+    /// Returns whether a finished child of this version is known to be on a list of initial children.
+    pub(crate) const fn is_declared(self) -> bool {
+        self.is_initial() || self.hash == u64::MAX
+    }
+
+    /// Returns the version under which a snapshot restores this one. An initial child is raised
+    /// above the initial records that the target's members write. Other versions are unchanged.
+    #[cfg(feature = "runtime")]
+    pub(crate) const fn restored(self) -> Self {
+        if self.is_initial() && !self.is_update() {
+            Self { author: BootId::from_random(UPDATE_TAG - 1), ..self }
+        } else {
+            self
+        }
     }
 
     /// Returns the hybrid clock time of the write in milliseconds, or 0 for an initial child.
@@ -166,7 +189,8 @@ impl Record {
     /// Returns whether this records that an initial child was stopped or has completed. A backend must not
     /// garbage-collect such a record, or the next member to start would create the child again.
     pub fn is_permanent(&self) -> bool {
-        self.stamp.stage == Stage::Done && (self.value.is_none() || self.stamp.version.is_initial())
+        self.stamp.stage == Stage::Done
+            && (self.value.is_none() || self.stamp.version.is_declared())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Parses a batch of specs from a request body.
+//! Parses a batch of specs or ids from a request body.
 //!
 //! The array is split before any spec is decoded, so a rejected body uses little more memory than
 //! its own size.
@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use pogo_core::spec::ChildSpec;
 use serde::{
     Deserialize,
-    de::{DeserializeSeed, Deserializer, SeqAccess, Visitor},
+    de::{DeserializeSeed, Deserializer, IgnoredAny, SeqAccess, Visitor},
 };
 use serde_json::value::RawValue;
 
@@ -26,6 +26,19 @@ pub(super) fn split(body: &[u8]) -> Result<Vec<&RawValue>, ApiError> {
     specs.map_err(|error| {
         refusal.unwrap_or_else(|| ApiError::bad_request("bad_json", error.to_string()))
     })
+}
+
+/// Parses a JSON array of child ids. The items are counted before any is allocated.
+pub(super) fn split_ids(body: &[u8]) -> Result<Vec<String>, ApiError> {
+    let bad = |error: serde_json::Error| {
+        ApiError::bad_request("bad_json", format!("expected an array of child ids: {error}"))
+    };
+    if serde_json::from_slice::<Vec<IgnoredAny>>(body).map_err(bad)?.len() > limits::BODY_SPECS {
+        let error =
+            format!("more than {} ids in one request: send smaller batches", limits::BODY_SPECS);
+        return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error));
+    }
+    serde_json::from_slice(body).map_err(bad)
 }
 
 /// Decodes one spec. The flag is `true` if the spec, including its id, needed no normalization.

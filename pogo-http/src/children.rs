@@ -138,6 +138,9 @@ pub(super) struct StartQuery {
     /// Validates the specs without starting any child.
     #[serde(default)]
     dry_run: bool,
+    /// Replaces existing children that have a different spec.
+    #[serde(default)]
+    replace: bool,
 }
 
 /// Starts a batch of children and returns one outcome per spec, in request order.
@@ -151,6 +154,11 @@ pub(super) async fn start(
 ) -> Result<Response, ApiError> {
     let supervisor = api.supervisor()?;
     let body = read_body(&headers, body, limits::BODY_BYTES).await?;
+    if query.replace && query.all_or_nothing {
+        let error =
+            "`replace` cannot be combined with `all_or_nothing`: a replacement cannot be undone";
+        return Err(ApiError::bad_request("bad_query", error));
+    }
     let given = batch::split(&body)?;
     let mut good = list_for(given.len());
     // Valid specs are marked as accepted until the supervisor returns their results.
@@ -173,7 +181,12 @@ pub(super) async fn start(
     }
     if !(query.dry_run || query.all_or_nothing && refuse_all_if_any_invalid(&mut outcomes)) {
         let batch = if query.all_or_nothing { Batch::AllOrNothing } else { Batch::EachAlone };
-        let mut started = supervisor.start_children(good, batch).await.into_iter();
+        let started = if query.replace {
+            supervisor.start_or_replace_children(good).await
+        } else {
+            supervisor.start_children(good, batch).await
+        };
+        let mut started = started.into_iter();
         for outcome in outcomes.iter_mut().filter(|it| it.refusal.is_none()) {
             outcome.set(started.next().map_or_else(|| Err(Stopped.into()), |it| Ok(it?)));
         }
@@ -271,6 +284,28 @@ pub(super) async fn terminate(
         return Err(absent(&id));
     }
     Ok(Json(Outcome::done(&id, "accepted")))
+}
+
+/// Stops a batch of children and returns one outcome per id, in request order.
+pub(super) async fn terminate_many(
+    State(api): State<Interface>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let supervisor = api.supervisor()?;
+    let body = read_body(&headers, body, limits::BODY_BYTES).await?;
+    let mut ids = Vec::new();
+    for given in batch::split_ids(&body)? {
+        ids.push(ChildPath::resolve(&api, &given).await?.0);
+    }
+    let results = supervisor.terminate_children(ids.clone()).await;
+    let outcomes = ids.into_iter().zip(results).map(|(id, result)| match result {
+        Ok(Terminated::NotFound) => Outcome::of(RequestedId::Parsed(id.clone()), Err(absent(&id))),
+        Ok(_) => Outcome::done(&id, "accepted"),
+        Err(error) => Outcome::of(RequestedId::Parsed(id), Err(error.into())),
+    });
+    let outcomes: Vec<_> = outcomes.collect();
+    Ok((status_of(&outcomes), Json(outcomes)).into_response())
 }
 
 pub(super) async fn restart(

@@ -54,7 +54,9 @@ GET    /v1/members/{name}/plan-leave          preview where a member's children 
 GET    /v1/children?listing=global|local      list all or only local children; filter by
                                               kind, member, status, label and id
 POST   /v1/children?all_or_nothing=true       start children from a JSON array of specs;
-                                              dry_run=true only validates them
+                                              dry_run=true only validates them;
+                                              replace=true also replaces existing children
+POST   /v1/stop                               stop children from a JSON array of ids
 GET    /v1/children/{id}                      get a child's status and spec
 PUT    /v1/children/{id}?replace=true         start or replace a child from a spec without an id
 DELETE /v1/children/{id}                      stop and remove a child
@@ -66,6 +68,8 @@ POST   /v1/children/{id}/restart              restart a child on its current mem
 GET    /v1/children/{id}/spec                 get a child's spec
 GET    /v1/children/{id}/ending               get the final outcome of a removed child
 GET    /v1/specs                              list the specs of all children
+GET    /v1/snapshot                           save specs, state, cordons and the fencing epoch
+POST   /v1/snapshot?revive=false              restore a snapshot and stream the progress
 GET    /v1/count                              count children and time the listing
 GET    /v1/events                             stream a snapshot, then events (server-sent events)
 GET    /v1/openapi.json                       OpenAPI description of this API

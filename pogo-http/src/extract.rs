@@ -1,5 +1,7 @@
 //! Extractors for paths, queries and bodies that report failures as JSON errors.
 
+use std::time::Duration;
+
 use axum::{
     body::Body,
     extract::{FromRequestParts, Path, Query},
@@ -35,13 +37,21 @@ impl FromRequestParts<Interface> for ChildPath {
 
     async fn from_request_parts(parts: &mut Parts, state: &Interface) -> Result<Self, ApiError> {
         let Path(given) = Path::<String>::from_request_parts(parts, state).await?;
-        let supervisor = state.supervisor()?;
-        for id in text::may_mean(&given).into_iter().filter_map(|id| ChildId::new(id).ok()) {
+        Self::resolve(state, &given).await
+    }
+}
+
+impl ChildPath {
+    pub(super) async fn resolve(api: &Interface, given: &str) -> Result<Self, ApiError> {
+        let supervisor = api.supervisor()?;
+        let (candidates, name) = (text::may_mean(given), text::name(given));
+        let is_unambiguous = name.as_ref().is_ok_and(|name| candidates.iter().all(|it| it == name));
+        let candidates = if is_unambiguous { Vec::new() } else { candidates };
+        for id in candidates.into_iter().filter_map(|id| ChildId::new(id).ok()) {
             if supervisor.lookup(&id).await?.is_some() {
                 return Ok(Self(id));
             }
         }
-        let name = text::name(&given);
         let name = name.map_err(|error| ApiError::bad_request("bad_id", error.to_string()))?;
         Ok(Self(ChildId::new(name)?))
     }
@@ -68,16 +78,29 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
 /// Reads a JSON request body of at most `max` bytes.
 pub(super) async fn read_body(
     headers: &HeaderMap,
-    mut body: Body,
+    body: Body,
     max: usize,
 ) -> Result<Vec<u8>, ApiError> {
-    // CSRF protection: browsers cannot send this content type cross-origin without a preflight.
-    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-    if !kind.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("application/json"))
-    {
+    if !has_content_type(headers, "application/json") {
         let error = "the body must be JSON: send it with `Content-Type: application/json`";
         return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", error));
     }
+    receive(body, max, BODY_TIMEOUT).await
+}
+
+/// Checks the media type of a request. This protects against CSRF, because browsers need a
+/// preflight to send JSON or binary types cross-origin.
+pub(super) fn has_content_type(headers: &HeaderMap, expected: &str) -> bool {
+    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    kind.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case(expected))
+}
+
+/// Reads a request body of at most `max` bytes.
+pub(super) async fn receive(
+    mut body: Body,
+    max: usize,
+    within: Duration,
+) -> Result<Vec<u8>, ApiError> {
     let too_large = || {
         let error = format!("the request body exceeds {max} bytes: send smaller requests");
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", error)
@@ -101,8 +124,8 @@ pub(super) async fn read_body(
         }
         Ok(())
     };
-    timeout(BODY_TIMEOUT, arrival).await.map_err(|_elapsed| {
-        let error = format!("timed out reading the request body after {BODY_TIMEOUT:?}");
+    timeout(within, arrival).await.map_err(|_elapsed| {
+        let error = format!("timed out reading the request body after {within:?}");
         ApiError::new(StatusCode::REQUEST_TIMEOUT, "too_slow", error)
     })??;
     Ok(bytes)

@@ -36,7 +36,7 @@ use super::{
     logs, member_logs, members,
     metrics::{self, Missed},
     server::{Server, closed},
-    specs,
+    snapshot, specs,
     token::Tokens,
 };
 
@@ -248,6 +248,7 @@ impl Interface {
         let starts = from_fn_with_state(Limiter::new(limits::STARTS), concurrency::limit);
         let call_limit = from_fn_with_state(Limiter::new(limits::CALLS), concurrency::limit);
         let puts = from_fn_with_state(Limiter::new(limits::PUTS), concurrency::limit);
+        let snapshots = from_fn_with_state(Limiter::new(limits::SNAPSHOTS), concurrency::limit);
         Router::new()
             .route("/", get(dashboard::index))
             .route("/assets/{name}", get(dashboard::asset))
@@ -263,7 +264,9 @@ impl Interface {
             .route("/v1/members/{name}/drain", post(members::drain))
             .route("/v1/members/{name}/plan-leave", get(members::plan_leave).layer(lists.clone()))
             .route("/v1/children", get(children::list).layer(lists.clone()))
-            .route("/v1/children", post(children::start).layer(starts))
+            .route("/v1/children", post(children::start).layer(starts.clone()))
+            .route("/v1/stop", post(children::terminate_many).layer(starts))
+            .route("/v1/snapshot", get(snapshot::save).post(snapshot::restore).layer(snapshots))
             .route("/v1/children/{id}", get(children::one).delete(children::terminate))
             .route("/v1/children/{id}", put(children::put).layer(puts))
             .route("/v1/children/{id}/call", post(calls::call).layer(call_limit))

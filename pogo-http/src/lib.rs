@@ -41,6 +41,7 @@ mod members;
 mod metrics;
 mod proxy;
 mod server;
+mod snapshot;
 mod specs;
 mod stream;
 #[cfg(feature = "tls")]

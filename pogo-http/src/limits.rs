@@ -16,7 +16,13 @@ pub(super) const SPEC_PUNCTUATION: usize = 80 * 1024;
 /// Timeout for receiving a request body.
 pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Maximum number of concurrent batch start requests.
+/// Maximum size of a snapshot to restore, and the timeout for receiving it.
+pub(super) const SNAPSHOT_BYTES: usize = 1024 * 1024 * 1024;
+pub(super) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Maximum number of snapshots being saved or restored at once.
+pub(super) const SNAPSHOTS: usize = 2;
+/// Maximum number of concurrent batch start and stop requests.
 pub(super) const STARTS: usize = 4;
 /// Maximum number of concurrent requests that start a single child.
 pub(super) const PUTS: usize = 64;

@@ -7,13 +7,14 @@ use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp, TxnOpResponse};
 use pogo_core::{
     id::MemberId,
-    membership::{ClaimOutcome, Claims, MembershipError},
+    membership::{ClaimOutcome, Claims, MembershipError, TokenEpoch},
     record::Key,
     store::{AbortOnDrop, decode, encode},
 };
 
 use crate::{
     error::unavailable,
+    generation::raise_epoch,
     records::MAX_BATCH,
     session::{Changed, Shared},
 };
@@ -33,6 +34,11 @@ impl Claims for EtcdClaims {
             outcomes.extend(self.acquire_some(keys).await?);
         }
         Ok(outcomes)
+    }
+
+    async fn epoch(&self, at_least: u64) -> Result<Option<TokenEpoch>, MembershipError> {
+        raise_epoch(&self.shared, at_least).await?;
+        Ok(self.shared.entered.token_epoch())
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {

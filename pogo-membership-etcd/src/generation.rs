@@ -24,6 +24,7 @@ use crate::{
     connect::{Connection, ConsensusRead},
     error::{Failure, Intent, unavailable},
     keys::Keys,
+    session::Shared,
 };
 
 /// The store's current generation, compared with what this process remembers.
@@ -44,15 +45,18 @@ impl StoreState {
     ) -> Result<Self, Failure> {
         let witnesses: Vec<_> = memory.witnesses.iter().collect();
         let wanted = witnesses.iter().map(|(key, _)| key.clone());
-        let wanted = std::iter::once(keys.epoch().into_bytes()).chain(wanted);
+        let wanted =
+            [keys.epoch(), keys.collected()].map(String::into_bytes).into_iter().chain(wanted);
         let ConsensusRead { cluster, revision, found } =
             connection.get_via_consensus(wanted).await?;
         let mut found = found.into_iter();
         let current = found.next().flatten().as_ref().and_then(read);
-        let lacks = witnesses
-            .iter()
-            .zip(found)
-            .any(|((_, at), stored)| stored.is_none_or(|stored| stored.mod_revision() < *at));
+        let collected = found.next().flatten().map_or(0, |it| it.mod_revision());
+        let lacks = witnesses.iter().zip(found).any(|((key, at), stored)| match stored {
+            Some(stored) => stored.mod_revision() < *at,
+            // A later garbage collection explains a missing shared record.
+            None => keys.parse(key).is_none() || collected < *at,
+        });
         let lacks = lacks && !pogo_core::mutant::is_mutated("raised revision hides a loss");
         let is_other = memory.life.is_some_and(|(_, id)| id != cluster);
         Ok(Self { current, cluster, is_older: is_other || revision < memory.revision || lacks })
@@ -113,6 +117,22 @@ pub(crate) async fn enter(
             return Ok(JoinedGeneration { life, cluster, epoch: life.epoch, rolled_back });
         }
     }
+}
+
+/// Starts a new generation if the session's epoch is below `at_least`. All sessions then end.
+pub(crate) async fn raise_epoch(shared: &Shared, at_least: u64) -> Result<(), MembershipError> {
+    let Shared { entered, keys, config, .. } = shared;
+    let Some(next) = entered.raised(at_least, random()?, shared.clock.now().wall) else {
+        return Ok(());
+    };
+    let (connection, _) = shared.link.connection()?;
+    let stored = shared.get(keys.epoch(), None).await?;
+    if let Some((life, at)) = stored.kvs().first().and_then(read)
+        && life == entered.life
+    {
+        begin(&connection, keys, config, Some(at), next, true).await?;
+    }
+    Ok(())
 }
 
 /// Writes a new generation record. Returns `false` if another client changed it first.

@@ -4,13 +4,14 @@
 //! |---|---|---|
 //! | `epoch` | no | The store generation and fencing token epoch (R18) |
 //! | `settling` | for one TTL | Blocks all claims while it exists |
-//! | `SCOPE_WATCH/m/NAME` | yes | The member's registration |
-//! | `SCOPE_WATCH/l/NAME` | yes | The member's connection id, used to reject late writes from older connections |
-//! | `SCOPE_WATCH/h/NAME` | yes | Marks that a new process is waiting to take over this name |
-//! | `SCOPE_WATCH/n/NAME` | no | The last incarnation under this name (R13) |
-//! | `SCOPE_WATCH/s/KEY` | no | A shared record |
-//! | `SCOPE_WATCH/o/NAME/INCARNATION/SEQ` | yes | A segment of the member's log of owned records |
-//! | `SCOPE_WATCH/c/KEY` | yes | A claim. Its create revision gives the fencing token |
+//! | `SCOPE/m/NAME` | yes | The member's registration |
+//! | `SCOPE/l/NAME` | yes | The member's connection id, used to reject late writes from older connections |
+//! | `SCOPE/h/NAME` | yes | Marks that a new process is waiting to take over this name |
+//! | `SCOPE/n/NAME` | no | The last incarnation under this name (R13) |
+//! | `SCOPE/s/KEY` | no | A shared record |
+//! | `SCOPE/g` | no | Empty. Its revision is that of the latest garbage collection (R19) |
+//! | `SCOPE/o/NAME/INCARNATION/SEQ` | yes | A segment of the member's log of owned records |
+//! | `SCOPE/c/KEY` | yes | A claim. Its create revision gives the fencing token |
 
 use pogo_core::{
     id::{ClusterName, Incarnation, MemberName, Scope},
@@ -77,6 +78,10 @@ impl Keys {
 
     pub(crate) fn shared(&self, key: &Key) -> String {
         format!("{}s/{key}", self.scope)
+    }
+
+    pub(crate) fn collected(&self) -> String {
+        format!("{}g", self.scope)
     }
 
     pub(crate) fn claim(&self, key: &Key) -> String {

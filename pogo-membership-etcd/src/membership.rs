@@ -70,6 +70,7 @@ impl Membership for EtcdMembership {
         it.compare_and_set = Guarantee::Linearizable;
         it.claims = Guarantee::Linearizable;
         it.max_value_bytes = MAX_VALUE_BYTES;
+        it.collects = true;
         it.lease_ttl = Some(ttl);
         it
     }

@@ -11,7 +11,7 @@ use pogo_core::{
         MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi, Put, PutOutcome,
         SharedRecords,
     },
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
     store::{AbortOnDrop, Log, Presence, Segment, decode, encode, lock, put},
     time::Timestamp,
 };
@@ -113,6 +113,13 @@ impl SharedRecords for EtcdRecords {
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
         records::get(&self.shared, keys).await
+    }
+
+    async fn collect(
+        &self,
+        batch: Vec<(Key, Stamp)>,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        records::collect(&self.shared, &batch).await
     }
 }
 

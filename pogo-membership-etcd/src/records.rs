@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnOpResponse};
 use pogo_core::{
     membership::MembershipError,
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
     store::{StoredRecord, Table, Write, decode},
 };
 
@@ -14,10 +14,13 @@ use crate::{
     session::{Changed, Shared},
 };
 
-/// Maximum number of nested transactions per request. etcd allows 128 operations.
+/// Maximum number of operations per transaction. etcd allows 128.
 pub(crate) const MAX_BATCH: usize = 100;
 /// Maximum request size in bytes. etcd allows 1.5 MiB.
 pub(crate) const MAX_REQUEST_BYTES: usize = 1_200 * 1024;
+
+/// An upper bound on the bytes that one operation needs besides its key prefix and value.
+const OPERATION_BYTES: usize = 550;
 
 /// Returns how many of these values fit in one request, and their total size. The first is always
 /// included.
@@ -63,40 +66,81 @@ impl Table for Shared {
     }
 
     fn fitting(&self, sizes: &mut dyn Iterator<Item = usize>) -> usize {
-        fitting(sizes).0
+        // Each write sends its key three times. At most eight groups fit, so the request also stays
+        // within etcd's limit of 128 operations along any path of nested transactions.
+        let overhead = 3 * (self.keys.scope().len() + OPERATION_BYTES);
+        let mut total = 0;
+        let fits = |size: &usize| {
+            total += size + overhead;
+            total <= MAX_REQUEST_BYTES
+        };
+        sizes.take_while(fits).count().max(1)
     }
 
     async fn write(
         &self,
         writes: &[&mut Write<'_>],
     ) -> Result<Vec<Option<StoredRecord>>, MembershipError> {
-        let operation = |write: &&mut Write<'_>| {
-            let key = self.keys.shared(write.key());
-            let is_unchanged =
-                Compare::mod_revision(key.clone(), CompareOp::Equal, write.revision());
-            let txn = Txn::new()
-                .when([is_unchanged])
-                .and_then([TxnOp::put(key.clone(), write.value.clone(), None)])
-                .or_else([TxnOp::get(key, None)]);
-            TxnOp::txn(txn)
-        };
-        let (_, size) = fitting(writes.iter().map(|write| write.value.len()));
-        let operations = writes.iter().map(operation).collect();
-        let unexpected = || unavailable("unexpected response from etcd");
-        let changed = self.change(Vec::new(), operations, size).await?;
-        let Changed::Done { responses, .. } = changed else { return Err(unexpected()) };
-        let refused = responses.into_iter().take(writes.len()).map(|response| match response {
-            TxnOpResponse::Txn(response) if response.succeeded() => Ok(None),
-            TxnOpResponse::Txn(response) => match response.op_responses().first() {
-                Some(TxnOpResponse::Get(stored)) => Ok(Some(stored_record(stored.kvs().first()))),
-                _ => Err(unexpected()),
-            },
-            TxnOpResponse::Put(_) | TxnOpResponse::Get(_) | TxnOpResponse::Delete(_) => {
-                Err(unexpected())
+        // One request needs one fsync, and a transaction per group costs the server less than one
+        // per record. A conflict fails its whole group, whose other writes are then retried.
+        let operation = |group: &[&mut Write<'_>]| {
+            let (mut unchanged, mut puts, mut gets) = (Vec::new(), Vec::new(), Vec::new());
+            for write in group {
+                let key = self.keys.shared(write.key());
+                unchanged.push(Compare::mod_revision(
+                    key.clone(),
+                    CompareOp::Equal,
+                    write.revision(),
+                ));
+                puts.push(TxnOp::put(key.clone(), write.value.clone(), None));
+                gets.push(TxnOp::get(key, None));
             }
-        });
-        refused.collect()
+            TxnOp::txn(Txn::new().when(unchanged).and_then(puts).or_else(gets))
+        };
+        let size = writes.iter().map(|write| write.value.len() + OPERATION_BYTES).sum();
+        let operations = writes.chunks(MAX_BATCH).map(operation).collect();
+        let changed = self.change(Vec::new(), operations, size).await?;
+        let Changed::Done { responses, .. } = changed else {
+            return Err(unavailable("unexpected response from etcd"));
+        };
+        let mut conflicts = Vec::with_capacity(writes.len());
+        for response in responses {
+            let TxnOpResponse::Txn(group) = response else { continue };
+            conflicts.extend(group.op_responses().iter().map(|response| {
+                let TxnOpResponse::Get(stored) = response else { return None };
+                Some(stored_record(stored.kvs().first()))
+            }));
+        }
+        Ok(conflicts)
     }
+}
+
+/// Deletes the records that still have the given stamps, and returns those that remain (R19).
+pub(crate) async fn collect(
+    shared: &Shared,
+    batch: &[(Key, Stamp)],
+) -> Result<Vec<Option<Record>>, MembershipError> {
+    let mut remaining = Vec::with_capacity(batch.len());
+    for batch in batch.chunks(MAX_BATCH) {
+        let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
+        let mut operations = Vec::new();
+        for ((key, stamp), stored) in batch.iter().zip(Table::read(shared, &keys).await?) {
+            if stored.has(*stamp) {
+                let key = shared.keys.shared(key);
+                let is_unchanged =
+                    Compare::mod_revision(key.clone(), CompareOp::Equal, stored.revision);
+                operations.push(TxnOp::txn(
+                    Txn::new().when([is_unchanged]).and_then([TxnOp::delete(key, None)]),
+                ));
+            }
+        }
+        if !operations.is_empty() {
+            operations.push(TxnOp::put(shared.keys.collected(), "", None));
+            shared.change(Vec::new(), operations, 0).await?;
+        }
+        remaining.extend(get(shared, &keys).await?);
+    }
+    Ok(remaining)
 }
 
 /// Reads records. Missing keys yield `None`.

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use pogo_core::{
-    membership::{ClaimOutcome, Claims, MembershipError},
+    membership::{ClaimOutcome, Claims, MembershipError, TokenEpoch},
     record::Key,
     store::{AbortOnDrop, decode, encode},
 };
 
 use crate::{
     error::{Intent, unavailable},
+    generation::raise_epoch,
     keys::{SESSION_BYTES, session},
     records::parts,
     scripts::{ACQUIRE, RELEASE},
@@ -49,6 +50,11 @@ impl Claims for RedisClaims {
             }
         }
         Ok(outcomes)
+    }
+
+    async fn epoch(&self, at_least: u64) -> Result<Option<TokenEpoch>, MembershipError> {
+        raise_epoch(&self.shared, at_least).await?;
+        Ok(self.shared.entered.token_epoch())
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {

@@ -51,6 +51,7 @@ pub(crate) enum Change {
     Shared(Key, i64, Record),
     Published { name: MemberName, session: String, segment: Segment },
     Free(Key),
+    Collected(Key),
 }
 
 /// Reads up to `limit` entries following entry `after`. Returns `None` if there is a gap.
@@ -125,6 +126,7 @@ fn change(what: &[u8], value: &[u8]) -> Option<Change> {
                 segment: decode(what, segment)?,
             })
         }
+        b'!' => Some(Change::Collected(Key::new(of))),
         b'=' => Some(Change::Free(Key::new(of))),
         _ => None,
     }
@@ -267,13 +269,14 @@ impl Feed {
     }
 
     fn apply(&mut self, shared: &Shared, entry: Entry) -> Result<(), Disconnect> {
-        let (mut records, mut free) = (Vec::new(), Vec::new());
+        let (mut records, mut free, mut collected) = (Vec::new(), Vec::new(), Vec::new());
         for change in entry.changes {
             match change {
                 Change::Shared(key, number, record) => {
                     shared.note_record(&key, number);
                     records.push((key, record));
                 }
+                Change::Collected(key) => collected.push(key),
                 Change::Free(key) => free.push(key),
                 Change::Up(info) => self.up(shared, info)?,
                 Change::Down { name, session, why } => self.down(shared, &name, &session, why)?,
@@ -291,6 +294,9 @@ impl Feed {
         }
         if !records.is_empty() {
             self.emit(Event::Shared(records));
+        }
+        if !collected.is_empty() {
+            self.emit(Event::SharedGone(collected));
         }
         if !free.is_empty() {
             self.emit(Event::ClaimFree(free));

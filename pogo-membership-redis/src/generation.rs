@@ -19,6 +19,7 @@ use crate::{
     error::{Failure, Intent, unavailable},
     keys::Keys,
     scripts::{READ_GENERATION, SET_GENERATION},
+    session::Shared,
 };
 
 /// A placeholder for the server cluster id. Redis has no persistent one.
@@ -128,6 +129,16 @@ pub(crate) async fn enter(
             });
         }
     }
+}
+
+/// Starts a new generation if the session's epoch is below `at_least`. All sessions then end.
+pub(crate) async fn raise_epoch(shared: &Shared, at_least: u64) -> Result<(), MembershipError> {
+    let Shared { entered, keys, config, .. } = shared;
+    let Some(next) = entered.raised(at_least, random()?, shared.clock.now().wall) else {
+        return Ok(());
+    };
+    let (connection, _) = shared.link.connection()?;
+    begin(&connection, keys, config, entered.life.value(), next, true).await.map(drop)
 }
 
 /// Writes a new generation record. Returns `false` if another client changed it first.

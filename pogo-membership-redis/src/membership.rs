@@ -81,6 +81,7 @@ impl Membership for RedisMembership {
         it.compare_and_set = Guarantee::BestEffort;
         it.claims = Guarantee::BestEffort;
         it.max_value_bytes = MAX_VALUE_BYTES;
+        it.collects = true;
         it.lease_ttl = Some(ttl);
         it
     }

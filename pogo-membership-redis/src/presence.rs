@@ -10,7 +10,7 @@ use pogo_core::{
         MemberStatus, MembershipError, OwnedUpdate, Presence as PresenceApi, Put, PutOutcome,
         SharedRecords,
     },
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
     store::{AbortOnDrop, Log, Presence, Segment, Table, decode, encode, lock, put},
     time::Timestamp,
 };
@@ -21,7 +21,7 @@ use crate::{
     error::Intent,
     joining::free_claims,
     membership::MAX_VALUE_BYTES,
-    records::is_removal,
+    records::{self, is_removal},
     reply::{Pair, pairs},
     scripts::{PUBLISH, SET_STATUS},
     session::Shared,
@@ -170,6 +170,13 @@ impl SharedRecords for RedisRecords {
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
         let records = Table::read(&*self.shared, keys).await?;
         Ok(records.into_iter().map(|stored_record| stored_record.record).collect())
+    }
+
+    async fn collect(
+        &self,
+        batch: Vec<(Key, Stamp)>,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        records::collect(&self.shared, &batch).await
     }
 }
 

@@ -4,7 +4,7 @@
 use async_trait::async_trait;
 use pogo_core::{
     membership::MembershipError,
-    record::{Key, Record, Stage},
+    record::{Key, Record, Stage, Stamp},
     store::{StoredRecord, Table, Write, decode},
 };
 use redis::cmd;
@@ -13,7 +13,7 @@ use crate::{
     NAME,
     error::Intent,
     reply::{Reply, bytes},
-    scripts::PUT,
+    scripts::{COLLECT, PUT},
     session::Shared,
 };
 
@@ -107,6 +107,28 @@ impl Table for Shared {
         }
         Ok(refused)
     }
+}
+
+/// Deletes the records that still have the given stamps, and returns those that remain (R19).
+pub(crate) async fn collect(
+    shared: &Shared,
+    batch: &[(Key, Stamp)],
+) -> Result<Vec<Option<Record>>, MembershipError> {
+    let mut remaining = Vec::with_capacity(batch.len());
+    for batch in batch.chunks(MAX_BATCH) {
+        let keys: Vec<_> = batch.iter().map(|(key, _)| key.clone()).collect();
+        let mut arguments = Vec::new();
+        for ((key, stamp), stored) in batch.iter().zip(shared.read(&keys).await?) {
+            if stored.has(*stamp) {
+                arguments.extend(
+                    [key.to_string(), format!("{:016x}", stored.revision)].map(String::into_bytes),
+                );
+            }
+        }
+        shared.change_and_track(&COLLECT, arguments).await?;
+        remaining.extend(shared.read(&keys).await?.into_iter().map(|it| it.record));
+    }
+    Ok(remaining)
 }
 
 #[cfg(test)]

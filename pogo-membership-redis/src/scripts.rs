@@ -32,6 +32,8 @@ scripts! {
     PUT: "scripts/put.lua",
     /// Acquires claims.
     ACQUIRE: "scripts/acquire.lua",
+    /// Garbage-collects shared records.
+    COLLECT: "scripts/collect.lua",
     /// Releases claims.
     RELEASE: "scripts/release.lua",
     /// Reads the state needed to detect data loss.

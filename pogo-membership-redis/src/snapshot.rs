@@ -157,6 +157,9 @@ impl Snapshot {
                         self.report(&name, segment);
                     }
                 }
+                Change::Collected(key) => {
+                    self.shared.remove(&key);
+                }
                 Change::Free(_) => {}
             }
         }

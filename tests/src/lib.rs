@@ -14,3 +14,8 @@ pub struct Library;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/moves.md")]
 pub struct Moves;
+
+/// Compiles the example in `docs/snapshots.md` as a doctest.
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/snapshots.md")]
+pub struct Snapshots;

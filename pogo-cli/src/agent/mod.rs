@@ -367,6 +367,9 @@ fn builder(
     if let Some(delay) = settings.placement.rebalance_delay {
         builder = builder.rebalance_delay(delay);
     }
+    if let Some(retention) = settings.retention {
+        builder = builder.retention(retention);
+    }
     settings.restarts(builder)
 }
 

@@ -51,6 +51,7 @@ impl Reload {
             restarts,
             placement,
             children: _,
+            retention,
         } = settings;
         let known = &self.settings;
         let waiting: Vec<_> = [
@@ -61,6 +62,7 @@ impl Reload {
             ("http", http != known.http),
             ("labels", labels != known.labels),
             ("weight", weight != known.weight),
+            ("retention", retention != known.retention),
             ("restart", restarts != known.restarts),
             ("placement", placement != known.placement),
             // Peers place children using the allow-list that this member advertised at startup.

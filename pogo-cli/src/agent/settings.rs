@@ -35,6 +35,7 @@ pub(super) struct Settings {
     pub(super) placement: Placement,
     /// The initial children from the `[children]` table.
     pub(super) children: Vec<ChildSpec>,
+    pub(super) retention: Option<Duration>,
 }
 
 /// The `[placement]` table.
@@ -70,6 +71,8 @@ struct File {
 #[serde(deny_unknown_fields, default)]
 struct ChildrenTable {
     path: Option<PathBuf>,
+    #[serde(deserialize_with = "period")]
+    retention: Option<Duration>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -223,6 +226,7 @@ impl Settings {
                 max_load: args.max_load.or(file.placement.max_load),
                 ..file.placement
             },
+            retention: file.children.retention,
             children: file.children.path.as_deref().map_or_else(|| Ok(Vec::new()), children)?,
         })
     }

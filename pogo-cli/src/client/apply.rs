@@ -142,15 +142,24 @@ async fn send(
     wanted: &BTreeMap<ChildId, ChildSpec>,
     query: &str,
 ) -> Result<Vec<Failure>, ClientError> {
+    let specs = ids.iter().filter_map(|id| wanted.get(id)).map(ChildSpec::without_defaults);
+    let specs: Vec<_> = specs.collect();
+    post(client, &format!("/v1/children?{query}"), ids, &specs).await
+}
+
+/// Posts one item per id in batches, and returns the failures.
+async fn post(
+    client: &Client,
+    path: &str,
+    ids: &[ChildId],
+    items: &[impl Serialize],
+) -> Result<Vec<Failure>, ClientError> {
     if ids.is_empty() {
         return Ok(Vec::new());
     }
-    let specs = ids.iter().filter_map(|id| wanted.get(id)).map(ChildSpec::without_defaults);
-    let specs: Vec<_> = specs.collect();
     let mut outcomes = Vec::new();
-    for body in text::in_bodies(&specs, false).map_err(std::io::Error::other)? {
-        let path = format!("/v1/children?{query}");
-        outcomes.extend(client.agent.request_batch::<Outcome>(&path, body).await?);
+    for body in text::in_bodies(items, false).map_err(std::io::Error::other)? {
+        outcomes.extend(client.agent.request_batch::<Outcome>(path, body).await?);
     }
     let failure = |(id, it): (&ChildId, Outcome)| {
         Some(Failure { id: id.clone(), error: it.error?, code: it.code })
@@ -165,7 +174,23 @@ async fn execute(
     wanted: &BTreeMap<ChildId, ChildSpec>,
 ) -> Result<Vec<Failure>, ClientError> {
     let mut failures = send(client, &plan.created, wanted, "all_or_nothing=false").await?;
-    for id in &plan.changed {
+    failures.extend(replace(client, &plan.changed, wanted).await?);
+    failures.extend(stop(client, &plan.stopped).await?);
+    Ok(failures)
+}
+
+/// Replaces children in batches, or one by one through a 0.1.0 agent.
+async fn replace(
+    client: &Client,
+    ids: &[ChildId],
+    wanted: &BTreeMap<ChildId, ChildSpec>,
+) -> Result<Vec<Failure>, ClientError> {
+    match send(client, ids, wanted, "replace=true").await {
+        Err(ClientError::Refused { code, .. }) if code == "bad_query" => {}
+        result => return result,
+    }
+    let mut failures = Vec::new();
+    for id in ids {
         let Some(spec) = wanted.get(id) else { continue };
         let path = format!("{}?replace=true", path_of(id.as_str())?);
         let body = serde_json::to_vec(spec).map_err(std::io::Error::from)?;
@@ -173,7 +198,17 @@ async fn execute(
             client.agent.request::<serde_json::Value>(Method::PUT, &path, Some(Bytes::from(body)));
         failures.extend(failure(id, pending.await)?);
     }
-    for id in &plan.stopped {
+    Ok(failures)
+}
+
+/// Stops children in batches, or one by one through a 0.1.0 agent.
+async fn stop(client: &Client, ids: &[ChildId]) -> Result<Vec<Failure>, ClientError> {
+    match post(client, "/v1/stop", ids, ids).await {
+        Err(ClientError::Refused { code, .. }) if code == "not_found" => {}
+        result => return result,
+    }
+    let mut failures = Vec::new();
+    for id in ids {
         let path = path_of(id.as_str())?;
         let pending = client.agent.request::<serde_json::Value>(Method::DELETE, &path, None);
         failures.extend(failure(id, pending.await)?);

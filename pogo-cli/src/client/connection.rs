@@ -40,6 +40,8 @@ pub(crate) struct Connection {
     #[cfg(feature = "tls")]
     trust: Option<std::sync::Arc<rustls::ClientConfig>>,
     token: Option<Token>,
+    /// The media type of request bodies.
+    content_type: &'static str,
     /// How long to retry if the connection is refused.
     startup_timeout: Duration,
 }
@@ -67,6 +69,7 @@ impl Connection {
             #[cfg(feature = "tls")]
             trust: None,
             token,
+            content_type: "application/json",
             startup_timeout: Duration::ZERO,
         }
     }
@@ -136,8 +139,20 @@ impl Connection {
 
     /// Sends a GET request and returns the streaming body.
     pub(crate) async fn open(&self, path: &str) -> Result<Incoming, ClientError> {
-        let response = timeout(RESPONSE_TIMEOUT, self.send(Method::GET, path, None)).await;
-        let response = response.map_err(|_elapsed| self.timeout_error(RESPONSE_TIMEOUT))??;
+        self.open_within(RESPONSE_TIMEOUT, path, None).await
+    }
+
+    /// Returns the streaming body of a GET request, or of a POST request if there is a binary `upload`.
+    pub(crate) async fn open_within(
+        &self,
+        within: Duration,
+        path: &str,
+        upload: Option<Bytes>,
+    ) -> Result<Incoming, ClientError> {
+        let method = if upload.is_some() { Method::POST } else { Method::GET };
+        let binary = Self { content_type: "application/octet-stream", ..self.clone() };
+        let response = timeout(within, binary.send(method, path, upload)).await;
+        let response = response.map_err(|_elapsed| self.timeout_error(within))??;
         let status = response.status();
         if status.is_success() {
             return Ok(response.into_body());
@@ -190,7 +205,7 @@ impl Connection {
             .header(USER_AGENT, concat!("pogo/", env!("CARGO_PKG_VERSION")))
             .header(ACCEPT, "*/*");
         if body.is_some() {
-            request = request.header(CONTENT_TYPE, "application/json");
+            request = request.header(CONTENT_TYPE, self.content_type);
         }
         if let Some(token) = self.token.as_ref().and_then(Token::to_header) {
             request = request.header(AUTHORIZATION, token);
@@ -257,7 +272,7 @@ impl Connection {
         Ok(stream)
     }
 
-    fn read<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ClientError> {
+    pub(super) fn read<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, ClientError> {
         serde_json::from_slice(body)
             .map_err(|error| ClientError::Strange { address: self.address.clone(), source: error })
     }
@@ -275,12 +290,12 @@ impl Connection {
         }
     }
 
-    fn timeout_error(&self, within: Duration) -> ClientError {
+    pub(super) fn timeout_error(&self, within: Duration) -> ClientError {
         let source = io::Error::new(io::ErrorKind::TimedOut, format!("timed out after {within:?}"));
         ClientError::Broken { address: self.address.clone(), source }
     }
 
-    fn broken(&self, error: &hyper::Error) -> ClientError {
+    pub(super) fn broken(&self, error: &hyper::Error) -> ClientError {
         let source = io::Error::other(error.to_string());
         ClientError::Broken { address: self.address.clone(), source }
     }

@@ -13,6 +13,7 @@ mod events;
 mod logs;
 mod members;
 mod options;
+pub(crate) mod snapshot;
 mod specs;
 mod table;
 mod top;

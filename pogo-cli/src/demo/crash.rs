@@ -16,9 +16,9 @@ use pogo::{
     BootId, MemberId,
     membership::{
         Capabilities, ClaimOutcome, Claims, Event, Join, MemberStatus, Membership, MembershipError,
-        OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords,
+        OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords, TokenEpoch,
     },
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
     time::Timestamp,
 };
 use tokio::sync::watch;
@@ -218,12 +218,23 @@ impl SharedRecords for SessionProxy {
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
         self.forward(|handles| async move { handles.records.get(keys).await }).await
     }
+
+    async fn collect(
+        &self,
+        batch: Vec<(Key, Stamp)>,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        self.forward(|handles| async move { handles.records.collect(batch).await }).await
+    }
 }
 
 #[async_trait]
 impl Claims for SessionProxy {
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
         self.forward(|handles| async move { claims(handles)?.acquire(keys).await }).await
+    }
+
+    async fn epoch(&self, at_least: u64) -> Result<Option<TokenEpoch>, MembershipError> {
+        self.forward(|handles| async move { claims(handles)?.epoch(at_least).await }).await
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {

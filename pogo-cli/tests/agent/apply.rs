@@ -147,3 +147,19 @@ fn lists_are_filtered_and_several_children_named_in_one_call() {
     assert_eq!(listed(&[]), 1);
     assert!(agent.done(&["completions", "bash"]).contains("complete"));
 }
+
+#[test]
+fn batches_replace_and_stop_with_one_outcome_per_child() {
+    let agent = Agent::alone();
+    let post = |path: &str, body: Value| agent.ask("POST", path, Some(&body));
+    let specs = |n: u32| json!(["a", "b"].map(|id| json!({"id": id, "kind": "idle", "args": n})));
+    for n in [1, 2] {
+        assert_eq!(post("/v1/children?replace=true", specs(n)).status, 200);
+    }
+    assert_eq!(post("/v1/children?replace=true&all_or_nothing=true", specs(3)).status, 400);
+    assert_eq!(post("/v1/stop", json!(["b", ""])).refusal(), (400, "bad_id".to_owned()));
+    let stopped = post("/v1/stop", json!(["a", "missing"]));
+    assert_eq!((stopped.status, &stopped.json()[1]["code"]), (207, &json!("not_found")));
+    assert_eq!(agent.get("/v1/children/a/spec").status, 404);
+    assert_eq!(agent.get("/v1/children/b/spec").json()["args"], 2);
+}

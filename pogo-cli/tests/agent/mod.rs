@@ -28,6 +28,7 @@ mod schedules;
 mod settings;
 #[cfg(unix)]
 mod signals;
+mod snapshots;
 mod status;
 #[cfg(all(feature = "tls", target_os = "linux"))]
 mod tls;

@@ -13,7 +13,7 @@ use pogo_core::{
         Capabilities, ClaimOutcome, Claims, Join, MemberStatus, Membership, MembershipError,
         NameChoice, OwnedUpdate, Presence, Put, PutOutcome, Session, SharedRecords,
     },
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
     time::{Clock, Timestamp},
 };
 
@@ -199,6 +199,17 @@ impl SharedRecords for Part {
             }
         }
         Ok(got)
+    }
+
+    async fn collect(
+        &self,
+        mut batch: Vec<(Key, Stamp)>,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        for (key, stamp) in batch.iter_mut().filter(|_| self.has(Flaw::CollectsNewerRecords)) {
+            let stored = self.records.get(std::slice::from_ref(key)).await?.pop().flatten();
+            *stamp = stored.map_or(*stamp, |it| it.stamp);
+        }
+        self.records.collect(batch).await
     }
 }
 

@@ -61,6 +61,8 @@ pub struct Capabilities {
     pub request_timeout: Duration,
     /// The default time that a drain allows for moving children.
     pub drain_timeout: Duration,
+    /// Whether the backend implements [`SharedRecords::collect`](super::SharedRecords::collect).
+    pub collects: bool,
 }
 
 impl Capabilities {
@@ -77,6 +79,7 @@ impl Capabilities {
             contacts: false,
             request_timeout: Duration::from_secs(5),
             drain_timeout: Duration::from_secs(10),
+            collects: false,
         }
     }
 }

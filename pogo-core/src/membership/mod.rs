@@ -264,6 +264,23 @@ pub trait SharedRecords: Debug + Send + Sync + 'static {
     /// # Errors
     /// Returns [`MembershipError`] if the read fails.
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError>;
+
+    /// Garbage-collects each record that still has the given stamp. Returns the record that
+    /// remains at each key, in order. All members receive [`Event::SharedGone`] for removed keys.
+    ///
+    /// A backend may keep a record that has not reached every replica; the supervisor tries again
+    /// later. Set [`Capabilities::collects`] if this method is implemented.
+    ///
+    /// # Errors
+    /// Returns [`MembershipError`] on failure. Some records may have been removed, and the request
+    /// is idempotent.
+    async fn collect(
+        &self,
+        batch: Vec<(Key, Stamp)>,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        drop(batch);
+        Err(MembershipError::Unsupported { backend: "this backend", what: "garbage collection" })
+    }
 }
 
 /// Exclusive locks with fencing tokens. A lock is held until it is released or the session ends.
@@ -282,6 +299,33 @@ pub trait Claims: Debug + Send + Sync + 'static {
     /// # Errors
     /// Returns [`MembershipError`] on failure. The request is idempotent.
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError>;
+
+    /// Raises the epoch of fencing tokens if it is below `at_least`, so 0 only reads it. Returns
+    /// this session's epoch, or `None` if it is unknown.
+    ///
+    /// Raising the epoch may end all sessions. The new epoch then applies from the next join.
+    ///
+    /// # Errors
+    /// Returns [`MembershipError`] on failure. The request is idempotent.
+    async fn epoch(&self, at_least: u64) -> Result<Option<TokenEpoch>, MembershipError> {
+        if at_least == 0 {
+            return Ok(None);
+        }
+        Err(MembershipError::Unsupported {
+            backend: "this backend",
+            what: "raising the fencing epoch",
+        })
+    }
+}
+
+/// The epoch in which a store issues fencing tokens.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct TokenEpoch {
+    /// The upper 16 bits of each token.
+    pub number: u64,
+    /// A random id of the counter that provides the remaining bits, if the backend has one. Tokens
+    /// of one epoch are comparable only if they come from the same counter.
+    pub counter: Option<u64>,
 }
 
 /// One record to write.

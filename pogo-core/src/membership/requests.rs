@@ -7,9 +7,9 @@ use async_trait::async_trait;
 
 use super::{
     ClaimOutcome, Claims, MemberStatus, MembershipError, OwnedUpdate, Put, PutOutcome,
-    SharedRecords,
+    SharedRecords, TokenEpoch,
 };
-use crate::record::{Key, Record};
+use crate::record::{Key, Record, Stamp};
 
 /// A request from a member to its backend session.
 #[derive(Debug, Clone)]
@@ -29,6 +29,10 @@ pub enum MembershipRequest {
     Release(Vec<Key>),
     /// [`Presence::leave`](super::Presence::leave).
     Leave,
+    /// [`SharedRecords::collect`].
+    Collect(Vec<(Key, Stamp)>),
+    /// [`Claims::epoch`].
+    Epoch(u64),
 }
 
 /// The response to a [`MembershipRequest`].
@@ -40,12 +44,21 @@ pub enum Answer {
     Done,
     /// The response to `Put`: one outcome per record, in order.
     Put(Vec<PutOutcome>),
-    /// The response to `Get`: one record per key, in order.
+    /// The response to `Get` or `Collect`: one record per key, in order.
     Got(Vec<Option<Record>>),
     /// The response to `Acquire`: one outcome per key, in order.
     Acquired(Vec<ClaimOutcome>),
     /// The request failed.
     Failed(MembershipError),
+    /// The response to `Epoch`.
+    Epoch(Option<TokenEpoch>),
+}
+
+impl Answer {
+    /// Returns the error for a response that is not the expected variant.
+    pub(crate) fn into_error(self) -> MembershipError {
+        if let Self::Failed(error) = self { error } else { UNEXPECTED_RESPONSE }
+    }
 }
 
 /// A handler for all session requests. Implementing it also implements [`SharedRecords`] and
@@ -60,11 +73,8 @@ pub trait Answers: Debug + Send + Sync + 'static {
     /// # Errors
     /// Returns the request's [`MembershipError`].
     async fn done(&self, request: MembershipRequest) -> Result<(), MembershipError> {
-        match self.answer(request).await {
-            Answer::Done => Ok(()),
-            Answer::Failed(error) => Err(error),
-            Answer::Put(_) | Answer::Got(_) | Answer::Acquired(_) => Err(UNEXPECTED_RESPONSE),
-        }
+        let answer = self.answer(request).await;
+        if let Answer::Done = answer { Ok(()) } else { Err(answer.into_error()) }
     }
 }
 
@@ -75,33 +85,41 @@ const UNEXPECTED_RESPONSE: MembershipError =
 #[async_trait]
 impl<T: Answers> SharedRecords for T {
     async fn put(&self, batch: Vec<Put>) -> Result<Vec<PutOutcome>, MembershipError> {
-        match self.answer(MembershipRequest::Put(batch)).await {
-            Answer::Put(outcomes) => Ok(outcomes),
-            Answer::Failed(error) => Err(error),
-            Answer::Done | Answer::Got(_) | Answer::Acquired(_) => Err(UNEXPECTED_RESPONSE),
-        }
+        let answer = self.answer(MembershipRequest::Put(batch)).await;
+        if let Answer::Put(outcomes) = answer { Ok(outcomes) } else { Err(answer.into_error()) }
     }
 
     async fn get(&self, keys: &[Key]) -> Result<Vec<Option<Record>>, MembershipError> {
-        match self.answer(MembershipRequest::Get(keys.to_vec())).await {
-            Answer::Got(records) => Ok(records),
-            Answer::Failed(error) => Err(error),
-            Answer::Done | Answer::Put(_) | Answer::Acquired(_) => Err(UNEXPECTED_RESPONSE),
-        }
+        let answer = self.answer(MembershipRequest::Get(keys.to_vec())).await;
+        if let Answer::Got(records) = answer { Ok(records) } else { Err(answer.into_error()) }
+    }
+
+    async fn collect(
+        &self,
+        batch: Vec<(Key, Stamp)>,
+    ) -> Result<Vec<Option<Record>>, MembershipError> {
+        let answer = self.answer(MembershipRequest::Collect(batch)).await;
+        if let Answer::Got(records) = answer { Ok(records) } else { Err(answer.into_error()) }
     }
 }
 
 #[async_trait]
 impl<T: Answers> Claims for T {
     async fn acquire(&self, keys: &[Key]) -> Result<Vec<ClaimOutcome>, MembershipError> {
-        match self.answer(MembershipRequest::Acquire(keys.to_vec())).await {
-            Answer::Acquired(outcomes) => Ok(outcomes),
-            Answer::Failed(error) => Err(error),
-            Answer::Done | Answer::Put(_) | Answer::Got(_) => Err(UNEXPECTED_RESPONSE),
+        let answer = self.answer(MembershipRequest::Acquire(keys.to_vec())).await;
+        if let Answer::Acquired(outcomes) = answer {
+            Ok(outcomes)
+        } else {
+            Err(answer.into_error())
         }
     }
 
     async fn release(&self, keys: &[Key]) -> Result<(), MembershipError> {
         self.done(MembershipRequest::Release(keys.to_vec())).await
+    }
+
+    async fn epoch(&self, at_least: u64) -> Result<Option<TokenEpoch>, MembershipError> {
+        let answer = self.answer(MembershipRequest::Epoch(at_least)).await;
+        if let Answer::Epoch(epoch) = answer { Ok(epoch) } else { Err(answer.into_error()) }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::session::SessionId;
 use crate::{
     id::{FencingToken, MemberId},
-    membership::ClaimOutcome,
+    membership::{ClaimOutcome, TokenEpoch},
     record::Key,
 };
 
@@ -77,6 +77,12 @@ impl Claims {
 
     pub(super) fn is_free(&self, key: &Key) -> bool {
         !self.held.contains_key(key)
+    }
+
+    /// Raises the epoch if it is below `at_least`, and returns it.
+    pub(super) fn raise_epoch(&mut self, at_least: u64) -> TokenEpoch {
+        self.epoch = self.epoch.max(at_least);
+        TokenEpoch { number: self.epoch, counter: None }
     }
 
     /// Starts a new epoch after a data loss has reset the revision.

@@ -53,6 +53,7 @@ impl HubConfig {
             max_value_bytes: self.max_value_bytes,
             // This backend uses leases only for claims.
             lease_ttl: if self.claims { Some(self.lease_ttl) } else { None },
+            collects: true,
             ..Capabilities::least(self.detection, self.view_settle)
         }
     }

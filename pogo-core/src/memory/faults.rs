@@ -75,7 +75,6 @@ impl Hub {
         for session in self.sessions.keys().copied().collect::<Vec<_>>() {
             self.resync(now.mono, session, true);
         }
-        self.alarms.extend(self.sides.next_collection());
     }
 
     /// Drops a member's undelivered events and sends it a snapshot instead.
@@ -168,7 +167,7 @@ impl Hub {
     fn regroup(&mut self, at: Timestamp, groups: Vec<BTreeSet<MemberName>>) {
         let live = self.sessions.values().filter(|state| !state.dead);
         let live: Vec<MemberName> = live.map(|state| state.id.name.clone()).collect();
-        let news = self.sides.regroup(at, groups, &live);
+        let news = self.sides.regroup(groups, &live);
         let network = self.network;
         for state in self.sessions.values_mut() {
             let old = state.side;

@@ -1,4 +1,4 @@
-//! Failure detection, lease expiry and garbage collection.
+//! Failure detection and lease expiry.
 
 use std::collections::BTreeSet;
 
@@ -69,7 +69,6 @@ impl Hub {
         self.leases.retain(|session, until| {
             *until > at || sessions.contains_key(session) || ended.contains_key(session)
         });
-        self.collect(at);
     }
 
     /// Ends a session. If its process is still running, it receives `Evicted`. Its claims remain
@@ -130,24 +129,5 @@ impl Hub {
             }
             state.feed.push(at, &self.network, Channel::Store, Event::ClaimFree(keys));
         }
-    }
-
-    /// Removes expired tombstones and completions, but only while all members are connected. A
-    /// disconnected member could otherwise resurrect the old record (R19).
-    fn collect(&mut self, at: Timestamp) {
-        let anyone_away = self.sides.is_divided()
-            || !self.cut_off.is_empty()
-            || self.sessions.values().any(|state| state.fails_at.is_some());
-        if anyone_away {
-            return;
-        }
-        let gone = self.sides.table(self.sides.authority).collect(at);
-        if !gone.is_empty() {
-            let network = self.network;
-            for reader in self.sessions.values_mut() {
-                reader.feed.push_barrier(at, &network, [Event::SharedGone(gone.clone())]);
-            }
-        }
-        self.alarms.extend(self.sides.next_collection());
     }
 }

@@ -1,19 +1,12 @@
 //! Shared records, with one replica for each side of a network partition.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     id::MemberName,
     membership::{Event, Expect, Put, PutOutcome},
-    record::{Key, Record, Stage},
-    time::Timestamp,
+    record::{Key, Record, Stamp},
 };
-
-/// How long tombstones and completions are kept (R19).
-pub(super) const TOMBSTONE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Maximum number of records in one snapshot event.
 pub(super) const CHUNK: usize = 1_000;
@@ -21,76 +14,41 @@ pub(super) const CHUNK: usize = 1_000;
 /// The shared records on one side of a partition.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Table {
-    records: BTreeMap<Key, Entry>,
-    /// Tombstones and completions, ordered by garbage collection time.
-    ended: BTreeSet<(Timestamp, Key)>,
-}
-
-#[derive(Debug, Clone)]
-struct Entry {
-    record: Record,
-    collect_at: Option<Timestamp>,
+    records: BTreeMap<Key, Record>,
 }
 
 impl Table {
     pub(super) fn get(&self, key: &Key) -> Option<&Record> {
-        self.records.get(key).map(|entry| &entry.record)
+        self.records.get(key)
     }
 
     /// Writes the record if its precondition holds. Also returns whether the table changed.
-    pub(super) fn put(&mut self, at: Timestamp, put: &Put, cas: bool) -> (PutOutcome, bool) {
+    pub(super) fn put(&mut self, put: &Put, cas: bool) -> (PutOutcome, bool) {
         let expect = if cas { put.expect } else { Expect::Newer };
         if let Some(outcome) = expect.judge(&put.record, self.get(&put.key)) {
             return (outcome, false);
         }
-        self.insert(at, put.key.clone(), put.record.clone());
+        self.records.insert(put.key.clone(), put.record.clone());
         (PutOutcome::Applied, true)
     }
 
     /// Merges `other` into this table, keeping the newer version of each record (R2).
-    pub(super) fn merge(&mut self, at: Timestamp, other: &Self) {
-        for (key, entry) in &other.records {
-            if self.get(key).is_none_or(|mine| entry.record.supersedes(mine)) {
-                self.insert(at, key.clone(), entry.record.clone());
-            }
-        }
+    pub(super) fn merge(&mut self, other: &Self) {
+        let newer = other.since(self);
+        self.records.extend(newer);
     }
 
     /// Returns the records that are missing or outdated in `older`.
     pub(super) fn since(&self, older: &Self) -> Vec<(Key, Record)> {
-        let newer = |(key, entry): &(&Key, &Entry)| {
-            older.get(key).is_none_or(|record| entry.record.supersedes(record))
+        let newer = |(key, record): &(&Key, &Record)| {
+            older.get(key).is_none_or(|old| record.supersedes(old))
         };
-        self.records.iter().filter(newer).map(|(k, e)| (k.clone(), e.record.clone())).collect()
+        self.records.iter().filter(newer).map(|(key, it)| (key.clone(), it.clone())).collect()
     }
 
-    /// Removes expired tombstones and completions, and returns their keys (R19).
-    pub(super) fn collect(&mut self, at: Timestamp) -> Vec<Key> {
-        let mut gone = Vec::new();
-        while self.next_collection().is_some_and(|due| due <= at) {
-            if let Some((_, key)) = self.ended.pop_first() {
-                self.records.remove(&key);
-                gone.push(key);
-            }
-        }
-        gone
-    }
-
-    /// Returns when the next tombstone or completion expires.
-    pub(super) fn next_collection(&self) -> Option<Timestamp> {
-        self.ended.first().map(|(due, _)| *due)
-    }
-
-    fn insert(&mut self, at: Timestamp, key: Key, record: Record) {
-        let ended = record.value.is_none() || record.stamp.stage == Stage::Done;
-        let collect_at = (ended && !record.is_permanent()).then(|| at + TOMBSTONE_RETENTION);
-        if let Some(due) = collect_at {
-            self.ended.insert((due, key.clone()));
-        }
-        let old = self.records.insert(key.clone(), Entry { record, collect_at });
-        if let Some(due) = old.and_then(|old| old.collect_at).filter(|d| Some(*d) != collect_at) {
-            self.ended.remove(&(due, key));
-        }
+    /// Removes the record if it has this stamp, and returns whether it did (R19).
+    pub(super) fn collect(&mut self, key: &Key, stamp: Stamp) -> bool {
+        self.get(key).is_some_and(|it| it.stamp == stamp) && self.records.remove(key).is_some()
     }
 }
 
@@ -123,11 +81,6 @@ impl Sides {
         self.tables.get(&side).map_or_else(Vec::new, |table| table.since(&Table::default()))
     }
 
-    /// Returns the earliest garbage collection time on any side.
-    pub(super) fn next_collection(&self) -> Option<Timestamp> {
-        self.tables.values().filter_map(Table::next_collection).min()
-    }
-
     /// Replaces the records on every side with `table`.
     pub(super) fn replace_all(&mut self, table: &Table) {
         self.tables.values_mut().for_each(|t| t.clone_from(table));
@@ -137,7 +90,6 @@ impl Sides {
     /// members making that move have not seen.
     pub(super) fn regroup(
         &mut self,
-        at: Timestamp,
         groups: Vec<BTreeSet<MemberName>>,
         live: &[MemberName],
     ) -> BTreeMap<(usize, usize), Vec<(Key, Record)>> {
@@ -150,7 +102,7 @@ impl Sides {
         for (old, new) in &sources {
             let table = self.tables.get(old).cloned().unwrap_or_default();
             match tables.get_mut(new) {
-                Some(merged) => merged.merge(at, &table),
+                Some(merged) => merged.merge(&table),
                 None => drop(tables.insert(*new, table)),
             }
         }

@@ -15,7 +15,7 @@ use crate::{
         Answer, ClaimOutcome, DownReason, Event, MemberStatus, MembershipError, MembershipRequest,
         OwnedUpdate, Put,
     },
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
     time::{Now, Timestamp},
 };
 
@@ -31,6 +31,11 @@ impl Hub {
             MembershipRequest::Get(keys) => self.read(session, keys),
             MembershipRequest::Acquire(keys) => self.acquire(session, keys),
             MembershipRequest::Release(keys) => self.release(at, session, keys),
+            MembershipRequest::Collect(batch) => self.collect(at, session, batch),
+            MembershipRequest::Epoch(at_least) => {
+                self.check_claims(session)?;
+                Ok(Answer::Epoch(Some(self.claims.raise_epoch(*at_least))))
+            }
             MembershipRequest::Leave => self.leave(at, session),
         });
         answer.unwrap_or_else(Answer::Failed)
@@ -134,14 +139,13 @@ impl Hub {
         let mut outcomes = Vec::with_capacity(puts.len());
         let mut written: Vec<(Key, Record)> = Vec::new();
         for put in puts {
-            let (outcome, changed) = table.put(at, put, cas);
+            let (outcome, changed) = table.put(put, cas);
             outcomes.push(outcome);
             if changed {
                 written.push((put.key.clone(), put.record.clone()));
             }
         }
         if !written.is_empty() {
-            self.alarms.extend(self.sides.next_collection());
             let network = self.network;
             for (id, reader) in &mut self.sessions {
                 // Echo the write if a snapshot is in flight. That snapshot lacks it and would make
@@ -160,6 +164,29 @@ impl Hub {
         let side = self.open_session(session)?.side;
         let table = self.sides.table(side);
         Ok(Answer::Got(keys.iter().map(|key| table.get(key).cloned()).collect()))
+    }
+
+    /// Removes records, but only while all members are connected. A disconnected member could
+    /// otherwise resurrect an older record (R19).
+    fn collect(
+        &mut self,
+        at: Timestamp,
+        session: SessionId,
+        batch: &[(Key, Stamp)],
+    ) -> Result<Answer, MembershipError> {
+        let anyone_away = self.sides.is_divided()
+            || !self.cut_off.is_empty()
+            || self.sessions.values().any(|state| state.fails_at.is_some());
+        let side = self.open_session(session)?.side;
+        let table = self.sides.table(side);
+        let gone = batch.iter().filter(|(key, stamp)| !anyone_away && table.collect(key, *stamp));
+        let gone: Vec<Key> = gone.map(|(key, _)| key.clone()).collect();
+        if !gone.is_empty() {
+            for reader in self.sessions.values_mut() {
+                reader.feed.push_barrier(at, &self.network, [Event::SharedGone(gone.clone())]);
+            }
+        }
+        Ok(Answer::Got(batch.iter().map(|(key, _)| table.get(key).cloned()).collect()))
     }
 
     fn acquire(&mut self, session: SessionId, keys: &[Key]) -> Result<Answer, MembershipError> {

@@ -45,6 +45,8 @@ pub struct Config {
     /// How long a client request is retried. For a queued request, this counts from its last
     /// progress (R3).
     pub request_timeout: Duration,
+    /// How long the records of a stopped or finished child are kept.
+    pub retention: Duration,
 }
 
 impl Default for Config {
@@ -67,6 +69,7 @@ impl Default for Config {
             handover_timeout: Duration::from_secs(10),
             view_settle: None,
             request_timeout: Duration::from_secs(5),
+            retention: Duration::from_secs(24 * 60 * 60),
         }
     }
 }

@@ -32,6 +32,8 @@ features! {
     Balancing => "balancing",
     /// Failed members can be forgotten, and then no longer count towards a quorum.
     Forget => "forget",
+    /// The records of stopped and finished children are deleted after the retention.
+    GarbageCollection => "garbage-collection",
     /// Placement follows allow-lists of more than 256 values.
     LongAllowLists => "long-allow-lists",
     /// Placement skips members that cannot run a child, so that failed moves are undone.

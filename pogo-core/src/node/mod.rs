@@ -23,6 +23,8 @@
 //! | `transfer` | Handovers and checkpoints |
 //! | `requests` | User requests |
 //! | `session` | Communication with the backend |
+//! | `garbage_collection` | Removal of ended children's records |
+//! | `snapshot` | Snapshot format and restore rules |
 //! | `wire` | Record keys and formats |
 
 pub mod config;
@@ -37,10 +39,13 @@ mod claim;
 mod cluster;
 mod decision;
 mod feature;
+mod garbage_collection;
 mod invariants;
 mod requests;
 mod runs;
 mod session;
+#[cfg(feature = "runtime")]
+pub(crate) mod snapshot;
 mod timers;
 mod transfer;
 mod wire;
@@ -53,6 +58,7 @@ use self::{
     balance::Balancer,
     cluster::{Children, MemberFailures, Members},
     decision::{Gates, LostMembers, Moves, Validity},
+    garbage_collection::Collector,
     requests::{Departure, Requests},
     runs::OwnRejections,
     session::{Outbox, Publisher, Session},
@@ -104,6 +110,7 @@ pub struct Node {
     outbox: Outbox,
     requests: Requests,
     departure: Departure,
+    collector: Collector,
     timers: Timers,
     validity: Validity,
     losses: LostMembers,
@@ -145,6 +152,7 @@ impl Node {
             outbox: Outbox::default(),
             requests: Requests::default(),
             departure: Departure::default(),
+            collector: Collector::default(),
             timers,
             validity: Validity::default(),
             losses: LostMembers::default(),
@@ -250,6 +258,7 @@ impl Node {
         self.timers.arm(Timer::Sync, self.now.mono + pause);
         self.failures.invalidate();
         self.sweep();
+        self.collect_garbage();
         self.children.unblock();
     }
 }

@@ -25,6 +25,8 @@ pub enum Request {
     },
     /// Terminates a child. The reply is [`Reply::Terminated`].
     Terminate(ChildId),
+    /// Terminates each child independently. The reply is [`Reply::TerminatedMany`].
+    TerminateMany(Vec<ChildId>),
     /// Restarts a child on its current member and ends any quarantine. The reply is
     /// [`Reply::Restarted`].
     Restart(ChildId),
@@ -68,6 +70,8 @@ pub enum Reply {
     Started(Vec<Result<Started, StartChildError>>),
     /// The result of `Terminate`.
     Terminated(Result<Terminated, RequestError>),
+    /// The results of `TerminateMany`, in order.
+    TerminatedMany(Vec<Result<Terminated, RequestError>>),
     /// The result of `Restart`: whether the child exists.
     Restarted(Result<bool, RequestError>),
     /// The result of a cordon, an uncordon, a forget or another member's drain.

@@ -287,6 +287,16 @@ impl<B: Backends> Builder<B> {
         self
     }
 
+    /// Sets how long the cluster remembers a stopped or finished child. The default is 24 hours.
+    ///
+    /// After that, its records are garbage-collected and [`ending`](super::Supervisor::ending)
+    /// returns `None`. Initial children are remembered for ever. Give all members the same value,
+    /// and make it longer than any partition or outage that you expect.
+    pub const fn retention(mut self, retention: Duration) -> Self {
+        self.config.retention = retention;
+        self
+    }
+
     /// Sets the interval between full reconciliation passes. These are a safety net: changes are
     /// normally handled immediately. Defaults to 5 s.
     pub const fn sync_interval(mut self, interval: Duration) -> Self {
@@ -409,6 +419,7 @@ impl<B: Backends> Builder<B> {
             ("handover_timeout", self.config.handover_timeout),
             ("join_timeout", self.join_timeout),
             ("request_timeout", self.request_timeout.unwrap_or(self.config.request_timeout)),
+            ("retention", self.config.retention),
             ("restart_intensity", self.config.restart.window),
             ("restart_delays", self.config.restart.first_delay),
             ("quarantine", self.config.restart.quarantine_retry),

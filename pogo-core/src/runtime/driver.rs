@@ -24,12 +24,13 @@ use super::{
     run::Notice,
     runs::Runs,
     session::{SessionInput, SessionManager},
+    snapshot::DirectRequests,
     stop_deadline::StopDeadline,
 };
 use crate::{
     LOG,
     id::{ChildId, MemberId, MemberName, RequestId},
-    membership::{Capabilities, Event, Presence},
+    membership::{Answer, Capabilities, Event, Presence},
     node::{
         ChildInfo, DrainReport, Input, Inspect, MemberView, MembershipRequest, Node, Output, Reply,
         Request, StartChild,
@@ -48,6 +49,8 @@ const ADDRESS_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) enum Command {
     /// Passes a client request to the node.
     Client(Request, oneshot::Sender<Reply>),
+    /// Passes a request to the backend session, to save or restore a snapshot.
+    Backend(MembershipRequest, oneshot::Sender<Answer>),
     /// Runs a closure with read-only access to the node.
     Read(Box<dyn FnOnce(Inspect<'_>) + Send>),
     /// Lists the members with their addresses.
@@ -96,11 +99,18 @@ pub(super) struct Inbox {
     open: bool,
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
     last: RequestId,
+    direct: DirectRequests,
 }
 
 impl Inbox {
     pub(super) const fn new(commands: mpsc::UnboundedReceiver<Command>) -> Self {
-        Self { commands, open: true, replies: BTreeMap::new(), last: RequestId::new(0) }
+        Self {
+            commands,
+            open: true,
+            replies: BTreeMap::new(),
+            last: RequestId::new(0),
+            direct: DirectRequests::NONE,
+        }
     }
 }
 
@@ -191,7 +201,10 @@ impl Driver {
             SessionInput::RejoinFailed(reason) => self.handle(Input::RejoinFailed(reason)),
             SessionInput::Event(event) => self.handle(Input::Membership(event)),
             SessionInput::Ended => self.handle(Input::Membership(Event::Evicted)),
-            SessionInput::Answer(request, answer) => self.handle(Input::Answer(request, answer)),
+            SessionInput::Answer(request, answer) => {
+                let input = self.inbox.direct.route(request, answer);
+                self.handle(input)
+            }
         }
     }
 
@@ -247,6 +260,9 @@ impl Driver {
                 return self.handle(Input::Client(self.inbox.last, request));
             }
             Command::Shutdown => return self.handle(Input::Shutdown),
+            Command::Backend(request, reply) => {
+                self.sessions.request(self.inbox.direct.begin(&request, reply), request);
+            }
             Command::Read(look) => look(self.node.inspect()),
             // Send errors below are ignored: the caller is no longer waiting.
             Command::Members(reply) => {

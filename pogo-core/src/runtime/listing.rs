@@ -245,7 +245,7 @@ impl<B> Supervisor<B> {
         self.read(|_| look()).await
     }
 
-    async fn read<T: Send + 'static>(
+    pub(super) async fn read<T: Send + 'static>(
         &self,
         look: impl FnOnce(Inspect<'_>) -> T + Send + 'static,
     ) -> Result<T, Stopped> {

@@ -36,6 +36,7 @@ mod run;
 mod runs;
 mod session;
 mod simulated_pause;
+mod snapshot;
 mod stop_deadline;
 mod supervisor;
 #[cfg(test)]
@@ -62,9 +63,11 @@ pub use self::{
     events::{ChildWatch, EventItem, Events, Snapshot},
     histogram::Histogram,
     metrics::Metrics,
+    snapshot::{RestoreOptions, RestoreReport, SnapshotError},
     stop_deadline::StopDeadline,
     supervisor::{Batch, DrainOutcome, Supervisor},
 };
+pub use crate::node::snapshot::{ClusterSnapshot, SnapshotFormatError, SnapshotSummary};
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `PendingStream`")]

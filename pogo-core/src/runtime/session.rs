@@ -320,6 +320,8 @@ const fn is_ordered(request: &MembershipRequest) -> bool {
         | MembershipRequest::Leave => true,
         MembershipRequest::Put(_)
         | MembershipRequest::Get(_)
+        | MembershipRequest::Collect(_)
+        | MembershipRequest::Epoch(_)
         | MembershipRequest::Acquire(_)
         | MembershipRequest::Release(_) => false,
     }
@@ -345,13 +347,22 @@ fn execute(
             (MembershipRequest::Leave, _) => presence.leave().await.map(|()| Answer::Done),
             (MembershipRequest::Put(batch), _) => records.put(batch).await.map(Answer::Put),
             (MembershipRequest::Get(keys), _) => records.get(&keys).await.map(Answer::Got),
+            (MembershipRequest::Collect(batch), _) => records.collect(batch).await.map(Answer::Got),
+            (MembershipRequest::Epoch(at_least), Some(claims)) => {
+                claims.epoch(at_least).await.map(Answer::Epoch)
+            }
             (MembershipRequest::Acquire(keys), Some(claims)) => {
                 claims.acquire(&keys).await.map(Answer::Acquired)
             }
             (MembershipRequest::Release(keys), Some(claims)) => {
                 claims.release(&keys).await.map(|()| Answer::Done)
             }
-            (MembershipRequest::Acquire(_) | MembershipRequest::Release(_), None) => Err(no_claims),
+            (
+                MembershipRequest::Acquire(_)
+                | MembershipRequest::Release(_)
+                | MembershipRequest::Epoch(_),
+                None,
+            ) => Err(no_claims),
         }
     };
     answer.map(move |answer| (id, answer.unwrap_or_else(Answer::Failed))).boxed()

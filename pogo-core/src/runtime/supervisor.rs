@@ -147,7 +147,7 @@ impl<B> Supervisor<B> {
         specs: impl IntoIterator<Item = ChildSpec>,
         batch: Batch,
     ) -> Vec<Result<Started, StartChildError>> {
-        super::batch::start(&self.inner, specs.into_iter().collect(), batch).await
+        super::batch::start(&self.inner, specs.into_iter().collect(), StartMode::Start, batch).await
     }
 
     /// Starts a child, or replaces its spec if it exists. Use this for deployments.
@@ -162,6 +162,22 @@ impl<B> Supervisor<B> {
     /// Dropping the future does not withdraw the request.
     pub async fn start_or_replace(&self, spec: ChildSpec) -> Result<Started, StartChildError> {
         self.start_one(spec, StartMode::StartOrReplace).await
+    }
+
+    /// Starts or replaces many children independently. Returns one result per spec, in order.
+    ///
+    /// # Errors
+    /// Each spec can fail as in [`start_or_replace`](Self::start_or_replace). The second spec with
+    /// the same id fails with `Duplicate`.
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not withdraw the request.
+    pub async fn start_or_replace_children(
+        &self,
+        specs: impl IntoIterator<Item = ChildSpec>,
+    ) -> Vec<Result<Started, StartChildError>> {
+        let specs = specs.into_iter().collect();
+        super::batch::start(&self.inner, specs, StartMode::StartOrReplace, Batch::EachAlone).await
     }
 
     /// Replaces the spec of an existing child. Its state is handed over if the kind is unchanged. A
@@ -191,6 +207,20 @@ impl<B> Supervisor<B> {
         let reply = self.inner.request(Request::Terminate(id.clone())).await?;
         let Reply::Terminated(result) = reply else { return Err(unexpected(&reply)) };
         result
+    }
+
+    /// Terminates many children independently. Returns one result per id, in order.
+    ///
+    /// # Errors
+    /// Each termination can fail as in [`terminate_child`](Self::terminate_child).
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not withdraw the request.
+    pub async fn terminate_children(
+        &self,
+        ids: impl IntoIterator<Item = ChildId>,
+    ) -> Vec<Result<Terminated, RequestError>> {
+        super::batch::terminate(&self.inner, ids.into_iter().collect()).await
     }
 
     /// Restarts a child on its current member, and ends any backoff or quarantine. Returns whether

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::codec::encode;
 use crate::{
     id::{FencingToken, Incarnation},
-    membership::MembershipError,
+    membership::{MembershipError, TokenEpoch},
     time::WallTime,
 };
 
@@ -39,8 +39,8 @@ pub struct KnownState {
     pub incarnation: Incarnation,
 }
 
-/// The key and revision of recent writes to keys that are never deleted. If one is missing, the
-/// store has lost data.
+/// The key and revision of recent writes. If one is missing and no garbage was collected after it,
+/// the store has lost data.
 #[derive(Debug, Clone, Default)]
 pub struct Witnesses {
     /// The latest write by this process.
@@ -99,6 +99,22 @@ impl StoreGeneration {
 }
 
 impl JoinedGeneration {
+    /// Returns the stored epoch, if there is one.
+    pub fn token_epoch(&self) -> Option<TokenEpoch> {
+        let counter = self.epoch.map(|_| self.life.number);
+        Some(TokenEpoch { number: self.life.epoch?, counter })
+    }
+
+    /// Returns the generation record that raises the epoch to `at_least`, or `None` if it is high
+    /// enough. `number` must be random. An unknown epoch also reaches [`first_epoch`].
+    pub fn raised(&self, at_least: u64, number: u64, now: WallTime) -> Option<StoreGeneration> {
+        let epoch =
+            Some(if self.epoch.is_some() { at_least } else { at_least.max(first_epoch(now)) });
+        let next =
+            StoreGeneration { number, cluster: self.cluster, epoch, after: Some(self.life.number) };
+        (self.life.epoch.unwrap_or(0) < at_least).then_some(next)
+    }
+
     /// Returns the fencing token for a claim created at `revision`, or `None` if the epoch is
     /// unknown.
     pub fn token(&self, revision: i64) -> Option<FencingToken> {

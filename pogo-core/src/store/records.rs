@@ -8,7 +8,7 @@ use super::codec::encode;
 use crate::{
     LOG,
     membership::{Expect, MembershipError, Put, PutOutcome},
-    record::{Key, Record},
+    record::{Key, Record, Stamp},
 };
 
 /// Maximum number of attempts to write a contended record.
@@ -22,6 +22,13 @@ pub struct StoredRecord {
     pub record: Option<Record>,
     /// The revision of the last write, or 0 if the key does not exist.
     pub revision: i64,
+}
+
+impl StoredRecord {
+    /// Returns whether a record with this stamp is stored.
+    pub fn has(&self, stamp: Stamp) -> bool {
+        self.record.as_ref().is_some_and(|it| it.stamp == stamp)
+    }
 }
 
 /// A pending write of one record.
@@ -187,7 +194,7 @@ mod tests {
     use super::*;
     use crate::{
         id::BootId,
-        record::{Stage, Stamp, Version},
+        record::{Stage, Version},
     };
 
     /// A table in which every compare-and-set on the key `contended` fails.

@@ -14,5 +14,6 @@ mod public_api;
 mod rejoining;
 mod scale;
 mod shutdown;
+mod snapshots;
 mod starting;
 mod state;

@@ -178,6 +178,7 @@ pub const fn capabilities(timing: &Timing, data: Option<&PathBuf>) -> Capabiliti
     let slowest_write = timing.detection.saturating_mul(2);
     capabilities.request_timeout = longer(capabilities.request_timeout, slowest_write);
     capabilities.drain_timeout = longer(capabilities.drain_timeout, slowest_write);
+    capabilities.collects = true;
     if data.is_some() {
         capabilities.durability = Durability::Disk;
     }

@@ -2,9 +2,15 @@
 
 use std::time::Duration;
 
-use pogo_core::{membership::Event, record::Record};
+use pogo_core::{
+    id::Scope,
+    membership::{Answer, Event},
+    record::{Key, Record, Stamp},
+};
 
-use super::{Engine, LinkId, bootstrap::END_OF_ROUND, timers::Timer, writes::is_outranked};
+use super::{
+    CallId, Engine, LinkId, Output, bootstrap::END_OF_ROUND, timers::Timer, writes::is_outranked,
+};
 use crate::{
     message::Message,
     owned_records::{Applied, Delta, Progress},
@@ -214,14 +220,34 @@ impl<A: Address> Engine<A> {
         progress.owner == self.config.me || self.is_alive(progress.owner)
     }
 
-    /// Garbage-collects tombstones that are no longer needed (R19).
+    /// Garbage-collects tombstones that no local supervisor has collected (R19).
     pub(super) fn collect(&mut self) {
         self.timers.arm(Timer::Collect, self.now.mono + COLLECT_INTERVAL);
-        // A peer that left never returns under the same id, so it needs no tombstones.
-        let known = self.swim.peers().filter(|it| it.life != Life::Left);
-        let known: Vec<PeerId> = known.map(|it| it.peer).collect();
-        let gone = self.shared.collect(self.now.wall, &known);
+        let is_supervised = |scope: &Scope| self.sessions.live_in(scope).next().is_some();
+        let known = self.peers_that_may_return();
+        let gone = self.shared.collect_unsupervised(self.now.wall, &known, is_supervised);
         self.notify_removed(gone);
+    }
+
+    /// Removes the records that a supervisor no longer needs. Anti-entropy spreads the removal.
+    pub(super) fn on_collect(&mut self, scope: &Scope, batch: Vec<(Key, Stamp)>, call: CallId) {
+        let seen_by_all = self.shared.seen_by_all(&self.peers_that_may_return());
+        let (mut remaining, mut gone) = (Vec::with_capacity(batch.len()), Vec::new());
+        for (key, stamp) in batch {
+            let key = ScopedKey { scope: scope.clone(), key };
+            let is_removed = self.shared.collect_record(&key, stamp, self.now.wall, seen_by_all);
+            remaining.push(self.shared.get(&key).cloned());
+            gone.extend(is_removed.then_some(key.key));
+        }
+        if !gone.is_empty() {
+            self.notify_sessions(scope, None, Event::SharedGone(gone));
+        }
+        self.emit(Output::Answer { call, answer: Answer::Got(remaining) });
+    }
+
+    /// A peer that left never returns under the same id, so it needs no tombstones.
+    fn peers_that_may_return(&self) -> Vec<PeerId> {
+        self.swim.peers().filter(|it| it.life != Life::Left).map(|it| it.peer).collect()
     }
 }
 

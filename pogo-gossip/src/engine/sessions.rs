@@ -111,7 +111,7 @@ impl Sessions {
         same.map(|(other, _)| *other).collect()
     }
 
-    fn live_in(&self, scope: &Scope) -> impl Iterator<Item = (SessionId, BootId)> {
+    pub(super) fn live_in(&self, scope: &Scope) -> impl Iterator<Item = (SessionId, BootId)> {
         let live = self.all.iter().filter(|(_, it)| matches!(it.state, State::Live(_)));
         live.filter(move |(_, it)| it.scope == *scope).map(|(id, it)| (*id, it.boot))
     }
@@ -218,6 +218,7 @@ impl<A: Address> Engine<A> {
             }
             MembershipRequest::Put(puts) => self.on_put(&scope, boot, puts, call),
             MembershipRequest::Get(keys) => self.ask(&scope, keys, call),
+            MembershipRequest::Collect(batch) => self.on_collect(&scope, batch, call),
             MembershipRequest::Leave => self.on_leave(id, call),
             MembershipRequest::Acquire(_) | MembershipRequest::Release(_) => {
                 self.refuse(call, MembershipError::Unsupported { backend, what: "claims" });

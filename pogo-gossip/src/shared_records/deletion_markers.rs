@@ -59,6 +59,16 @@ impl DeletionMarkers {
     }
 }
 
+/// Returns the version of the tombstone that stands in for a collected record, if it needs one. For
+/// a finished child, that version outranks every stage of the write that ran.
+pub(super) fn marked_version(record: &Record) -> Option<Version> {
+    let Stamp { version, stage } = record.stamp;
+    if record.value.is_none() {
+        return Some(version);
+    }
+    (stage != Stage::Live).then(|| Version { hash: version.hash.saturating_add(1), ..version })
+}
+
 #[cfg(test)]
 mod tests {
     use pogo_core::id::BootId;

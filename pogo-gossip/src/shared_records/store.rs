@@ -2,7 +2,7 @@
 
 use std::{
     cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     ops::Bound,
     sync::{Arc, OnceLock},
 };
@@ -17,7 +17,7 @@ use slab::Slab;
 
 use super::{
     Change, ScopedKey,
-    deletion_markers::DeletionMarkers,
+    deletion_markers::{DeletionMarkers, marked_version},
     merkle_tree::{KeyHash, Row, Tree},
     tombstone_gc::Watermarks,
 };
@@ -42,7 +42,7 @@ pub enum Merged {
 /// A stored record with its arrival number.
 #[derive(Debug)]
 pub(super) struct Entry {
-    scope: Arc<Scope>,
+    pub(super) scope: Arc<Scope>,
     key: Key,
     pub(super) record: Record,
     /// Local sequence number of the record's arrival, used to detect deletions (R19).
@@ -77,8 +77,6 @@ pub struct SharedStore {
     tree: Tree,
     /// The most recently assigned arrival number.
     pub(super) arrivals: u64,
-    /// Collectable tombstones, ordered by timestamp. Permanent ones are omitted.
-    pub(super) tombstones: BTreeSet<(u64, ScopedKey)>,
     /// Sync watermarks per peer.
     pub(super) watermarks: BTreeMap<PeerId, Watermarks>,
     pub(super) markers: DeletionMarkers,
@@ -102,17 +100,10 @@ impl SharedStore {
         entry.arrival = self.arrivals;
         let new = record.stamp;
         let old = std::mem::replace(&mut entry.record, record);
-        let is_collectable = entry.record.value.is_none() && !entry.record.is_permanent();
         let difference = place.hash(&new).wrapping_sub(place.hash(&old.stamp));
         self.tree.add(place.leaf(), difference, self.tree.first(place.leaf()));
-        if old.value.is_none() {
-            self.tombstones.remove(&(old.stamp.version.hlc, key.clone()));
-        }
         if let Some(changes) = &mut self.changes {
-            changes.push(Change::Merged(key.clone(), entry.record.clone()));
-        }
-        if is_collectable {
-            self.tombstones.insert((new.version.hlc, key));
+            changes.push(Change::Merged(key, entry.record.clone()));
         }
         Merged::Applied
     }
@@ -145,9 +136,6 @@ impl SharedStore {
         let record = tombstone.unwrap_or(record);
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Merged(key.clone(), record.clone()));
-        }
-        if record.value.is_none() && !record.is_permanent() {
-            self.tombstones.insert((record.stamp.version.hlc, key.clone()));
         }
         self.arrivals += 1;
         let at = self.entries.vacant_key();
@@ -244,7 +232,7 @@ impl SharedStore {
         self.order.take();
     }
 
-    /// Removes a record, leaving a marker if it was a tombstone. Only for garbage collection (R19).
+    /// Removes a record, leaving a marker if it marked an end. Only for garbage collection (R19).
     pub(super) fn erase(&mut self, key: &ScopedKey) {
         let place = KeyHash::of(key);
         let Some(at) = self.find(place, key) else { return };
@@ -252,13 +240,11 @@ impl SharedStore {
             order.remove(key);
         }
         let Some(entry) = self.unchain(place, at) else { return };
-        let stamp = entry.record.stamp;
-        let marker = entry.record.value.is_none().then(|| self.markers.add(place, stamp.version));
+        let marker = marked_version(&entry.record).map(|it| self.markers.add(place, it));
         if let Some(changes) = &mut self.changes {
             changes.push(Change::Dropped(key.clone()));
             changes.extend(marker.map(Change::Buried));
         }
-        self.tombstones.remove(&(stamp.version.hlc, key.clone()));
     }
 
     /// Removes an entry from the store and the Merkle tree.

@@ -9,12 +9,12 @@
 //! Watermarks advance only when the root hashes match, because a record that was merely sent may
 //! have been lost.
 
-use pogo_core::time::WallTime;
+use pogo_core::{id::Scope, record::Stamp, time::WallTime};
 
-use super::{ScopedKey, SharedStore};
+use super::{ScopedKey, SharedStore, store::Entry};
 use crate::peer::PeerId;
 
-/// Minimum tombstone lifetime, in milliseconds.
+/// Minimum lifetime in milliseconds of a tombstone in a scope without a local supervisor.
 const MIN_TOMBSTONE_AGE_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// Age in milliseconds after which a tombstone is collected even if some peers have not seen it.
@@ -35,26 +35,60 @@ impl SharedStore {
     ///
     /// `known` lists the other peers, including failed ones that may still return.
     pub fn collect(&mut self, wall: WallTime, known: &[PeerId]) -> Vec<ScopedKey> {
+        self.collect_unsupervised(wall, known, |_| false)
+    }
+
+    /// Like [`collect`](Self::collect), but always waits a week in supervised scopes. Their
+    /// supervisors apply the configured retention.
+    pub(crate) fn collect_unsupervised(
+        &mut self,
+        wall: WallTime,
+        known: &[PeerId],
+        is_supervised: impl Fn(&Scope) -> bool,
+    ) -> Vec<ScopedKey> {
         self.forget_order();
-        let seen_by_all =
-            known.iter().map(|peer| self.watermarks_for(*peer).mine).min().unwrap_or(u64::MAX);
+        let seen_by_all = self.seen_by_all(known);
         let unit =
             if pogo_core::mutant::is_mutated("tombstone dropped at GC") { 1_000_000 } else { 1 };
-        let age = |hlc: u64| wall.as_millis().saturating_sub(hlc).saturating_mul(unit);
-        let gone: Vec<ScopedKey> = self
-            .tombstones
-            .iter()
-            .take_while(|(hlc, _)| age(*hlc) > MIN_TOMBSTONE_AGE_MS)
-            .filter(|(hlc, key)| {
-                age(*hlc) > MAX_TOMBSTONE_AGE_MS
-                    || self.entry(key).is_some_and(|it| it.arrival <= seen_by_all)
-            })
-            .map(|(_, key)| key.clone())
-            .collect();
+        // This runs rarely, and an index would nearly double the memory of a tombstone.
+        let tombstones =
+            self.entries().filter(|it| it.record.value.is_none() && !it.record.is_permanent());
+        let expired = tombstones.filter(|it| {
+            let age = age(wall, it.record.stamp).saturating_mul(unit);
+            age > MAX_TOMBSTONE_AGE_MS
+                || (age > MIN_TOMBSTONE_AGE_MS
+                    && it.arrival <= seen_by_all
+                    && !is_supervised(&it.scope))
+        });
+        let mut gone: Vec<ScopedKey> = expired.map(Entry::to_key).collect();
+        gone.sort_unstable();
         for key in &gone {
             self.erase(key);
         }
         gone
+    }
+
+    /// Removes the record if it has this stamp, and is a week old or seen by all peers. Returns
+    /// whether it did.
+    pub(crate) fn collect_record(
+        &mut self,
+        key: &ScopedKey,
+        stamp: Stamp,
+        wall: WallTime,
+        seen_by_all: u64,
+    ) -> bool {
+        let entry = self.entry(key).filter(|it| it.record.stamp == stamp);
+        let is_due = entry
+            .is_some_and(|it| it.arrival <= seen_by_all || age(wall, stamp) > MAX_TOMBSTONE_AGE_MS);
+        if is_due {
+            self.erase(key);
+        }
+        is_due
+    }
+
+    /// Returns the arrival number up to which all these peers have had the local records.
+    pub(crate) fn seen_by_all(&self, known: &[PeerId]) -> u64 {
+        known.iter().map(|peer| self.watermarks_for(*peer).mine).min().unwrap_or(u64::MAX)
     }
 
     /// Drops the sync watermarks of a peer that will not return.
@@ -72,4 +106,9 @@ impl SharedStore {
         watermarks.mine = watermarks.mine.max(mine);
         watermarks.theirs = watermarks.theirs.max(theirs);
     }
+}
+
+/// Returns the milliseconds since a record was written.
+fn age(wall: WallTime, stamp: Stamp) -> u64 {
+    wall.as_millis().saturating_sub(stamp.version.written_at())
 }

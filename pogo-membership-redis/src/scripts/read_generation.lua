@@ -11,7 +11,8 @@ local reply = { 'ok', redis.call('GET', EPOCH), newest, entry and entry[2][2] or
 for at = 2, #ARGV do
     local stored
     if string.sub(ARGV[at], 1, 1) == '/' then
-        stored = redis.call('HGET', SHARED, string.sub(ARGV[at], 2))
+        -- A later garbage collection explains a missing record.
+        stored = redis.call('HGET', SHARED, string.sub(ARGV[at], 2)) or redis.call('HGET', META, 'collected')
     else
         stored = redis.call('GET', SCOPE .. ARGV[at])
     end

@@ -8,6 +8,8 @@
 )]
 
 #[cfg(test)]
+mod backend_change;
+#[cfg(test)]
 mod bench;
 #[cfg(test)]
 mod calls_under_faults;
@@ -35,6 +37,8 @@ mod fencing_deadline;
 mod fixture_checks;
 #[cfg(test)]
 mod full_store;
+#[cfg(test)]
+mod garbage_collection;
 #[cfg(test)]
 mod hung_disk;
 #[cfg(test)]

@@ -200,43 +200,17 @@ fn member_cut_off_for_long_learns_of_its_eviction_when_it_is_back() {
 }
 
 #[test]
-fn old_tombstones_are_collected_only_when_everybody_is_there() {
-    let day = Duration::from_secs(24 * 60 * 60);
+fn records_are_collected_only_while_all_members_are_connected() {
     let mut fixture = Fixture::new();
     let (a, b) = (fixture.enter("a", 1), fixture.enter("b", 2));
-    fixture.put(a, "spec/x", record(1, 1, None));
-    let mut done = record(1, 1, Some("y"));
-    done.stamp.stage = Stage::Done;
-    fixture.put(a, "spec/y", done);
-    fixture.put(a, "spec/live", record(1, 1, None));
-    fixture.put(a, "spec/live", record(2, 1, Some("again")));
-    fixture.pass(day / 2);
-    fixture.put(a, "spec/late", record(1, 1, None));
+    let tombstone = record(1, 1, None);
+    let collect = MembershipRequest::Collect(vec![(key("spec/x"), tombstone.stamp)]);
+    fixture.put(a, "spec/x", tombstone);
     fixture.hub.partition(fixture.now, &[names(&["a"])]);
-    fixture.pass(day / 2);
-    assert!(fixture.read(b, "spec/x").is_some());
-    fixture.events(a);
+    fixture.ask(a, &collect);
+    assert!(fixture.read(a, "spec/x").is_some());
     fixture.hub.heal(fixture.now);
-    let events = fixture.events(a);
-    let gone = Event::SharedGone(vec![key("spec/x"), key("spec/y")]);
-    assert!(events.contains(&gone), "{events:?}");
+    fixture.ask(a, &collect);
+    assert!(fixture.events(b).contains(&Event::SharedGone(vec![key("spec/x")])));
     assert_eq!(fixture.read(b, "spec/x"), None);
-    fixture.pass(day);
-    let late = Event::SharedGone(vec![key("spec/late")]);
-    assert!(fixture.events(b).contains(&late));
-    assert!(fixture.read(b, "spec/live").is_some());
-    fixture.events(a);
-    assert_eq!(fixture.hub.poll_timeout().filter(|at| *at <= fixture.now.mono), None);
-}
-
-#[test]
-fn stopped_and_completed_initial_children_are_never_collected() {
-    let mut fixture = Fixture::new();
-    let a = fixture.enter("a", 1);
-    for (key, mut ended) in [("spec/x", record(1, 1, None)), ("spec/y", record(0, 1, Some("y")))] {
-        ended.stamp.stage = Stage::Done;
-        fixture.put(a, key, ended);
-        fixture.pass(Duration::from_secs(48 * 60 * 60));
-        assert!(fixture.read(a, key).is_some(), "{key}");
-    }
 }

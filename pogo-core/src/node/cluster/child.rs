@@ -80,7 +80,23 @@ impl Child {
 
     /// Frees the details if they are empty.
     pub(super) fn tidy(&mut self) {
+        if self.detail.is_some()
+            && self.pool.is_none()
+            && self.desired.is_some()
+            && !self.has_instance()
+        {
+            // The entry of an ended child stays for the whole retention, so keep it small (R19).
+            self.detail_mut().history = Vec::new();
+            self.detail_mut().has_moved_away = false;
+            self.detail_mut().state.holder_known();
+            self.change_rare(|it| (it.terminated, it.former) = (None, None));
+        }
         self.detail.take_if(|detail| detail.is_empty());
+    }
+
+    /// Returns whether any member has an instance, which may be released or completed.
+    pub(in crate::node) fn has_instance(&self) -> bool {
+        self.local().is_some() || self.is_reported()
     }
 
     /// Returns the local instance, which may be released or completed.

@@ -106,6 +106,11 @@ impl Children {
         self.table.rows.iter().map(|(id, child)| (id, child))
     }
 
+    /// Returns the child in a row. Removing a child moves the last row into its position.
+    pub(in crate::node) fn in_row(&self, row: usize) -> Option<&(ChildId, Child)> {
+        self.table.rows.get(row)
+    }
+
     /// Iterates over all children in id order.
     pub(in crate::node) fn sorted(&self) -> impl Iterator<Item = (ChildId, &Child)> {
         let mut all: Vec<_> = self.iter().map(|(id, child)| (id.clone(), child)).collect();

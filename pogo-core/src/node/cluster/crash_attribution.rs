@@ -38,6 +38,11 @@ impl Crashes {
         self.0.is_none()
     }
 
+    /// Returns the stamp of the shared record, if there is one.
+    pub(in crate::node) fn stamp(&self) -> Option<Stamp> {
+        self.0.as_ref()?.stamp
+    }
+
     /// Counts a crash that this member observed.
     pub(super) fn add(&mut self, version: Version, member: &MemberId) {
         let deaths = self.of(version);

@@ -29,9 +29,11 @@ impl Node {
             Ok(SharedKey::State(id)) => self.merge_state(&id, &record),
             Ok(SharedKey::Crashes(id)) => self.merge_crashes(&id, &record),
             Ok(SharedKey::Member(name)) => self.merge_member(&name, &record),
+            Ok(SharedKey::Epoch) => Ok(()),
             Err(garbage) => Err(garbage),
         };
         if let Err(garbage) = merged {
+            self.collector.note_unreadable(key);
             self.drop_garbage(key, &garbage);
         }
     }
@@ -191,7 +193,7 @@ impl Node {
             Ok(SharedKey::Member(name)) => {
                 self.session.member_records.remove(&name);
             }
-            Err(_) => {}
+            Ok(SharedKey::Epoch) | Err(_) => {}
         }
     }
 

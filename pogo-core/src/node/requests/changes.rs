@@ -226,12 +226,9 @@ impl Node {
     }
 
     /// Returns whether a temporary child's single run has ended (R5).
-    pub(super) fn has_ended(&self, child: &Child) -> bool {
+    pub(in crate::node) fn has_ended(&self, child: &Child) -> bool {
         let spent_by = child.desired().and_then(Desired::spent_by);
-        spent_by.is_some_and(|boot| {
-            let instances = child.local().is_some() || child.is_reported();
-            !instances && !self.members.is_live(boot)
-        })
+        spent_by.is_some_and(|boot| !child.has_instance() && !self.members.is_live(boot))
     }
 
     /// Queues the write of a spec or tombstone. Returns an error reply if the spec cannot be

@@ -34,7 +34,7 @@ pub(in crate::node) struct Requests {
     /// The number of internal rollback requests. Their ids count down from `u64::MAX`.
     pub(super) rollbacks: u64,
     /// The ids of this member's initial children.
-    pub(super) initial: BTreeSet<ChildId>,
+    pub(in crate::node) initial: BTreeSet<ChildId>,
 }
 
 /// A pending request, with the results of its finished changes.
@@ -89,6 +89,8 @@ impl ChangeResult {
 pub(super) enum ReplyKind {
     /// One result per spec. If an all-or-nothing request fails in part, it is rolled back.
     Start { all_or_nothing: bool },
+    /// One result per terminated child.
+    TerminateMany,
     /// The result of the request's only change.
     One,
     /// An internal request without a reply.

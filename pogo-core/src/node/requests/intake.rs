@@ -32,6 +32,7 @@ impl Node {
                 self.on_start(request, specs, mode, all_or_nothing);
             }
             Request::Terminate(id) => self.open_one(request, id, Change::Terminate),
+            Request::TerminateMany(ids) => self.on_terminate_many(request, ids),
             Request::Restart(id) => self.open_one(request, id, Change::Restart),
             Request::Cordon(name) => self.on_cordon(request, name, true),
             Request::Uncordon(name) => self.on_cordon(request, name, false),
@@ -47,6 +48,7 @@ impl Node {
                 Reply::Started(specs.iter().map(|_| Err(stopping().into())).collect())
             }
             Request::Terminate(_) => Reply::Terminated(Err(stopping())),
+            Request::TerminateMany(ids) => Reply::TerminatedMany(vec![Err(stopping()); ids.len()]),
             Request::Restart(_) => Reply::Restarted(Err(stopping())),
             Request::Drain { member, .. } if self.is_me(&member) => {
                 return self.departure.add_waiter(request);
@@ -110,12 +112,24 @@ impl Node {
         }
     }
 
+    fn on_terminate_many(&mut self, request: RequestId, ids: Vec<ChildId>) {
+        self.open_request(request, ids.clone(), ReplyKind::TerminateMany);
+        for (slot, child) in ids.into_iter().enumerate() {
+            self.enqueue(ChangeId { child, request, slot }, Change::Terminate);
+        }
+        self.reply_when_done(request);
+    }
+
     fn open_one(&mut self, request: RequestId, child: ChildId, change: Change) {
         self.open_request(request, vec![child.clone()], ReplyKind::One);
         self.enqueue(ChangeId { child, request, slot: 0 }, change);
     }
 
-    fn check_spec(&self, spec: ChildSpec, first: bool) -> Result<ChildSpec, StartChildError> {
+    pub(in crate::node) fn check_spec(
+        &self,
+        spec: ChildSpec,
+        first: bool,
+    ) -> Result<ChildSpec, StartChildError> {
         spec.validate()?;
         if !first {
             return Err(StartChildError::Duplicate { id: spec.id });

@@ -298,7 +298,7 @@ impl Node {
         })
     }
 
-    fn unplaceable_reason(&self, spec: &ChildSpec) -> PendingReason {
+    pub(in crate::node) fn unplaceable_reason(&self, spec: &ChildSpec) -> PendingReason {
         let offering: Vec<_> = self
             .members
             .iter()

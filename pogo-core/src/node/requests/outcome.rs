@@ -83,6 +83,7 @@ fn refusal_in(reply: &Reply) -> Option<String> {
         Reply::Restarted(Ok(false)) => Some("the child no longer exists".to_owned()),
         Reply::Terminated(Ok(_))
         | Reply::Restarted(Ok(true))
+        | Reply::TerminatedMany(_)
         | Reply::Member(_)
         | Reply::Drained(_)
         | Reply::DrainReport(_) => None,

@@ -146,6 +146,10 @@ impl Node {
                     results
                 })
             }
+            ReplyKind::TerminateMany => {
+                let result = |it| if let Reply::Terminated(it) = it { Some(it) } else { None };
+                Reply::TerminatedMany(replies.filter_map(result).collect())
+            }
             ReplyKind::One => match replies.next() {
                 Some(reply) => reply,
                 None => return self.bug("a request without a reply"),
@@ -211,6 +215,7 @@ fn started(reply: Reply) -> Vec<Result<Started, StartChildError>> {
     match reply {
         Reply::Started(results) => results,
         Reply::Terminated(_)
+        | Reply::TerminatedMany(_)
         | Reply::Restarted(_)
         | Reply::Member(_)
         | Reply::Drained(_)

@@ -141,7 +141,7 @@ impl Node {
             }
             membership::Event::SharedGone(keys) => {
                 for key in keys {
-                    self.drop_shared(&key);
+                    self.on_shared_gone(key);
                 }
             }
             membership::Event::Owned(member, updates) => self.on_owned(&member, &updates),

@@ -92,6 +92,8 @@ pub(in crate::node) enum Lookup {
     Change(ChangeId),
     /// The state of a child that is about to start.
     State(ChildId),
+    /// A record with this stamp, whose key the feed reported as garbage-collected (R19).
+    Gone(Stamp),
 }
 
 impl Lookup {
@@ -99,7 +101,7 @@ impl Lookup {
     const fn request(&self) -> Option<RequestId> {
         match self {
             Self::Change(id) => Some(id.request),
-            Self::State(_) => None,
+            Self::State(_) | Self::Gone(_) => None,
         }
     }
 }
@@ -111,6 +113,7 @@ pub(in crate::node) enum Open {
     Publish(Vec<OwnedKey>),
     Put(Vec<(Put, Purpose)>),
     Get(Vec<(Key, Lookup)>),
+    Collect(Vec<(Key, Stamp)>),
     /// The ids are sorted, for binary search.
     Acquire(Vec<ChildId>),
     Release(Vec<ChildId>),
@@ -365,6 +368,7 @@ impl Node {
                     self.on_found(&key, lookup, record);
                 }
             }
+            (Open::Collect(batch), Answer::Got(remaining)) => self.on_collected(batch, remaining),
             (Open::Acquire(ids), Answer::Acquired(outcomes)) => {
                 for (id, outcome) in ids.into_iter().zip(outcomes) {
                     self.on_claim_outcome(&id, outcome);
@@ -376,6 +380,7 @@ impl Node {
                 | Open::Release(_)
                 | Open::Put(_)
                 | Open::Get(_)
+                | Open::Collect(_)
                 | Open::Acquire(_),
                 _,
             ) => self.bug("a backend response does not match its request type"),
@@ -489,7 +494,7 @@ impl Node {
                 batch.retain(|(_, lookup)| self.is_awaited(lookup.request()));
                 batch.retain(|(_, lookup)| match lookup {
                     Lookup::Change(id) => !self.on_change_unreadable(id),
-                    Lookup::State(_) => true,
+                    Lookup::State(_) | Lookup::Gone(_) => true,
                 });
                 for request in batch.iter().filter_map(|(_, lookup)| lookup.request()) {
                     self.note_request_failure(request, error);
@@ -505,6 +510,7 @@ impl Node {
                 self.outbox.failed.acquires.extend(ids);
             }
             Open::Release(ids) => self.outbox.failed.releases.extend(ids),
+            Open::Collect(_) => return self.collector.end_request(),
             Open::Leave => return self.on_left(),
         }
         self.retry_later();
@@ -547,6 +553,8 @@ impl Node {
         }
         match lookup {
             Lookup::Change(id) => self.on_change_read(&id, record.map(|record| record.stamp)),
+            Lookup::Gone(stamp) if record.is_none() => self.drop_if_unchanged(key, stamp),
+            Lookup::Gone(_) => {}
             Lookup::State(id) => self.on_state_read(&id, record),
         }
     }

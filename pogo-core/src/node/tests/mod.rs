@@ -12,6 +12,7 @@ mod exits_during_leave;
 mod failed_moves;
 mod failing;
 mod fencing;
+mod garbage_collection;
 mod incomplete_drains;
 mod lease_validity;
 mod lifecycle;
@@ -138,6 +139,7 @@ fn capabilities() -> Capabilities {
     let mut capabilities = Capabilities::least(Duration::from_secs(1), Duration::from_millis(50));
     capabilities.compare_and_set = Guarantee::Linearizable;
     capabilities.claims = Guarantee::Linearizable;
+    capabilities.collects = true;
     capabilities
 }
 
@@ -303,6 +305,8 @@ impl TestNode {
                 Answer::Done
             }
             MembershipRequest::SetStatus(_) => Answer::Done,
+            MembershipRequest::Collect(batch) => self.collect(&batch),
+            MembershipRequest::Epoch(_) => Answer::Epoch(None),
         })
     }
 

@@ -61,7 +61,7 @@ impl StoredState {
         self.available
     }
 
-    pub(super) fn stamp(&self) -> Option<Stamp> {
+    pub(in crate::node) fn stamp(&self) -> Option<Stamp> {
         self.stamp.as_deref().copied()
     }
 

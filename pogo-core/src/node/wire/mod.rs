@@ -29,6 +29,9 @@ const PACKED_VERSION: u8 = 1;
 /// A buffer size that fits most records, so that encoding does not reallocate.
 const ENCODE_BUFFER_BYTES: usize = 512;
 
+/// The key under which a backend without claims keeps the fencing epoch of a restored snapshot.
+pub(super) const EPOCH_KEY: &str = "snapshot/epoch";
+
 /// The error for a record that cannot be decoded or encoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RecordError {
@@ -55,6 +58,8 @@ pub(super) enum SharedKey {
     Crashes(ChildId),
     /// `member/<name>`: cordon, drain and forget requests for a member.
     Member(MemberName),
+    /// [`EPOCH_KEY`], which only snapshots use.
+    Epoch,
 }
 
 impl SharedKey {
@@ -64,6 +69,7 @@ impl SharedKey {
             "spec" => Self::Spec(rest.parse()?),
             "state" => Self::State(rest.parse()?),
             "strikes" => Self::Crashes(rest.parse()?),
+            _ if key.as_str() == EPOCH_KEY => Self::Epoch,
             "member" => Self::Member(rest.parse()?),
             _ => return Err(RecordError::Key),
         })

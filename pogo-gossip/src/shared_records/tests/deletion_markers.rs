@@ -116,3 +116,15 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn stale_copy_does_not_restart_a_collected_finished_child() {
+    let version = Version::of(1, BootId::from_random(1), Some(b"job"));
+    let job = |stage| Record { stamp: Stamp { version, stage }, value: Some("job".into()) };
+    let (mut store, done, wall) =
+        (SharedStore::default(), job(Stage::Done), WallTime::from_millis(2));
+    store.merge(key("spec/job"), done.clone());
+    assert!(!store.collect_record(&key("spec/job"), done.stamp, wall, 0), "a peer lacks it");
+    assert!(store.collect_record(&key("spec/job"), done.stamp, wall, u64::MAX));
+    assert_eq!(store.merge(key("spec/job"), job(Stage::Live)), Merged::Stale);
+}

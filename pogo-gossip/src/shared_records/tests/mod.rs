@@ -134,7 +134,6 @@ fn check(store: &SharedStore) {
         assert_eq!(again.merge(key, record), Merged::Applied);
     }
     assert_eq!((store.root(), store.len()), (again.root(), again.len()));
-    assert_eq!(store.tombstones, again.tombstones);
     for (key, _) in contents(store) {
         let leaf = super::merkle_tree::KeyHash::of(&key).leaf();
         assert_eq!(store.in_leaf(leaf), again.in_leaf(leaf));

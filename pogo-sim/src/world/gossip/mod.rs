@@ -432,6 +432,7 @@ impl<E: Endpoint> Net<E> {
             Output::Joined { session, me } => {
                 let Timing { detection, view_settle, .. } = self.timing;
                 let mut capabilities = Capabilities::least(detection, view_settle);
+                capabilities.collects = true;
                 capabilities.contacts = true;
                 BackendOutput::Joined(Session(session.0), me, capabilities)
             }

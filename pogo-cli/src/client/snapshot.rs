@@ -1,0 +1,198 @@
+//! `pogo snapshot`: saves the cluster's children to a file and restores them.
+
+use std::{
+    fs,
+    io::{self, Read, Write},
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use clap::Subcommand;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use pogo::{ClusterSnapshot, RestoreReport, SnapshotSummary};
+use serde::Deserialize;
+use tokio::time::timeout;
+
+use super::{Answered, Client, ClientError, Target, table::printable};
+
+/// How long to wait for the next part of a response.
+const TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Saves or restores children and their state, for a backup or a change of backend
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Writes specs, state, stopped and finished children, cordons and the fencing epoch to a file
+    ///
+    /// Children keep running, and the file has their latest checkpoints. To include the state that
+    /// they hand over when they stop, save through an agent with --weight 0 after stopping all
+    /// others. See docs/snapshots.md.
+    Save {
+        /// File to create or replace; - writes to standard output
+        file: PathBuf,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Merges a snapshot from any backend into the cluster
+    ///
+    /// Running children and newer changes are left alone, so restoring twice is safe. Nothing is
+    /// changed if the file is damaged or the cluster cannot run one of its children.
+    Restore {
+        /// File written by `pogo snapshot save`; - reads standard input
+        file: PathBuf,
+        /// Also restore children that were stopped after the snapshot was saved
+        #[arg(long)]
+        revive: bool,
+        /// Accept children whose kind, labels or program no current member offers
+        #[arg(long)]
+        allow_pending: bool,
+        /// Connection and output options
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+/// One line of the response to a restore.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Line {
+    Report(RestoreReport),
+    Progress { done: usize, total: usize },
+    Failed { error: String, code: String },
+}
+
+pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientError> {
+    match command {
+        SnapshotCommand::Save { file, target } => {
+            save(&Client::of(&target)?.wait_for_startup(), &file).await?
+        }
+        SnapshotCommand::Restore { file, revive, allow_pending, target } => {
+            let client = Client::of(&target)?.wait_for_startup();
+            let bytes = read(&file).map_err(|error| file_error(&file, &error))?;
+            ClusterSnapshot::from_bytes(&bytes).map_err(|error| file_error(&file, &error))?;
+            let path = format!("/v1/snapshot?revive={revive}&allow_pending={allow_pending}");
+            let response = open(&client, &path, Some(bytes.into())).await?;
+            client.show(&follow_restore(&client, response).await?, describe_restore)?;
+        }
+    }
+    Ok(Answered::Done)
+}
+
+async fn save(client: &Client, file: &Path) -> Result<(), ClientError> {
+    let (mut response, mut bytes) = (open(client, "/v1/snapshot", None).await?, Vec::new());
+    while let Some(part) = next_part(client, &mut response).await? {
+        bytes.extend_from_slice(&part);
+    }
+    let summary = ClusterSnapshot::from_bytes(&bytes).map_err(io::Error::other)?.summary();
+    if file == Path::new("-") {
+        io::stdout().write_all(&bytes)?;
+        return Ok(io::stdout().flush()?);
+    }
+    replace(file, &bytes).map_err(|error| file_error(file, &error))?;
+    client.show(&summary, describe_save)
+}
+
+/// Waits until the agent has joined, then sends the request.
+async fn open(client: &Client, path: &str, upload: Option<Bytes>) -> Result<Incoming, ClientError> {
+    client.agent.text("/readyz").await?;
+    match client.agent.open_within(TIMEOUT, path, upload).await {
+        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
+            let error = "this agent does not support snapshots: use one of version 0.2.0 or later";
+            Err(ClientError::Refused { error: error.to_owned(), code })
+        }
+        response => response,
+    }
+}
+
+async fn next_part(client: &Client, response: &mut Incoming) -> Result<Option<Bytes>, ClientError> {
+    let frame = timeout(TIMEOUT, response.frame()).await;
+    let frame = frame.map_err(|_elapsed| client.agent.timeout_error(TIMEOUT))?;
+    let frame = frame.transpose().map_err(|error| client.agent.broken(&error))?;
+    Ok(frame.map(|it| it.into_data().unwrap_or_default()))
+}
+
+/// Prints the progress to stderr until the report arrives.
+async fn follow_restore(
+    client: &Client,
+    mut response: Incoming,
+) -> Result<RestoreReport, ClientError> {
+    const ADVICE: &str = "the restore is incomplete, so run the command again";
+    let (mut buffer, mut shown) = (Vec::new(), None::<Instant>);
+    while let Some(part) = next_part(client, &mut response).await? {
+        buffer.extend_from_slice(&part);
+        while let Some(end) = buffer.iter().position(|byte| *byte == b'\n') {
+            match client.agent.read(buffer.drain(..=end).as_slice())? {
+                Line::Report(report) => return Ok(report),
+                Line::Failed { error, code } => {
+                    return Err(ClientError::Refused { error: format!("{error}; {ADVICE}"), code });
+                }
+                Line::Progress { .. }
+                    if shown.is_some_and(|it| it.elapsed() < PROGRESS_INTERVAL) => {}
+                Line::Progress { done, total } => {
+                    shown = Some(Instant::now());
+                    drop(writeln!(io::stderr(), "restoring: {done} of {total} children"));
+                }
+            }
+        }
+    }
+    Err(ClientError::Ended(format!("the agent closed the connection; {ADVICE}")))
+}
+
+fn read(file: &Path) -> io::Result<Vec<u8>> {
+    if file != Path::new("-") {
+        return fs::read(file);
+    }
+    let mut bytes = Vec::new();
+    io::stdin().read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// Replaces a file atomically, so that a failure keeps the previous backup. Only its owner can read
+/// the new file.
+fn replace(file: &Path, bytes: &[u8]) -> io::Result<()> {
+    if fs::metadata(file).is_ok_and(|it| !it.is_file()) {
+        // A rename would replace a pipe or device instead of writing to it.
+        return fs::write(file, bytes);
+    }
+    let file = fs::canonicalize(file).or_else(|_absent| std::path::absolute(file))?;
+    let directory = file.parent().unwrap_or(&file);
+    let mut new = tempfile::NamedTempFile::new_in(directory)?;
+    new.write_all(bytes)?;
+    new.as_file().sync_all()?;
+    new.persist(&file)?;
+    #[cfg(unix)]
+    fs::File::open(directory)?.sync_all()?;
+    Ok(())
+}
+
+fn file_error(file: &Path, error: &impl ToString) -> ClientError {
+    ClientError::File { path: file.to_owned(), reason: error.to_string() }
+}
+
+fn describe_save(summary: &SnapshotSummary) -> String {
+    let SnapshotSummary { children, with_state, ended, running, cordons, .. } = *summary;
+    let saved = format!(
+        "saved: {children} to run ({with_state} with state), {ended} stopped or finished, {cordons} cordoned\n"
+    );
+    if running == 0 {
+        return saved;
+    }
+    format!(
+        "{saved}{running} still running: the file has their checkpoints, but no state that they hand over later\n"
+    )
+}
+
+fn describe_restore(report: &RestoreReport) -> String {
+    let RestoreReport { restored, unchanged, skipped, .. } = report;
+    let mut text = String::new();
+    for id in skipped {
+        text.extend([printable(id.as_str()).as_str(), " skipped\n"]);
+    }
+    if !skipped.is_empty() {
+        text += "skipped children run here or have changed since; to restore one, stop it and use --revive\n";
+    }
+    format!("{text}{restored} restored, {unchanged} unchanged, {} skipped\n", skipped.len())
+}

@@ -1,0 +1,52 @@
+//! Tests of `pogo snapshot` and `/v1/snapshot`.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::process::{Agent, pogo};
+
+#[test]
+fn snapshot_is_restored_only_if_it_is_intact_and_can_run() {
+    let (source, target) = (Agent::alone(), Agent::alone());
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("backup");
+    let file = path.to_str().unwrap();
+    source.done(&["start", "a", "--kind", "idle"]);
+    source.done(&["start", "b", "--kind", "exotic"]);
+    assert_eq!(source.done_json(&["snapshot", "save", file])["children"], 2);
+    let refusal = |code, text: &str| {
+        let output = target.command(&["snapshot", "restore", file]);
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(text), "{output:?}");
+        assert_eq!(target.children(), []);
+    };
+    refusal(1, "exotic");
+    fs::write(file, &fs::read(file).unwrap()[..40]).unwrap();
+    refusal(2, "damaged");
+    fs::write(file, "[]").unwrap();
+    refusal(2, "not a Pogo snapshot");
+
+    source.done(&["snapshot", "save", file]);
+    for (restored, unchanged) in [(2, 0), (0, 2)] {
+        let report = target.done_json(&["snapshot", "restore", file, "--allow-pending"]);
+        assert_eq!(
+            report,
+            json!({"total": 2, "restored": restored, "unchanged": unchanged, "skipped": []})
+        );
+    }
+    assert_eq!(target.get("/v1/specs").json(), source.get("/v1/specs").json());
+}
+
+#[test]
+fn read_only_token_cannot_save_a_snapshot() {
+    let [all, read] = ["a", "r"].map(|it| it.repeat(32));
+    let mut command =
+        pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--backend", "memory://a"]);
+    let agent =
+        Agent::spawn(command.env("POGO_HTTP_TOKEN", all).env("POGO_HTTP_READ_TOKEN", &read));
+    let answer = agent.send(&format!(
+        "GET /v1/snapshot HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {read}\r\nConnection: close\r\n\r\n"
+    ));
+    assert_eq!(answer.refusal(), (403, "read_only".to_owned()));
+}

@@ -1,0 +1,250 @@
+//! Removes the records of stopped and finished children after the retention (R19).
+//!
+//! Each periodic sweep scans a slice of the child table, so a running child needs no extra memory.
+//! The scan runs backwards, because removing a row moves the last one.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use super::{
+    Feature, MembershipRequest, Node,
+    cluster::{Child, Desired},
+    session::{Lookup, Open},
+    wire::{SharedKey, crashes_key, spec_key, state_key},
+};
+use crate::{
+    id::ChildId,
+    membership::Health,
+    record::{Key, Record, Stage, Stamp},
+    time::Timestamp,
+};
+
+/// The maximum number of children that one step scans.
+const SCAN: usize = 10_000;
+/// The number of records at which a step ends early.
+const BATCH: usize = 1_000;
+/// How long other members get to return, restore lost records and declare their initial children
+/// before collection begins or resumes. A shorter retention replaces it.
+const WARM_UP: Duration = Duration::from_secs(10 * 60);
+
+/// The progress of garbage collection.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Collector {
+    /// The number of rows that the current pass has yet to scan.
+    unscanned: usize,
+    /// The number of passes begun.
+    passes: u64,
+    /// Children that ended without a tombstone. No record says when that happened.
+    sightings: BTreeMap<ChildId, Sighting>,
+    /// Children with a spec record that this release cannot decode. They may still be wanted.
+    unreadable: BTreeSet<ChildId>,
+    /// Since when the backend has been healthy and all members have supported collection.
+    possible_since: Option<Timestamp>,
+    is_waiting: bool,
+}
+
+/// When a child was first seen to have ended.
+#[derive(Debug, Clone, Copy)]
+struct Sighting {
+    /// The time of its latest record. A newer record starts the retention again.
+    written_at: u64,
+    /// `None` if the child had already ended when this member joined.
+    since: Option<Timestamp>,
+    /// The last pass that saw it.
+    pass: u64,
+}
+
+impl Collector {
+    pub(super) const fn end_request(&mut self) {
+        self.is_waiting = false;
+    }
+
+    pub(super) fn note_unreadable(&mut self, key: &Key) {
+        if let Ok(SharedKey::Spec(id)) = SharedKey::parse(key) {
+            self.unreadable.insert(id);
+        }
+    }
+
+    fn begin_pass(&mut self, rows: usize) {
+        self.sightings.retain(|_, it| it.pass == self.passes);
+        self.passes += 1;
+        self.unscanned = rows;
+    }
+
+    /// Records that a child has ended, and returns for how long it has been seen like this.
+    fn sight(&mut self, id: &ChildId, written_at: u64, now: Timestamp) -> Duration {
+        let pass = self.passes;
+        let known = self.sightings.get(id).filter(|it| it.written_at == written_at);
+        let since = known.map_or_else(|| (pass > 1).then_some(now), |it| it.since);
+        self.sightings.insert(id.clone(), Sighting { written_at, since, pass });
+        since.map_or(Duration::MAX, |since| now.since(since))
+    }
+}
+
+impl Node {
+    /// Scans the next children and asks the backend to remove their expired records.
+    pub(super) fn collect_garbage(&mut self) {
+        let may_collect = self.may_collect();
+        if !self.session.is_live() || self.collector.is_waiting {
+            return;
+        }
+        if self.collector.unscanned == 0 {
+            self.collector.begin_pass(self.children.len());
+        }
+        // The longest-running member knows best when a child finished. Without a central store,
+        // each member also removes the tombstones from its own replica.
+        let oldest =
+            self.members.active().map(|it| (it.info.id.incarnation, it.info.id.boot)).min();
+        let is_oldest = oldest.is_some_and(|(_, boot)| boot == self.boot);
+        let has_replica = !self.session.has_compare_and_set();
+        let mut batch = Vec::new();
+        for row in (0..self.collector.unscanned).rev().take(SCAN) {
+            self.collector.unscanned = row;
+            let Some((id, child)) = self.children.in_row(row) else { continue };
+            if !self.is_over(child) || child.has_instance() {
+                continue;
+            }
+            let (id, is_stopped) = (id.clone(), is_stopped(child));
+            let written_at = stamps(child).into_iter().flatten().map(|it| it.version.written_at());
+            let written_at = written_at.max().unwrap_or_default();
+            let mut age = self.age_of(written_at);
+            if !is_stopped {
+                age = age.min(self.collector.sight(&id, written_at, self.now.mono));
+                self.pin_if_declared(&id);
+            }
+            if may_collect
+                && age >= self.config.retention
+                && (is_oldest || (is_stopped && has_replica))
+            {
+                self.list_garbage(&id, &mut batch);
+            }
+            if batch.len() >= BATCH {
+                break;
+            }
+        }
+        if !batch.is_empty() {
+            self.collector.is_waiting = true;
+            self.send_request(Open::Collect(batch.clone()), MembershipRequest::Collect(batch));
+        }
+    }
+
+    /// Returns whether collection has been possible for the warm-up period. A 0.1.0 member would
+    /// take a missing record for data loss, and does not mark its initial children.
+    fn may_collect(&mut self) -> bool {
+        let is_possible = self.session.is_live()
+            && self.session.health == Health::Healthy
+            && self.session.capabilities.as_ref().is_some_and(|it| it.collects)
+            && self.members.all_support(Feature::GarbageCollection);
+        let since = self.collector.possible_since.unwrap_or(self.now.mono);
+        self.collector.possible_since = is_possible.then_some(since);
+        is_possible && self.now.mono.since(since) >= WARM_UP.min(self.config.retention)
+    }
+
+    fn is_over(&self, child: &Child) -> bool {
+        child.wanted().is_none() || self.has_ended(child)
+    }
+
+    fn age_of(&self, written_at: u64) -> Duration {
+        Duration::from_millis(self.now.wall.as_millis().saturating_sub(written_at))
+    }
+
+    /// Marks the record of a finished initial child as permanent, if its version does not show
+    /// that already. The member that collects may not list the child (R20).
+    fn pin_if_declared(&mut self, id: &ChildId) {
+        if self.requests.initial.contains(id)
+            && self.session.health == Health::Healthy
+            && let Some(mut record) = self.known_record(id)
+            && !record.stamp.version.is_declared()
+        {
+            record.stamp.version = record.stamp.version.pinned();
+            self.outbox.put_in_background(spec_key(id), record);
+        }
+    }
+
+    /// Appends the records of an ended child. The spec record comes last, because a member forgets
+    /// the other tombstones along with it.
+    fn list_garbage(&self, id: &ChildId, batch: &mut Vec<(Key, Stamp)>) {
+        let child = self.children.get(id).filter(|_| !self.collector.unreadable.contains(id));
+        let Some(child) = child else { return };
+        let [state, crashes, spec] = stamps(child);
+        let is_permanent = |it: &Stamp| {
+            (is_stopped(child) && it.stage == Stage::Done)
+                || (!is_stopped(child) && it.version.is_declared())
+                || self.requests.initial.contains(id)
+        };
+        batch.extend(state.map(|it| (state_key(id), it)));
+        batch.extend(crashes.map(|it| (crashes_key(id), it)));
+        batch.extend(spec.filter(|it| !is_permanent(it)).map(|it| (spec_key(id), it)));
+    }
+
+    /// Forgets the removed records. If there are any, continues without waiting for the next sweep.
+    pub(super) fn on_collected(
+        &mut self,
+        batch: Vec<(Key, Stamp)>,
+        remaining: Vec<Option<Record>>,
+    ) {
+        self.collector.end_request();
+        let has_progressed = remaining.iter().any(Option::is_none);
+        for ((key, stamp), record) in batch.into_iter().zip(remaining) {
+            if record.is_none() {
+                self.drop_if_unchanged(&key, stamp);
+            }
+        }
+        if has_progressed && self.collector.unscanned > 0 {
+            self.collect_garbage();
+        }
+    }
+
+    /// Handles a removal in the feed. The response to a later write can overtake that event, so a
+    /// record that is not garbage is forgotten only if a read confirms its absence.
+    pub(super) fn on_shared_gone(&mut self, key: Key) {
+        if let Ok(SharedKey::Spec(id)) = SharedKey::parse(&key)
+            && self.children.get(&id).is_some_and(|it| self.is_over(it) && !is_stopped(it))
+        {
+            // With a short retention, the collector may have been faster than this member's scan.
+            self.pin_if_declared(&id);
+        }
+        let is_garbage = |(child, stamp): &(&Child, Stamp)| {
+            child.wanted().is_none()
+                && self.age_of(stamp.version.written_at()) >= self.config.retention
+        };
+        match self.child_record(&key).filter(|it| !is_garbage(it)) {
+            Some((_, stamp)) => self.outbox.get(key, Lookup::Gone(stamp)),
+            None => self.drop_shared(&key),
+        }
+    }
+
+    /// Forgets a record that the backend no longer has, unless a newer one has arrived since.
+    pub(super) fn drop_if_unchanged(&mut self, key: &Key, stamp: Stamp) {
+        if self.child_record(key).is_some_and(|(_, known)| known == stamp) {
+            self.drop_shared(key);
+        }
+    }
+
+    /// Returns the child to which a known record belongs, and the record's stamp.
+    fn child_record(&self, key: &Key) -> Option<(&Child, Stamp)> {
+        let (id, index) = match SharedKey::parse(key).ok()? {
+            SharedKey::State(id) => (id, 0),
+            SharedKey::Crashes(id) => (id, 1),
+            SharedKey::Spec(id) => (id, 2),
+            SharedKey::Member(_) | SharedKey::Epoch => return None,
+        };
+        let child = self.children.get(&id)?;
+        Some((child, (*stamps(child).get(index)?)?))
+    }
+}
+
+fn is_stopped(child: &Child) -> bool {
+    child.desired().is_some_and(|it| it.written_spec().is_none())
+}
+
+/// Returns the stamps of a child's state, crash and spec records.
+fn stamps(child: &Child) -> [Option<Stamp>; 3] {
+    [
+        child.detail().state.stamp(),
+        child.detail().crashes.stamp(),
+        child.desired().map(Desired::stamp),
+    ]
+}

@@ -1,0 +1,169 @@
+//! The snapshot file: the line `pogo snapshot 1`, the content in postcard, and a checksum.
+//!
+//! The checksum is the little-endian XXH3-64 of all preceding bytes.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{SavedChild, is_runnable};
+use crate::{
+    id::MemberName,
+    membership::TokenEpoch,
+    node::wire::{SpecRecord, StateRecord},
+    record::Record,
+    store::encode,
+};
+
+const MAGIC: &[u8] = b"pogo snapshot ";
+const VERSION: &[u8] = b"1\n";
+
+/// A backend-independent copy of one scope: specs, child state, marks of stopped and finished
+/// children, cordons and the fencing epoch.
+///
+/// It contains the children's arguments and state, which may include secrets.
+#[derive(Clone, PartialEq, Eq)]
+#[doc(alias = "backup")]
+pub struct ClusterSnapshot {
+    pub(crate) epoch: Option<TokenEpoch>,
+    pub(crate) running: usize,
+    pub(crate) cordons: Vec<(MemberName, Record)>,
+    /// Sorted by id.
+    pub(crate) children: Vec<SavedChild>,
+}
+
+/// The number of items in a [`ClusterSnapshot`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct SnapshotSummary {
+    /// Children that run after a restore.
+    pub children: usize,
+    /// Children with a checkpoint or handed-over state.
+    pub with_state: usize,
+    /// Children that were stopped, have finished or have used their single start.
+    pub ended: usize,
+    /// Children that had an instance when the snapshot was saved. The snapshot has their
+    /// checkpoints, but not the state that they hand over when they stop.
+    pub running: usize,
+    /// Cordoned member names.
+    pub cordons: usize,
+    /// The epoch of the fencing tokens issued so far, if there is one.
+    pub epoch: Option<u64>,
+}
+
+/// The reason why bytes cannot be read as a [`ClusterSnapshot`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SnapshotFormatError {
+    /// The header is missing.
+    #[error("not a Pogo snapshot: create one with `pogo snapshot save`")]
+    NotASnapshot,
+    /// The format version is unknown.
+    #[error("the snapshot has an unknown format version: use the release of Pogo that saved it")]
+    UnknownVersion,
+    /// The checksum or the structure is wrong.
+    #[error("the snapshot is damaged or incomplete")]
+    Damaged,
+    /// A child's records cannot be decoded.
+    #[error("cannot decode the records of {id:?}: use the release of Pogo that started this child")]
+    Unreadable {
+        /// The child's id.
+        id: crate::id::ChildId,
+    },
+}
+
+impl ClusterSnapshot {
+    /// Encodes the snapshot in a versioned format with a checksum. It is not encrypted.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let Self { epoch, running, cordons, children } = self;
+        let mut bytes = [MAGIC, VERSION, &encode(&(epoch, running, cordons, children))].concat();
+        bytes.extend(xxh3_64(&bytes).to_le_bytes());
+        bytes
+    }
+
+    /// Decodes and verifies the result of [`to_bytes`](Self::to_bytes).
+    ///
+    /// # Errors
+    /// Returns [`SnapshotFormatError`] if the bytes are damaged or have another format.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, SnapshotFormatError> {
+        use SnapshotFormatError::{Damaged, NotASnapshot, UnknownVersion, Unreadable};
+        if !bytes.starts_with(MAGIC) {
+            return Err(NotASnapshot);
+        }
+        let (checked, checksum) = bytes.split_last_chunk().ok_or(Damaged)?;
+        if xxh3_64(checked) != u64::from_le_bytes(*checksum) {
+            return Err(Damaged);
+        }
+        let content = checked.strip_prefix(MAGIC).and_then(|it| it.strip_prefix(VERSION));
+        let mut decoder = postcard::Deserializer::from_bytes(content.ok_or(UnknownVersion)?);
+        let (epoch, running, cordons, children) =
+            Deserialize::deserialize(&mut decoder).or(Err(Damaged))?;
+        let snapshot = Self { epoch, running, cordons, children };
+        if let Some(child) = snapshot.children.iter().find(|it| !is_readable(it)) {
+            return Err(Unreadable { id: child.id.clone() });
+        }
+        Ok(snapshot)
+    }
+
+    /// Counts the snapshot's content.
+    pub fn summary(&self) -> SnapshotSummary {
+        let children = self.children.iter().filter(|it| is_runnable(&it.spec)).count();
+        SnapshotSummary {
+            children,
+            with_state: self.children.iter().filter(|it| it.state.is_some()).count(),
+            ended: self.children.len() - children,
+            running: self.running,
+            cordons: self.cordons.len(),
+            epoch: self.epoch.map(|it| it.number),
+        }
+    }
+}
+
+fn is_readable(child: &SavedChild) -> bool {
+    let (spec, state) =
+        (child.spec.value.as_ref(), child.state.as_ref().and_then(|it| it.value.as_ref()));
+    spec.is_none_or(|it| SpecRecord::read(it).is_ok_and(|it| it.spec.id == child.id))
+        && state.is_none_or(|it| StateRecord::unpack(it).is_ok())
+}
+
+/// Prints only the summary, because the records may contain secrets.
+impl fmt::Debug for ClusterSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("ClusterSnapshot").field(&self.summary()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns a file with epoch 7 and one stopped child.
+    fn file(version: &[u8]) -> Vec<u8> {
+        let content = b"\x01\x07\0\0\0\x01\x01a\x05\x01\x02\0\0\0";
+        let mut bytes = [MAGIC, version, content].concat();
+        bytes.extend(xxh3_64(&bytes).to_le_bytes());
+        bytes
+    }
+
+    #[test]
+    fn format_1_is_frozen_and_later_ones_are_rejected() {
+        let snapshot = ClusterSnapshot::from_bytes(&file(VERSION)).unwrap();
+        assert_eq!((snapshot.summary().epoch, snapshot.summary().ended), (Some(7), 1));
+        assert_eq!(snapshot.to_bytes(), file(VERSION));
+        assert_eq!(
+            ClusterSnapshot::from_bytes(&file(b"2\n")),
+            Err(SnapshotFormatError::UnknownVersion)
+        );
+    }
+
+    #[test]
+    fn every_truncation_and_changed_byte_is_detected() {
+        for at in 0..file(VERSION).len() {
+            let mut bytes = file(VERSION);
+            assert!(ClusterSnapshot::from_bytes(&bytes[..at]).is_err());
+            bytes[at] ^= 1;
+            assert!(ClusterSnapshot::from_bytes(&bytes).is_err());
+        }
+    }
+}

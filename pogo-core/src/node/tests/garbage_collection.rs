@@ -1,0 +1,160 @@
+//! Garbage collection of stopped and finished children (R19).
+
+use super::*;
+use crate::{
+    id::StateSequence,
+    node::wire::{StateRecord, spec_key, state_key},
+    record::Stamp,
+    spec::Restart,
+};
+
+impl TestNode {
+    pub(super) fn collect(&mut self, batch: &[(Key, Stamp)]) -> Answer {
+        self.store.retain(|key, record| !batch.contains(&(key.clone(), record.stamp)));
+        Answer::Got(batch.iter().map(|(key, _)| self.store.get(key).cloned()).collect())
+    }
+}
+
+/// Returns a node with a retention of one hour.
+fn member() -> TestNode {
+    TestNode::with(&Config { retention: Duration::from_secs(3_600), ..Config::default() })
+}
+
+/// Returns a new process that has read the records of `former`.
+fn successor(former: &TestNode) -> TestNode {
+    let mut solo = member();
+    (solo.store, solo.now.wall) = (former.store.clone(), former.now.wall);
+    solo.event(membership::Event::Shared(solo.store.clone().into_iter().collect()));
+    solo
+}
+
+fn pass_minutes(solo: &mut TestNode, minutes: u32) {
+    for _ in 0..minutes {
+        solo.advance(Duration::from_secs(60));
+    }
+}
+
+fn keys(solo: &TestNode) -> Vec<&str> {
+    solo.store.keys().map(Key::as_str).collect()
+}
+
+fn stop(solo: &mut TestNode, child: &str) {
+    solo.terminate(child);
+    solo.exit(child, ExitReason::Normal);
+}
+
+fn store(solo: &mut TestNode, key: Key, value: bytes::Bytes) {
+    let record = solo.node.new_record(Some(value));
+    solo.store.insert(key.clone(), record.clone());
+    solo.event(membership::Event::Shared(vec![(key, record)]));
+}
+
+fn job(child: &str) -> ChildSpec {
+    spec(child).restart(Restart::Temporary)
+}
+
+#[test]
+fn retention_counts_from_the_end_and_spares_running_children() {
+    let mut solo = member();
+    for child in ["running", "stopped"] {
+        solo.running(child);
+        solo.keeps(child, 1, b"1");
+    }
+    solo.start(job("job")).unwrap();
+    solo.ready("job");
+    pass_minutes(&mut solo, 120);
+    stop(&mut solo, "stopped");
+    solo.exit("job", ExitReason::Normal);
+    pass_minutes(&mut solo, 59);
+    assert_eq!(keys(&solo).len(), 5);
+    pass_minutes(&mut solo, 5);
+    assert_eq!(keys(&solo), ["spec/running", "state/running"]);
+    assert_eq!((solo.node.children.len(), solo.started.len()), (1, 3));
+}
+
+#[test]
+fn restarting_members_do_not_postpone_collection() {
+    let mut solo = member();
+    solo.start(job("job")).unwrap();
+    solo.exit("job", ExitReason::Normal);
+    for remaining in [1, 1, 0] {
+        solo = successor(&solo);
+        pass_minutes(&mut solo, 25);
+        assert_eq!(keys(&solo).len(), remaining);
+    }
+}
+
+#[test]
+fn marks_of_initial_children_survive_a_member_that_does_not_list_them() {
+    let mut solo = member();
+    solo.start(job("started-first")).unwrap();
+    let specs = vec![job("finished"), job("started-first"), spec("stopped")];
+    solo.request(Request::Start { specs, mode: StartMode::Initial, all_or_nothing: false });
+    solo.exit("finished", ExitReason::Normal);
+    solo.exit("started-first", ExitReason::Normal);
+    stop(&mut solo, "stopped");
+    pass_minutes(&mut solo, 2);
+    let mut other = successor(&solo);
+    pass_minutes(&mut other, 180);
+    assert_eq!(keys(&other), ["spec/finished", "spec/started-first", "spec/stopped"]);
+    assert_eq!(other.node.inspect().ending(&id("started-first")), Some(Ending::Completed));
+}
+
+#[test]
+fn orphaned_state_is_collected_unless_its_spec_is_unreadable() {
+    let mut solo = member();
+    let (kind, lineage) = (Kind::new("k").unwrap(), StateSequence::new(1));
+    let state = StateRecord { kind, lineage, absorb_by: None, state: "1".into(), is_kept: true };
+    store(&mut solo, spec_key(&id("newer")), "a future format".into());
+    for child in ["newer", "orphan"] {
+        store(&mut solo, state_key(&id(child)), state.pack().unwrap());
+    }
+    pass_minutes(&mut solo, 65);
+    assert_eq!(keys(&solo), ["spec/newer", "state/newer"]);
+    assert_eq!(solo.node.children.len(), 1);
+}
+
+#[test]
+fn nothing_is_collected_while_an_older_release_is_a_member() {
+    let mut solo = member();
+    solo.running("x");
+    stop(&mut solo, "x");
+    // Without compare-and-set, every member collects tombstones.
+    solo.node.session.capabilities.as_mut().unwrap().compare_and_set = Guarantee::None;
+    solo.join("b");
+    pass_minutes(&mut solo, 120);
+    assert_eq!(keys(&solo), ["spec/x"]);
+    solo.upgrade("b");
+    pass_minutes(&mut solo, 11);
+    assert!(solo.store.is_empty());
+}
+
+#[test]
+fn late_removal_event_does_not_stop_a_child_that_was_started_again() {
+    let mut solo = member();
+    solo.running("x");
+    let gone = membership::Event::SharedGone(vec![spec_key(&id("x"))]);
+    solo.event(gone.clone());
+    assert!(solo.stopped.is_empty());
+    solo.store.clear();
+    solo.event(gone);
+    assert_eq!(solo.stopped.len(), 1, "a confirmed removal stops it");
+}
+
+#[test]
+fn stopped_child_needs_no_memory_besides_its_row() {
+    let mut solo = member();
+    solo.join("b");
+    let (local, remote) = (TestNode::child_of("a"), TestNode::child_of("b"));
+    solo.running(&local);
+    stop(&mut solo, &local);
+    solo.start(spec(&remote)).unwrap();
+    solo.report("b", &remote, ReportPhase::Running);
+    solo.terminate(&remote);
+    solo.report("b", &remote, ReportPhase::Stopping);
+    solo.owned("b", &OwnedKey::Report(id(&remote)), None);
+    for child in [local, remote] {
+        let detail = solo.node.children.get_mut(&id(&child)).unwrap().detail_if_any();
+        assert!(detail.is_none(), "{detail:?}");
+    }
+}

@@ -1,0 +1,47 @@
+//! Backend requests that a supervisor handle makes through the driver, bypassing the node.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::oneshot;
+
+use crate::{
+    id::RequestId,
+    membership::{Answer, Event, MembershipRequest, Put, PutOutcome},
+    node::Input,
+};
+
+/// The direct requests in flight. Their ids count down from `u64::MAX`, while the node's count up.
+pub(in crate::runtime) struct DirectRequests {
+    open: BTreeMap<RequestId, (Vec<Put>, oneshot::Sender<Answer>)>,
+    count: u64,
+}
+
+impl DirectRequests {
+    pub(in crate::runtime) const NONE: Self = Self { open: BTreeMap::new(), count: 0 };
+
+    /// Registers a request and returns its id.
+    pub(in crate::runtime) fn begin(
+        &mut self,
+        request: &MembershipRequest,
+        reply: oneshot::Sender<Answer>,
+    ) -> RequestId {
+        self.count += 1;
+        let id = RequestId::new(u64::MAX - self.count);
+        let puts =
+            if let MembershipRequest::Put(puts) = request { puts.clone() } else { Vec::new() };
+        self.open.insert(id, (puts, reply));
+        id
+    }
+
+    /// Returns the node's input for any backend response. The response to a direct request goes to
+    /// its caller. The node then receives the written records, which a feed need not echo.
+    pub(in crate::runtime) fn route(&mut self, id: RequestId, answer: Answer) -> Input {
+        let Some((puts, reply)) = self.open.remove(&id) else { return Input::Answer(id, answer) };
+        let outcomes = if let Answer::Put(outcomes) = &answer { outcomes.as_slice() } else { &[] };
+        let applied = puts.into_iter().zip(outcomes).filter(|(_, it)| **it == PutOutcome::Applied);
+        let written = applied.map(|(put, _)| (put.key, put.record)).collect();
+        // The caller may have stopped waiting.
+        drop(reply.send(answer));
+        Input::Membership(Event::Shared(written))
+    }
+}

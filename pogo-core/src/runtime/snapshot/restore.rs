@@ -1,0 +1,234 @@
+//! Checks a snapshot against the cluster, then writes its epoch, cordons and children.
+
+use serde::{Deserialize, Serialize};
+
+use super::{BATCH, SnapshotError, batches, unavailable};
+use crate::{
+    id::ChildId,
+    membership::{Capabilities, Expect, Guarantee, MembershipError, Put, TokenEpoch},
+    node::{
+        Inspect,
+        snapshot::{ClusterSnapshot, RestorePlan, SavedChild, cordon_key, epoch_write},
+    },
+    runtime::Supervisor,
+    spec::ChildSpec,
+    store::LARGEST_EPOCH,
+};
+
+/// How often a child is planned again if its records change between the read and the write.
+const ATTEMPTS: usize = 4;
+
+/// Options of [`Supervisor::restore_snapshot`]. All are off by default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RestoreOptions {
+    /// Also restores children that were stopped after the snapshot was saved.
+    pub revive: bool,
+    /// Accepts children whose kind, labels or allow-list no current member matches. They stay
+    /// pending until such a member joins.
+    pub allow_pending: bool,
+}
+
+/// The progress or result of a restore. Stopped and finished children count too.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RestoreReport {
+    /// The number of children in the snapshot.
+    pub total: usize,
+    /// The number of children whose records were written.
+    pub restored: usize,
+    /// The number of children that the cluster already had, with the same or newer state.
+    pub unchanged: usize,
+    /// Children that differ from the snapshot but were left alone. The cluster runs them, or has
+    /// changed, stopped or finished them since.
+    pub skipped: Vec<ChildId>,
+}
+
+impl RestoreReport {
+    /// Returns the number of children processed so far.
+    pub const fn done(&self) -> usize {
+        self.restored + self.unchanged + self.skipped.len()
+    }
+}
+
+impl<B> Supervisor<B> {
+    /// Merges a [saved](Self::save_snapshot) snapshot into this scope.
+    ///
+    /// The restore is idempotent, and leaves running children and newer records alone. It calls
+    /// `progress` once the checks have passed, and again after each batch of children.
+    ///
+    /// If the snapshot comes from another store, the fencing epoch is raised above the snapshot's.
+    /// On etcd and Redis, all members then rejoin, which restarts strict and quorum children.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError::CannotRun`] without changing anything if the backend or the members
+    /// cannot run a child. After other errors, repeat the call to finish the restore.
+    ///
+    /// # Cancel safety
+    /// Dropping the future leaves the restore incomplete. No child starts without its state.
+    pub async fn restore_snapshot(
+        &self,
+        snapshot: &ClusterSnapshot,
+        options: RestoreOptions,
+        mut progress: impl FnMut(&RestoreReport),
+    ) -> Result<RestoreReport, SnapshotError> {
+        let capabilities = self.retrying(|| self.check_synced()).await?;
+        self.check_runnable(snapshot, &capabilities, options).await?;
+        let mut report = RestoreReport { total: snapshot.children.len(), ..Default::default() };
+        progress(&report);
+        if let Some(epoch) = snapshot.epoch {
+            self.retrying(|| self.restore_epoch(epoch, capabilities.claims)).await?;
+        }
+        self.retrying(|| self.restore_cordons(snapshot)).await?;
+        for batch in batches(&snapshot.children, |it| it.state.is_some()) {
+            let mut open: Vec<_> = batch.iter().collect();
+            for _ in 0..ATTEMPTS {
+                if !open.is_empty() {
+                    open = self.restore_children(open, options, &mut report).await?;
+                }
+            }
+            report.skipped.extend(open.into_iter().map(|it| it.id.clone()));
+            progress(&report);
+        }
+        Ok(report)
+    }
+
+    async fn check_runnable(
+        &self,
+        snapshot: &ClusterSnapshot,
+        capabilities: &Capabilities,
+        options: RestoreOptions,
+    ) -> Result<(), SnapshotError> {
+        let mut refusals = Vec::new();
+        for batch in snapshot.children.chunks(BATCH) {
+            let mut specs = Vec::new();
+            for child in batch {
+                let (len, max) = (child.largest_value(), capabilities.max_value_bytes);
+                if len > max {
+                    refusals.push((
+                        child.id.clone(),
+                        MembershipError::TooLarge { len, max }.to_string(),
+                    ));
+                } else if let Some(spec) = child.runnable_spec() {
+                    match self.check(&spec) {
+                        Ok(()) => specs.push(spec),
+                        Err(error) => refusals.push((spec.id, error.to_string())),
+                    }
+                }
+            }
+            let check = move |node: Inspect<'_>| {
+                specs
+                    .into_iter()
+                    .filter_map(|spec| refusal(node, spec, options))
+                    .collect::<Vec<_>>()
+            };
+            refusals.extend(self.read(check).await?);
+        }
+        let count = refusals.len();
+        refusals
+            .into_iter()
+            .min()
+            .map_or(Ok(()), |(id, reason)| Err(SnapshotError::CannotRun { count, id, reason }))
+    }
+
+    /// Ensures that future tokens exceed those of the snapshot's store (R18). Fails with a
+    /// transient error until this member's session has the new epoch.
+    async fn restore_epoch(
+        &self,
+        saved: TokenEpoch,
+        claims: Guarantee,
+    ) -> Result<(), SnapshotError> {
+        if claims == Guarantee::None {
+            return self.put_records(&[epoch_write(saved.number)]).await.map(drop);
+        }
+        if saved.counter.is_some() && self.token_epoch(0).await? == Some(saved) {
+            return Ok(());
+        }
+        if saved.number >= LARGEST_EPOCH {
+            let what = "a fencing epoch above that of the snapshot";
+            return Err(MembershipError::Unsupported { backend: "the backend", what }.into());
+        }
+        if self.token_epoch(saved.number + 1).await?.is_none_or(|it| it.number <= saved.number) {
+            return Err(
+                unavailable("this member has not rejoined with the new fencing epoch").into()
+            );
+        }
+        Ok(())
+    }
+
+    /// Writes the cordons. Fails with a transient error until the live members have applied them,
+    /// because a member would keep the children that it received earlier (R23).
+    async fn restore_cordons(&self, snapshot: &ClusterSnapshot) -> Result<(), SnapshotError> {
+        let puts: Vec<_> = snapshot
+            .cordons
+            .iter()
+            .map(|(name, it)| Put {
+                key: cordon_key(name),
+                record: it.clone(),
+                expect: Expect::Newer,
+            })
+            .collect();
+        self.check_synced().await?;
+        self.put_records(&puts).await?;
+        let (members, names) = self.read(|node| (node.members(), node.cordoned_names())).await?;
+        if members.iter().any(|it| !it.cordoned && names.contains(&it.id.name)) {
+            return Err(unavailable("a member has not applied its cordon").into());
+        }
+        Ok(())
+    }
+
+    /// Restores one batch. Returns the children whose records changed between read and write.
+    async fn restore_children<'a>(
+        &self,
+        children: Vec<&'a SavedChild>,
+        options: RestoreOptions,
+        report: &mut RestoreReport,
+    ) -> Result<Vec<&'a SavedChild>, SnapshotError> {
+        let ids: Vec<_> = children.iter().map(|it| it.id.clone()).collect();
+        self.retrying(|| self.check_synced()).await?;
+        let stored = self.retrying(|| self.get_children(&ids)).await?;
+        let held: Vec<_> =
+            self.read(move |node| ids.iter().map(|id| node.is_held(id)).collect()).await?;
+        let (mut states, mut writes) = (Vec::new(), Vec::new());
+        for ((child, stored), is_held) in children.into_iter().zip(stored).zip(held) {
+            match child.plan(&stored, is_held, options.revive) {
+                RestorePlan::Unchanged => report.unchanged += 1,
+                RestorePlan::Skip => report.skipped.push(child.id.clone()),
+                RestorePlan::Write { state, spec } => {
+                    states.extend(state.map(|it| *it));
+                    writes.push((child, spec.map(|it| *it)));
+                }
+            }
+        }
+        // A child starts as soon as its spec is written, so its state must be stored first.
+        let mut stale = self.retrying(|| self.put_records(&states)).await?;
+        let specs: Vec<_> = writes
+            .iter_mut()
+            .filter_map(|(child, spec)| spec.take().filter(|_| !child.has_key_in(&stale)))
+            .collect();
+        stale.extend(self.retrying(|| self.put_records(&specs)).await?);
+        let again: Vec<_> =
+            writes.iter().map(|(child, _)| *child).filter(|it| it.has_key_in(&stale)).collect();
+        report.restored += writes.len() - again.len();
+        Ok(again)
+    }
+}
+
+/// Returns a child's id and the reason why the cluster cannot run it, if there is one.
+fn refusal(
+    node: Inspect<'_>,
+    spec: ChildSpec,
+    options: RestoreOptions,
+) -> Option<(ChildId, String)> {
+    let id = spec.id.clone();
+    let reason = match node.check_supported(spec) {
+        Err(error) => error.to_string(),
+        Ok(_) if options.allow_pending => return None,
+        Ok(spec) => format!(
+            "{} (add a suitable member, or use the allow-pending option)",
+            node.unplaceable(&spec)?
+        ),
+    };
+    Some((id, reason))
+}

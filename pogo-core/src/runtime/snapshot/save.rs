@@ -1,0 +1,50 @@
+//! Reads a snapshot from the backend.
+
+use super::{SnapshotError, batches};
+use crate::{
+    membership::{Guarantee, TokenEpoch},
+    node::snapshot::{ClusterSnapshot, SavedChild, cordon_key, epoch_key},
+    runtime::Supervisor,
+};
+
+impl<B> Supervisor<B> {
+    /// Copies this scope's specs, child state, marks of stopped and finished children, cordons and
+    /// fencing epoch. Any backend can [restore](Self::restore_snapshot) the result.
+    ///
+    /// Children keep running. The snapshot covers the children that this member knows when the call
+    /// begins, each with its latest checkpoint. Different children are read at different moments.
+    ///
+    /// To include the state that children hand over when they stop, shut down all other members
+    /// first and call this on a member with [weight](crate::runtime::Builder::weight) 0.
+    ///
+    /// # Errors
+    /// Returns [`SnapshotError`] if the supervisor has stopped, or if a read keeps failing for 30 s.
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    pub async fn save_snapshot(&self) -> Result<ClusterSnapshot, SnapshotError> {
+        let capabilities = self.retrying(|| self.check_synced()).await?;
+        let (mut listed, running, names) = self
+            .read(|node| (node.recorded_children(), node.count_held(), node.cordoned_names()))
+            .await?;
+        listed.sort_unstable();
+        let mut children = Vec::with_capacity(listed.len());
+        for batch in batches(&listed, |(_, has_state)| *has_state) {
+            let ids: Vec<_> = batch.iter().map(|(id, _)| id.clone()).collect();
+            let stored = self.retrying(|| self.get_children(&ids)).await?;
+            children
+                .extend(ids.into_iter().zip(stored).filter_map(|(id, it)| SavedChild::new(id, it)));
+        }
+        let keys: Vec<_> = names.iter().map(cordon_key).chain([epoch_key()]).collect();
+        let mut records = self.retrying(|| self.get_records(keys.clone())).await?;
+        let carried = records.pop().flatten();
+        let epoch = if capabilities.claims == Guarantee::None {
+            carried.map(|it| TokenEpoch { number: it.stamp.version.hlc, counter: None })
+        } else {
+            self.retrying(|| self.token_epoch(0)).await?
+        };
+        let cordons =
+            names.into_iter().zip(records).filter_map(|(name, it)| Some((name, it?))).collect();
+        Ok(ClusterSnapshot { epoch, running, cordons, children })
+    }
+}

@@ -1,0 +1,102 @@
+//! How a snapshot is merged into a cluster.
+
+use std::sync::Arc;
+
+use pogo_core::{
+    memory::{HubConfig, MemoryBackend},
+    runtime::{ChildContext, ClusterSnapshot, Exit, RestoreOptions, SnapshotError},
+    spec::Exclusivity,
+};
+
+use crate::cluster::{Builder, Cluster, Supervisor, WITHIN, alone, child, eventually, id, ready};
+
+/// Counts its runs in a checkpoint, and publishes the count as its endpoint.
+async fn count_runs((): (), cx: ChildContext<u32>) -> Exit {
+    let runs = cx.inherited()?.unwrap_or(0) + 1;
+    cx.keep(&runs).await?;
+    cx.ready_at(runs.to_string());
+    cx.stopping().await;
+    Ok(())
+}
+
+async fn member(builder: Builder) -> Supervisor {
+    ready(builder.kind_fn("k", count_runs)).await
+}
+
+async fn reaches(supervisor: &Supervisor, runs: u32) {
+    eventually("reached the count", || async {
+        let seen = supervisor.lookup(&id("x")).await.unwrap().and_then(|it| it.endpoint);
+        if seen == Some(runs.to_string()) { Ok(()) } else { Err(seen) }
+    })
+    .await;
+}
+
+/// Returns the numbers of restored, unchanged and skipped children.
+async fn restore(target: &Supervisor, snapshot: &ClusterSnapshot, revive: bool) -> [usize; 3] {
+    let mut options = RestoreOptions::default();
+    options.revive = revive;
+    let report = target.restore_snapshot(snapshot, options, |_| ()).await.unwrap();
+    [report.restored, report.unchanged, report.skipped.len()]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_changes_win_unless_a_stopped_child_is_revived() {
+    let a = member(alone()).await;
+    a.start_child(child("k", "x", &())).await.unwrap();
+    reaches(&a, 1).await;
+    let snapshot = a.save_snapshot().await.unwrap();
+    assert_eq!(restore(&a, &snapshot, true).await, [0, 1, 0]);
+    for runs in [2, 3] {
+        a.restart_child(&id("x")).await.unwrap();
+        reaches(&a, runs).await;
+        assert_eq!(restore(&a, &snapshot, true).await, [0, 0, 1]);
+    }
+    a.terminate_children([id("x")]).await.remove(0).unwrap();
+    a.wait_gone(&id("x"), WITHIN).await.unwrap();
+    assert_eq!(restore(&a, &snapshot, false).await, [0, 0, 1]);
+    assert_eq!(restore(&a, &snapshot, true).await, [1, 0, 0]);
+    reaches(&a, 2).await;
+    assert_eq!(restore(&a, &snapshot, true).await[0], 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn initial_child_gets_its_state_unless_it_runs_already() {
+    let declaring = |builder: Builder| member(builder.children([child("k", "x", &())]));
+    let (source, busy) = (declaring(alone()).await, declaring(alone()).await);
+    reaches(&source, 1).await;
+    reaches(&busy, 1).await;
+    let snapshot = source.save_snapshot().await.unwrap();
+    assert_eq!(restore(&source, &snapshot, false).await, [0, 1, 0]);
+    assert_eq!(restore(&busy, &snapshot, false).await, [0, 0, 1]);
+
+    let cluster = Cluster::new();
+    let observer = declaring(cluster.member("observer").weight(0)).await;
+    assert_eq!(restore(&observer, &snapshot, false).await, [1, 0, 0]);
+    reaches(&declaring(cluster.member("a")).await, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cordons_and_epoch_apply_first_and_an_unfit_target_is_unchanged() {
+    let source = member(alone()).await;
+    source.start_child(child("k", "x", &()).exclusivity(Exclusivity::Strict)).await.unwrap();
+    let before = source.wait_running(&id("x"), WITHIN).await.unwrap();
+    source.cordon(before.member.as_ref().unwrap()).await.unwrap();
+    let snapshot = source.save_snapshot().await.unwrap();
+
+    let mut config = HubConfig::default();
+    config.claims = false;
+    let without_claims =
+        member(alone().membership(Arc::new(MemoryBackend::with_config(config)))).await;
+    for unfit in [without_claims, ready(alone()).await] {
+        let empty = unfit.save_snapshot().await.unwrap();
+        let result = unfit.restore_snapshot(&snapshot, RestoreOptions::default(), |_| ()).await;
+        assert!(matches!(result, Err(SnapshotError::CannotRun { count: 1, .. })), "{result:?}");
+        assert_eq!(unfit.save_snapshot().await.unwrap(), empty);
+    }
+
+    let cluster = Cluster::new();
+    let a = member(cluster.member("a")).await;
+    assert_eq!(restore(&a, &snapshot, false).await, [1, 0, 0]);
+    let after = member(cluster.member("b")).await.wait_running(&id("x"), WITHIN).await.unwrap();
+    assert!(after.token > before.token && after.member != before.member, "{after:?}");
+}
