@@ -115,10 +115,13 @@ class Network:
             raise BenchError(f"vde_switch did not start: see {hub}.log")
         faults = ["-d", f"{delay_ms}+{delay_ms / 10}", "-l", str(loss_percent)]
         uplink = self.spawn(f"uplink{region}", ["wirefilter", "-v", f"{hub}:tap://outer{region}", *faults])
-        # Without priority, busy agents would lengthen the round trip.
+        # Without priority, busy agents would lengthen the round trip. The hub drops bursts that the filter does not
+        # read in time, so the filter preempts it on the same CPU.
+        cpus = sorted(os.sched_getaffinity(0))
         with suppress(PermissionError):
-            for process in (switch, uplink):
-                os.setpriority(os.PRIO_PROCESS, process.pid, -10)
+            for process, priority in [(switch, 1), (uplink, 2)]:
+                os.sched_setaffinity(process.pid, [cpus[region % len(cpus)]])
+                os.sched_setscheduler(process.pid, os.SCHED_RR, os.sched_param(priority))
 
     def add_host(self, region: int) -> Host:
         number, self.hosts = self.hosts, self.hosts + 1
