@@ -12,7 +12,10 @@ use pogo_core::{
 };
 
 use super::{Law, Violation, knowledge::Knowledge};
-use crate::{observed_state::Picture, oracle::Oracle, steady_state::Rest, trace_event::Fact};
+use crate::{
+    observation::Observation, observed_state::Picture, oracle::Oracle, plan::Options,
+    steady_state::Rest, trace_event::Fact,
+};
 
 /// A node's output budget in steady state: per second, per child, and a fixed amount. A child may
 /// still clear its failure count or retract its completion report.
@@ -24,6 +27,7 @@ const ONCE: u64 = 32;
 pub(super) struct Quiet {
     spread: Duration,
     knowledge: Knowledge,
+    options: Options,
     /// The time of the latest request, response, join or fault.
     last_activity: Timestamp,
     /// When the network stopped losing packets.
@@ -40,6 +44,11 @@ impl Quiet {
     /// Creates the invariant. An accepted change reaches all members within `spread`.
     pub(super) fn new(spread: Duration, knowledge: Knowledge) -> Self {
         Self { spread, knowledge, ..Self::default() }
+    }
+
+    /// Sets the load bound and the groups.
+    pub(super) fn with_balancing(self, options: Options) -> Self {
+        Self { options, ..self }
     }
 
     fn count(
@@ -71,6 +80,21 @@ impl Law for Quiet {
 
     fn counts_inputs(&self) -> bool {
         true
+    }
+
+    fn on_observation(
+        &mut self,
+        _: Timestamp,
+        observation: &Observation,
+        _: &Picture,
+    ) -> Result<(), Violation> {
+        // A failing child that changes members (R31) also changes the loads and its group (R21).
+        if let Observation::Rejected(_, child) = observation
+            && !self.healthy.contains(child)
+        {
+            self.healthy.retain(|other| !self.options.may_rebalance(other));
+        }
+        Ok(())
     }
 
     fn on_fact(&mut self, now: Timestamp, fact: &Fact, picture: &Picture) -> Result<(), Violation> {

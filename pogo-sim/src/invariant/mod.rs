@@ -223,10 +223,7 @@ impl Laws {
             Box::new(l4_data_loss::DataLoss::default()),
             Box::new(l8_events_match_state::Events),
             Box::new(l9_balanced::Balanced::new(options.clone())),
-            Box::new(l5_stays_converged::Quiet::new(
-                options.spread() + Duration::from_millis(250),
-                knowledge.clone(),
-            )),
+            Box::new(stays_converged(options, knowledge.clone())),
         ];
         // On gossip, a write from the other side of a partition can replace the state without any
         // event.
@@ -330,6 +327,11 @@ fn overlap(options: &Options, knowledge: &Knowledge) -> s07_overlap::Overlap {
 
 fn child_isolation(options: &Options, knowledge: Knowledge) -> s18_child_isolation::NoHarm {
     s18_child_isolation::NoHarm::new(options.start_timeout, knowledge, options.noticed_within())
+        .with_balancing(options.clone())
+}
+
+fn stays_converged(options: &Options, knowledge: Knowledge) -> l5_stays_converged::Quiet {
+    l5_stays_converged::Quiet::new(options.spread() + Duration::from_millis(250), knowledge)
         .with_balancing(options.clone())
 }
 

@@ -108,3 +108,15 @@ fn preference_chooses_a_member_but_causes_no_move() {
     assert_eq!(member(cluster("groups=true", 4, 11, "")), name("m1"));
     assert_eq!(member(cluster("groups=true", 1, 11, "") + "9000 boot m1"), name("m0"));
 }
+
+#[test]
+fn forwarded_children_that_fail_stay_on_their_members() {
+    let outcome = run(&cluster("max-load=1.0", 3, 12, "then=fail:5ms"));
+    let mut members = BTreeMap::new();
+    for (_, fact) in outcome.trace.iter().take_while(|(time, _)| *time < at(12_000)) {
+        if let Fact::Started(started) = fact {
+            assert_eq!(*members.entry(&started.child).or_insert(&started.host), &started.host);
+        }
+    }
+    assert_eq!(members.len(), 12);
+}

@@ -20,6 +20,7 @@ mod rebalance;
 mod schedule;
 
 use self::{loads::Loads, policy::Policy, schedule::Schedule};
+use crate::id::ChildId;
 
 /// A node's balancing state. It holds nothing for children that are not balanced.
 #[derive(Debug, Clone, Default)]
@@ -28,6 +29,8 @@ pub(super) struct Balancer {
     /// Whether a member has changed since `policy` was computed.
     is_policy_stale: bool,
     loads: Loads,
+    /// The children that have become balanced and are not in `loads` yet.
+    arrivals: Vec<ChildId>,
     schedule: Schedule,
     /// Whether the start of a quorum orphan is waiting for views to agree.
     awaits_views: bool,

@@ -5,7 +5,12 @@ use std::sync::Arc;
 use super::loads::Attachment;
 use crate::{
     id::{BootId, ChildId},
-    node::{Node, cluster::Child, runs::Local},
+    node::{
+        Node,
+        cluster::Child,
+        runs::Local,
+        wire::{MoveReason, Offer},
+    },
     spec::Exclusivity,
 };
 
@@ -38,10 +43,11 @@ impl Node {
     fn forward_orphan(&mut self, id: &ChildId, to: BootId) {
         let Some(child) = self.children.edit(id) else { return };
         let Some((spec, version)) = child.wanted() else { return };
-        let local = Local::new(version, Arc::clone(spec), self.now.mono);
+        let mut local = Local::new(version, Arc::clone(spec), self.now.mono);
+        local.extras_mut().offer = Some(Offer { to, reason: MoveReason::Forwarded });
         let state = child.unused_state();
         child.detail_mut().local = Some(Box::new(local));
-        child.detail_mut().note(self.now.wall, "forwarded: placement selects another member");
+        child.detail_mut().note(self.now.wall, MoveReason::Forwarded.description());
         self.children.index_local(id);
         self.balancer.loads.mark_forwarded(id);
         self.begin_release(id, to, state);

@@ -67,34 +67,52 @@ impl Node {
         offer.map(|offer| offer.to).or_else(stays)
     }
 
-    /// Returns the member that a balanced child is released to, if it has no holder.
+    /// Returns the member to which a balanced child is released, if it has no holder.
     pub(in crate::node) fn expected_starter(&self, id: &ChildId) -> Option<BootId> {
         self.balancer.loads.get(id).filter(|it| it.attachment == Attachment::Released)?.location
     }
 
     /// Updates a child's location, offer and owner. This precedes the planning of its next step.
     pub(in crate::node) fn update_balanced(&mut self, id: &ChildId) {
-        let child = self.children.get(id).filter(|child| self.balancer.balances(child));
-        if child.is_some() {
+        self.admit_arrivals();
+        if self.balancer.loads.get(id).is_none() {
+            return;
+        }
+        if self.children.get(id).is_some_and(|child| self.balancer.balances(child)) {
             self.update_entry(id);
             self.update_offer(id);
-        } else if self.balancer.loads.get(id).is_some() {
+        } else {
             self.balancer.loads.remove(id);
             self.schedule_rebalance();
             self.set_offer(id, None);
-        } else {
-            return;
         }
         let owner = self.children.get(id).and_then(|child| self.sticky_owner(child));
         self.children.assign(id, owner);
     }
 
-    /// Schedules a rebalancing pass if the child is balanced, because its eligible members may have
-    /// changed.
+    /// Records that a child's spec or its eligible members have changed.
     pub(in crate::node) fn recheck_balance(&mut self, id: &ChildId) {
         if self.balancer.loads.get(id).is_some() {
             self.balancer.loads.mark_group_of(id);
             self.schedule_rebalance();
+        } else if self.children.get(id).is_some_and(|child| self.balancer.balances(child)) {
+            self.balancer.arrivals.push(id.clone());
+        }
+    }
+
+    /// Counts the newly balanced children: first those with an instance, then the rest in the order
+    /// of writing. A backend may reorder a batch, and members would then choose differently.
+    fn admit_arrivals(&mut self) {
+        if self.balancer.arrivals.is_empty() {
+            return;
+        }
+        let mut arrivals = std::mem::take(&mut self.balancer.arrivals);
+        arrivals.sort_by_cached_key(|id| {
+            let child = self.children.get(id)?;
+            Some((self.holder(child).is_none(), child.wanted()?.1, id.clone()))
+        });
+        for id in arrivals {
+            self.update_entry(&id);
         }
     }
 
@@ -121,15 +139,15 @@ impl Node {
         let group = group.map(|key| self.balancer.loads.intern(key));
         let recipients = child.releases().filter_map(Report::released_to);
         let recipients = recipients.chain(child.local_release());
+        let spent_by = child.desired().and_then(Desired::spent_by);
         let (attachment, location) = if let Some((holder, offer)) = self.holder(child) {
             (Attachment::Held, Some(offer.map_or(holder, |offer| offer.to)))
         } else if let Some(to) = recipients.filter(|to| planner.can_receive(*to, child)).max() {
             (Attachment::Released, Some(to))
         } else {
-            // An orphan is expected where it was, so a replaced child does not change members.
-            let is_spent = child.desired().and_then(Desired::spent_by).is_some();
-            let previous = known.filter(|it| it.group == group && !is_spent);
-            let previous = previous.and_then(|it| it.location);
+            // An orphan is expected where it was, so a replaced child does not change members. The
+            // start marker of a temporary child can arrive before its report.
+            let previous = spent_by.or_else(|| known.filter(|it| it.group == group)?.location);
             (Attachment::Orphan, previous.filter(|it| planner.can_receive(*it, child)))
         };
         let is_stuck = child.reports().any(|seen| seen.is_stuck())

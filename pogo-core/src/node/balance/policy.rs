@@ -92,6 +92,7 @@ impl Node {
         };
         affected.sort();
         for id in affected {
+            self.recheck_balance(&id);
             self.children.revisit(&id);
         }
         if !self.balancer.loads.is_empty() {

@@ -8,7 +8,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use super::local::{Local, Phase};
 use crate::{
     id::ChildId,
-    node::{Event, ExitReason, Node, Output, cluster::Child, timers::Timer, wire::Report},
+    node::{
+        Event, ExitReason, Node, Output,
+        cluster::Child,
+        timers::Timer,
+        wire::{Offer, Report},
+    },
     spec::ChildSpec,
     time::Timestamp,
 };
@@ -46,6 +51,8 @@ impl Child {
     pub(super) fn needs_probation(&self, release: Option<&Report>) -> bool {
         // A child that also fails after its move was undone has a problem of its own.
         let has_returned = self.detail().has_moved_away && self.has_rejections();
+        // A forwarded orphan may have been failing, or may never have run (R21).
+        let release = release.filter(|it| !it.offer().is_some_and(Offer::is_forwarding));
         let was_healthy = release.is_some_and(|report| report.failures == 0)
             || self.reports().any(|seen| seen.is_running() && seen.report.failures == 0);
         was_healthy && !has_returned

@@ -323,7 +323,7 @@ impl Local {
         let is_charged =
             matches!(phase, ReportPhase::Released { .. }) && self.failures.published_count() > 0;
         let ReportExtras { endpoint, finding, failure, waits_for, offer } = self.extras();
-        let offer = offer.filter(|_| self.is_instance());
+        let offer = offer.filter(|it| self.is_instance() || it.is_forwarding());
         let failure = if phase == ReportPhase::Starting {
             waits_for.clone()
         } else if is_charged {

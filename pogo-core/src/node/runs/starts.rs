@@ -33,9 +33,7 @@ impl Node {
         let released = last_release(child, version, self.boot);
         let mut local = Local::new(version, Arc::clone(spec), self.now.mono);
         local.returns = self.validity.returns();
-        // A forwarded child may never have run anywhere (R21).
-        local.is_on_probation =
-            child.needs_probation(released) && (child.has_run || !self.balancer.balances(child));
+        local.is_on_probation = child.needs_probation(released);
         let mut waits = former.and_then(|former| former.apply_to(&mut local, self.now.mono));
         let mut excessive = false;
         if let Some(report) = released.filter(|_| !is_mutated("release forgets failures")) {

@@ -11,7 +11,7 @@ pub(in crate::node) struct Offer {
     pub(in crate::node) reason: MoveReason,
 }
 
-/// The cause of an offer. It is only displayed.
+/// The cause of an offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::node) enum MoveReason {
     Ineligible,
@@ -19,9 +19,17 @@ pub(in crate::node) enum MoveReason {
     Spread,
     Overload,
     Underload,
+    /// The report is the release of an orphan that did not run on the reporting member.
+    Forwarded,
     /// A reason that a newer release has added.
     #[serde(other)]
     Unknown,
+}
+
+impl Offer {
+    pub(in crate::node) fn is_forwarding(self) -> bool {
+        self.reason == MoveReason::Forwarded
+    }
 }
 
 impl MoveReason {
@@ -32,6 +40,7 @@ impl MoveReason {
             Self::Spread => "must move: its spread group has fewer children elsewhere",
             Self::Overload => "must move: its member exceeds max_load",
             Self::Underload => "must move: another member has too few children",
+            Self::Forwarded => "forwarded: placement selects another member",
             Self::Unknown => "must move",
         }
     }
