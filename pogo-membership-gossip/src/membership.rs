@@ -111,4 +111,8 @@ impl Membership for GossipMembership {
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         self.registry.join(&self.config, join).await
     }
+
+    async fn flush(&self) {
+        self.registry.flush(&self.config).await;
+    }
 }

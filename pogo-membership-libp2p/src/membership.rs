@@ -136,4 +136,8 @@ impl Membership for Libp2pMembership {
     async fn join(&self, join: Join) -> Result<Session, MembershipError> {
         self.registry.join(&self.config, join).await
     }
+
+    async fn flush(&self) {
+        self.registry.flush(&self.config).await;
+    }
 }

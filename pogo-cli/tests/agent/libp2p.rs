@@ -73,3 +73,23 @@ fn cluster_key_is_rejected_as_an_identity_key() {
     let message = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success() && message.contains("a pre-shared cluster key"), "{message}");
 }
+
+/// Otherwise the next member to join would wait a detection window for the departed peer.
+#[cfg(unix)]
+#[test]
+fn peer_announces_its_leave_before_the_process_exits() {
+    let (log, url) = (tempfile::NamedTempFile::new().unwrap(), "libp2p://127.0.0.1:0?preset=wan");
+    let mut command =
+        pogo(&["agent", "--json", "--http", "127.0.0.1:0", "--name", "a", "--backend", url]);
+    let a =
+        Agent::spawn(command.env("POGO_LOG", "pogo::gossip=debug").stderr(log.reopen().unwrap()));
+    let url = format!("{url}&bootstrap={}&form=never", address(&a));
+    for count in 1..=3 {
+        let mut leaver = Agent::start(&["--name", &format!("b{count}"), "--backend", &url]);
+        leaver.signal("TERM");
+        assert!(leaver.end().success());
+        wait_for("the peer has left", || {
+            (fs::read_to_string(&log).unwrap().matches("life=Left").count() >= count).then_some(())
+        });
+    }
+}

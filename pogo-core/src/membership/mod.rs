@@ -74,6 +74,11 @@ pub trait Membership: Debug + Send + Sync + 'static {
     /// Dropping the future abandons the attempt. Any partial state is cleaned up as for a crashed
     /// member.
     async fn join(&self, join: Join) -> Result<Session, MembershipError>;
+
+    /// Waits for background work that dropped sessions have started, such as sending their last
+    /// messages. A supervisor calls this before it reports its shutdown, because the process may
+    /// then exit. It drops the future after one second.
+    async fn flush(&self) {}
 }
 
 /// The parameters of a join.

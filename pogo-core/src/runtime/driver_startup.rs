@@ -6,7 +6,7 @@ use tokio::{
     runtime::{self, Handle},
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -28,6 +28,9 @@ use crate::{
     spec::ChildSpec,
     time::Clock,
 };
+
+/// Time allowed for the backend to send its last messages at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The validated settings for starting a supervisor.
 pub(super) struct Plan {
@@ -77,6 +80,7 @@ async fn serve(plan: Plan, mut report: Report) -> Option<watch::Sender<bool>> {
         joined = plan.joiner.first() => joined,
         () = report.closed() => return None,
     };
+    let membership = Arc::clone(&plan.joiner.membership);
     let (driver, inner) = match joined {
         Ok(session) => assemble(plan, session),
         Err(error) => {
@@ -86,7 +90,9 @@ async fn serve(plan: Plan, mut report: Report) -> Option<watch::Sender<bool>> {
     };
     // If the caller stopped waiting, this drops the only handle and the driver leaves immediately.
     drop(report.send(Ok(inner)));
-    Some(driver.run().await)
+    let ended = driver.run().await;
+    let _flushed = timeout(FLUSH_TIMEOUT, membership.flush()).await;
+    Some(ended)
 }
 
 fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {

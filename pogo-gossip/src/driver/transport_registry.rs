@@ -76,6 +76,22 @@ impl<N: Network> Registry<N> {
         running.collect()
     }
 
+    /// Waits until the stopping transports for `config` have announced their leave and closed.
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not affect the transports.
+    pub async fn flush(&self, config: &N::Config) {
+        let entries = lock(&self.entries).clone();
+        for entry in entries {
+            if entry.settings.config == *config
+                && let Ok(_starting) = entry.starting.try_lock()
+                && entry.transport().is_none()
+            {
+                entry.closed().await;
+            }
+        }
+    }
+
     /// Returns the entry for `settings` and any other entries with the same listen address.
     fn entry(&self, settings: &Settings<N::Config>) -> (Arc<Entry<N>>, Vec<Arc<Entry<N>>>) {
         let mut entries = lock(&self.entries);
@@ -117,7 +133,7 @@ impl<N: Network> Entry<N> {
 
     /// Waits for a stopped transport to close its network.
     async fn closed(&self) {
-        let network = self.running().network.take();
+        let network = self.running().network.clone();
         if let Some(mut network) = network {
             while network.changed().await.is_ok() {}
         }
