@@ -72,7 +72,7 @@ pub(super) async fn open(
     let mut swarm = swarm(&key, &config, &shared)?;
     for addr in &config.listen {
         let taken = |why: String| misconfigured(format!("cannot listen on {addr}: {why}"));
-        reserve(addr).map_err(|error| taken(error.to_string()))?;
+        wait_for_port(addr).await.map_err(|error| taken(error.to_string()))?;
         swarm.listen_on(addr.clone()).map_err(|error| taken(error.to_string()))?;
     }
     let engine = Config {
@@ -216,6 +216,19 @@ fn dial_timeout(timing: &Timing) -> Duration {
 
 pub(crate) fn has_port(addr: &Multiaddr) -> bool {
     socket(addr).is_some_and(|it| it.port() != 0)
+}
+
+/// Waits briefly for a QUIC port. A stopping member closes it only after it has released its key.
+async fn wait_for_port(addr: &Multiaddr) -> io::Result<()> {
+    for _ in 0..100 {
+        match reserve(addr) {
+            Err(error) if is_quic(addr) && error.kind() == io::ErrorKind::AddrInUse => {
+                sleep(KEY_LOCK_TIMEOUT / 100).await;
+            }
+            outcome => return outcome,
+        }
+    }
+    reserve(addr)
 }
 
 /// Checks that the port is free. libp2p enables port reuse, so it would silently share the port
