@@ -100,17 +100,14 @@ impl Node {
         }
     }
 
-    /// Counts the newly balanced children: first those with an instance, then the rest in the order
-    /// of writing. A backend may reorder a batch, and members would then choose differently.
+    /// Counts the newly balanced children in the order in which they were written. A backend may
+    /// reorder a batch, and members would then choose differently.
     fn admit_arrivals(&mut self) {
         if self.balancer.arrivals.is_empty() {
             return;
         }
         let mut arrivals = std::mem::take(&mut self.balancer.arrivals);
-        arrivals.sort_by_cached_key(|id| {
-            let child = self.children.get(id)?;
-            Some((self.holder(child).is_none(), child.wanted()?.1, id.clone()))
-        });
+        arrivals.sort_by_cached_key(|id| Some((self.children.get(id)?.wanted()?.1, id.clone())));
         for id in arrivals {
             self.update_entry(&id);
         }
