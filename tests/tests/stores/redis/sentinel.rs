@@ -72,7 +72,8 @@ impl Sentinel {
     /// Waits until `replica` is promoted to primary.
     pub(super) async fn wait_for_promotion(&self, replica: &RedisServer) {
         eventually("the replica takes over", FAILOVER, || async {
-            let role = replica.admin(&["role"]).await;
+            // Sentinel disconnects clients when it changes the role, so errors are retried.
+            let role = replica.redis_cli(&["role"]).await?;
             if role.starts_with("master") { Ok(()) } else { Err(role) }
         })
         .await;
@@ -98,7 +99,8 @@ impl Sentinel {
 
 pub(super) async fn wait_for_replication(replica: &RedisServer) {
     eventually("the replica is in step", FAILOVER, || async {
-        let role = replica.admin(&["role"]).await;
+        // Sentinel disconnects clients when it changes the role, so errors are retried.
+        let role = replica.redis_cli(&["role"]).await?;
         if role.contains("connected") { Ok(()) } else { Err(role) }
     })
     .await;
