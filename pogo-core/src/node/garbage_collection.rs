@@ -93,12 +93,13 @@ impl Node {
         if self.collector.unscanned == 0 {
             self.collector.begin_pass(self.children.len());
         }
-        // The longest-running member knows best when a child finished. Without a central store,
-        // each member also removes the tombstones from its own replica.
+        // The longest-running member knows best when a child finished. The others remove only
+        // tombstones and leftovers: from their own replica, or later if there is a central store.
         let oldest =
             self.members.active().map(|it| (it.info.id.incarnation, it.info.id.boot)).min();
         let is_oldest = oldest.is_some_and(|(_, boot)| boot == self.boot);
-        let has_replica = !self.session.has_compare_and_set();
+        let is_fallback = !is_oldest && self.session.has_compare_and_set();
+        let retention = self.config.retention.saturating_mul(if is_fallback { 2 } else { 1 });
         let mut batch = Vec::new();
         for row in (0..self.collector.unscanned).rev().take(SCAN) {
             self.collector.unscanned = row;
@@ -109,15 +110,13 @@ impl Node {
             let (id, is_stopped) = (id.clone(), is_stopped(child));
             let written_at = stamps(child).into_iter().flatten().map(|it| it.version.written_at());
             let written_at = written_at.max().unwrap_or_default();
+            let is_responsible = is_oldest || is_stopped || child.desired().is_none();
             let mut age = self.age_of(written_at);
             if !is_stopped {
                 age = age.min(self.collector.sight(&id, written_at, self.now.mono));
                 self.pin_if_declared(&id);
             }
-            if may_collect
-                && age >= self.config.retention
-                && (is_oldest || (is_stopped && has_replica))
-            {
+            if may_collect && is_responsible && age >= retention {
                 self.list_garbage(&id, &mut batch);
             }
             if batch.len() >= BATCH {
@@ -163,8 +162,7 @@ impl Node {
         }
     }
 
-    /// Appends the records of an ended child. The spec record comes last, because a member forgets
-    /// the other tombstones along with it.
+    /// Appends the records of an ended child.
     fn list_garbage(&self, id: &ChildId, batch: &mut Vec<(Key, Stamp)>) {
         let child = self.children.get(id).filter(|_| !self.collector.unreadable.contains(id));
         let Some(child) = child else { return };

@@ -131,7 +131,10 @@ pub(crate) async fn joining(url: &str, first: &Supervisor) -> String {
     let address = first.me().await.unwrap().address.unwrap_or_default();
     match url.split_once(':') {
         Some(("gossip", _)) => format!("{url}&seeds={address}"),
-        Some(("libp2p", _)) => format!("{url}&bootstrap={address}"),
+        Some(("libp2p", _)) => {
+            // A libp2p member's address is its peer id. No other test in this binary uses libp2p.
+            format!("{url}&bootstrap={}", pogo::libp2p::endpoints()[0].addresses[0])
+        }
         _ => url.to_owned(),
     }
 }

@@ -7,7 +7,7 @@ use pogo_test_support::by_tier;
 
 use crate::{backend_change::joining, etcd::EtcdServer, redis::RedisServer, wait::eventually};
 
-const WITHIN: Duration = Duration::from_secs(300);
+const WITHIN: Duration = Duration::from_secs(120);
 
 async fn member(url: &str, name: &str) -> Supervisor {
     let worker = |is_stateful: bool, cx: ChildContext<u8>| async move {

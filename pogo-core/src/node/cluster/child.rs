@@ -151,6 +151,9 @@ impl Child {
             && claim.is_idle()
             && state.available().is_none()
             && crashes.is_empty()
+            // Garbage collection finds a child's remaining tombstones through its entry (R19).
+            && state.stamp().is_none()
+            && crashes.stamp().is_none()
             && !self.has_rejections()
     }
 }

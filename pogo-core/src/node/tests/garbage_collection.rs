@@ -158,3 +158,13 @@ fn stopped_child_needs_no_memory_besides_its_row() {
         assert!(detail.is_none(), "{detail:?}");
     }
 }
+
+#[test]
+fn state_tombstone_that_outlives_its_spec_is_collected() {
+    let mut solo = member();
+    let (key, record) = (state_key(&id("x")), solo.node.new_record(None));
+    solo.store.insert(key.clone(), record.clone());
+    solo.event(membership::Event::Shared(vec![(key, record)]));
+    pass_minutes(&mut solo, 65);
+    assert_eq!((solo.store.len(), solo.node.children.len()), (0, 0));
+}
