@@ -59,7 +59,7 @@ pub(super) async fn restore(
     // The restore continues if the client disconnects, so send errors are ignored.
     tokio::spawn(async move {
         let progress = |it: &RestoreReport| {
-            drop(sender.send(Ok(json!({"done": it.done(), "total": it.total}))))
+            drop(sender.send(Ok(json!({"done": it.done(), "total": it.total}))));
         };
         let result = supervisor.restore_snapshot(&snapshot, options, progress).await;
         drop(sender.send(result.map(|report| json!(report)).map_err(ApiError::from)));

@@ -128,7 +128,7 @@ async fn survey(config: &RedisConfig, master: &str) -> Result<Vec<View>, Members
                 sentinels.extend(peers);
             }
             Ok(Some((index, Err(failure), address))) => {
-                errors.push((index, error_of(&address, failure)))
+                errors.push((index, error_of(&address, failure)));
             }
             Err(_slow) if views.is_empty() => {}
             Ok(None) if views.is_empty() => return Err(most_useful(errors)),

@@ -67,7 +67,7 @@ enum Line {
 pub(crate) async fn run(command: SnapshotCommand) -> Result<Answered, ClientError> {
     match command {
         SnapshotCommand::Save { file, target } => {
-            save(&Client::of(&target)?.wait_for_startup(), &file).await?
+            save(&Client::of(&target)?.wait_for_startup(), &file).await?;
         }
         SnapshotCommand::Restore { file, revive, allow_pending, target } => {
             let client = Client::of(&target)?.wait_for_startup();

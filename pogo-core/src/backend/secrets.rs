@@ -183,7 +183,7 @@ impl TlsFiles {
         Reloading::fixed(tls)
             .with_file(self.ca.as_deref(), |tls, pem| tls.ca = Some(pem))
             .with_file(self.cert.as_deref(), |tls, pem| {
-                tls.identity.get_or_insert_default().0 = pem
+                tls.identity.get_or_insert_default().0 = pem;
             })
             .with_file(self.key.as_deref(), |tls, pem| tls.identity.get_or_insert_default().1 = pem)
     }

@@ -83,8 +83,7 @@ async fn cordons_and_epoch_apply_first_and_an_unfit_target_is_unchanged() {
     source.cordon(before.member.as_ref().unwrap()).await.unwrap();
     let snapshot = source.save_snapshot().await.unwrap();
 
-    let mut config = HubConfig::default();
-    config.claims = false;
+    let config = HubConfig { claims: false, ..HubConfig::default() };
     let without_claims =
         member(alone().membership(Arc::new(MemoryBackend::with_config(config)))).await;
     for unfit in [without_claims, ready(alone()).await] {

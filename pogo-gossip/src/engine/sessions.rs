@@ -220,7 +220,9 @@ impl<A: Address> Engine<A> {
             MembershipRequest::Get(keys) => self.ask(&scope, keys, call),
             MembershipRequest::Collect(batch) => self.on_collect(&scope, batch, call),
             MembershipRequest::Leave => self.on_leave(id, call),
-            MembershipRequest::Acquire(_) | MembershipRequest::Release(_) => {
+            MembershipRequest::Acquire(_)
+            | MembershipRequest::Release(_)
+            | MembershipRequest::Epoch(_) => {
                 self.refuse(call, MembershipError::Unsupported { backend, what: "claims" });
             }
             _ => {

@@ -70,7 +70,7 @@ fn complete(fields: &mut Map<String, Value>) -> Result<(), String> {
         match (key.as_str(), rule) {
             ("require" | "prefer", labels) => name_labels(labels)?,
             (_, Value::String(text)) => {
-                *text = name(text).map_err(|error| format!("`{key}` {error}"))?
+                *text = name(text).map_err(|error| format!("`{key}` {error}"))?;
             }
             (key, rule) if PLACEMENT_KEYS.contains(&key) && !rule.is_null() => {
                 return Err(format!("`{key}` must be a name in quotes, not {rule}"));

@@ -209,7 +209,7 @@ async fn initial_sync_may_exceed_the_send_queue_limit() {
 #[tokio::test]
 async fn joining_member_receives_compressed_records() {
     let one = Member::join(keyed(), "member-one").await;
-    let update = owned("r/a", &[7; 200_000]);
+    let update = owned("r/a", vec![7; 200_000].leak());
     one.session.presence.publish(vec![update.clone()]).await.unwrap();
     let mut two = Member::join(seeded(keyed(), one.addr()), "member-two").await;
     let event = Event::Owned(one.session.me.clone(), vec![update]);

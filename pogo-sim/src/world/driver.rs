@@ -299,7 +299,7 @@ impl World {
                 return self.record(Fact::NodeBroke { host, what: what.clone() });
             }
             node::Event::Rejected { id, .. } => {
-                self.observe(&Observation::Rejected(host, id.clone()))
+                self.observe(&Observation::Rejected(host, id.clone()));
             }
             node::Event::RejectionWithdrawn { id } => {
                 self.observe(&Observation::RejectionWithdrawn(host.clone(), id.clone()));

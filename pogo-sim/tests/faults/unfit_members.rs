@@ -21,7 +21,7 @@ fn children_end_up_on_the_fit_member_with_their_state_and_stay_there() {
         for (defect, quiet_from) in [("args", 6_000), ("state", 15_000), ("start", 15_000)] {
             let outcome = join(backend, &["m1", "m2"], defect);
             assert_eq!(
-                Vec::from_iter(outcome.running.values()),
+                outcome.running.values().collect::<Vec<_>>(),
                 [&name("m0"); 6],
                 "{backend} {defect}"
             );

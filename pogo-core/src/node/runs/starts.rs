@@ -54,16 +54,7 @@ impl Node {
         let crashed_too_often =
             child.detail().crashes.are_too_many(version, self.members.name(self.boot));
         if crashed_too_often {
-            let why = format!(
-                "{} members crashed while starting this child",
-                child.detail().crashes.against(version)
-            );
-            local.failures.blame(&self.config.restart, why);
-            // Children that started together share the blame for a crash, so retry them at
-            // different times.
-            let later = (self.config.restart.quarantine_retry / 3)
-                .saturating_mul(child.detail().crashes.turn(version));
-            waits = Some(Phase::Quarantined { until: self.quarantine_until() + later });
+            waits = Some(self.quarantine_for_crashes(child, &mut local));
         } else if excessive {
             let until = self.now.mono + self.config.restart.quarantine_retry;
             waits = Some(Phase::Quarantined { until });
@@ -91,6 +82,21 @@ impl Node {
         if begins {
             self.ask_for_needs(id, needs);
         }
+    }
+
+    /// Blames the child for the crashes of its members, and returns its quarantine phase (R11).
+    fn quarantine_for_crashes(&self, child: &Child, local: &mut Local) -> Phase {
+        let version = local.version;
+        let why = format!(
+            "{} members crashed while starting this child",
+            child.detail().crashes.against(version)
+        );
+        local.failures.blame(&self.config.restart, why);
+        // Children that started together share the blame for a crash, so retry them at
+        // different times.
+        let later = (self.config.restart.quarantine_retry / 3)
+            .saturating_mul(child.detail().crashes.turn(version));
+        Phase::Quarantined { until: self.quarantine_until() + later }
     }
 
     /// Cancels prepared starts after an eviction. Other members may run those children before this

@@ -256,10 +256,8 @@ impl TestNode {
                 }
                 Answer::Done
             }
+            MembershipRequest::Put(_) if !self.answers_put => return None,
             MembershipRequest::Put(batch) => {
-                if !self.answers_put {
-                    return None;
-                }
                 let mut outcomes = Vec::new();
                 for put in batch {
                     if let Some(current) = self.overtaken.take() {

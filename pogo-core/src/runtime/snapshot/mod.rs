@@ -90,9 +90,8 @@ impl<B> Supervisor<B> {
 
     /// Fails with a transient error unless the local copy of the cluster state is being updated.
     async fn check_synced(&self) -> Result<Capabilities, SnapshotError> {
-        let capabilities = self.read(|node| node.capabilities_if_synced()).await?;
-        Ok(capabilities
-            .ok_or_else(|| unavailable("this member is disconnected or still joining"))?)
+        let unsynced = || unavailable("this member is disconnected or still joining");
+        Ok(self.read(move |node| node.capabilities_if_synced().ok_or_else(unsynced)).await??)
     }
 
     async fn ask_backend(&self, request: MembershipRequest) -> Result<Answer, Stopped> {

@@ -37,7 +37,7 @@ fn heartbeat(input: &Input<Identity>) -> Option<()> {
 
 #[tokio::test]
 async fn call_traffic_is_a_heartbeat_at_both_ends() {
-    let (mut one, mut other) = pair(loopback()).await;
+    let (mut one, mut other) = Box::pin(pair(loopback())).await;
     let (calls, to) = (std::sync::Arc::clone(&one.network.ways), other.me);
     tokio::spawn(async move {
         while let Ok(mut stream) = calls.open(to).await {
@@ -51,7 +51,7 @@ async fn call_traffic_is_a_heartbeat_at_both_ends() {
 
 #[tokio::test]
 async fn quic_dials_use_the_listening_endpoint() {
-    let (one, other) = pair(Libp2pConfig::new(QUIC).unwrap()).await;
+    let (one, other) = Box::pin(pair(Libp2pConfig::new(QUIC).unwrap())).await;
     let source = other.network.connections.values().next().map(|it| &it.addr);
     assert_eq!(source, one.network.swarm.listeners().next());
 }

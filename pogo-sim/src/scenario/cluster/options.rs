@@ -76,8 +76,7 @@ pub(super) fn draw(draws: Draws, shape: Shape) -> Options {
             }
         }
     }
-    options.settle = settle(&options);
-    options
+    Options { settle: settle(&options), ..options }
 }
 
 /// Returns a convergence deadline that allows for several rounds of every timeout.
