@@ -170,7 +170,10 @@ pub fn check_skips(harness: &dyn Harness, expected: &[&str]) {
     });
     let promises = promises.unwrap_or_else(|failure| panic!("{failure}"));
     let is_skipped = |case: &&Case| {
-        matches!(case.applicability(&promises, &harness.means()), Applicability::Skipped(_))
+        // Lists that were written for 0.1.0 do not name the garbage collection cases.
+        let is_checked = !case.needs.contains(&Need::Collection) || expected.contains(&case.name);
+        is_checked
+            && matches!(case.applicability(&promises, &harness.means()), Applicability::Skipped(_))
     };
     let skipped: BTreeSet<&str> = cases().iter().filter(is_skipped).map(|case| case.name).collect();
     let expected: BTreeSet<&str> = expected.iter().copied().collect();
