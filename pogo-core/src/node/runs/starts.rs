@@ -3,7 +3,7 @@
 //! A run may first need a published `Starting` report (R11), an at-most-once start marker (R5), a
 //! claim (R18) and its state (R9). These are requested concurrently.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::{
     failed_moves::Check,
@@ -54,7 +54,8 @@ impl Node {
         let crashed_too_often =
             child.detail().crashes.are_too_many(version, self.members.name(self.boot));
         if crashed_too_often {
-            waits = Some(self.quarantine_for_crashes(child, &mut local));
+            let later = self.blame_for_crashes(child, &mut local);
+            waits = Some(Phase::Quarantined { until: self.quarantine_until() + later });
         } else if excessive {
             let until = self.now.mono + self.config.restart.quarantine_retry;
             waits = Some(Phase::Quarantined { until });
@@ -84,8 +85,8 @@ impl Node {
         }
     }
 
-    /// Blames the child for the crashes of its members, and returns its quarantine phase (R11).
-    fn quarantine_for_crashes(&self, child: &Child, local: &mut Local) -> Phase {
+    /// Blames the child for the crashes of its members, and returns its extra quarantine (R11).
+    fn blame_for_crashes(&self, child: &Child, local: &mut Local) -> Duration {
         let version = local.version;
         let why = format!(
             "{} members crashed while starting this child",
@@ -94,9 +95,8 @@ impl Node {
         local.failures.blame(&self.config.restart, why);
         // Children that started together share the blame for a crash, so retry them at
         // different times.
-        let later = (self.config.restart.quarantine_retry / 3)
-            .saturating_mul(child.detail().crashes.turn(version));
-        Phase::Quarantined { until: self.quarantine_until() + later }
+        (self.config.restart.quarantine_retry / 3)
+            .saturating_mul(child.detail().crashes.turn(version))
     }
 
     /// Cancels prepared starts after an eviction. Other members may run those children before this
