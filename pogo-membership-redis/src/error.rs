@@ -125,6 +125,10 @@ impl Failure {
                 "the server rejects writes while it has too few replicas (min-replicas-to-write)"
                     .to_owned(),
             )
+        } else if mentions("DB index is out of range") {
+            Self::Misconfigured(
+                "the server has no such database: correct the number in the URL".to_owned(),
+            )
         } else if mentions("unknown command") || mentions("cluster support disabled") {
             Self::Misconfigured(format!("the server does not support a required command: {text}"))
         } else if ["LOADING", "CLUSTERDOWN", "MASTERDOWN", "BUSY "].into_iter().any(mentions) {

@@ -469,7 +469,7 @@ fn finish(end: End) -> Departure {
                     target: log::TARGET,
                     children = left_behind,
                     %first,
-                    "children were left behind: no member took them over before the drain timeout"
+                    "children were left behind: they had not moved or finished by the drain timeout"
                 );
             }
             // The supervisor has already logged any lost specs.

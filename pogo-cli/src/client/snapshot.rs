@@ -192,7 +192,7 @@ fn describe_restore(report: &RestoreReport) -> String {
         text.extend([printable(id.as_str()).as_str(), " skipped\n"]);
     }
     if !skipped.is_empty() {
-        text += "skipped children run here or have changed since; to restore one, stop it and use --revive\n";
+        text += "skipped children are running, or were changed or stopped after the save; --revive restores stopped ones\n";
     }
     format!("{text}{restored} restored, {unchanged} unchanged, {} skipped\n", skipped.len())
 }

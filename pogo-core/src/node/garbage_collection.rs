@@ -112,8 +112,11 @@ impl Node {
             let written_at = written_at.max().unwrap_or_default();
             let is_responsible = is_oldest || is_stopped || child.desired().is_none();
             let mut age = self.age_of(written_at);
-            if !is_stopped {
+            // A restore writes a stopped child's state with an old stamp, shortly before its spec.
+            if !is_stopped || child.detail().state.available().is_some() {
                 age = age.min(self.collector.sight(&id, written_at, self.now.mono));
+            }
+            if !is_stopped {
                 self.pin_if_declared(&id);
             }
             if may_collect && is_responsible && age >= retention {

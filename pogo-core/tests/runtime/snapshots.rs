@@ -99,3 +99,11 @@ async fn cordons_and_epoch_apply_first_and_an_unfit_target_is_unchanged() {
     let after = member(cluster.member("b")).await.wait_running(&id("x"), WITHIN).await.unwrap();
     assert!(after.token > before.token && after.member != before.member, "{after:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn child_that_is_already_pending_does_not_block_a_restore() {
+    let source = member(alone()).await;
+    source.start_child(child("k", "x", &()).require("zone", "none")).await.unwrap();
+    let snapshot = source.save_snapshot().await.unwrap();
+    assert_eq!(restore(&source, &snapshot, false).await, [0, 1, 0]);
+}

@@ -192,6 +192,7 @@ impl Node {
             }
             Ok(SharedKey::Member(name)) => {
                 self.session.member_records.remove(&name);
+                self.failures.invalidate();
             }
             Ok(SharedKey::Epoch) | Err(_) => {}
         }

@@ -164,8 +164,13 @@ impl Node {
             Guarantee::Linearizable
         };
         if claims < required {
+            let opt_in = if claims == Guarantee::BestEffort {
+                ", or set `accept_best_effort_claims`"
+            } else {
+                ""
+            };
             return Some(format!(
-                "the backend lacks linearizable locks (claims: {claims}): use etcd or another exclusivity mode"
+                "the backend lacks linearizable locks (claims: {claims}): use etcd or another exclusivity mode{opt_in}"
             ));
         }
         let ttl = self.session.capabilities.as_ref()?.lease_ttl?;

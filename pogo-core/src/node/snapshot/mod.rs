@@ -112,6 +112,12 @@ impl Inspect<'_> {
         self.node().children.get(id).is_some_and(super::cluster::Child::has_instance)
     }
 
+    /// Returns whether the cluster already has a child with exactly this spec.
+    pub(crate) fn has_spec(self, spec: &ChildSpec) -> bool {
+        let wanted = self.node().children.get(&spec.id).and_then(super::cluster::Child::wanted);
+        wanted.is_some_and(|(known, _)| **known == *spec)
+    }
+
     /// Lists the cordoned names, including those of members that are not running.
     pub(crate) fn cordoned_names(self) -> Vec<MemberName> {
         let records = self.node().session.member_records.iter();

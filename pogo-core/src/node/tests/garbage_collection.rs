@@ -168,3 +168,19 @@ fn state_tombstone_that_outlives_its_spec_is_collected() {
     pass_minutes(&mut solo, 65);
     assert_eq!((solo.store.len(), solo.node.children.len()), (0, 0));
 }
+
+#[test]
+fn restored_state_of_a_stopped_child_is_retained_despite_its_old_stamp() {
+    let mut solo = member();
+    let specs = vec![spec("x")];
+    solo.request(Request::Start { specs, mode: StartMode::Initial, all_or_nothing: false });
+    solo.keeps("x", 1, b"1");
+    let key = state_key(&id("x"));
+    let saved = solo.store[&key].clone();
+    stop(&mut solo, "x");
+    pass_minutes(&mut solo, 120);
+    solo.store.insert(key.clone(), saved.clone());
+    solo.event(membership::Event::Shared(vec![(key, saved)]));
+    pass_minutes(&mut solo, 5);
+    assert_eq!(keys(&solo), ["spec/x", "state/x"]);
+}

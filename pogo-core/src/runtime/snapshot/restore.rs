@@ -224,7 +224,7 @@ fn refusal(
     let id = spec.id.clone();
     let reason = match node.check_supported(spec) {
         Err(error) => error.to_string(),
-        Ok(_) if options.allow_pending => return None,
+        Ok(spec) if options.allow_pending || node.has_spec(&spec) => return None,
         Ok(spec) => format!(
             "{} (add a suitable member, or use the allow-pending option)",
             node.unplaceable(&spec)?
