@@ -8,6 +8,7 @@ use std::{
 
 use pogo_core::{
     id::{ChildId, MemberName},
+    spec::Exclusivity,
     time::Timestamp,
 };
 
@@ -36,6 +37,10 @@ pub(super) struct Quiet {
     healthy: BTreeSet<ChildId>,
     /// Whether every child is in `healthy`.
     all_healthy: bool,
+    /// The balanced quorum children. A move of one changes every view digest (R21).
+    balanced_quorum: BTreeSet<ChildId>,
+    /// Whether a rejection in this phase allows one of `balanced_quorum` to move.
+    digests_may_change: bool,
     since: Option<Timestamp>,
     effects: BTreeMap<MemberName, u64>,
 }
@@ -93,6 +98,7 @@ impl Law for Quiet {
             && !self.healthy.contains(child)
         {
             self.healthy.retain(|other| !self.options.may_rebalance(other));
+            self.digests_may_change = !self.balanced_quorum.is_subset(&self.healthy);
         }
         Ok(())
     }
@@ -120,15 +126,27 @@ impl Law for Quiet {
             }
             self.since = (*phase == "quiet").then_some(now);
             self.effects.clear();
+            self.digests_may_change = false;
+        }
+        if let Fact::Started(started) = fact
+            && matches!(started.exclusivity, Exclusivity::Quorum { .. })
+            && self.options.balances(&started.child)
+        {
+            self.balanced_quorum.insert(started.child.clone());
         }
         if self.since.is_none() {
             return Ok(());
         }
         match fact {
             Fact::Handled { host, outputs, .. } => self.count(now, host, *outputs),
-            Fact::Views { host, .. }
+            Fact::Views { host, members }
                 if self.knowledge.is_detected(self.last_activity, now, picture) =>
             {
+                let has_same_members =
+                    picture.hosts.get(host).is_some_and(|it| it.view.keys().eq(members));
+                if self.digests_may_change && has_same_members {
+                    return Ok(());
+                }
                 self.broken(None, format_args!("the view of {host} changed in steady state"))
             }
             Fact::Started(_) | Fact::StopAsked { .. } | Fact::Exited { .. } => match fact.child() {

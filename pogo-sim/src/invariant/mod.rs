@@ -323,6 +323,7 @@ fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end:
 fn overlap(options: &Options, knowledge: &Knowledge) -> s07_overlap::Overlap {
     s07_overlap::Overlap::new(options.view_settle, knowledge.allowing(start_delay(options)))
         .with_request_latency(options.longest_way())
+        .with_balancing(options.clone())
 }
 
 fn child_isolation(options: &Options, knowledge: Knowledge) -> s18_child_isolation::NoHarm {

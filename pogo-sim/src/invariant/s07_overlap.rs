@@ -20,6 +20,7 @@ use pogo_core::{id::BootId, time::Timestamp};
 use super::{Law, Violation, knowledge::Knowledge};
 use crate::{
     observed_state::{Instance, Picture},
+    plan::Options,
     trace_event::{Fact, Started},
 };
 
@@ -31,17 +32,50 @@ pub(super) struct Overlap {
     way: Duration,
     /// For each evicted process, when its first attempt to rejoin got a response.
     evicted: BTreeMap<BootId, Timestamp>,
+    options: Options,
 }
 
 impl Overlap {
     /// Creates the invariant for members that wait at most `view_settle` for their views to agree.
     pub(super) fn new(view_settle: Duration, knowledge: Knowledge) -> Self {
-        Self { view_settle, knowledge, way: Duration::ZERO, evicted: BTreeMap::new() }
+        Self {
+            view_settle,
+            knowledge,
+            way: Duration::ZERO,
+            evicted: BTreeMap::new(),
+            options: Options::default(),
+        }
     }
 
     /// Sets the longest time for a request to reach the backend.
     pub(super) fn with_request_latency(self, way: Duration) -> Self {
         Self { way, ..self }
+    }
+
+    /// Sets the load bound and the groups.
+    pub(super) fn with_balancing(self, options: Options) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Returns whether `view_settle` was too short for the report of a balanced child's new holder.
+    ///
+    /// Such a child can move without its hash owner (R21). If the release disappears, that owner
+    /// waits only `view_settle` for the report (R7).
+    fn is_successor_report_late(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        other: &Instance,
+        picture: &Picture,
+    ) -> bool {
+        let Some(last) = picture.last.get(&started.child) else { return false };
+        let drift = self.view_settle / 50;
+        self.options.balances(&started.child)
+            && self.way + picture.delay * 3 >= self.view_settle
+            && ![other.boot, started.boot].contains(&last.boot)
+            && matches!(last.stopping, Some("moving" | "supervisor stopped"))
+            && last.told.is_some_and(|at| at <= other.since && at + self.view_settle <= now + drift)
+            && now <= other.since + self.knowledge.delivery(started.boot, now, picture)
     }
 
     fn is_explained(
@@ -158,6 +192,7 @@ impl Law for Overlap {
             if other.host != started.host
                 && !relieves
                 && !self.is_explained(now, started, other, picture)
+                && !self.is_successor_report_late(now, started, other, picture)
             {
                 return self.broken(
                     Some(&started.child),

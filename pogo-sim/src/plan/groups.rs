@@ -43,6 +43,11 @@ impl Options {
         }
     }
 
+    /// Returns whether the child is under the load bound or has a placement rule (R21).
+    pub(crate) fn balances(&self, child: &ChildId) -> bool {
+        self.max_load.is_some() || self.rule_of(child).is_some()
+    }
+
     /// Returns whether the load bound or a group may move the child because of other children.
     pub(crate) fn may_rebalance(&self, child: &ChildId) -> bool {
         self.max_load.is_some() || !matches!(self.rule_of(child), None | Some(Rule::Prefer(_)))

@@ -1572,3 +1572,15 @@ fn gossip_inherited_checkpoint_is_not_rewritten() {
 fn gossip_history_of_superseded_duplicate_may_remain() {
     holds("gossip-history-of-superseded-duplicate-may-remain.plan");
 }
+
+/// The report of a balanced child's new holder takes longer than `view_settle` (S7, R7).
+#[test]
+fn short_view_settle_may_duplicate_balanced_child() {
+    holds("short-view-settle-may-duplicate-balanced-child.plan");
+}
+
+/// A failing balanced quorum child moves in steady state, which changes view digests (L5, R21).
+#[test]
+fn store_rejected_quorum_child_changes_view_digests() {
+    holds("store-rejected-quorum-child-changes-view-digests.plan");
+}
