@@ -209,7 +209,7 @@ impl Laws {
                 s16_handover::HandedOver::new(knowledge.clone())
                     .with_view_settle(options.view_settle),
             ),
-            Box::new(s21_mass_eviction::MassLoss::new(mass_loss_window(options), slack)),
+            Box::new(mass_eviction(options, slack)),
             Box::new(s17_time_advances::TimeAdvances::default()),
             Box::new(child_isolation(options, with_retries)),
             Box::new(s22_checkpoints::Checkpoints::new(knowledge.clone(), options.backend)),
@@ -323,6 +323,11 @@ fn duplicates_end(options: &Options, knowledge: Knowledge) -> l2_duplicates_end:
 fn overlap(options: &Options, knowledge: &Knowledge) -> s07_overlap::Overlap {
     s07_overlap::Overlap::new(options.view_settle, knowledge.allowing(start_delay(options)))
         .with_request_latency(options.longest_way())
+        .with_balancing(options.clone())
+}
+
+fn mass_eviction(options: &Options, slack: Duration) -> s21_mass_eviction::MassLoss {
+    s21_mass_eviction::MassLoss::new(mass_loss_window(options), slack)
         .with_balancing(options.clone())
 }
 

@@ -12,6 +12,7 @@ use pogo_core::{
 use super::{Law, Violation};
 use crate::{
     observed_state::{Host, Picture},
+    plan::Options,
     trace_event::{Fact, Started},
 };
 
@@ -47,6 +48,7 @@ pub(super) struct MassLoss {
     exited: BTreeMap<ChildId, Timestamp>,
     /// The latest `HandoverLost` event. A start that comes with one is a handover, not a takeover.
     last_state_loss: Option<(BootId, ChildId, Timestamp)>,
+    options: Options,
 }
 
 impl MassLoss {
@@ -61,7 +63,37 @@ impl MassLoss {
             returns: BTreeMap::new(),
             exited: BTreeMap::new(),
             last_state_loss: None,
+            options: Options::default(),
         }
+    }
+
+    /// Sets the load bound and the groups.
+    pub(super) fn with_balancing(self, options: Options) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Returns whether a peer that need not wait considers a balanced child an orphan. That peer may
+    /// release the child to the starter instead of starting it (R21).
+    fn may_be_forwarded(
+        &self,
+        now: Timestamp,
+        started: &Started,
+        host: &Host,
+        picture: &Picture,
+    ) -> bool {
+        let must_wait = |peer: &Host| {
+            self.returns.get(&peer.boot).is_some_and(|back| {
+                back.since.is_none_or(|since| now < since + self.window)
+                    && peer.sees.len() * 2 < back.knew
+            })
+        };
+        self.options.balances(&started.child)
+            && picture.hosts.values().any(|peer| {
+                peer.boot != started.boot
+                    && host.sees_member(peer.boot)
+                    && !must_wait(peer)
+                    && picture.of(&started.child).iter().all(|one| !peer.sees_member(one.boot))
+            })
     }
 }
 
@@ -128,7 +160,8 @@ impl Law for MassLoss {
             {
                 let Some(back) = self.returns.get(&started.boot) else { return Ok(()) };
                 let waits = back.since.is_some_and(|since| now < since + self.window)
-                    && !back.was_under_way(now, started.decided, self.in_flight);
+                    && !back.was_under_way(now, started.decided, self.in_flight)
+                    && !self.may_be_forwarded(now, started, host, picture);
                 let mut others = picture.of(&started.child).iter();
                 let other = others.find(|one| one.boot != started.boot && one.is_running());
                 if let Some(other) = other.filter(|_| waits && host.sees.len() * 2 < back.knew) {

@@ -1584,3 +1584,9 @@ fn short_view_settle_may_duplicate_balanced_child() {
 fn store_rejected_quorum_child_changes_view_digests() {
     holds("store-rejected-quorum-child-changes-view-digests.plan");
 }
+
+/// A member that sees no mass loss forwards an orphan to one that does (S21, R21).
+#[test]
+fn first_to_rejoin_may_accept_forwarded_child() {
+    holds("first-to-rejoin-may-accept-forwarded-child.plan");
+}
