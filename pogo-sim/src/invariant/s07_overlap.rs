@@ -57,10 +57,10 @@ impl Overlap {
         Self { options, ..self }
     }
 
-    /// Returns whether `view_settle` was too short for the report of a balanced child's new holder.
+    /// Returns whether a timeout was too short for the report of a balanced child's new holder.
     ///
-    /// Such a child can move without its hash owner (R21). If the release disappears, that owner
-    /// waits only `view_settle` for the report (R7).
+    /// Such a child can move without its hash owner (R21). That owner waits for the report for
+    /// `handover_timeout`, or for `view_settle` after the release disappears (R7).
     fn is_successor_report_late(
         &self,
         now: Timestamp,
@@ -69,12 +69,16 @@ impl Overlap {
         picture: &Picture,
     ) -> bool {
         let Some(last) = picture.last.get(&started.child) else { return false };
-        let drift = self.view_settle / 50;
+        let Some(stopped) = last.told.filter(|at| *at <= other.since) else { return false };
+        // The member measures the wait with its own clock, which may drift.
+        let was_too_short = |wait: Duration| {
+            self.way + picture.delay * 3 >= wait && stopped + wait <= now + wait / 50
+        };
+        let is_third_member = ![other.boot, started.boot].contains(&last.boot);
         self.options.balances(&started.child)
-            && self.way + picture.delay * 3 >= self.view_settle
-            && ![other.boot, started.boot].contains(&last.boot)
             && matches!(last.stopping, Some("moving" | "supervisor stopped"))
-            && last.told.is_some_and(|at| at <= other.since && at + self.view_settle <= now + drift)
+            && (was_too_short(self.options.handover_timeout)
+                || (is_third_member && was_too_short(self.view_settle)))
             && now <= other.since + self.knowledge.delivery(started.boot, now, picture)
     }
 

@@ -1590,3 +1590,9 @@ fn store_rejected_quorum_child_changes_view_digests() {
 fn first_to_rejoin_may_accept_forwarded_child() {
     holds("first-to-rejoin-may-accept-forwarded-child.plan");
 }
+
+/// The release of a balanced child expires before a slow watch delivers it (S7, R7).
+#[test]
+fn store_short_handover_timeout_may_duplicate_balanced_child() {
+    holds("store-short-handover-timeout-may-duplicate-balanced-child.plan");
+}
