@@ -125,14 +125,16 @@ fn every_command_has_help() {
     let named = commands.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let named: Vec<_> = named.filter(|name| !name.is_empty() && *name != "help").collect();
     assert!(named.len() >= 14, "{named:?}");
-    for name in named {
-        let output = pogo(&[name, "--help"]).output().unwrap();
+    let subcommands = ["snapshot save", "snapshot restore"];
+    for name in named.into_iter().filter(|it| *it != "snapshot").chain(subcommands) {
+        let words: Vec<_> = name.split(' ').collect();
+        let output = pogo(&words).arg("--help").output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.success() && text.contains("Usage: pogo"), "{name}: {text}");
         assert!(
             matches!(name, "completions" | "keygen") || text.contains("--json"),
             "{name}: {text}"
         );
-        assert_eq!(pogo(&[name, "--no-such-flag"]).output().unwrap().status.code(), Some(2));
+        assert_eq!(pogo(&words).arg("--no-such-flag").output().unwrap().status.code(), Some(2));
     }
 }
