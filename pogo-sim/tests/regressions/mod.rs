@@ -1585,7 +1585,8 @@ fn store_rejected_quorum_child_changes_view_digests() {
     holds("store-rejected-quorum-child-changes-view-digests.plan");
 }
 
-/// A member that sees no mass loss forwards an orphan to one that does (S21, R21).
+/// A member that sees no mass loss forwards an orphan to one that does (S21, R21). Later, a strict
+/// child moves to a member that was denied its claim in an earlier session (L9).
 #[test]
 fn first_to_rejoin_may_accept_forwarded_child() {
     holds("first-to-rejoin-may-accept-forwarded-child.plan");

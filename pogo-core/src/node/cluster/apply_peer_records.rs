@@ -80,6 +80,11 @@ impl Node {
     fn on_report(&mut self, id: &ChildId, by: BootId, report: Option<Report>) {
         if report.is_none() {
             self.on_report_withdrawn(id, by);
+        } else if report.as_ref().and_then(Report::released_to) == Some(self.boot)
+            && let Some(child) = self.children.get_mut(id)
+        {
+            // The holder has freed the claim. If an earlier session was denied it, no event says so.
+            child.forget_claim_denial();
         }
         self.children.set_report(id, by, report, self.now.mono);
     }
