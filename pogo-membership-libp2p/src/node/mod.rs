@@ -13,6 +13,7 @@ mod events;
 mod heartbeats;
 mod key_rotation;
 mod links;
+mod listen;
 mod mdns;
 mod relay_warnings;
 mod relays;
@@ -49,7 +50,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-pub(crate) use self::startup::has_port;
+pub(crate) use self::listen::has_port;
 use self::{
     address_book::AddressBook, advertise::LocalAddresses, behaviour::Behaviour,
     call_streams::CallTransport, dials::Dials, links::HandshakeDone, mdns::MdnsPeers,

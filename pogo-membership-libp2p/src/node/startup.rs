@@ -2,16 +2,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    io,
-    net::{SocketAddr, TcpListener, UdpSocket},
     sync::Arc,
     time::Duration,
 };
 
 use futures_util::StreamExt;
 use libp2p::{
-    Multiaddr, Swarm, SwarmBuilder, core::upgrade::Version, identity::Keypair, noise,
-    swarm::SwarmEvent, tcp, yamux,
+    Swarm, SwarmBuilder, core::upgrade::Version, identity::Keypair, noise, swarm::SwarmEvent, tcp,
+    yamux,
 };
 use pogo_core::{id::ClusterName, membership::MembershipError};
 use pogo_gossip::{
@@ -33,11 +31,11 @@ use super::{
     bulk_meter::MeteredNoise,
     call_streams::CallTransport,
     links::HANDSHAKE_TIMEOUT,
+    listen::listen,
     relays::Relays,
 };
 use crate::{
     LOG,
-    address::{is_quic, socket},
     allow_list::AllowList,
     config::{Libp2pConfig, NAME, is_loopback},
     identity::Identity,
@@ -71,9 +69,9 @@ pub(super) async fn open(
     let shared = Shared::new(sender, Arc::clone(&counters));
     let mut swarm = swarm(&key, &config, &shared)?;
     for addr in &config.listen {
-        let taken = |why: String| misconfigured(format!("cannot listen on {addr}: {why}"));
-        wait_for_port(addr).await.map_err(|error| taken(error.to_string()))?;
-        swarm.listen_on(addr.clone()).map_err(|error| taken(error.to_string()))?;
+        listen(addr, |addr| swarm.listen_on(addr))
+            .await
+            .map_err(|error| misconfigured(format!("cannot listen on {addr}: {error}")))?;
     }
     let engine = Config {
         backend: NAME,
@@ -212,35 +210,6 @@ async fn node(
 /// TCP's first SYN retransmission after one second.
 fn dial_timeout(timing: &Timing) -> Duration {
     (timing.detection / 4).max(Duration::from_millis(1100))
-}
-
-pub(crate) fn has_port(addr: &Multiaddr) -> bool {
-    socket(addr).is_some_and(|it| it.port() != 0)
-}
-
-/// Waits briefly for a QUIC port. A stopping member closes it only after it has released its key.
-async fn wait_for_port(addr: &Multiaddr) -> io::Result<()> {
-    for _ in 0..100 {
-        match reserve(addr) {
-            Err(error) if is_quic(addr) && error.kind() == io::ErrorKind::AddrInUse => {
-                sleep(KEY_LOCK_TIMEOUT / 100).await;
-            }
-            outcome => return outcome,
-        }
-    }
-    reserve(addr)
-}
-
-/// Checks that the port is free. libp2p enables port reuse, so it would silently share the port
-/// with another process.
-fn reserve(addr: &Multiaddr) -> io::Result<()> {
-    let Some(socket) = socket(addr).filter(|it| it.port() != 0) else { return Ok(()) };
-    let socket: SocketAddr = socket;
-    if is_quic(addr) {
-        UdpSocket::bind(socket).map(drop)
-    } else {
-        TcpListener::bind(socket).map(drop)
-    }
 }
 
 fn misconfigured(reason: String) -> MembershipError {
