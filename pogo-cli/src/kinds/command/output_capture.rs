@@ -1,5 +1,10 @@
 //! Captures a program's output line by line, for `pogo logs` and the agent's log.
 
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, PoisonError},
+};
+
 use pogo::{
     ChildContext, ChildId,
     http::{Output, Pen},
@@ -10,6 +15,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, BufReader};
 pub(crate) const OUTPUT: &str = "output";
 /// Maximum line length in bytes. Longer lines are split.
 const MAX_LINE_BYTES: usize = 16 * 1024;
+/// Maximum number of lines that [`OutputCapture::last_lines`] returns.
+const TAIL_LINES: usize = 20;
+/// Maximum length of each of those lines, in bytes.
+const TAIL_LINE_BYTES: usize = 200;
 
 /// Captures the output of one run.
 #[derive(Debug, Clone)]
@@ -18,17 +27,32 @@ pub(super) struct OutputCapture {
     child: ChildId,
     member: String,
     run: u64,
+    tail: Arc<Mutex<VecDeque<String>>>,
 }
 
 impl OutputCapture {
     pub(super) fn new<S>(output: &Output, cx: &ChildContext<S>) -> Self {
         let (child, member) = (cx.id().clone(), cx.member().to_string());
-        Self { output: output.clone(), child, member, run: cx.run().get() }
+        Self { output: output.clone(), child, member, run: cx.run().get(), tail: Arc::default() }
     }
 
     /// Returns the id of the child whose output is captured.
     pub(super) const fn child(&self) -> &ChildId {
         &self.child
+    }
+
+    /// Returns the program's last lines in this run, oldest first. Long lines are truncated.
+    pub(super) fn last_lines(&self) -> Vec<String> {
+        self.tail.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+    }
+
+    fn push_tail(&self, text: &str) {
+        let head = (0..=text.len().min(TAIL_LINE_BYTES)).rev().find_map(|end| text.get(..end));
+        let mut tail = self.tail.lock().unwrap_or_else(PoisonError::into_inner);
+        if tail.len() == TAIL_LINES {
+            tail.pop_front();
+        }
+        tail.extend(head.map(str::to_owned));
     }
 
     /// Writes one line to the agent's log and the output buffer.
@@ -40,6 +64,9 @@ impl OutputCapture {
             Pen::Pogo => "pogo",
         };
         tracing::info!(target: OUTPUT, %child, run, stream, "{text}");
+        if pen != Pen::Pogo {
+            self.push_tail(&text);
+        }
         self.output.write(&self.child, (&self.member, self.run), pen, text);
     }
 
