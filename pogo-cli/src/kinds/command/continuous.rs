@@ -1,0 +1,70 @@
+//! Runs a program that has no schedule, until it exits or its child stops.
+
+use std::time::Duration;
+
+use pogo::{
+    ChildContext, Exit, Shutdown,
+    http::{Output, Pen},
+};
+use tokio::time::timeout;
+
+use super::{DeadlineExpired, Process, ScheduleState, Settings, output_capture::OutputCapture};
+
+/// How long descendants may take to exit after the program itself has exited.
+pub(super) const DESCENDANTS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a run whose deadline has expired waits for the supervisor's own stop request.
+const STOP_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(
+    settings: &Settings,
+    output: &Output,
+    cx: &ChildContext<ScheduleState>,
+) -> Exit {
+    let capture = OutputCapture::new(output, cx);
+    let mut process = Process::start(&capture, settings, cx).await?;
+    capture.write(Pen::Pogo, "started".to_owned());
+    cx.ready();
+    let ended = tokio::select! {
+        exit = process.exit() => Some(exit),
+        _ = cx.stopping() => None,
+    };
+    if ended.as_ref().is_some_and(has_expired) {
+        return finish_expired(process, &capture, cx).await;
+    }
+    process.terminate();
+    if let Some(exit) = ended {
+        // Processes that take longer are killed when `process` is dropped.
+        drop(timeout(DESCENDANTS_TIMEOUT, process.gone()).await);
+        let how = exit.as_ref().map_or_else(ToString::to_string, |()| "exit status: 0".to_owned());
+        capture.write(Pen::Pogo, format!("ended: {how}"));
+        return exit;
+    }
+    // The stop was requested, so any exit status is a success. If the grace period ends first,
+    // this future is dropped, which kills all remaining processes.
+    process.gone().await;
+    capture.write(Pen::Pogo, "stopped on request".to_owned());
+    Ok(())
+}
+
+/// Returns true if the shim is stopping the program because its deadline has passed.
+pub(super) fn has_expired(exit: &Exit) -> bool {
+    exit.as_ref().is_err_and(|error| error.is::<DeadlineExpired>())
+}
+
+/// Ends a run whose program is being stopped by its shim.
+///
+/// The supervisor normally notices the same expiry and stops the run, which is not a failure. If the lease or quorum
+/// was renewed at the last moment, the run fails instead, so that its restart policy applies.
+pub(super) async fn finish_expired(
+    mut process: Process,
+    capture: &OutputCapture,
+    cx: &ChildContext<ScheduleState>,
+) -> Exit {
+    capture.write(Pen::Pogo, DeadlineExpired.to_string());
+    let grace =
+        if let Shutdown::Grace(grace) = cx.spec().shutdown { grace } else { DESCENDANTS_TIMEOUT };
+    drop(timeout(grace, process.gone()).await);
+    drop(process);
+    timeout(STOP_REQUEST_TIMEOUT, cx.stopping()).await.map_err(|_elapsed| DeadlineExpired)?;
+    Ok(())
+}

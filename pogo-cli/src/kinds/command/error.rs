@@ -1,0 +1,43 @@
+//! Errors of the `command` kind.
+
+/// The reason why a `command` child's arguments are invalid or cannot be used on this member.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum CommandError {
+    /// The program path is not absolute.
+    #[error("program {0:?} is not an absolute path: use a path such as \"/usr/bin/env\"")]
+    Relative(String),
+    /// A string contains a NUL character, which cannot be passed to a process.
+    #[error("{0:?} contains a NUL character, which cannot be passed to a process")]
+    Nul(String),
+    /// An environment variable has an invalid name or controls the dynamic loader.
+    #[error(
+        "variable {0:?} cannot be set (invalid name or dynamic loader variable): remove it from `env`"
+    )]
+    Variable(String),
+    /// The schedule, time zone or time limit is invalid.
+    #[error("{0}")]
+    Schedule(String),
+    /// A setting that requires `schedule` was given without it.
+    #[error("`{0}` requires `schedule`: add a schedule or remove `{0}`")]
+    Stray(&'static str),
+    /// The working directory is not an absolute path.
+    #[error("`dir` {0:?} is not an absolute path: use a path such as \"/var/tmp\"")]
+    Folder(String),
+    /// This member does not allow the program.
+    #[error("this member does not allow {0:?}: add it to `allow` in [command] of its settings")]
+    NotAllowed(String),
+    /// This member allows the program but cannot run it.
+    #[error("this member cannot run {program:?}: {reason}")]
+    NotThere {
+        /// The program's path.
+        program: String,
+        /// The reason, such as a missing file, directory or user.
+        reason: String,
+    },
+}
+
+/// The shim stopped the program at its deadline. The exit status then says nothing about whether the work is complete.
+#[derive(Debug, thiserror::Error)]
+#[error("stopped because the agent did not renew its lease or quorum in time")]
+pub(super) struct DeadlineExpired;
