@@ -55,6 +55,15 @@ pub enum Input {
         /// The status, which replaces the previous one.
         finding: Finding,
     },
+    /// A run reported its health.
+    ChildHealth {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+        /// The reason why the run is unhealthy, or `None` if it is healthy.
+        unhealthy: Option<String>,
+    },
     /// A run wrote a checkpoint. The node responds with [`super::Output::Kept`].
     ChildKeeps {
         /// The child's id.

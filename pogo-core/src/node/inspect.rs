@@ -36,6 +36,9 @@ pub struct ChildInfo {
     /// The application-defined status, such as whether a monitored service is up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finding: Option<Finding>,
+    /// The reason why the current run reports itself unhealthy, or `None` if it is healthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy: Option<String>,
     /// The backend error that keeps a starting strict child from acquiring its claim (lock).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<String>,

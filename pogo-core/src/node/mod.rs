@@ -180,6 +180,9 @@ impl Node {
             Input::Client(request, asked) => self.on_request(request, asked),
             Input::ChildReady { child, run, endpoint } => self.on_ready(&child, run, endpoint),
             Input::ChildFound { child, run, finding } => self.on_finding(&child, run, finding),
+            Input::ChildHealth { child, run, unhealthy } => {
+                self.on_child_health(&child, run, unhealthy);
+            }
             Input::ChildKeeps { child, run, number, state } => {
                 self.on_checkpoint(&child, run, number, state);
             }

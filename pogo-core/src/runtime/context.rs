@@ -169,6 +169,24 @@ impl<S> ChildContext<S> {
         Ok(())
     }
 
+    /// Reports that the child needs attention, for example because its database is unreachable.
+    /// Every member shows `reason`, truncated to 256 bytes, as [`ChildInfo::unhealthy`].
+    ///
+    /// An unhealthy child keeps running and receiving calls. To be restarted, return an error
+    /// instead. The report lasts until [`set_healthy`](Self::set_healthy) or the end of this run.
+    /// Each new reason is sent to all members, so leave out values that change constantly.
+    ///
+    /// [`ChildInfo::unhealthy`]: crate::node::ChildInfo::unhealthy
+    pub fn set_unhealthy(&self, reason: impl Into<String>) {
+        let reason = Some(reason.into()).filter(|reason| !reason.trim().is_empty());
+        self.run.report_health(Some(reason.unwrap_or_else(|| "no reason given".to_owned())));
+    }
+
+    /// Clears the report of [`set_unhealthy`](Self::set_unhealthy). Every run starts healthy.
+    pub fn set_healthy(&self) {
+        self.run.report_health(None);
+    }
+
     /// Waits until the child is asked to stop, and returns the reason. Returns immediately if a
     /// stop was already requested.
     ///

@@ -24,10 +24,14 @@ const MAX_MISSING: usize = 256;
 pub struct Metrics {
     /// Number of members known to this member, by status.
     pub members: BTreeMap<&'static str, u64>,
-    /// Members that failed within the last hour and are not back.
+    /// Members that failed within the last hour and are neither back nor forgotten.
     pub members_missing: u64,
+    /// The sorted names of the members that [`members_missing`](Self::members_missing) counts.
+    pub missing_names: Vec<MemberName>,
     /// Number of children in the cluster, by status.
     pub children: BTreeMap<&'static str, u64>,
+    /// Children in the cluster that report themselves unhealthy.
+    pub children_unhealthy: u64,
     /// Children that this member runs.
     pub local_children: u64,
     /// Runs that this member started.
@@ -130,7 +134,7 @@ impl MetricsCollector {
         // A new incarnation may have joined before the old one was declared failed.
         let is_here = |name: &MemberName| seen.iter().any(|member| member.id.name == *name);
         let is_missing = |(name, since): &(&MemberName, &Timestamp)| {
-            now.since(**since) <= MISSING_FOR && !is_here(name)
+            now.since(**since) <= MISSING_FOR && !is_here(name) && !node.is_forgotten(name)
         };
         let statuses = [MemberStatus::Joining, MemberStatus::Active, MemberStatus::Draining];
         let mut members: BTreeMap<_, _> = statuses.map(|status| (of_member(status), 0)).into();
@@ -139,15 +143,20 @@ impl MetricsCollector {
         }
         // Report every status, even if its count is zero.
         let mut children: BTreeMap<_, _> = Status::NAMES.map(|status| (status, 0)).into();
-        let mut local_children = 0;
+        let (mut local_children, mut children_unhealthy) = (0, 0);
         for (child, is_here) in node.each() {
             local_children += u64::from(is_here);
+            children_unhealthy += u64::from(child.unhealthy.is_some());
             *children.entry(child.status.name()).or_default() += 1;
         }
+        let missing_names: Vec<_> =
+            self.missing.iter().filter(is_missing).map(|(name, _)| name.clone()).collect();
         Metrics {
-            members_missing: self.missing.iter().filter(is_missing).count() as u64,
+            members_missing: missing_names.len() as u64,
+            missing_names,
             members,
             children,
+            children_unhealthy,
             local_children,
             backend_healthy: *node.health() == Health::Healthy,
             ..self.counted.clone()

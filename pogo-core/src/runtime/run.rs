@@ -50,6 +50,8 @@ pub(super) enum Notice {
     Ready(RunId, Option<String>),
     /// The child published an application-defined status.
     Status(RunId, Finding),
+    /// The child reported why it is unhealthy, or `None` if it is healthy.
+    Health(RunId, Option<String>),
     /// The child requested a checkpoint, with a sequence number.
     Checkpoint(RunId, u64, Bytes),
     /// How the child uses its state.
@@ -320,6 +322,10 @@ impl Run {
 
     pub(super) fn found(&self, finding: Finding) {
         self.notify(Notice::Status(self.start.run, finding));
+    }
+
+    pub(super) fn report_health(&self, unhealthy: Option<String>) {
+        self.notify(Notice::Health(self.start.run, unhealthy.map(shorten)));
     }
 
     /// Requests a checkpoint and returns its sequence number.

@@ -216,6 +216,10 @@ impl Runs {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildFound { child, run, finding })
             }
+            Notice::Health(run, unhealthy) => {
+                let child = self.live.get(&run)?.run.start.child.clone();
+                Some(Input::ChildHealth { child, run, unhealthy })
+            }
             Notice::Checkpoint(run, number, state) => {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildKeeps { child, run, number, state })

@@ -7,6 +7,7 @@ mod calls;
 mod cluster;
 mod failures;
 mod harmless_moves;
+mod health;
 mod logging;
 mod moving;
 mod observing;

@@ -159,6 +159,7 @@ impl World {
             Input::ChildKeeps { .. } => "keeps",
             Input::ChildUsesState { .. } => "uses state",
             Input::ChildBusy { .. } => "busy",
+            Input::ChildHealth { .. } => "health",
             Input::ChildIdle { .. } => "idle",
             Input::ChildChecked { .. } => "checked",
             _ => return,

@@ -227,7 +227,7 @@ impl Members {
         self.get(self.me).is_some_and(|member| member.is_forgotten)
     }
 
-    pub(super) const fn forgotten(&self) -> &BTreeSet<MemberName> {
+    pub(in crate::node) const fn forgotten(&self) -> &BTreeSet<MemberName> {
         &self.forgotten
     }
 

@@ -102,6 +102,12 @@ impl<'a> Inspect<'a> {
         self.0.children.len()
     }
 
+    /// Returns whether an operator has forgotten the member `name` (R17).
+    #[cfg(feature = "runtime")]
+    pub(crate) fn is_forgotten(self, name: &MemberName) -> bool {
+        self.0.members.forgotten().contains(name)
+    }
+
     /// Returns the number of incoming moves that are queued behind the concurrency limit (R7).
     pub fn moves_held_back(&self) -> usize {
         self.0.moves.held_back()
@@ -240,6 +246,7 @@ impl Node {
             generation: child.desired().and_then(Desired::generation).unwrap_or_default(),
             labels: spec.labels.clone(),
             finding: report.and_then(|it| it.more.as_ref()?.finding.clone()),
+            unhealthy: report.and_then(|it| it.more.as_ref()?.unhealthy.clone()),
             waits_for: report
                 .filter(|it| it.phase == ReportPhase::Starting)
                 .and_then(|it| it.failure().cloned()),

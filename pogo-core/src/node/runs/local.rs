@@ -48,6 +48,8 @@ pub(in crate::node) struct ReportExtras {
     pub(super) endpoint: Option<String>,
     /// The application-defined status.
     pub(super) finding: Option<Finding>,
+    /// The reason why the latest run reported itself unhealthy.
+    pub(super) unhealthy: Option<String>,
     /// The error with which a completed child ended, if any.
     pub(in crate::node) failure: Option<String>,
     /// The backend error that keeps a starting child from getting its claim.
@@ -272,6 +274,7 @@ impl Local {
         static NONE: ReportExtras = ReportExtras {
             endpoint: None,
             finding: None,
+            unhealthy: None,
             failure: None,
             waits_for: None,
             offer: None,
@@ -289,10 +292,10 @@ impl Local {
         }
     }
 
-    /// Clears the endpoint and status that the previous run published.
+    /// Clears the endpoint, status and health that the previous run published.
     pub(super) fn clear_published_status(&mut self) {
         if let Some(extras) = &mut self.extras {
-            (extras.endpoint, extras.finding) = (None, None);
+            (extras.endpoint, extras.finding, extras.unhealthy) = (None, None, None);
         }
     }
 
@@ -322,7 +325,10 @@ impl Local {
         // The successor needs the last failure to explain an inherited quarantine.
         let is_charged =
             matches!(phase, ReportPhase::Released { .. }) && self.failures.published_count() > 0;
-        let ReportExtras { endpoint, finding, failure, waits_for, offer } = self.extras();
+        let ReportExtras { endpoint, finding, unhealthy, failure, waits_for, offer } =
+            self.extras();
+        let is_active = matches!(self.phase, Phase::Starting { .. } | Phase::Running { .. });
+        let unhealthy = unhealthy.as_ref().filter(|_| is_active).cloned();
         let offer = offer.filter(|it| self.is_instance() || it.is_forwarding());
         let failure = if phase == ReportPhase::Starting {
             waits_for.clone()
@@ -332,6 +338,11 @@ impl Local {
             failure.clone()
         };
         let delays_move = self.activity == Activity::DelaysMove;
+        let has_more = finding.is_some()
+            || failure.is_some()
+            || delays_move
+            || offer.is_some()
+            || unhealthy.is_some();
         Report {
             version: self.version,
             phase,
@@ -339,8 +350,9 @@ impl Local {
             failures: self.failures.published_count(),
             token,
             endpoint: endpoint.clone(),
-            more: (finding.is_some() || failure.is_some() || delays_move || offer.is_some())
-                .then(|| Box::new(More { finding: finding.clone(), failure, delays_move, offer })),
+            more: has_more.then(|| {
+                Box::new(More { finding: finding.clone(), failure, delays_move, offer, unhealthy })
+            }),
         }
     }
 

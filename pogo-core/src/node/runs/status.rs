@@ -1,4 +1,4 @@
-//! Handles status updates from a run: readiness, application status and being stuck.
+//! Handles status updates from a run: readiness, application status, health and being stuck.
 
 use super::local::Phase;
 use crate::{
@@ -55,6 +55,22 @@ impl Node {
         }
         if let Some(local) = self.children.edit(id).and_then(Child::local_mut) {
             local.extras_mut().finding = Some(finding);
+        }
+        self.publisher.report_changed(id);
+    }
+
+    pub(in crate::node) fn on_child_health(
+        &mut self,
+        id: &ChildId,
+        run: RunId,
+        unhealthy: Option<String>,
+    ) {
+        let Some(local) = self.children.get(id).and_then(Child::local) else { return };
+        if local.run != Some(run) || local.extras().unhealthy == unhealthy {
+            return;
+        }
+        if let Some(local) = self.children.edit(id).and_then(Child::local_mut) {
+            local.extras_mut().unhealthy = unhealthy;
         }
         self.publisher.report_changed(id);
     }

@@ -240,6 +240,9 @@ pub(super) struct More {
     /// The member to which a balanced child should move (R21). Encoded after the trailing byte.
     #[serde(skip)]
     pub(super) offer: Option<Offer>,
+    /// The reason why the run is unhealthy. Encoded after the offer, and only if present.
+    #[serde(skip)]
+    pub(super) unhealthy: Option<String>,
 }
 
 impl Report {
@@ -247,7 +250,9 @@ impl Report {
         let report = to_packed(self)?;
         let Some(more) = &self.more else { return Ok(report) };
         let report = Vec::from(report);
-        let bytes = if more.delays_move || more.offer.is_some() {
+        let bytes = if more.unhealthy.is_some() {
+            postcard::to_extend(&(more, more.delays_move, more.offer, &more.unhealthy), report)
+        } else if more.delays_move || more.offer.is_some() {
             postcard::to_extend(&(more, more.delays_move, more.offer), report)
         } else {
             postcard::to_extend(more, report)
@@ -260,8 +265,9 @@ impl Report {
         if !rest.is_empty() {
             let (more, rest) = postcard::take_from_bytes::<More>(rest)
                 .map_err(|e| RecordError::Bytes(e.to_string()))?;
-            let (delays_move, offer) = postcard::from_bytes(rest).unwrap_or_default();
-            report.more = Some(Box::new(More { delays_move, offer, ..more }));
+            let ((delays_move, offer), rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            let unhealthy = postcard::from_bytes(rest).unwrap_or_default();
+            report.more = Some(Box::new(More { delays_move, offer, unhealthy, ..more }));
         }
         Ok(report)
     }
@@ -445,6 +451,31 @@ mod tests {
         let plain = Report { more: None, ..report };
         assert_eq!(plain.pack().unwrap(), bytes);
         assert_eq!(Report::unpack(&bytes), Ok(plain));
+    }
+
+    #[test]
+    fn health_is_appended_to_the_report_format_of_0_1_0() {
+        let report = |unhealthy: Option<&str>| Report {
+            version: Version::of(7, BootId::from_random(1), Some(b"x")),
+            phase: ReportPhase::Running,
+            restarts: 0,
+            failures: 0,
+            token: None,
+            endpoint: None,
+            more: Some(Box::new(More {
+                finding: Some(Finding::new(&1).unwrap()),
+                unhealthy: unhealthy.map(str::to_owned),
+                ..More::default()
+            })),
+        };
+        let (healthy, unhealthy) = (report(None), report(Some("disk full")));
+        let (short, long) = (healthy.pack().unwrap(), unhealthy.pack().unwrap());
+        assert!(long.starts_with(&short));
+        let (_, rest) = take_packed::<Report>(&long).unwrap();
+        let released: (Option<Finding>, Option<String>) = postcard::from_bytes(rest).unwrap();
+        assert_eq!(released, (Some(Finding::new(&1).unwrap()), None));
+        assert_eq!(Report::unpack(&short), Ok(healthy));
+        assert_eq!(Report::unpack(&long), Ok(unhealthy));
     }
 
     #[test]
