@@ -58,6 +58,8 @@ impl fmt::Debug for Key {
 /// All updates of a child therefore sort after its start, in time order, and before any later stop. A stop wins
 /// against concurrent updates without compare-and-set. Older releases compare versions in the same way, so they
 /// converge on the same record.
+///
+/// When a child becomes idle or wakes up, only `hash` is raised (R32).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
     /// Hybrid logical clock in milliseconds. See also [`written_at`](Self::written_at).
@@ -87,6 +89,16 @@ impl Version {
         let bits = UPDATE_TAG | u128::from(self.hlc) << 32 | writer_hash(self.author);
         let update = Self { hlc: base.hlc, author: BootId::from_random(bits), hash: self.hash };
         if update.written_at() == self.hlc && update > base { update } else { self }
+    }
+
+    /// Converts the version of a new write into the direct successor of `base`, which loses to every
+    /// start, update and stop that follows `base`. The result depends only on `base` and the value,
+    /// so members that make the same change write the same record.
+    pub(crate) fn succeeding(self, base: Self) -> Self {
+        // The upper bits of the hash count the writes, and the rest identify the value.
+        const VALUE_BITS: u64 = (1 << 16) - 1;
+        let hash = (base.hash | VALUE_BITS).saturating_add(1 + (self.hash & VALUE_BITS));
+        if hash == u64::MAX { self.updating(base) } else { Self { hash, ..base } }
     }
 
     /// Returns whether a replace or restart wrote this version.
@@ -243,6 +255,17 @@ mod tests {
         assert_eq!((start.written_at(), second.written_at()), (100, 300));
         assert!(first.is_by(BootId::from_random(2)) && !first.is_by(BootId::from_random(1)));
         assert!(version(1 << 48, 1).updating(second) > second);
+    }
+
+    #[test]
+    fn successors_sort_below_updates_and_do_not_depend_on_their_writer() {
+        let version = |hlc, author| stamp(hlc, author, Stage::Live).version;
+        let start = version(100, 1);
+        let next = version(900, 2).succeeding(start);
+        assert!(start < next && next < version(101, 1).updating(start));
+        assert_eq!(next, version(500, 3).succeeding(start));
+        let exhausted = version(900, 2).succeeding(start.pinned());
+        assert!(exhausted > start.pinned() && !exhausted.is_declared());
     }
 
     #[test]

@@ -66,6 +66,8 @@ impl From<CallError> for ApiError {
             CallError::NotFound { .. } => (StatusCode::NOT_FOUND, "not_found"),
             CallError::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
             CallError::Illegible { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "refused"),
+            CallError::Paused { .. } => (StatusCode::CONFLICT, "paused"),
+            CallError::NotStarted { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             CallError::Busy { .. } => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
             CallError::NoWay { .. } => (StatusCode::BAD_GATEWAY, "member_unreachable"),
             CallError::Timeout { may_have_run: false, .. } => {

@@ -144,7 +144,7 @@ impl BatchEncoder {
         let member = child.member.as_ref().map(|member| self.names.of(member.as_str()));
         let member = member.and_then(|index| i64::try_from(index).ok()).unwrap_or(-1);
         let status = child.status.name();
-        let status = Status::NAMES.iter().position(|it| *it == status).unwrap_or_default();
+        let status = Status::ALL_NAMES.iter().position(|it| *it == status).unwrap_or_default();
         let (id, restarts) = (child.id.clone(), child.restarts);
         Row { id, kind, member, status, restarts, note: display::note(child) }
     }

@@ -61,7 +61,13 @@ pub fn note(child: &ChildInfo) -> String {
         Status::Pending { why } => why.to_string(),
         Status::Moving { to } => format!("to {to}"),
         Status::Backoff { last } | Status::Quarantined { last } => last.clone(),
-        Status::Starting | Status::Running | Status::Stopping | Status::Stuck | _ => String::new(),
+        Status::Starting
+        | Status::Running
+        | Status::Stopping
+        | Status::Stuck
+        | Status::Idle
+        | Status::Paused
+        | _ => String::new(),
     };
     let waits = child.waits_for.clone();
     let found = child.finding.as_ref().map(finding);

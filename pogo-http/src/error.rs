@@ -134,7 +134,9 @@ impl From<RequestError> for ApiError {
             RequestError::Unavailable { .. } => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             // The request may have been applied.
             RequestError::Unknown { .. } => (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome"),
-            RequestError::Refused(_) => (StatusCode::UNPROCESSABLE_ENTITY, "refused"),
+            RequestError::Refused(_) | RequestError::TemporaryChild { .. } => {
+                (StatusCode::UNPROCESSABLE_ENTITY, "refused")
+            }
             RequestError::MemberIsLive { .. } => (StatusCode::CONFLICT, "member_is_live"),
             RequestError::NeedsUpgrade { .. } => (StatusCode::CONFLICT, "needs_upgrade"),
             RequestError::UnknownMember { .. } | RequestError::UnknownFailedMember { .. } => {

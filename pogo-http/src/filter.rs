@@ -42,11 +42,11 @@ impl Filter {
                 "listing" => filter.listing = listing(&value)?,
                 "kind" => drop(filter.kinds.insert(value)),
                 "member" => drop(filter.members.insert(value)),
-                "status" if Status::NAMES.contains(&value.as_str()) => {
+                "status" if Status::ALL_NAMES.contains(&value.as_str()) => {
                     filter.statuses.insert(value);
                 }
                 "status" => {
-                    let known = Status::NAMES.join(", ");
+                    let known = Status::ALL_NAMES.join(", ");
                     return Err(format!("unknown status {value:?}: expected one of {known}"));
                 }
                 "label" => filter.labels.push(text::label(&value)?),

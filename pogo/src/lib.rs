@@ -32,11 +32,11 @@ pub use pogo_core::{
     },
     runtime::{
         Backend, BackendError, BackendUrl, Backends, Batch, Builder as BuilderOver, BusyGuard,
-        CallError, Callable, Calling, Child, ChildContext, ChildError, ChildKinds, ChildWatch,
-        ClusterSnapshot, DrainOutcome, EventItem, Events, Exit, HandOverError, Histogram,
-        KeepError, MemoryOnly, Metrics, Naming, Replied, ReplyTo, RestoreOptions, RestoreReport,
-        Snapshot, SnapshotError, SnapshotFormatError, SnapshotSummary, StartError, StateError,
-        StopDeadline, Stopped, Supervisor as SupervisorOver, WaitError,
+        CallError, Callable, Calling, Child, ChildContext, ChildError, ChildKinds, ChildRef,
+        ChildWatch, ClusterSnapshot, DrainOutcome, EventItem, Events, Exit, HandOverError,
+        Histogram, KeepError, MemoryOnly, Metrics, Naming, Replied, ReplyTo, RestoreOptions,
+        RestoreReport, Snapshot, SnapshotError, SnapshotFormatError, SnapshotSummary, StartError,
+        StateError, StopDeadline, Stopped, Supervisor as SupervisorOver, WaitError,
     },
     spec::{
         Args, ChildSpec, Exclusivity, Finding, FindingError, Handover, Labels, PlacementRules,

@@ -35,7 +35,7 @@ pub(super) fn status(status: &Status) -> String {
         Status::Backoff { last } => format!("backoff: {last}"),
         Status::Quarantined { last } => format!("quarantined: {last}"),
         Status::Stuck => "stuck".to_owned(),
-        _ => "?".to_owned(),
+        Status::Idle | Status::Paused | _ => status.name().to_owned(),
     }
 }
 

@@ -149,4 +149,8 @@ pub enum StopReason {
     Restarted,
     /// The supervisor is shutting down.
     SupervisorStopped,
+    /// The child has received no request for its idle timeout. The next call starts it again.
+    Idle,
+    /// The child was paused. It inherits its state when it is resumed.
+    Paused,
 }

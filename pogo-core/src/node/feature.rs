@@ -38,6 +38,8 @@ features! {
     LongAllowLists => "long-allow-lists",
     /// Placement skips members that cannot run a child, so that failed moves are undone.
     Rejections => "rejections",
+    /// Idle and paused children keep their spec and state, and are not started.
+    Suspension => "suspension",
 }
 
 impl std::fmt::Display for Feature {

@@ -121,6 +121,13 @@ pub enum Input {
         /// The id of the run.
         run: RunId,
     },
+    /// A run has received no request for its idle timeout, and is about to exit.
+    ChildSuspends {
+        /// The child's id.
+        child: ChildId,
+        /// The id of the run.
+        run: RunId,
+    },
     /// The response to [`super::Output::CheckChild`].
     ChildChecked {
         /// The spec that was checked.

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt, num::NonZeroU32};
 
 use serde::{Deserialize, Serialize};
 
-use super::Feature;
+use super::{Feature, status_json::StatusJson};
 use crate::{
     id::{BootId, ChildId, FencingToken, Generation, Kind, MemberId, MemberName},
     membership::MemberStatus,
@@ -61,8 +61,11 @@ pub enum Ending {
 }
 
 /// The life cycle state of a child.
+///
+/// In JSON, `Idle` and `Paused` have the state `stopping` and an additional field `suspended`, so
+/// that 0.1.0 clients can read them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(tag = "state", rename_all = "kebab-case")]
+#[serde(from = "StatusJson", into = "StatusJson")]
 #[non_exhaustive]
 pub enum Status {
     /// No member runs the child yet.
@@ -94,10 +97,28 @@ pub enum Status {
     },
     /// The child was aborted but has not ended, because it blocks a thread.
     Stuck,
+    /// The child stopped for lack of requests. The next call starts it with its stored state.
+    Idle,
+    /// The child was paused. It keeps its spec and state until it is resumed.
+    Paused,
 }
 
 impl Status {
     /// All values that [`name`](Self::name) can return.
+    pub const ALL_NAMES: [&str; 10] = [
+        "pending",
+        "starting",
+        "running",
+        "stopping",
+        "moving",
+        "backoff",
+        "quarantined",
+        "stuck",
+        "idle",
+        "paused",
+    ];
+
+    /// The names of the statuses of a child that is neither idle nor paused.
     pub const NAMES: [&str; 8] =
         ["pending", "starting", "running", "stopping", "moving", "backoff", "quarantined", "stuck"];
 
@@ -112,6 +133,8 @@ impl Status {
             Self::Backoff { .. } => "backoff",
             Self::Quarantined { .. } => "quarantined",
             Self::Stuck => "stuck",
+            Self::Idle => "idle",
+            Self::Paused => "paused",
         }
     }
 }

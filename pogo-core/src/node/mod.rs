@@ -46,6 +46,7 @@ mod runs;
 mod session;
 #[cfg(feature = "runtime")]
 pub(crate) mod snapshot;
+mod status_json;
 mod timers;
 mod transfer;
 mod wire;
@@ -191,6 +192,7 @@ impl Node {
             Input::ChildStuck { child, run } => self.on_stuck(&child, run),
             Input::ChildBusy { child, run, number } => self.on_busy(child, run, number),
             Input::ChildIdle { child, run } => self.on_idle(&child, run),
+            Input::ChildSuspends { child, run } => self.on_idle_timeout(&child, run),
             Input::ChildChecked { spec, result } => self.on_checked(&spec, result),
             Input::Contact(contact) => self.on_contact(contact),
             Input::Shutdown => self.on_shutdown(),

@@ -30,6 +30,18 @@ pub enum Request {
     /// Restarts a child on its current member and ends any quarantine. The reply is
     /// [`Reply::Restarted`].
     Restart(ChildId),
+    /// Stops a child and keeps its spec and state. The reply is [`Reply::Restarted`].
+    Pause(ChildId),
+    /// Starts a paused or idle child. The reply is [`Reply::Restarted`].
+    Resume(ChildId),
+    /// Wakes an idle child for a call. Does nothing if this member is already changing the child.
+    /// The reply is [`Reply::Started`] if the child had to be created, and [`Reply::Restarted`] otherwise.
+    Activate {
+        /// The child's id.
+        id: ChildId,
+        /// The spec with which to create the child if it does not exist.
+        spec: Option<std::sync::Arc<ChildSpec>>,
+    },
     /// Stops placing new children on a member. The reply is [`Reply::Member`].
     Cordon(MemberName),
     /// Removes a cordon. The reply is [`Reply::Member`].
@@ -72,7 +84,7 @@ pub enum Reply {
     Terminated(Result<Terminated, RequestError>),
     /// The results of `TerminateMany`, in order.
     TerminatedMany(Vec<Result<Terminated, RequestError>>),
-    /// The result of `Restart`: whether the child exists.
+    /// The result of `Restart`, `Pause`, `Resume` or `Activate`: whether the child exists.
     Restarted(Result<bool, RequestError>),
     /// The result of a cordon, an uncordon, a forget or another member's drain.
     Member(Result<(), RequestError>),
@@ -245,6 +257,12 @@ pub enum RequestError {
         feature: super::Feature,
         /// One of the members that lack it.
         member: MemberName,
+    },
+    /// A temporary child cannot be paused, because it runs at most once. Nothing was changed.
+    #[error("{id:?} is temporary and could not be resumed: let it finish, or stop it")]
+    TemporaryChild {
+        /// The child's id.
+        id: ChildId,
     },
     /// The supervisor is stopping or has stopped. Nothing was changed.
     #[error("the supervisor is stopping")]

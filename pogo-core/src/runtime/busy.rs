@@ -39,6 +39,11 @@ impl Guards {
         counters.is_granted = counters.request == request;
     }
 
+    /// Returns whether any guard is held or awaited.
+    pub(super) fn is_held(&self) -> bool {
+        self.lock().guards > 0
+    }
+
     fn lock(&self) -> MutexGuard<'_, Counters> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -89,7 +89,7 @@ pub enum KeepError {
 /// }
 /// ```
 pub struct ChildContext<S = ()> {
-    run: Arc<Run>,
+    pub(super) run: Arc<Run>,
     state: PhantomData<fn(S) -> S>,
 }
 

@@ -95,7 +95,9 @@ impl MetricsCollector {
 
     fn note_times(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
         if let Event::Child(child) = event {
-            if child.status != Status::Running {
+            if matches!(child.status, Status::Idle | Status::Paused) {
+                self.down_since.remove(&child.id);
+            } else if child.status != Status::Running {
                 // The wait before a child's first run is not downtime.
                 if node.has_run(&child.id) {
                     self.down_since.entry(child.id.clone()).or_insert(now);

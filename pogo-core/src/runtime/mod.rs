@@ -54,7 +54,9 @@ pub use crate::backend::{
 pub use self::{
     builder::Builder,
     busy::BusyGuard,
-    calls::{Asker, CallError, Callable, Calling, ClusterView, PendingStream, Replied, ReplyTo},
+    calls::{
+        Asker, CallError, Callable, Calling, ChildRef, ClusterView, PendingStream, Replied, ReplyTo,
+    },
     child::{Child, ChildError, Exit},
     child_runner::{ChildKinds, ChildRunner},
     clock::SystemClock,

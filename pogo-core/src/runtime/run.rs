@@ -60,6 +60,8 @@ pub(super) enum Notice {
     Busy(RunId, u64),
     /// The child dropped its last busy guard.
     Idle(RunId),
+    /// The child is about to exit because it has received no requests.
+    Suspends(RunId),
     /// The result of checking whether this member can run a spec. It belongs to no run.
     Checked(Arc<ChildSpec>, Result<(), String>),
     /// The child's future has ended, and the tasks that it spawned are being aborted.

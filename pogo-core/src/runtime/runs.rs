@@ -236,6 +236,10 @@ impl Runs {
                 let child = self.live.get(&run)?.run.start.child.clone();
                 Some(Input::ChildIdle { child, run })
             }
+            Notice::Suspends(run) => {
+                let child = self.live.get(&run)?.run.start.child.clone();
+                Some(Input::ChildSuspends { child, run })
+            }
             Notice::Checked(spec, result) => Some(Input::ChildChecked { spec, result }),
             Notice::Ending(run) => {
                 let stuck_timeout = self.live.get(&run)?.stuck_timeout(now);

@@ -306,6 +306,8 @@ const fn stop_reason(reason: &StopReason) -> &'static str {
         StopReason::Superseded => "superseded",
         StopReason::Restarted => "restarted",
         StopReason::SupervisorStopped => "supervisor stopped",
+        StopReason::Idle => "idle",
+        StopReason::Paused => "paused",
         _ => "other",
     }
 }

@@ -43,7 +43,9 @@ impl Policy {
     }
 
     pub(super) fn balances(&self, child: &Child) -> bool {
-        !self.is_suspended && child.wanted().is_some_and(|(spec, _)| self.covers(spec))
+        !self.is_suspended
+            && child.wanted().is_some_and(|(spec, _)| self.covers(spec))
+            && child.suspension().is_none()
     }
 }
 

@@ -10,7 +10,10 @@ use super::{
 };
 use crate::{
     id::BootId,
-    node::runs::Local,
+    node::{
+        runs::Local,
+        wire::{Activation, Suspension},
+    },
     record::Version,
     spec::{ChildSpec, Restart},
     time::Timestamp,
@@ -81,11 +84,11 @@ impl Child {
     /// Frees the details if they are empty.
     pub(super) fn tidy(&mut self) {
         if self.detail.is_some()
-            && self.pool.is_none()
+            && (self.pool.is_none() || self.suspension().is_some())
             && self.desired.is_some()
             && !self.has_instance()
         {
-            // The entry of an ended child stays for the whole retention, so keep it small (R19).
+            // The entry of an ended or suspended child stays for a long time, so keep it small.
             self.detail_mut().history = Vec::new();
             self.detail_mut().has_moved_away = false;
             self.detail_mut().state.holder_known();
@@ -126,16 +129,28 @@ impl Child {
         answer
     }
 
-    /// Returns the spec that should run, and its version.
+    /// Returns the spec and version of a child that has not ended. It should run unless it is suspended.
     pub(in crate::node) fn wanted(&self) -> Option<(&Arc<ChildSpec>, Version)> {
         let desired = self.desired()?;
         desired.spec().map(|spec| (spec, desired.version))
     }
 
+    pub(in crate::node) fn activation(&self) -> Activation {
+        self.desired().and_then(Desired::activation).unwrap_or_default()
+    }
+
+    /// Returns whether the child is idle or paused (R32).
+    pub(in crate::node) fn suspension(&self) -> Option<Suspension> {
+        self.activation().suspension
+    }
+
     /// Returns whether the child should run but no member has an instance.
     pub(super) fn is_pending(&self) -> bool {
         let is_here = self.local().is_some_and(Local::is_instance);
-        !is_here && !self.is_held_elsewhere() && self.wanted().is_some()
+        !is_here
+            && !self.is_held_elsewhere()
+            && self.wanted().is_some()
+            && self.suspension().is_none()
     }
 
     pub(in crate::node) fn is_temporary(&self) -> bool {

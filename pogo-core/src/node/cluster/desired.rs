@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::{
     id::{BootId, Generation},
-    node::wire::{Encoding, SpecRecord},
+    node::wire::{Activation, Encoding, SpecRecord},
     record::{Record, Stage, Stamp, Version},
     spec::ChildSpec,
 };
@@ -115,6 +115,11 @@ impl Desired {
     /// Returns the spec, unless the child was terminated or has completed.
     pub(in crate::node) fn spec(&self) -> Option<&Arc<ChildSpec>> {
         self.written_spec().filter(|_| self.stage() != Stage::Done)
+    }
+
+    /// Returns the activation of a child that has not ended.
+    pub(super) fn activation(&self) -> Option<Activation> {
+        Some(self.whole().filter(|it| it.stage != Stage::Done)?.value.as_ref()?.0.activation)
     }
 
     pub(in crate::node) fn generation(&self) -> Option<Generation> {

@@ -113,7 +113,8 @@ impl Node {
             child.change_rare(|it| {
                 it.terminated = former.or_else(|| it.terminated.take().filter(|_| ended));
             });
-            child.has_run &= !ended;
+            // The wait for a suspended child to start again is not downtime.
+            child.has_run &= !ended && child.suspension().is_none();
         }
         if !ended {
             return;
@@ -129,7 +130,8 @@ impl Node {
         let loser = self.children.get(id).and_then(Child::desired);
         let Some(loser) = loser.map(|it| it.version) else { return };
         let Some(value) = winner.value() else { return };
-        let unseen = value.over.is_none_or(|over| over < loser);
+        // The hash is ignored, because going idle or waking up is not a change by a client.
+        let unseen = value.over.is_none_or(|over| over.pinned() < loser);
         if loser.is_by(self.boot) && !winner.version.is_by(self.boot) && unseen {
             let writer = self.members.boots().into_iter().find(|boot| winner.version.is_by(*boot));
             let by = writer.unwrap_or(winner.version.author);

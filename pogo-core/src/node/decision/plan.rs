@@ -17,7 +17,7 @@ use crate::{
         PendingReason,
         cluster::{Child, Desired, Member, RemoteReport},
         runs::{Activity, Check, Local, Phase, StopCause},
-        wire::ReportPhase,
+        wire::{ReportPhase, Suspension},
     },
     record::Version,
     spec::{ChildSpec, Handover, Restart},
@@ -85,6 +85,11 @@ pub(super) fn plan(id: &ChildId, child: &Child, context: &PlanContext<'_>) -> St
     if child.is_rejected_by(context.me) && is_rejection_obsolete(child, context) {
         return Step::WithdrawRejection;
     }
+    if let Some(suspension) = child.suspension() {
+        return child
+            .local()
+            .map_or(Step::Nothing, |local| plan_suspended(local, suspension, context));
+    }
     match (child.wanted(), child.local()) {
         (None, None) => Step::Nothing,
         (None, Some(local)) => plan_unwanted(local, context),
@@ -103,6 +108,15 @@ fn is_rejection_obsolete(child: &Child, context: &PlanContext<'_>) -> bool {
         || child.owner().is_some_and(|owner| context.members.reads_rejections(owner));
     let runs_here = child.local().is_some_and(|it| matches!(it.phase, Phase::Running { .. }));
     child.wanted().is_none() || runs_here || !has_alternative
+}
+
+/// Plans for a local instance of an idle or paused child. Unlike a termination, this keeps its state (R32).
+fn plan_suspended(local: &Local, suspension: Suspension, context: &PlanContext<'_>) -> Step {
+    if matches!(local.phase, Phase::Starting { .. } | Phase::Running { .. }) {
+        Step::Stop(StopCause::Suspended(suspension))
+    } else {
+        plan_unwanted(local, context)
+    }
 }
 
 /// Plans for a local instance whose child was terminated, has completed or has no spec record.
@@ -349,6 +363,18 @@ fn may_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> bool {
     is_temporary || stays
 }
 
+/// Launches a prepared run. A child that has been idle first waits for state that is still being
+/// replicated, because its stored predecessor would roll the child back (R32).
+fn plan_launch(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
+    if local.state.missing().is_some() && child.activation().state.is_some() {
+        let until = local.taken + context.config.handover_timeout;
+        if until > context.now {
+            return Step::WaitUntil(until);
+        }
+    }
+    context.validity_gate(&local.spec).map_or(Step::Launch, Step::Blocked)
+}
+
 /// Plans the launch, timeouts and retries of an instance that stays on this member.
 fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
     match &local.phase {
@@ -361,7 +387,7 @@ fn plan_due(child: &Child, local: &Local, context: &PlanContext<'_>) -> Step {
             Step::Retry
         }
         Phase::Preparing(needs) if needs.is_met() && may_launch(child, local, context) => {
-            context.validity_gate(&local.spec).map_or(Step::Launch, Step::Blocked)
+            plan_launch(child, local, context)
         }
         Phase::Starting { since } => {
             let times = if is_mutated("hanging start is left alone") { 100 } else { 1 };

@@ -129,7 +129,7 @@ impl Node {
 
     fn apply_drop(&mut self, id: &ChildId, why: DropReason) {
         let note = match why {
-            DropReason::NotWanted => "dropped: the child was stopped or has completed",
+            DropReason::NotWanted => "dropped: the child was stopped, paused or has completed",
             DropReason::OtherVersion => "dropped: another spec version is desired",
             DropReason::TakenOver => {
                 self.departure.note_moved(id);
@@ -219,6 +219,7 @@ impl Node {
             | StopCause::NobodyEligible
             | StopCause::Superseded { .. }
             | StopCause::NameTaken
+            | StopCause::Suspended(_)
             | StopCause::SupervisorStopped => local.spec.shutdown,
             StopCause::OwnershipLost => self.last_grace(&local.spec),
         };

@@ -55,7 +55,7 @@ fn bytes_of(change: &Change) -> usize {
         Change::Start { spec, .. } | Change::Check { spec, .. } => {
             spec.args.as_json().len().max(MIN_CHANGE_BYTES)
         }
-        Change::Terminate | Change::Restart => MIN_CHANGE_BYTES,
+        Change::Terminate | Change::Restart | Change::Activation(_) => MIN_CHANGE_BYTES,
     }
 }
 

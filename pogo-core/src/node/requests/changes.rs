@@ -3,7 +3,10 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::in_flight::{Change, ChangeId, Found, OpenChange};
+use super::{
+    activation::Transition,
+    in_flight::{Change, ChangeId, Found, OpenChange},
+};
 use crate::{
     id::ChildId,
     membership::{Expect, MembershipError, Put},
@@ -11,14 +14,14 @@ use crate::{
         Event, Node, Reply, RequestError, StartChildError, StartMode, Started, Terminated,
         cluster::{Child, Desired},
         session::{Lookup, Purpose},
-        wire::{Encoding, SpecRecord, spec_key},
+        wire::{Activation, Encoding, SpecRecord, spec_key},
     },
     record::{Record, Stamp, Version},
     spec::{ChildSpec, SpecError},
 };
 
 /// The next step of a change.
-enum Next {
+pub(super) enum Next {
     Read,
     Write {
         spec: Option<Arc<ChildSpec>>,
@@ -161,6 +164,9 @@ impl Node {
                     }
                 }
             }
+            (Change::Activation(transition), present) => {
+                self.next_transition_step(open, *transition, present)
+            }
             (Change::Terminate, Some(_)) => Next::Write { spec: None, restart: false },
             (Change::Terminate, None) if open.is_read_incomplete => {
                 Next::Write { spec: None, restart: false }
@@ -216,7 +222,7 @@ impl Node {
     }
 
     /// Returns the spec of an existing child. A temporary child that has ended does not count (R5).
-    fn present<'a>(&self, child: &'a Child) -> Option<&'a Arc<ChildSpec>> {
+    pub(super) fn present<'a>(&self, child: &'a Child) -> Option<&'a Arc<ChildSpec>> {
         let desired = child.desired()?;
         let spec = desired.spec()?;
         if self.has_ended(child) {
@@ -248,8 +254,10 @@ impl Node {
             restarts_asked: head.map_or(0, |it| it.restarts_asked) + u64::from(restart),
             over: known.map(|it| it.version),
             prior_grace: self.prior_grace(child, Some(&spec)),
+            activation: Activation::NONE,
             spec,
         });
+        let value = value.map(|it| self.with_activation(child, it));
         let bytes = match value.as_ref().map(|it| it.write(Encoding::Short)).transpose() {
             Ok(bytes) => bytes,
             Err(garbage) => {
@@ -330,7 +338,7 @@ impl Node {
             Change::Start { .. } => Reply::Started(vec![Ok(Started::Accepted)]),
             Change::Check { .. } => return self.bug("a read-only check wrote a record"),
             Change::Terminate => Reply::Terminated(Ok(Terminated::Accepted)),
-            Change::Restart => Reply::Restarted(Ok(true)),
+            Change::Restart | Change::Activation(_) => Reply::Restarted(Ok(true)),
         };
         self.finish_first(id, reply);
         self.advance(&id.child);
@@ -390,8 +398,17 @@ fn confirms_state(change: &Change, reply: &Reply) -> bool {
         (Change::Start { mode: StartMode::Initial, .. }, _) => false,
         (Change::Start { .. }, Reply::Started(results)) => results.iter().all(Result::is_ok),
         (Change::Terminate, Reply::Terminated(result)) => result.is_ok(),
-        (Change::Start { .. } | Change::Check { .. } | Change::Terminate | Change::Restart, _) => {
-            false
-        }
+        (
+            Change::Activation(Transition::Pause | Transition::Resume),
+            Reply::Restarted(Ok(true)),
+        ) => true,
+        (
+            Change::Start { .. }
+            | Change::Check { .. }
+            | Change::Terminate
+            | Change::Restart
+            | Change::Activation(_),
+            _,
+        ) => false,
     }
 }

@@ -106,7 +106,9 @@ impl Node {
                 plan.moves.push((id, next.clone()));
                 continue;
             }
-            let Some(child) = self.children.get(&id) else { continue };
+            let Some(child) = self.children.get(&id).filter(|it| it.suspension().is_none()) else {
+                continue;
+            };
             let others: Vec<_> = child
                 .pool
                 .into_iter()

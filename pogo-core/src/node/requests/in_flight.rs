@@ -8,7 +8,7 @@ use std::{
 use indexmap::IndexMap;
 use rustc_hash::FxBuildHasher;
 
-use super::backpressure::Window;
+use super::{activation::Transition, backpressure::Window};
 use crate::{
     id::{ChildId, MemberName, RequestId},
     membership::MembershipError,
@@ -111,6 +111,7 @@ pub(super) enum Change {
     },
     Terminate,
     Restart,
+    Activation(Transition),
 }
 
 impl Change {
@@ -119,7 +120,7 @@ impl Change {
         match self {
             Self::Start { .. } | Self::Check { .. } => Reply::Started(vec![Err(error.into())]),
             Self::Terminate => Reply::Terminated(Err(error)),
-            Self::Restart => Reply::Restarted(Err(error)),
+            Self::Restart | Self::Activation(_) => Reply::Restarted(Err(error)),
         }
     }
 }

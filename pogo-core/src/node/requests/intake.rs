@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use rustc_hash::{FxBuildHasher, FxHashSet};
 
-use super::in_flight::{Change, ChangeId, ReplyKind};
+use super::{
+    activation::Transition,
+    in_flight::{Change, ChangeId, ReplyKind},
+};
 use crate::{
     id::{ChildId, RequestId},
     membership::Guarantee,
@@ -17,7 +20,9 @@ use crate::{
 
 impl Node {
     pub(in crate::node) fn on_request(&mut self, request: RequestId, body: Request) {
-        if self.is_leaving() {
+        if self.is_leaving()
+            && !(matches!(body, Request::Activate { .. }) && self.activates_while_leaving())
+        {
             return self.refuse(request, body);
         }
         self.take_request(request, body);
@@ -34,6 +39,11 @@ impl Node {
             Request::Terminate(id) => self.open_one(request, id, Change::Terminate),
             Request::TerminateMany(ids) => self.on_terminate_many(request, ids),
             Request::Restart(id) => self.open_one(request, id, Change::Restart),
+            Request::Pause(id) => self.open_one(request, id, Change::Activation(Transition::Pause)),
+            Request::Resume(id) => {
+                self.open_one(request, id, Change::Activation(Transition::Resume))
+            }
+            Request::Activate { id, spec } => self.on_activate(request, id, spec),
             Request::Cordon(name) => self.on_cordon(request, name, true),
             Request::Uncordon(name) => self.on_cordon(request, name, false),
             Request::Forget(name) => self.on_forget(request, name),
@@ -49,7 +59,10 @@ impl Node {
             }
             Request::Terminate(_) => Reply::Terminated(Err(stopping())),
             Request::TerminateMany(ids) => Reply::TerminatedMany(vec![Err(stopping()); ids.len()]),
-            Request::Restart(_) => Reply::Restarted(Err(stopping())),
+            Request::Restart(_)
+            | Request::Pause(_)
+            | Request::Resume(_)
+            | Request::Activate { .. } => Reply::Restarted(Err(stopping())),
             Request::Drain { member, .. } if self.is_me(&member) => {
                 return self.departure.add_waiter(request);
             }
@@ -61,7 +74,7 @@ impl Node {
         self.emit(Output::Reply(request, reply));
     }
 
-    fn on_start(
+    pub(super) fn on_start(
         &mut self,
         request: RequestId,
         specs: Vec<ChildSpec>,
@@ -120,7 +133,7 @@ impl Node {
         self.reply_when_done(request);
     }
 
-    fn open_one(&mut self, request: RequestId, child: ChildId, change: Change) {
+    pub(super) fn open_one(&mut self, request: RequestId, child: ChildId, change: Change) {
         self.open_request(request, vec![child.clone()], ReplyKind::One);
         self.enqueue(ChangeId { child, request, slot: 0 }, change);
     }

@@ -96,6 +96,12 @@ impl<'a> Inspect<'a> {
         })
     }
 
+    /// Returns whether no live member is known to lack a feature.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn all_support(self, feature: crate::node::Feature) -> bool {
+        self.0.members.all_support(feature)
+    }
+
     /// Returns the number of known ids, including terminated children.
     #[cfg(feature = "runtime")]
     pub(crate) fn known(self) -> usize {
@@ -265,7 +271,10 @@ impl Node {
         else {
             return Some(info(
                 None,
-                Status::Pending { why: self.pending_reason(child, spec) },
+                child.suspension().map_or_else(
+                    || Status::Pending { why: self.pending_reason(child, spec) },
+                    Status::suspended,
+                ),
                 None,
             ));
         };

@@ -1,5 +1,6 @@
 //! Client requests and queries.
 
+mod activation;
 mod backpressure;
 mod changes;
 mod explain;

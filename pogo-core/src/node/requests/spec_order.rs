@@ -4,7 +4,10 @@
 
 use bytes::Bytes;
 
-use super::in_flight::{Change, Found, OpenChange};
+use super::{
+    activation::Transition,
+    in_flight::{Change, Found, OpenChange},
+};
 use crate::{
     id::ChildId,
     node::{
@@ -38,9 +41,15 @@ impl Node {
             known.is_some_and(|it| it.version.is_initial()) || self.requests.initial.contains(id)
         };
         match (&open.change, known) {
-            (Change::Start { mode: StartMode::Replace, .. } | Change::Restart, Some(known)) => {
-                Stamp { version: fresh.version.updating(known.version), ..fresh }
+            (Change::Activation(Transition::Wake), Some(known)) => {
+                Stamp { version: fresh.version.succeeding(known.version), ..fresh }
             }
+            (
+                Change::Start { mode: StartMode::Replace, .. }
+                | Change::Restart
+                | Change::Activation(_),
+                Some(known),
+            ) => Stamp { version: fresh.version.updating(known.version), ..fresh },
             // This member may be isolated from those that know of a stop or a replacement.
             (Change::Start { mode: StartMode::Initial, .. }, None) => {
                 Stamp { version: Version { hlc: Version::INITIAL_HLC, ..fresh.version }, ..fresh }

@@ -12,7 +12,12 @@ use crate::{
     id::{ChildId, RunId},
     membership::{Expect, Put},
     mutant::is_mutated,
-    node::{Event, ExitReason, Node, RunEnd, cluster::Child, session::Purpose, wire::spec_key},
+    node::{
+        Event, ExitReason, Node, RunEnd,
+        cluster::Child,
+        session::Purpose,
+        wire::{Suspension, spec_key},
+    },
     record::Stage,
     spec::{Handover, Restart},
     time::Timestamp,
@@ -200,13 +205,17 @@ impl Node {
             StopCause::StartTimeout => {
                 self.after_failure(id, &ExitReason::StartTimeout);
             }
+            StopCause::Suspended(Suspension::Idle) => self.export(id, end.state, AfterExport::Idle),
             StopCause::RestartAsked => self.export(id, end.state, AfterExport::Restart),
             StopCause::Replaced if !same_kind => self.drop_local(id, "replaced"),
             StopCause::Replaced if self.is_replaced_in_place(child) => {
                 self.export(id, end.state, AfterExport::Restart);
             }
             // A member may have become eligible while the child was stopping.
-            StopCause::Replaced | StopCause::SupervisorStopped | StopCause::NobodyEligible => {
+            StopCause::Replaced
+            | StopCause::SupervisorStopped
+            | StopCause::Suspended(Suspension::Paused)
+            | StopCause::NobodyEligible => {
                 self.pass_on(id, end.state);
             }
             StopCause::Moving { to } if start_first => {

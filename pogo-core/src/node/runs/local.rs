@@ -10,7 +10,7 @@ use crate::{
     node::{
         RestartPolicy, StopReason,
         transfer::InstanceState,
-        wire::{More, Offer, Report, ReportPhase},
+        wire::{More, Offer, Report, ReportPhase, Suspension},
     },
     record::Version,
     spec::{ChildSpec, Finding, Restart},
@@ -149,6 +149,7 @@ pub(in crate::node) enum StopCause {
     OwnershipLost,
     NameTaken,
     SupervisorStopped,
+    Suspended(Suspension),
 }
 
 impl StopCause {
@@ -168,6 +169,8 @@ impl StopCause {
             Self::Superseded { .. } | Self::NameTaken => StopReason::Superseded,
             Self::OwnershipLost => StopReason::OwnershipLost,
             Self::SupervisorStopped => StopReason::SupervisorStopped,
+            Self::Suspended(Suspension::Idle) => StopReason::Idle,
+            Self::Suspended(Suspension::Paused) => StopReason::Paused,
         }
     }
 }
@@ -183,6 +186,8 @@ pub(in crate::node) enum AfterExport {
     Restart,
     /// Remove the instance. The surviving duplicate receives the state.
     Absorb { by: BootId },
+    /// Mark the child as idle and remove the instance (R32).
+    Idle,
 }
 
 /// The failure history of a child that no longer has a local instance (R11).

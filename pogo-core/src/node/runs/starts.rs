@@ -114,7 +114,10 @@ impl Node {
 
     /// Starts the new spec version on this member, even if it is cordoned.
     pub(in crate::node) fn restart_here(&mut self, id: &ChildId) {
-        let wanted = self.children.get(id).is_some_and(|child| child.wanted().is_some());
+        let wanted = self
+            .children
+            .get(id)
+            .is_some_and(|child| child.wanted().is_some() && child.suspension().is_none());
         if wanted {
             self.prepare(id);
         } else {

@@ -61,10 +61,15 @@ impl Node {
         let lineage = child.detail_mut().state.next_lineage();
         let absorb_by = match then {
             AfterExport::Absorb { by } => Some(by),
-            AfterExport::Release { .. } | AfterExport::Drop | AfterExport::Restart => None,
+            AfterExport::Release { .. }
+            | AfterExport::Drop
+            | AfterExport::Idle
+            | AfterExport::Restart => None,
         };
         let Some(local) = child.local() else { return };
-        let (kind, is_kept) = (local.spec.kind.clone(), local.state.has_checkpoint());
+        // As a checkpoint, idle state also survives a crash after the child has woken up.
+        let is_kept = local.state.has_checkpoint() || then == AfterExport::Idle;
+        let kind = local.spec.kind.clone();
         let value = StateRecord { kind, lineage, absorb_by, state, is_kept };
         match value.pack() {
             Ok(bytes) => {
@@ -191,6 +196,7 @@ impl Node {
                 | StopCause::RestartAsked
                 | StopCause::Moving { .. }
                 | StopCause::NobodyEligible
+                | StopCause::Suspended(_)
                 | StopCause::Superseded { .. }
                 | StopCause::SupervisorStopped,
             ) => None,
@@ -243,6 +249,7 @@ impl Node {
                 self.departure.note_moved(id);
                 self.drop_local(id, "superseded by another instance");
             }
+            AfterExport::Idle => self.become_idle(id, lineage),
             AfterExport::Drop => self.drop_handed_over(id, lineage),
             AfterExport::Restart if self.is_leaving() => self.drop_handed_over(id, lineage),
             AfterExport::Restart => {

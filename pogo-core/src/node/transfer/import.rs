@@ -17,12 +17,13 @@ use crate::{
 impl Child {
     /// Returns the highest sequence number that a release announces. Releases to other members
     /// count too: their receiver may be gone, and reports can arrive before the state record.
+    /// The spec record of a child that has been idle counts as a release (R32).
     pub(in crate::node) fn released_state(&self) -> Option<StateSequence> {
         let announced = self.releases().filter_map(|report| {
             let ReportPhase::Released { lineage, .. } = report.phase else { return None };
             lineage
         });
-        announced.max()
+        announced.max().max(self.activation().state)
     }
 
     /// Returns the sequence number of the newest state that no attempt has consumed.

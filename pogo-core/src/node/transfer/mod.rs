@@ -7,10 +7,12 @@
 //! The other modules connect them to the backend: `import` reads state before a start,
 //! `checkpoint` writes it during a run, `export` writes it after a stop, and `merge_from_duplicate`
 //! delivers it to an instance that is already running. `fencing` decides which instance may write.
+//! `idle` leaves the state in the backend until the child is called again.
 
 mod checkpoint;
 mod export;
 mod fencing;
+mod idle;
 mod import;
 mod instance_state;
 mod merge_from_duplicate;

@@ -4,6 +4,7 @@
 //! Reports, views and state are numerous or large, so they use postcard after a version byte.
 //! Callers report and drop records that cannot be decoded.
 
+mod activation;
 mod failures_record;
 mod metadata_record;
 mod offer;
@@ -14,6 +15,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+pub(super) use self::activation::{Activation, Suspension};
 pub(super) use self::failures_record::FailuresRecord;
 pub(super) use self::metadata_record::{AllowListRecord, MetadataRecord};
 pub(super) use self::offer::{MoveReason, Offer};

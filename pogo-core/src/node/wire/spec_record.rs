@@ -9,7 +9,7 @@ use std::{borrow::Cow, str::FromStr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{RecordError, from_json, to_json};
+use super::{Activation, RecordError, from_json, to_json};
 use crate::{
     id::Generation,
     placement::rules::SoftRules,
@@ -69,6 +69,9 @@ pub(in crate::node) struct SpecRecord {
     /// The longest grace period of an earlier quorum version that may still be running, if this version's is shorter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::node) prior_grace: Option<Duration>,
+    /// Whether the child is idle or paused. Earlier releases ignore this field.
+    #[serde(default, skip_serializing_if = "Activation::is_none")]
+    pub(in crate::node) activation: Activation,
     /// The child's spec.
     pub(in crate::node) spec: Arc<ChildSpec>,
 }
@@ -77,13 +80,21 @@ impl SpecRecord {
     pub(in crate::node) const FIRST: Generation = Generation::new(1);
 
     pub(in crate::node) const fn of_a_new_child(spec: Arc<ChildSpec>) -> Self {
-        Self { generation: Self::FIRST, restarts_asked: 0, over: None, prior_grace: None, spec }
+        Self {
+            generation: Self::FIRST,
+            restarts_asked: 0,
+            over: None,
+            prior_grace: None,
+            activation: Activation::NONE,
+            spec,
+        }
     }
 
     /// Returns whether the metadata equals that of [`SpecRecord::of_a_new_child`].
     pub(in crate::node) fn is_new(&self) -> bool {
-        let Self { generation, restarts_asked, over, prior_grace, spec: _ } = *self;
+        let Self { generation, restarts_asked, over, prior_grace, activation, spec: _ } = *self;
         (generation, restarts_asked, over, prior_grace) == (Self::FIRST, 0, None, None)
+            && activation.is_none()
     }
 
     /// Returns whether encoding and decoding yields an equal record.
@@ -98,7 +109,7 @@ impl SpecRecord {
     }
 
     fn write_whole(&self, encoding: Encoding) -> Result<Bytes, RecordError> {
-        let Self { generation, restarts_asked, over, prior_grace, ref spec } = *self;
+        let Self { generation, restarts_asked, over, prior_grace, activation, ref spec } = *self;
         let mut spec = Cow::Borrowed(&**spec);
         let has_soft_rules = spec.placement.soft.is_some();
         let balancing = if has_soft_rules { spec.to_mut().placement.soft.take() } else { None };
@@ -108,6 +119,7 @@ impl SpecRecord {
                 restarts_asked,
                 over,
                 prior_grace,
+                activation,
                 spec: spec.without_defaults(),
                 balancing,
             }),
@@ -156,6 +168,8 @@ struct Short<S> {
     over: Option<Version>,
     #[serde(skip_serializing_if = "Option::is_none")]
     prior_grace: Option<Duration>,
+    #[serde(default, skip_serializing_if = "Activation::is_none")]
+    activation: Activation,
     spec: S,
     /// Stored outside the spec, because 0.1.0 drops a spec with unknown fields.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -164,9 +178,17 @@ struct Short<S> {
 
 impl From<Short<ChildSpec>> for SpecRecord {
     fn from(value: Short<ChildSpec>) -> Self {
-        let Short { generation, restarts_asked, over, prior_grace, mut spec, balancing } = value;
+        let Short {
+            generation,
+            restarts_asked,
+            over,
+            prior_grace,
+            activation,
+            mut spec,
+            balancing,
+        } = value;
         spec.placement.soft = balancing.or(spec.placement.soft);
-        Self { generation, restarts_asked, over, prior_grace, spec: spec.into() }
+        Self { generation, restarts_asked, over, prior_grace, activation, spec: spec.into() }
     }
 }
 
@@ -235,6 +257,10 @@ mod tests {
                 restarts_asked,
                 over,
                 prior_grace: over.map(|_| Duration::from_secs(25)),
+                activation: Activation {
+                    state: over.map(|_| crate::id::StateSequence::new(3)),
+                    ..Activation::NONE
+                },
                 spec: spec.into(),
             })
         });
@@ -307,6 +333,7 @@ mod tests {
                 restarts_asked: 0,
                 over: None,
                 prior_grace: None,
+                activation: Activation::NONE,
                 spec: spec.into(),
             };
             let read = SpecRecord::read(&record.write(Encoding::Short).unwrap());

@@ -13,12 +13,13 @@ use tokio::sync::{mpsc, watch};
 
 use super::{
     CallError, Callable, Replied,
+    activation::Target,
     request::{Call, Cast, Untyped},
     router::{Directory, PendingStream, Router},
 };
 use crate::{
     id::{ChildId, MemberName},
-    node::ChildInfo,
+    node::{ChildInfo, Reply, Request},
     runtime::{
         driver::Command,
         error::Stopped,
@@ -27,14 +28,14 @@ use crate::{
 };
 
 /// Timeout of a call unless the caller sets one.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl<B> Supervisor<B> {
     /// Sends a request to a child on any member and waits for its reply.
     ///
     /// The timeout is 5 s; change it with [`within`](Calling::within). If the child is moving,
     /// restarting or about to start, the call waits for it. Delivery is at most once: a request
-    /// that the child may have read is never sent again.
+    /// that the child may have read is never sent again. A call wakes an idle child.
     ///
     /// A request to a local child is cloned, not serialised. A request to another member is sent as
     /// JSON, and is encrypted if the backend has a key.
@@ -59,7 +60,7 @@ impl<B> Supervisor<B> {
         id: &'a ChildId,
         request: &'a C::Request,
     ) -> Calling<'a, C> {
-        Calling { router: &self.inner.router, id, request, within: DEFAULT_TIMEOUT }
+        Calling::new(&self.inner.router, id.into(), request)
     }
 
     /// Sends a request to a child without waiting for a reply.
@@ -80,7 +81,7 @@ impl<B> Supervisor<B> {
     ) -> Result<(), CallError> {
         self.inner
             .router
-            .send(id, &Cast::<C>(request), DEFAULT_TIMEOUT)
+            .send(id.into(), &Cast::<C>(request), DEFAULT_TIMEOUT)
             .await
             .map(|queued| queued.reply)
     }
@@ -100,7 +101,7 @@ impl<B> Supervisor<B> {
         request: &RawValue,
         within: Duration,
     ) -> Result<Replied<Box<RawValue>>, CallError> {
-        self.inner.router.send(id, &Untyped(request), within).await
+        self.inner.router.send(id.into(), &Untyped(request), within).await
     }
 }
 
@@ -108,12 +109,20 @@ impl<B> Supervisor<B> {
 #[must_use = "the request is not sent until this is awaited"]
 pub struct Calling<'a, C: Callable> {
     router: &'a Router,
-    id: &'a ChildId,
+    target: Target<'a>,
     request: &'a C::Request,
     within: Duration,
 }
 
-impl<C: Callable> Calling<'_, C> {
+impl<'a, C: Callable> Calling<'a, C> {
+    pub(super) const fn new(
+        router: &'a Router,
+        target: Target<'a>,
+        request: &'a C::Request,
+    ) -> Self {
+        Self { router, target, request, within: DEFAULT_TIMEOUT }
+    }
+
     /// Sets the timeout of the call. The child can read the remaining time.
     pub const fn within(mut self, time: Duration) -> Self {
         self.within = time;
@@ -130,8 +139,8 @@ impl<C: Callable> Calling<'_, C> {
     /// # Cancel safety
     /// Dropping the future withdraws the request if the child has not read it yet.
     pub fn replied(self) -> impl Future<Output = Result<Replied<C::Reply>, CallError>> + Send {
-        let Self { router, id, request, within } = self;
-        async move { router.send(id, &Call::<C>(request), within).await }
+        let Self { router, target, request, within } = self;
+        async move { router.send(target, &Call::<C>(request), within).await }
     }
 }
 
@@ -140,9 +149,9 @@ impl<'a, C: Callable> IntoFuture for Calling<'a, C> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { router, id, request, within } = self;
+        let Self { router, target, request, within } = self;
         Box::pin(async move {
-            router.send(id, &Call::<C>(request), within).await.map(|replied| replied.reply)
+            router.send(target, &Call::<C>(request), within).await.map(|replied| replied.reply)
         })
     }
 }
@@ -150,7 +159,7 @@ impl<'a, C: Callable> IntoFuture for Calling<'a, C> {
 impl<C: Callable> fmt::Debug for Calling<'_, C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Calling")
-            .field("id", &self.id)
+            .field("id", &self.target.id)
             .field("within", &self.within)
             .finish_non_exhaustive()
     }
@@ -169,6 +178,11 @@ impl Directory for DriverDirectory {
     ) -> BoxFuture<'static, Result<watch::Receiver<Option<ChildInfo>>, Stopped>> {
         let child = child.clone();
         let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Watch(child, reply)));
+        Box::pin(async { response.ok_or(Stopped)?.await })
+    }
+
+    fn request(&self, request: Request) -> BoxFuture<'static, Result<Reply, Stopped>> {
+        let response = self.0.upgrade().map(|it| ask(&it, |reply| Command::Client(request, reply)));
         Box::pin(async { response.ok_or(Stopped)?.await })
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::{
     id::{ChildId, MemberName},
+    node::StartChildError,
     runtime::error::Stopped,
 };
 
@@ -95,6 +96,20 @@ pub enum CallError {
         /// The reason why the reply is unusable.
         reason: String,
     },
+    /// The child is paused. The request was not executed.
+    #[error("{id:?} is paused: resume it first")]
+    Paused {
+        /// The child that was called.
+        id: ChildId,
+    },
+    /// The call could not create or wake the child. The request was not executed.
+    #[error("cannot start {id:?} for this call: {error}")]
+    NotStarted {
+        /// The child that was called.
+        id: ChildId,
+        /// The reason why the start failed.
+        error: Box<StartChildError>,
+    },
     /// The calling supervisor has stopped. The request was not executed.
     #[error(transparent)]
     Stopped(#[from] Stopped),
@@ -112,6 +127,8 @@ impl CallError {
             | Self::Illegible { .. }
             | Self::Busy { .. }
             | Self::NoWay { .. }
+            | Self::Paused { .. }
+            | Self::NotStarted { .. }
             | Self::Stopped(_) => false,
         }
     }
@@ -119,6 +136,9 @@ impl CallError {
     /// Returns true if the error is temporary. Check [`may_have_run`](Self::may_have_run) before
     /// retrying a request that is not idempotent.
     pub const fn is_retryable(&self) -> bool {
+        if let Self::NotStarted { error, .. } = self {
+            return matches!(&**error, StartChildError::Request(error) if error.is_retryable());
+        }
         matches!(
             self,
             Self::NotFound { .. }

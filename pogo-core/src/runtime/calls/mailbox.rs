@@ -4,7 +4,7 @@ use std::{
     any::{Any, TypeId},
     collections::VecDeque,
     fmt,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -15,7 +15,9 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Callable, LocalResult, Replied, Unread, inbound::Inbound, wire::Outcome};
+use super::{
+    Callable, LocalResult, Replied, Unread, idle::IdleTimer, inbound::Inbound, wire::Outcome,
+};
 use crate::{
     id::FencingToken,
     runtime::run::{Run, shorten},
@@ -27,6 +29,8 @@ use crate::{
 pub(in crate::runtime) struct Mailbox {
     queue: Mutex<Queue>,
     arrived: Notify,
+    /// Set only if the child stops when it is idle.
+    pub(super) idle: OnceLock<Arc<IdleTimer>>,
 }
 
 #[derive(Default)]
@@ -107,6 +111,19 @@ impl Mailbox {
         };
         envelope.reject(refusal.clone());
         Err(refusal)
+    }
+
+    /// Returns the number of requests that have been queued so far.
+    pub(super) fn received(&self) -> u64 {
+        self.lock().last
+    }
+
+    /// Closes the mailbox if it is empty and has received exactly `received` requests. Returns whether it did.
+    pub(super) fn close_if_unused(&self, received: u64) -> bool {
+        let mut queue = self.lock();
+        let is_unused = queue.last == received && queue.waiting.is_empty();
+        queue.is_closed |= is_unused;
+        is_unused
     }
 
     /// Removes an unread request. Returns false if it is no longer queued.
@@ -219,7 +236,15 @@ impl Envelope {
                 }
             },
         };
-        Some((request, ReplyTo { to: responder, run, deadline }))
+        Some((
+            request,
+            ReplyTo {
+                to: responder,
+                _prevents_idle: run.mailbox.idle.get().cloned(),
+                run,
+                deadline,
+            },
+        ))
     }
 }
 
@@ -227,6 +252,7 @@ impl Envelope {
 /// [`CallError::Lost`](super::CallError::Lost).
 pub struct ReplyTo<R> {
     to: ReplyChannel<R>,
+    _prevents_idle: Option<Arc<IdleTimer>>,
     run: Arc<Run>,
     deadline: Instant,
 }

@@ -8,10 +8,13 @@
 //! Delivery is at most once. A request is retried with the child's next run only if it is certain
 //! that no run has read it (R29).
 
+mod activation;
 mod api;
+mod child_ref;
 mod error;
 mod frame_writer;
 pub mod fuzz;
+mod idle;
 mod inbound;
 mod listener;
 mod local_runs;
@@ -30,6 +33,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use self::{
     api::Calling,
+    child_ref::ChildRef,
     error::CallError,
     mailbox::ReplyTo,
     router::PendingStream,

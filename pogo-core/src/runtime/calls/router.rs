@@ -18,6 +18,7 @@ use tokio::{runtime::Handle, sync::watch, time::Instant};
 
 use super::{
     CallError, Replied, Unread,
+    activation::Target,
     local_runs::LocalRuns,
     outbound::{Outbound, SendError},
     request::{CallRequest, PendingReply},
@@ -27,7 +28,7 @@ use super::{
 use crate::{
     id::{ChildId, FencingToken, MemberName},
     membership::{DownReason, MembershipError, Stream},
-    node::{ChildInfo, Event, Status},
+    node::{ChildInfo, Event, Reply, Request, Status},
     runtime::{error::Stopped, run::Run},
     spec::limits,
 };
@@ -38,7 +39,7 @@ const MAX_CACHED_ROUTES: usize = 10_000;
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 /// Delay before reconnecting to an unreachable member.
 const RECONNECT_DELAY: Duration = Duration::from_millis(500);
-/// How long to wait for an unknown child, which may have just been started through another member.
+/// How long to wait for an unknown or paused child, which may have just been started through another member.
 const PROPAGATION_WAIT: Duration = Duration::from_millis(200);
 /// Initial delay between attempts while the child's status is unchanged. It doubles up to `MAX_RETRY_DELAY`.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -52,6 +53,11 @@ pub type PendingStream = BoxFuture<'static, Result<Stream, MembershipError>>;
 /// The router's source of child locations and connections.
 pub(in crate::runtime) trait Directory: fmt::Debug + Send + Sync {
     fn watch(&self, child: &ChildId) -> BoxFuture<'static, Result<ChildStatus, Stopped>>;
+
+    /// Passes a client request to the node. A manually driven node accepts none.
+    fn request(&self, _request: Request) -> BoxFuture<'static, Result<Reply, Stopped>> {
+        Box::pin(async { Err(Stopped) })
+    }
 
     /// Starts connecting to another member. Returns `None` if no other member has that name.
     fn connect(
@@ -115,6 +121,8 @@ struct Progress {
 enum AttemptError {
     /// The child has not read the request, so it is safe to retry.
     Retry,
+    /// The child must be woken first.
+    Idle,
     Fatal(CallError),
 }
 
@@ -153,7 +161,7 @@ impl Router {
     /// Delivers a request to a child, and waits for the reply if the request expects one.
     pub(super) async fn send<E: CallRequest>(
         &self,
-        id: &ChildId,
+        target: Target<'_>,
         call: &E,
         within: Duration,
     ) -> Result<Replied<E::Reply>, CallError> {
@@ -161,7 +169,7 @@ impl Router {
         let ended = {
             let timed_out = pin!(self.timer.sleep(within));
             let deadline = Instant::now() + within.min(MAX_TIMEOUT);
-            let tries = pin!(self.try_until(id, call, deadline, &progress));
+            let tries = pin!(self.try_until(target, call, deadline, &progress));
             tokio::select! {
                 biased;
                 ended = tries => Some(ended),
@@ -169,16 +177,17 @@ impl Router {
             }
             // Dropping the unfinished attempt here withdraws its request.
         };
-        ended.unwrap_or_else(|| Err(progress.timed_out(id, within)))
+        ended.unwrap_or_else(|| Err(progress.timed_out(target.id, within)))
     }
 
     async fn try_until<E: CallRequest>(
         &self,
-        id: &ChildId,
+        target: Target<'_>,
         call: &E,
         deadline: Instant,
         progress: &Progress,
     ) -> Result<Replied<E::Reply>, CallError> {
+        let id = target.id;
         let mut pause = MIN_RETRY_DELAY;
         let mut status: Option<ChildStatus> = None;
         let mut absent_since = None;
@@ -195,11 +204,18 @@ impl Router {
             };
             match tried {
                 Ok(replied) => return Ok(replied),
-                Err(AttemptError::Fatal(CallError::NotFound { .. }))
+                Err(error) if error.needs_activation(target) => {
+                    // Subscribe first, so that the effect of the request cannot be missed.
+                    if let Some(status) = &status {
+                        // Boxed, to keep the future of a call to a running child small.
+                        Box::pin(self.await_activation(target, status.clone(), progress)).await?;
+                    }
+                }
+                Err(AttemptError::Fatal(CallError::NotFound { .. } | CallError::Paused { .. }))
                     if absent_since.get_or_insert_with(Instant::now).elapsed()
                         < PROPAGATION_WAIT => {}
                 Err(AttemptError::Fatal(error)) => return Err(error),
-                Err(AttemptError::Retry) => {}
+                Err(AttemptError::Retry | AttemptError::Idle) => {}
             }
             match &mut status {
                 None => status = Some(self.status(id).await?),
@@ -210,6 +226,25 @@ impl Router {
                 },
             }
         }
+    }
+
+    /// Wakes or creates a child. Returns when its status has changed or the node has replied.
+    async fn await_activation(
+        &self,
+        target: Target<'_>,
+        mut status: ChildStatus,
+        progress: &Progress,
+    ) -> Result<(), CallError> {
+        let result = tokio::select! {
+            biased;
+            changed = status.changed() => changed.map_err(|_closed| CallError::from(Stopped)),
+            result = self.activate(target) => result,
+        };
+        match result {
+            Err(error) if error.is_retryable() => *lock(&progress.last_error) = Some(error),
+            result => result?,
+        }
+        Ok(())
     }
 
     /// Makes one attempt to call a child that runs on this member.
@@ -431,6 +466,12 @@ fn holder<E: CallRequest>(
     if E::KIND.is_some_and(|kind| child.kind.as_str() != kind) {
         return Err(rejection::<E>(id, Unread::OtherKind));
     }
+    if matches!(child.status, Status::Idle) {
+        return Err(AttemptError::Idle);
+    }
+    if matches!(child.status, Status::Paused) {
+        return Err(AttemptError::Fatal(CallError::Paused { id: id.clone() }));
+    }
     // A child that waits for a restart has no run that could read the request.
     let awaits_restart =
         matches!(child.status, Status::Backoff { .. } | Status::Quarantined { .. });
@@ -462,6 +503,13 @@ impl Progress {
 }
 
 impl AttemptError {
+    const fn needs_activation(&self, target: Target<'_>) -> bool {
+        matches!(
+            (self, target.spec),
+            (Self::Idle, _) | (Self::Fatal(CallError::NotFound { .. }), Some(_))
+        )
+    }
+
     fn lost(id: &ChildId) -> Self {
         Self::Fatal(CallError::Lost { id: id.clone() })
     }

@@ -64,7 +64,7 @@ impl Asker {
         request: &C::Request,
         within: Duration,
     ) -> Result<C::Reply, CallError> {
-        self.0.send(id, &Call::<C>(request), within).await.map(|replied| replied.reply)
+        self.0.send(id.into(), &Call::<C>(request), within).await.map(|replied| replied.reply)
     }
 }
 

@@ -1,0 +1,112 @@
+//! Pauses, resumes and wakes children (R32).
+
+use std::sync::Arc;
+
+use super::{
+    changes::Next,
+    in_flight::{Change, OpenChange},
+};
+use crate::{
+    id::{ChildId, RequestId},
+    node::{
+        Feature, Node, Output, Reply, RequestError, StartMode,
+        cluster::Child,
+        runs::Local,
+        wire::{Activation, SpecRecord, Suspension},
+    },
+    spec::{ChildSpec, Restart},
+};
+
+/// A change to whether a child is suspended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Transition {
+    Pause,
+    Resume,
+    Wake,
+}
+
+impl Transition {
+    fn apply(self, current: Option<Suspension>) -> Option<Suspension> {
+        match self {
+            Self::Pause => Some(Suspension::Paused),
+            Self::Resume => None,
+            Self::Wake => current.filter(|it| *it == Suspension::Paused),
+        }
+    }
+}
+
+impl Node {
+    /// Returns whether this leaving member still wakes children. Once it has no instance left, further
+    /// writes would only delay its exit.
+    pub(super) fn activates_while_leaving(&self) -> bool {
+        self.children.local().any(|(_, child)| child.local().is_some_and(Local::is_instance))
+    }
+
+    pub(super) fn on_activate(
+        &mut self,
+        request: RequestId,
+        id: ChildId,
+        spec: Option<Arc<ChildSpec>>,
+    ) {
+        let exists = self.children.get(&id).and_then(|child| self.present(child)).is_some();
+        if self.first_change(&id).is_some() {
+            // Concurrent callers share one write. Each asks again if the child's status stays the same.
+            self.emit(Output::Reply(request, Reply::Restarted(Ok(exists))));
+        } else if let Some(spec) = spec.filter(|_| !exists) {
+            self.on_start(request, vec![Arc::unwrap_or_clone(spec)], StartMode::Start, false);
+        } else {
+            self.open_one(request, id, Change::Activation(Transition::Wake));
+        }
+    }
+
+    /// Returns the next step of a transition. `present` is the spec of the child, if it exists.
+    pub(super) fn next_transition_step(
+        &self,
+        open: &OpenChange,
+        transition: Transition,
+        present: Option<&Arc<ChildSpec>>,
+    ) -> Next {
+        let finish = |result| Next::Finish(Reply::Restarted(result));
+        let current = self.children.get(&open.id.child).and_then(Child::suspension);
+        let Some(spec) = present.filter(|_| transition.apply(current) != current) else {
+            // The local copy may lag, so query the backend before replying that there is nothing to do.
+            let must_read = transition != Transition::Wake && open.found.is_none();
+            return if must_read { Next::Read } else { finish(Ok(present.is_some())) };
+        };
+        if transition == Transition::Pause {
+            if spec.restart == Restart::Temporary {
+                return finish(Err(RequestError::TemporaryChild { id: spec.id.clone() }));
+            }
+            if let Some(member) = self.members.lacking(Feature::Suspension).min().cloned() {
+                return finish(Err(RequestError::NeedsUpgrade {
+                    feature: Feature::Suspension,
+                    member,
+                }));
+            }
+        }
+        Next::Write { spec: Some(Arc::clone(spec)), restart: false }
+    }
+
+    /// Completes the record that a child's first pending change writes. A new spec leaves the child suspended.
+    pub(super) fn with_activation(&self, id: &ChildId, next: SpecRecord) -> SpecRecord {
+        let Some((child, open)) = self.children.get(id).zip(self.first_change(id)) else {
+            return next;
+        };
+        let Some(current) = child.desired().and_then(|it| it.spec().and_then(|_| it.value()))
+        else {
+            return next;
+        };
+        let Activation { suspension, state } = current.activation;
+        let state = state.filter(|_| current.spec.kind == next.spec.kind);
+        let (suspension, record) = if let Change::Activation(transition) = open.change {
+            let over = if transition == Transition::Wake { current.over } else { next.over };
+            (transition.apply(suspension), SpecRecord { over, ..current })
+        } else if matches!(open.change, Change::Restart) || current.spec.kind != next.spec.kind {
+            // A child of another kind may never be called.
+            (Transition::Wake.apply(suspension), next)
+        } else {
+            (suspension, next)
+        };
+        SpecRecord { activation: Activation { suspension, state }, ..record }
+    }
+}
