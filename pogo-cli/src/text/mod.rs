@@ -1,7 +1,11 @@
 //! Input parsing and output escaping. Re-exports the HTTP API's parsers and adds CLI-only formats.
 
 mod backend_url;
+mod document;
 mod log;
+mod replicas;
+mod spec_source;
+mod yaml;
 mod redact;
 mod spec_dir;
 mod spec_files;
@@ -9,7 +13,7 @@ mod toml;
 
 pub use pogo_http::text::*;
 
-pub(crate) use self::redact::{without_login, without_passwords};
+pub(crate) use self::{redact::{without_login, without_passwords}, replicas::REPLICA_OF, spec_dir::SpecFiles};
 pub use self::{
     backend_url::backend,
     log::{log_filter, log_line},

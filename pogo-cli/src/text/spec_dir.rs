@@ -1,46 +1,93 @@
 //! Reads child specs from JSON, YAML or TOML files and from directories of such files.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use pogo::{ChildId, ChildSpec};
 use serde_json::Value;
 
-use super::{from_toml, limits, position, read, spec, spec_files::specs_of};
+use super::{
+    document::{Content, Format, Node},
+    limits, read,
+    spec_source::{SourceFile, SpecSource},
+};
 
 /// The path of an invalid file and the error message.
 pub type FileFault = (PathBuf, String);
 
 /// Reads specs from a file, or recursively from all JSON, YAML and TOML files in a directory. The
-/// path `-` means standard input.
+/// path `-` means standard input. A spec with `replicas` yields one spec per replica.
 ///
 /// # Errors
 /// Fails if a file is unreadable or invalid, or if a child id appears twice.
 pub fn read_folder(path: &Path) -> Result<Vec<ChildSpec>, FileFault> {
-    let mut files = Vec::new();
-    find(path, &mut files).map_err(|error| (path.to_owned(), error.to_string()))?;
-    let mut found: BTreeMap<ChildId, PathBuf> = BTreeMap::new();
-    let mut specs = Vec::new();
-    for file in files {
-        for value in read_file(&file).map_err(|reason| (file.clone(), reason))? {
-            let id = value.get("id").map(ToString::to_string).unwrap_or_default();
-            let spec =
-                spec(value).map_err(|reason| (file.clone(), format!("child {id}: {reason}")))?;
-            if let Some(other) = found.insert(spec.id.clone(), file.clone()) {
-                let reason = format!(
-                    "duplicate child id {}: it is defined in {} as well",
-                    spec.id,
-                    other.display()
-                );
-                return Err((file, reason));
+    Ok(SpecFiles::read(&[path.to_owned()])?.specs)
+}
+
+/// The contents of spec files.
+#[derive(Debug, Default)]
+pub(crate) struct SpecFiles {
+    /// The children, in the order of the files.
+    pub(crate) specs: Vec<ChildSpec>,
+    pub(crate) sources: BTreeMap<ChildId, Arc<SpecSource>>,
+    /// The ids of the specs that have `replicas`, even if the number is 0.
+    pub(crate) replicated: BTreeSet<String>,
+    /// The files and given directories that contain no spec.
+    pub(crate) empty: Vec<PathBuf>,
+}
+
+impl SpecFiles {
+    pub(crate) fn read(paths: &[PathBuf]) -> Result<Self, FileFault> {
+        let mut all = Self::default();
+        for path in paths {
+            let mut files = Vec::new();
+            find(path, &mut files).map_err(|error| (path.clone(), error.to_string()))?;
+            if files.is_empty() {
+                all.empty.push(path.clone());
             }
-            specs.push(spec);
+            for file in files {
+                all.read_file(&file).map_err(|reason| (file, reason))?;
+            }
         }
+        Ok(all)
     }
-    Ok(specs)
+
+    fn read_file(&mut self, path: &Path) -> Result<(), String> {
+        let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
+        let format = Format::from_extension(path).unwrap_or_else(|| Format::guess(&text));
+        let file = Arc::new(SourceFile::new(path, &text));
+        let mut specs = Vec::new();
+        for document in format.parse(&text)? {
+            specs.extend(specs_in(document, &file)?);
+        }
+        if specs.is_empty() {
+            self.empty.push(path.to_owned());
+        }
+        for node in specs {
+            self.add(&Arc::new(SpecSource::new(Arc::clone(&file), node, &text)))?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, source: &Arc<SpecSource>) -> Result<(), String> {
+        let template = source.parse()?;
+        if template.replicas.is_some() {
+            self.replicated.insert(template.spec.id.to_string());
+        }
+        for spec in template.expand().map_err(|error| source.describe(&error))? {
+            if let Some(other) = self.sources.insert(spec.id.clone(), Arc::clone(source)) {
+                let (id, other) = (spec.id, other.path().display());
+                let error = format!("duplicate child id {id}: it is defined in {other} as well");
+                return Err(source.describe(&error));
+            }
+            self.specs.push(spec);
+        }
+        Ok(())
+    }
 }
 
 fn find(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
@@ -54,98 +101,41 @@ fn find(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in entries {
         // Skip hidden files, such as those of editors and version control.
         let is_hidden = entry.file_name().is_some_and(|it| it.to_string_lossy().starts_with('.'));
-        if !is_hidden && (entry.is_dir() || form(&entry).is_some()) {
+        if !is_hidden && (entry.is_dir() || Format::from_extension(&entry).is_some()) {
             find(&entry, files)?;
         }
     }
     Ok(())
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Format {
-    Json,
-    Yaml,
-    Toml,
-}
-
-fn form(path: &Path) -> Option<Format> {
-    match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
-        "json" | "jsonl" | "ndjson" => Some(Format::Json),
-        "yaml" | "yml" => Some(Format::Yaml),
-        "toml" => Some(Format::Toml),
-        _ => None,
-    }
-}
-
-/// Guesses the format from the contents, for input without a known file extension.
-fn guess(text: &str) -> Format {
-    let text = text.trim_start();
-    let is_table = |line: &str| line.starts_with("[[") && line.ends_with("]]");
-    if text.lines().any(|line| is_table(line.trim())) {
-        Format::Toml
-    } else if text.starts_with(['[', '{']) {
-        Format::Json
-    } else {
-        Format::Yaml
-    }
-}
-
-fn read_file(path: &Path) -> Result<Vec<Value>, String> {
-    let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
-    match form(path).unwrap_or_else(|| guess(&text)) {
-        Format::Json => specs_of(&text),
-        Format::Yaml => {
-            let mut options = serde_saphyr::Options::default();
-            options.budget = None;
-            options.with_snippet = false;
-            let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(&text, options)
-                .map_err(|error| error.to_string())?;
-            children(documents)
+/// Returns the specs of a document, which is a spec, a list, or a table with `child` or `children`.
+fn specs_in(document: Node, file: &SourceFile) -> Result<Vec<Node>, String> {
+    let list_key = ["child", "children"].into_iter().find(|key| document.get(key).is_some());
+    let list_key = list_key.filter(|_| document.get("id").is_none());
+    let line = file.line(&document);
+    match document.content {
+        Content::Scalar(Value::Null, _) => Ok(Vec::new()),
+        Content::Scalar(..) => {
+            Err(format!("line {line}: this is not a child spec: expected `id` and `kind` fields"))
         }
-        Format::Toml => {
-            let table: Value = from_toml(&text).map_err(|(at, reason)| {
-                let (line, column) = position(&text, at);
-                format!("{line}:{column}: {reason}")
-            })?;
-            children(vec![table])
-        }
-    }
-}
-
-/// Returns the key under which a document lists its specs: `child` or `children`.
-fn named(fields: &serde_json::Map<String, Value>) -> Option<&'static str> {
-    ["child", "children"].into_iter().find(|name| fields.contains_key(*name))
-}
-
-/// Flattens documents into specs. Each is a spec, a list, or a table with `child` or `children`.
-fn children(values: Vec<Value>) -> Result<Vec<Value>, String> {
-    let mut specs = Vec::new();
-    for value in values {
-        match value {
-            Value::Null => {}
-            Value::Array(more) => specs.extend(more),
-            Value::Object(mut fields) if !fields.contains_key("id") && named(&fields).is_some() => {
-                let listed = named(&fields).and_then(|it| fields.remove(it)).unwrap_or_default();
-                if let Some(other) = fields.keys().next() {
-                    return Err(format!(
-                        "unexpected key `{other}`: `child` or `children` must be the only top-level key"
-                    ));
-                }
-                specs.extend(children(vec![listed])?);
-            }
-            Value::Object(fields) => specs.push(Value::Object(fields)),
-            other @ (Value::Bool(_) | Value::Number(_) | Value::String(_)) => {
+        Content::List(specs) => Ok(specs),
+        Content::Map(mut entries) if list_key.is_some() || entries.is_empty() => {
+            if let Some((key, node)) = entries.iter().find(|(key, _)| Some(key.as_str()) != list_key) {
                 return Err(format!(
-                    "{other} is not a child spec: expected `id` and `kind` fields"
+                    "line {}: unexpected key `{key}`: `child` or `children` must be the only top-level key",
+                    file.line(node)
                 ));
             }
+            entries.pop().map_or_else(|| Ok(Vec::new()), |(_, list)| specs_in(list, file))
         }
+        Content::Map(_) => Ok(vec![document]),
     }
-    Ok(specs)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn written(files: &[(&str, &str)]) -> tempfile::TempDir {
@@ -212,7 +202,87 @@ mod tests {
             ("[{\"id\": \"a\"}]", Format::Json),
             ("id: a", Format::Yaml),
         ] {
-            assert_eq!(guess(text), form, "{text}");
+            assert_eq!(Format::guess(text), form, "{text}");
+        }
+    }
+
+    fn read_one(name: &str, text: &str) -> Result<SpecFiles, String> {
+        SpecFiles::read(&[written(&[(name, text)]).path().to_owned()]).map_err(|(_, error)| error)
+    }
+
+    fn last_args(name: &str, text: &str) -> Value {
+        read_one(name, text).unwrap().specs.last().unwrap().args.decode().unwrap()
+    }
+
+    #[test]
+    fn unquoted_strings_arrive_as_written() {
+        let long = "123456789012345678901234567890";
+        for value in ["8080", "Y", "NO", "True", "1.10", "007", "0x1F", "+49", "1_000", "12e4567", long] {
+            let text = format!(
+                "# größe\r\n- id: 1\n  kind: command\n  labels: {{rack: 7}}\n  args: &shared\n    \
+                 user: &v {value} # comment\n    env: {{A: {value} , 1: *v}}\n\
+                 - id: b\n  args:\n    <<: *shared\n    retry: yes\n    args:\n      - {value}\n  kind: command\n"
+            );
+            let env = json!({"A": value, "1": value});
+            let expected = json!({"user": value, "env": env, "args": [value], "retry": true});
+            assert_eq!(last_args("a.yaml", &text), expected);
+        }
+        for (name, text) in [
+            ("a.json", r#"{"id": "a", "kind": "command", "args": {"env": {"V": 1.10 }}}"#),
+            ("a.toml", "id = 'a'\nkind = 'command'\nargs.env.V = 1.10 # comment"),
+        ] {
+            assert_eq!(last_args(name, text), json!({"env": {"V": "1.10"}}));
+        }
+    }
+
+    #[test]
+    fn arguments_of_other_kinds_have_the_types_of_yaml_1_2() {
+        let text = "id: a\nkind: k\nargs: {country: NO, y: on, zip: 01234, user: 1, b: true, c: ~}";
+        let expected = json!({"country": "NO", "y": "on", "zip": "01234", "user": 1, "b": true, "c": null});
+        assert_eq!(last_args("a.yaml", text), expected);
+    }
+
+    #[test]
+    fn invalid_value_is_reported_with_line_and_key() {
+        for (name, text, expected) in [
+            ("a.yaml", "id: a\nkind: k\n---\nid: b\nkind: k\nrestart: 3", "line 6, key `restart`"),
+            ("a.yaml", "id: a\nkind: k\nlables:\n  a: b", "line 3, key `lables`"),
+            ("a.yaml", "id: a\nkind: k\nlabels:\n  x: [b]", "line 4, key `labels.x`"),
+            ("a.yaml", "id: a\nkind: k\nreplicas: -1", "line 3, key `replicas`"),
+            ("a.yaml", "id: a\nkind: k\nreplicas:", "line 3, key `replicas`"),
+            ("a.yaml", "id: a\nkind: k\nreplicas: 100001", "from 0 to 100000"),
+            ("a.yaml", "id: a\nkind: k\nreplica: 1", "`replicas`"),
+            ("a.yaml", "id: a\nkind: k\nkind: l", "line 3"),
+            ("a.yaml", "- {id: a, kind: k, replicas: 2}\n- {id: a-1, kind: k}", "duplicate"),
+            ("a.json", "{\"id\": \"a\",\n\"kind\": \"k\",\n\"grace\": 5}", "line 3, key `grace`"),
+            ("a.toml", "[[child]]\nid = 'a'\nkind = 'k'\nhandover = 1", "line 4, key `handover`"),
+        ] {
+            let error = read_one(name, text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn replicas_are_numbered_and_spread() {
+        let specs = |more: &str| read_one("a.yaml", &format!("id: w\nkind: k\n{more}")).unwrap().specs;
+        let three = specs("replicas: 3");
+        assert_eq!((three[2].id.as_str(), three[2].placement.spread()), ("w-2", Some("w")));
+        assert_eq!(json!(three[2].labels), json!({"pogo.replica-of": "w", "pogo.replica-index": "2"}));
+        assert_eq!(specs("replicas: '2'"), three[..2]);
+        assert_eq!(specs("replicas: 0"), []);
+        for (rule, expected) in [
+            ("spread-by: zone", json!({"spread": "w", "spread-by": "zone"})),
+            ("spread: other", json!({"spread": "other"})),
+            ("colocate: shop", json!({"colocate": "shop"})),
+        ] {
+            assert_eq!(json!(specs(&format!("replicas: 1\n{rule}"))[0].placement), expected);
+        }
+    }
+
+    #[test]
+    fn file_without_specs_is_listed_as_empty() {
+        for (name, text) in [("a.yaml", ""), ("a.yaml", "---\n# x"), ("a.yaml", "children:"), ("a.toml", ""), ("a.json", "[]")] {
+            assert_eq!(read_one(name, text).unwrap().empty.len(), 1, "{text}");
         }
     }
 }

@@ -6,16 +6,26 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::{BODY_BYTES, BODY_SPECS, advice, limits, read};
+use super::{BODY_BYTES, BODY_SPECS, advice, limits, read, replicas::Template};
 
-/// Reads a JSON array, a single spec or JSON lines. The path `-` means standard input. The agent
-/// validates the individual specs.
+/// Reads a JSON array, a single spec or JSON lines. The path `-` means standard input. Specs with
+/// `replicas` are expanded. The agent validates the others.
 ///
 /// # Errors
 /// Fails if the file is unreadable or has none of these formats.
 pub fn read_specs(path: &Path) -> Result<Vec<Value>, String> {
     let text = read(path, limits::SPECS).map_err(|error| error.to_string())?;
-    specs_of(&text)
+    let mut specs = Vec::new();
+    for spec in specs_of(&text)? {
+        if spec.get("replicas").is_none() {
+            specs.push(spec);
+            continue;
+        }
+        for replica in Template::parse(spec)?.expand()? {
+            specs.push(serde_json::to_value(replica).map_err(|error| error.to_string())?);
+        }
+    }
+    Ok(specs)
 }
 
 pub(super) fn specs_of(text: &str) -> Result<Vec<Value>, String> {

@@ -1,0 +1,182 @@
+//! One spec in a file: reads its values as they were written, and locates errors in it.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use pogo::Child;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use serde_path_to_error::Segment;
+
+use super::{document::Node, replicas::Template};
+use crate::kinds::{
+    command::{Command, Program},
+    service_monitor::{Service, ServiceMonitor},
+};
+
+/// Paths of values that must be strings.
+type Strings = &'static [&'static [&'static str]];
+
+const SPEC_STRINGS: Strings = &[
+    &["id"],
+    &["kind"],
+    &["grace"],
+    &["labels", "*"],
+    &["require", "*"],
+    &["prefer", "*"],
+    &["placement", "*", "*"],
+];
+const COMMAND_STRINGS: Strings = &[
+    &["args", "args", "*"],
+    &["args", "env", "*"],
+    &["args", "user"],
+    &["args", "health", "args", "*"],
+];
+const MONITOR_STRINGS: Strings = &[&["args", "name"]];
+
+/// The path of a file and the positions of its lines.
+#[derive(Debug)]
+pub(super) struct SourceFile {
+    path: PathBuf,
+    line_ends: Vec<usize>,
+}
+
+impl SourceFile {
+    pub(super) fn new(path: &Path, text: &str) -> Self {
+        let line_ends = text.match_indices('\n').map(|(offset, _)| offset).collect();
+        Self { path: path.to_owned(), line_ends }
+    }
+
+    /// Returns the 1-based line of `node`.
+    pub(super) fn line(&self, node: &Node) -> usize {
+        self.line_ends.partition_point(|end| *end < node.offset) + 1
+    }
+}
+
+/// The definition of a child, or of a group of replicas.
+#[derive(Debug)]
+pub(crate) struct SpecSource {
+    file: Arc<SourceFile>,
+    node: Node,
+}
+
+impl SpecSource {
+    /// Wraps `node`. If a string is expected, a number or boolean is replaced by its source `text`.
+    pub(super) fn new(file: Arc<SourceFile>, mut node: Node, text: &str) -> Self {
+        let argument_strings = match kind(&node) {
+            Command::KIND => {
+                node.edit(&["args", "retry"], &|value, _| read_as_boolean(value));
+                COMMAND_STRINGS
+            }
+            ServiceMonitor::KIND => MONITOR_STRINGS,
+            _ => &[],
+        };
+        for path in SPEC_STRINGS.iter().chain(argument_strings) {
+            node.edit(path, &|value, span| {
+                if value.is_number() || value.is_boolean() {
+                    *value = text.get(span).into();
+                }
+            });
+        }
+        Self { file, node }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.file.path
+    }
+
+    pub(super) fn parse(&self) -> Result<Template, String> {
+        Template::parse(self.node.to_value()).map_err(|error| self.describe(&error))
+    }
+
+    /// Prefixes `error` with its line, its key and the child's id.
+    pub(super) fn describe(&self, error: &str) -> String {
+        let id = self.node.get("id").map(|id| format!("child {}: ", id.to_value()));
+        format!("{}: {}{error}", self.locate(error), id.unwrap_or_default())
+    }
+
+    /// Returns the line and, if it can be determined, the key that `error` is about.
+    pub(crate) fn locate(&self, error: &str) -> String {
+        let keys = self.invalid_key(error).or_else(|| self.invalid_argument(error));
+        let mut keys = keys.unwrap_or_default();
+        let mut node = keys.iter().fold(&self.node, |node, key| node.get(key).unwrap_or(node));
+        // A list of expected keys names only valid ones.
+        let cause = error.split_once(", expected").map_or(error, |(cause, _)| cause);
+        if let Some((path, quoted)) = quoted_in(cause, node) {
+            keys.extend(path);
+            node = quoted;
+        }
+        let line = self.file.line(node);
+        if keys.is_empty() {
+            format!("line {line}")
+        } else {
+            format!("line {line}, key `{}`", keys.join("."))
+        }
+    }
+
+    /// Returns the top-level key that causes `error` in an otherwise valid spec.
+    fn invalid_key(&self, error: &str) -> Option<Vec<String>> {
+        let (key, _) = self.node.entries().iter().find(|(key, node)| {
+            let spec = json!({"id": "-", "kind": "-", key: node.to_value()});
+            Template::parse(spec).is_err_and(|cause| cause == error)
+        })?;
+        Some(vec![key.clone()])
+    }
+
+    /// Returns the path of the argument that causes `error`, if the kind is built in.
+    fn invalid_argument(&self, error: &str) -> Option<Vec<String>> {
+        let args = self.node.get("args")?.to_value();
+        match kind(&self.node) {
+            Command::KIND => argument_path::<Program>(args, error),
+            ServiceMonitor::KIND => argument_path::<Service>(args, error),
+            _ => None,
+        }
+    }
+}
+
+fn kind(spec: &Node) -> &str {
+    spec.get("kind").and_then(Node::as_str).unwrap_or_default().trim()
+}
+
+/// Accepts the booleans of YAML 1.1 for a value that must be a boolean.
+fn read_as_boolean(value: &mut Value) {
+    match value.as_str().map(str::to_ascii_lowercase).as_deref() {
+        Some("y" | "yes" | "on" | "true") => *value = true.into(),
+        Some("n" | "no" | "off" | "false") => *value = false.into(),
+        _ => {}
+    }
+}
+
+fn argument_path<A: DeserializeOwned>(args: Value, error: &str) -> Option<Vec<String>> {
+    let cause = serde_path_to_error::deserialize::<_, A>(args).err()?;
+    let keys = cause.path().iter().filter_map(|segment| match segment {
+        Segment::Map { key } => Some(key.clone()),
+        Segment::Seq { index } => Some(index.to_string()),
+        Segment::Enum { .. } | Segment::Unknown => None,
+    });
+    let path = std::iter::once("args".to_owned()).chain(keys).collect();
+    error.contains(&cause.inner().to_string()).then_some(path)
+}
+
+/// Finds the entry below `node` whose key or, failing that, whose value is quoted in `error`.
+fn quoted_in<'a>(error: &str, node: &'a Node) -> Option<(Vec<String>, &'a Node)> {
+    let is_quoted =
+        |text: &str| error.contains(&format!("`{text}`")) || error.contains(&format!("{text:?}"));
+    find(node, &|key, _| is_quoted(key))
+        .or_else(|| find(node, &|key, node| key != "id" && node.as_str().is_some_and(is_quoted)))
+}
+
+/// Returns the first matching entry and its path. A nested entry takes precedence over its parent.
+fn find<'a>(
+    node: &'a Node,
+    matches: &impl Fn(&str, &Node) -> bool,
+) -> Option<(Vec<String>, &'a Node)> {
+    node.entries().iter().find_map(|(key, value)| {
+        let here = || matches(key, value).then(|| (Vec::new(), value));
+        let (mut path, found) = find(value, matches).or_else(here)?;
+        path.insert(0, key.clone());
+        Some((path, found))
+    })
+}
