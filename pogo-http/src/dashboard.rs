@@ -56,6 +56,7 @@ GET    /v1/children?listing=global|local      list all or only local children; f
 POST   /v1/children?all_or_nothing=true       start children from a JSON array of specs;
                                               dry_run=true only validates them;
                                               replace=true also replaces existing children
+POST   /v1/check                              find the specs that no live member can run
 POST   /v1/stop                               stop children from a JSON array of ids
 GET    /v1/children/{id}                      get a child's status and spec
 PUT    /v1/children/{id}?replace=true         start or replace a child from a spec without an id

@@ -35,6 +35,7 @@ use super::{
     limits::{self, Limits},
     logs, member_logs, members,
     metrics::{self, Missed},
+    preflight,
     server::{Server, closed},
     snapshot, specs,
     token::Tokens,
@@ -265,6 +266,7 @@ impl Interface {
             .route("/v1/members/{name}/plan-leave", get(members::plan_leave).layer(lists.clone()))
             .route("/v1/children", get(children::list).layer(lists.clone()))
             .route("/v1/children", post(children::start).layer(starts.clone()))
+            .route("/v1/check", post(preflight::check).layer(starts.clone()))
             .route("/v1/stop", post(children::terminate_many).layer(starts))
             .route("/v1/snapshot", get(snapshot::save).post(snapshot::restore).layer(snapshots))
             .route("/v1/children/{id}", get(children::one).delete(children::terminate))

@@ -39,6 +39,7 @@ mod logs;
 mod member_logs;
 mod members;
 mod metrics;
+mod preflight;
 mod proxy;
 mod server;
 mod snapshot;

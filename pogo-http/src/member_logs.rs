@@ -32,7 +32,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Interface, limits, logs, server::closed};
+use super::{Interface, limits, logs, preflight, server::closed};
 
 /// Timeout for connecting to a member and receiving the status.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -116,7 +116,11 @@ pub(super) async fn serve(
 }
 
 async fn respond(api: Interface, mut stream: Stream) -> io::Result<()> {
-    let mut json = vec![0; usize::from(timeout(IDLE_TIMEOUT, stream.read_u16()).await??)];
+    let length = timeout(IDLE_TIMEOUT, stream.read_u16()).await??;
+    if length == preflight::MARKER {
+        return preflight::respond(&api, stream).await;
+    }
+    let mut json = vec![0; usize::from(length)];
     timeout(IDLE_TIMEOUT, stream.read_exact(&mut json)).await??;
     let request: LogRequest = serde_json::from_slice(&json)?;
     let response = logs::local(&api, &request).await.into_response();

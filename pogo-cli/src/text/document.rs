@@ -120,7 +120,8 @@ impl Node {
                 }
             }
             (Content::Map(entries), [first, rest @ ..]) => {
-                for (_, node) in entries.iter_mut().filter(|(key, _)| *first == "*" || key == first) {
+                for (_, node) in entries.iter_mut().filter(|(key, _)| *first == "*" || key == first)
+                {
                     node.edit(rest, edit);
                 }
             }

@@ -3,21 +3,25 @@
 mod backend_url;
 mod document;
 mod log;
-mod replicas;
-mod spec_source;
-mod yaml;
 mod redact;
+mod replicas;
 mod spec_dir;
 mod spec_files;
+mod spec_source;
 mod toml;
+mod yaml;
 
 pub use pogo_http::text::*;
 
-pub(crate) use self::{redact::{without_login, without_passwords}, replicas::REPLICA_OF, spec_dir::SpecFiles};
 pub use self::{
     backend_url::backend,
     log::{log_filter, log_line},
     spec_dir::{FileFault, read_folder},
     spec_files::{in_bodies, read_specs},
     toml::{from_toml, position},
+};
+pub(crate) use self::{
+    redact::{without_login, without_passwords},
+    replicas::REPLICA_OF,
+    spec_dir::SpecFiles,
 };

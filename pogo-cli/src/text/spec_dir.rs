@@ -120,7 +120,9 @@ fn specs_in(document: Node, file: &SourceFile) -> Result<Vec<Node>, String> {
         }
         Content::List(specs) => Ok(specs),
         Content::Map(mut entries) if list_key.is_some() || entries.is_empty() => {
-            if let Some((key, node)) = entries.iter().find(|(key, _)| Some(key.as_str()) != list_key) {
+            if let Some((key, node)) =
+                entries.iter().find(|(key, _)| Some(key.as_str()) != list_key)
+            {
                 return Err(format!(
                     "line {}: unexpected key `{key}`: `child` or `children` must be the only top-level key",
                     file.line(node)
@@ -217,7 +219,9 @@ mod tests {
     #[test]
     fn unquoted_strings_arrive_as_written() {
         let long = "123456789012345678901234567890";
-        for value in ["8080", "Y", "NO", "True", "1.10", "007", "0x1F", "+49", "1_000", "12e4567", long] {
+        for value in
+            ["8080", "Y", "NO", "True", "1.10", "007", "0x1F", "+49", "1_000", "12e4567", long]
+        {
             let text = format!(
                 "# größe\r\n- id: 1\n  kind: command\n  labels: {{rack: 7}}\n  args: &shared\n    \
                  user: &v {value} # comment\n    env: {{A: {value} , 1: *v}}\n\
@@ -238,7 +242,8 @@ mod tests {
     #[test]
     fn arguments_of_other_kinds_have_the_types_of_yaml_1_2() {
         let text = "id: a\nkind: k\nargs: {country: NO, y: on, zip: 01234, user: 1, b: true, c: ~}";
-        let expected = json!({"country": "NO", "y": "on", "zip": "01234", "user": 1, "b": true, "c": null});
+        let expected =
+            json!({"country": "NO", "y": "on", "zip": "01234", "user": 1, "b": true, "c": null});
         assert_eq!(last_args("a.yaml", text), expected);
     }
 
@@ -264,10 +269,14 @@ mod tests {
 
     #[test]
     fn replicas_are_numbered_and_spread() {
-        let specs = |more: &str| read_one("a.yaml", &format!("id: w\nkind: k\n{more}")).unwrap().specs;
+        let specs =
+            |more: &str| read_one("a.yaml", &format!("id: w\nkind: k\n{more}")).unwrap().specs;
         let three = specs("replicas: 3");
         assert_eq!((three[2].id.as_str(), three[2].placement.spread()), ("w-2", Some("w")));
-        assert_eq!(json!(three[2].labels), json!({"pogo.replica-of": "w", "pogo.replica-index": "2"}));
+        assert_eq!(
+            json!(three[2].labels),
+            json!({"pogo.replica-of": "w", "pogo.replica-index": "2"})
+        );
         assert_eq!(specs("replicas: '2'"), three[..2]);
         assert_eq!(specs("replicas: 0"), []);
         for (rule, expected) in [
@@ -281,7 +290,13 @@ mod tests {
 
     #[test]
     fn file_without_specs_is_listed_as_empty() {
-        for (name, text) in [("a.yaml", ""), ("a.yaml", "---\n# x"), ("a.yaml", "children:"), ("a.toml", ""), ("a.json", "[]")] {
+        for (name, text) in [
+            ("a.yaml", ""),
+            ("a.yaml", "---\n# x"),
+            ("a.yaml", "children:"),
+            ("a.toml", ""),
+            ("a.json", "[]"),
+        ] {
             assert_eq!(read_one(name, text).unwrap().empty.len(), 1, "{text}");
         }
     }

@@ -8,7 +8,9 @@ use serde::{
     de::{Error, MapAccess, SeqAccess, Visitor},
 };
 use serde_json::Value;
-use serde_saphyr::{Budget, Location, NonFiniteFloatPolicy, Options, Spanned, UserMessageFormatter};
+use serde_saphyr::{
+    Budget, Location, NonFiniteFloatPolicy, Options, Spanned, UserMessageFormatter,
+};
 
 use super::{
     advice,

@@ -31,6 +31,9 @@ pub struct ChildInfo {
     pub restarts: u32,
     /// The number of changes to the spec, for display only.
     pub generation: Generation,
+    /// Whether the status describes an instance of an earlier spec, which is about to be replaced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
     /// The spec's labels, for display and filtering.
     pub labels: Labels,
     /// The application-defined status, such as whether a monitored service is up.

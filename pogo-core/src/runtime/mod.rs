@@ -32,6 +32,7 @@ mod histogram;
 mod kind;
 mod listing;
 mod metrics;
+mod preflight;
 mod run;
 mod runs;
 mod session;

@@ -114,6 +114,19 @@ impl<'a> Inspect<'a> {
         self.0.members.forgotten().contains(name)
     }
 
+    /// Returns the members that meet the requirements of `spec`, or the reason why none does.
+    /// Cordoned members count, because they keep a child whose spec is replaced.
+    #[cfg(feature = "runtime")]
+    pub(crate) fn matching_members(
+        self,
+        spec: &ChildSpec,
+    ) -> Result<Vec<MemberName>, PendingReason> {
+        let members = self.0.members.iter().filter(|it| it.info.metadata.weight > 0);
+        let members = members.filter(|it| it.mismatch(spec).is_none());
+        let names: Vec<_> = members.map(|it| it.info.id.name.clone()).collect();
+        if names.is_empty() { Err(self.0.unplaceable_reason(spec)) } else { Ok(names) }
+    }
+
     /// Returns the number of incoming moves that are queued behind the concurrency limit (R7).
     pub fn moves_held_back(&self) -> usize {
         self.0.moves.held_back()
@@ -250,6 +263,9 @@ impl Node {
             token: report.and_then(|it| it.token),
             restarts: report.map_or(0, |it| it.restarts),
             generation: child.desired().and_then(Desired::generation).unwrap_or_default(),
+            outdated: report
+                .zip(child.wanted())
+                .is_some_and(|(it, (_, version))| it.version < version),
             labels: spec.labels.clone(),
             finding: report.and_then(|it| it.more.as_ref()?.finding.clone()),
             unhealthy: report.and_then(|it| it.more.as_ref()?.unhealthy.clone()),
