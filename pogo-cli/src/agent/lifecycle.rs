@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use pogo::{DrainOutcome, Drained, Event, EventItem, MemberStatus, MemberView, Supervisor};
+use pogo::{Drained, Event, EventItem, MemberStatus, MemberView, Supervisor};
 use pogo_core::runtime::EventFilter;
 
 use super::shutdown::ShutdownSignal;
@@ -81,17 +81,8 @@ impl Lifecycle {
         } else {
             0
         };
-        let me = members.into_iter().find(|member| member.is_me);
-        let drained = match me {
-            Some(me) => supervisor.drain(&me.id.name, self.drain).await.ok(),
-            // The member was just evicted, so it cannot hand over its children.
-            None => None,
-        };
-        supervisor.shutdown().await;
-        match drained {
-            Some(DrainOutcome::Drained(children)) => End::Drained { children, forgotten },
-            _ => End::Stopped,
-        }
+        let report = supervisor.drain_and_shutdown(self.drain).await;
+        report.map_or(End::Stopped, |report| End::Drained { children: report.children, forgotten })
     }
 }
 

@@ -5,7 +5,6 @@
 //! lead to the same shutdown path. Signals are handled at every stage.
 
 mod container_init;
-mod event_filter;
 mod event_log;
 mod lifecycle;
 mod log;

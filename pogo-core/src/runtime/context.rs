@@ -3,17 +3,19 @@
 use std::{any::TypeId, fmt, future::Future, marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::mpsc::WeakUnboundedSender;
 
 use super::{
     busy::BusyGuard,
     calls::{Callable, ReplyTo},
+    child::Exit,
     error::Stopped,
     fence::Fence,
     run::Run,
     stop_deadline::StopDeadline,
-    supervisor::ask_who,
+    subtasks::OnFailure,
+    supervisor::Supervisor,
 };
 use crate::{
     id::{ChildId, FencingToken, MemberName, RunId},
@@ -123,9 +125,19 @@ impl<S> ChildContext<S> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn member_view(&self) -> Result<MemberView, Stopped> {
-        let commands = self.run.commands.as_ref().and_then(WeakUnboundedSender::upgrade);
-        let asked = ask_who(&commands.ok_or(Stopped)?);
-        asked.await
+        self.supervisor()?.me().await
+    }
+
+    /// Returns a handle to the supervisor of this member, for example to call or start other children.
+    ///
+    /// The handle works from the child's first poll until the member has stopped. Unlike the
+    /// application's handles, it does not keep the member alive. [`Supervisor::over`] converts it to
+    /// the application's handle type.
+    ///
+    /// # Errors
+    /// Returns [`Stopped`] only in a simulated cluster, which has no supervisors.
+    pub fn supervisor(&self) -> Result<Supervisor<()>, Stopped> {
+        self.run.supervisor.clone().ok_or(Stopped)
     }
 
     /// Returns the id of this run. It is unique on this member and also appears in events.
@@ -266,11 +278,12 @@ impl<S> ChildContext<S> {
         StopDeadline::of(&self.run).await
     }
 
-    /// Waits for the next [call](super::Supervisor::call) to this child, and returns the request
+    /// Waits for the next [call](Supervisor::call) to this child, and returns the request
     /// and a reply handle.
     ///
     /// Requests are queued in order. If this run ends, unread requests whose callers are waiting
-    /// for a reply go to the child's next run.
+    /// for a reply go to the child's next run. Unread casts are dropped, so prefer
+    /// [`next_request`](Self::next_request) if the child receives casts.
     ///
     /// # Cancel safety
     /// This method is cancel safe.
@@ -279,10 +292,61 @@ impl<S> ChildContext<S> {
         self.run.mailbox.next::<C>(&self.run).await
     }
 
+    /// Waits for the next call or cast. Returns `None` once the child has been asked to stop and has
+    /// finished its mailbox.
+    ///
+    /// After a stop request, this method closes the mailbox and returns the requests that are already
+    /// in it. New requests wait for the child's next run, including those that the child sends to itself.
+    ///
+    /// It returns `None` early in two cases, and the remaining casts are logged and counted as dropped:
+    ///
+    /// * The next request would probably extend into the last quarter of the grace period, which is
+    ///   reserved for the handover.
+    /// * The reason is [`StopReason::OwnershipLost`] or [`StopReason::Superseded`].
+    ///
+    /// # Cancel safety
+    /// This method is cancel safe.
+    ///
+    /// # Examples
+    /// ```
+    /// use pogo_core::runtime::{Callable, ChildContext, Exit};
+    ///
+    /// async fn add<C>(cx: ChildContext<u64>) -> Exit
+    /// where
+    ///     C: Callable<State = u64, Request = u64, Reply = u64>,
+    /// {
+    ///     let mut sum = cx.inherited()?.unwrap_or(0);
+    ///     cx.ready();
+    ///     while let Some((number, reply)) = cx.next_request::<C>().await {
+    ///         sum += number;
+    ///         reply.send(sum);
+    ///     }
+    ///     Ok(cx.hand_over(&sum)?)
+    /// }
+    /// ```
+    pub async fn next_request<C: Callable<State = S>>(&self) -> Option<(C::Request, ReplyTo<C::Reply>)> {
+        self.run.mailbox.next_until_stopped::<C>(&self.run).await
+    }
+
     /// Spawns a task that is aborted when this run ends. The run counts as exited only after the
     /// task has been dropped. Does nothing if the run has already ended.
+    ///
+    /// If the task panics, that is logged and counted, and the child keeps running. Use
+    /// [`spawn_linked`](Self::spawn_linked) for a task that the child cannot do without.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.run.spawn(task);
+        self.run.spawn(task.map(Ok), OnFailure::Report);
+    }
+
+    /// Like [`spawn`](Self::spawn), but the run fails if the task returns an error or panics. The
+    /// child's future is then dropped, and its restart setting applies.
+    ///
+    /// If the task returns `Ok`, the child keeps running. Return `Ok` if the child has closed a channel
+    /// to the task, because an error can still fail a run that is just returning.
+    ///
+    /// After a stop request, a failure is only logged and counted, so that the child can hand over.
+    #[doc(alias = "spawn_link")]
+    pub fn spawn_linked(&self, task: impl Future<Output = Exit> + Send + 'static) {
+        self.run.spawn(task, OnFailure::FailRun);
     }
 }
 

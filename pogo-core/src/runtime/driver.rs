@@ -21,6 +21,7 @@ use super::{
     fence::Fence,
     filter::SharedFilter,
     metrics::{Metrics, MetricsCollector},
+    problem_log::{ProblemLog, Topic},
     run::Notice,
     runs::Runs,
     session::{SessionInput, SessionManager},
@@ -89,14 +90,13 @@ pub(super) struct Driver {
     pub(super) inbox: Inbox,
     pub(super) observers: Observers,
     pub(super) collector: MetricsCollector,
+    pub(super) problems: ProblemLog,
     pub(super) ready: watch::Sender<bool>,
 }
 
 /// The command queue and the reply channels of pending requests.
 pub(super) struct Inbox {
     commands: mpsc::UnboundedReceiver<Command>,
-    /// Whether any supervisor handle still exists.
-    open: bool,
     replies: BTreeMap<RequestId, oneshot::Sender<Reply>>,
     last: RequestId,
     direct: DirectRequests,
@@ -106,7 +106,6 @@ impl Inbox {
     pub(super) const fn new(commands: mpsc::UnboundedReceiver<Command>) -> Self {
         Self {
             commands,
-            open: true,
             replies: BTreeMap::new(),
             last: RequestId::new(0),
             direct: DirectRequests::NONE,
@@ -118,8 +117,6 @@ enum Wake {
     Session(SessionInput),
     Notice(Notice),
     Command(Command),
-    /// The last handle was dropped.
-    Abandoned,
     /// Incoming calls are drained, so the leave request can be sent.
     Leave(RequestId),
     Timer,
@@ -140,7 +137,6 @@ impl Driver {
                         self.process_burst(notice, Self::notice, Self::on_notice)
                     }
                     Wake::Command(command) => self.on_command(command),
-                    Wake::Abandoned => self.handle(Input::Shutdown),
                     Wake::Leave(id) => {
                         self.sessions.request(id, MembershipRequest::Leave);
                         false
@@ -159,7 +155,9 @@ impl Driver {
     async fn wait(&mut self) -> Wake {
         self.observers.flush(self.node.inspect());
         let now = self.clock.now().mono;
-        let due = self.node.poll_timeout().into_iter().chain(self.runs.next_alarm()).min();
+        self.problems.flush(now);
+        let timers = [self.node.poll_timeout(), self.runs.next_alarm(), self.problems.next_flush()];
+        let due = timers.into_iter().flatten().min();
         let timer = async {
             match due {
                 Some(at) => sleep(at.since(now)).await,
@@ -169,10 +167,7 @@ impl Driver {
         tokio::select! {
             session_input = self.sessions.next() => Wake::Session(session_input),
             Some(notice) = self.notices.recv() => Wake::Notice(notice),
-            command = self.inbox.commands.recv(), if self.inbox.open => {
-                self.inbox.open = command.is_some();
-                command.map_or(Wake::Abandoned, Wake::Command)
-            }
+            Some(command) = self.inbox.commands.recv() => Wake::Command(command),
             Some(Ok(id)) = self.leaving.join_next() => Wake::Leave(id),
             () = timer => Wake::Timer,
         }
@@ -249,6 +244,10 @@ impl Driver {
 
     fn on_notice(&mut self, notice: Notice) -> bool {
         let now = self.clock.now().mono;
+        if let Notice::Problem(problem) = notice {
+            self.problems.record(now, *problem);
+            return false;
+        }
         self.runs.notice(now, notice).is_some_and(|input| self.handle(input))
     }
 
@@ -273,6 +272,8 @@ impl Driver {
                 let now = self.clock.now().mono;
                 let mut metrics = self.collector.read(now, self.node.inspect());
                 metrics.backend_requests = self.sessions.times().clone();
+                metrics.casts_dropped = self.problems.total(Topic::CastsDropped);
+                metrics.tasks_failed = self.problems.total(Topic::TaskFailed);
                 drop(reply.send(metrics));
             }
             Command::StopDeadline(spec, reply) => drop(reply.send(self.stop_deadline(&spec))),
@@ -385,7 +386,7 @@ impl Driver {
                 }
             }
             Output::Event(event) => {
-                log_problem(&event);
+                self.problems.note(now.mono, &self.me.name, &event, self.node.inspect());
                 self.router.observe(&event);
                 self.collector.note(now.mono, &event, self.node.inspect());
                 self.observers.publish(event, self.node.inspect());
@@ -393,15 +394,6 @@ impl Driver {
             Output::Stopped => return true,
         }
         false
-    }
-}
-
-/// Logs the events that need an operator's attention.
-fn log_problem(event: &crate::node::Event) {
-    if let crate::node::Event::HandoverLost { id, reason } = event {
-        tracing::warn!(target: LOG, child = %id, %reason, "child state was lost");
-    } else if let crate::node::Event::Rejected { id, reason } = event {
-        tracing::warn!(target: LOG, child = %id, %reason, "this member cannot run the child");
     }
 }
 

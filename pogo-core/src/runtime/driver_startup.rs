@@ -17,9 +17,10 @@ use super::{
     events::Observers,
     kind::Kinds,
     metrics::MetricsCollector,
+    problem_log::ProblemLog,
     runs::Runs,
     session::{Joiner, SessionManager},
-    supervisor::Inner,
+    supervisor::{Inner, Supervisor},
 };
 use crate::{
     LOG,
@@ -106,29 +107,39 @@ fn assemble(plan: Plan, session: Session) -> (Driver, Inner) {
         tokio::spawn(put_initial(commands, plan.children, seed));
     }
     let runs = Runs::new(plan.kinds.clone(), plan.runtime.clone(), notice_sender)
-        .abort_past_deadline(plan.abort_past_deadline)
-        .with_driver(command_sender.downgrade());
+        .abort_past_deadline(plan.abort_past_deadline);
     let directory = Box::new(DriverDirectory(command_sender.downgrade()));
     let router =
         Arc::new(Router::new(runs.local_runs(), directory, CallTimer::default(), plan.runtime));
+    let capabilities = plan.joiner.membership.capabilities();
+    let mut inner = Inner {
+        commands: command_sender,
+        ready,
+        kinds: plan.kinds,
+        router: Arc::clone(&router),
+        drain_timeout: capabilities.drain_timeout,
+        shuts_down_on_drop: false,
+    };
+    let runs = runs.with_supervisor(Supervisor::new(Arc::new(inner.clone())));
+    inner.shuts_down_on_drop = true;
     let driver = Driver {
         node: Node::new(plan.config, boot, seed, plan.clock.now()),
         clock: plan.clock,
-        capabilities: plan.joiner.membership.capabilities(),
+        capabilities,
         me,
         sessions: SessionManager::new(plan.joiner, session),
         runs,
         listener: None,
-        router: Arc::clone(&router),
+        router,
         leaving: JoinSet::new(),
         notices,
         inbox: Inbox::new(commands),
         observers: Observers::new(),
         collector: MetricsCollector::default(),
+        problems: ProblemLog::default(),
         ready: ready_sender,
     };
-    let drain_timeout = driver.capabilities.drain_timeout;
-    (driver, Inner { commands: command_sender, ready, kinds: plan.kinds, router, drain_timeout })
+    (driver, inner)
 }
 
 /// Submits the initial children (R20), retrying after transient backend errors.

@@ -44,6 +44,10 @@ pub struct Metrics {
     pub runs_ended: u64,
     /// Runs on this member that failed, panicked, were aborted or could not start.
     pub runs_failed: u64,
+    /// Tasks of children on this member that panicked or returned an error without failing their run.
+    pub tasks_failed: u64,
+    /// Casts that this member accepted, but that the child never read.
+    pub casts_dropped: u64,
     /// Duplicate instances on this member that were superseded by another instance.
     pub superseded: u64,
     /// Member failures observed by this member.

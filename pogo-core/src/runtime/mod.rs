@@ -33,12 +33,14 @@ mod kind;
 mod listing;
 mod metrics;
 mod preflight;
+mod problem_log;
 mod run;
 mod runs;
 mod session;
 mod simulated_pause;
 mod snapshot;
 mod stop_deadline;
+mod subtasks;
 mod supervisor;
 #[cfg(test)]
 mod tests;

@@ -21,18 +21,21 @@ use tokio::{
     runtime::Handle,
     sync::{
         Notify,
-        mpsc::{UnboundedSender, WeakUnboundedSender},
+        mpsc::{UnboundedSender, error::SendError},
     },
     task::JoinSet,
 };
+use tracing::{Instrument, Span};
 
 use super::{
     busy::Guards,
     calls::Mailbox,
-    driver::Command,
     fence::{Fence, Fenced},
     kind::Runnable,
+    problem_log::{Problem, Topic},
     simulated_pause::Gate,
+    subtasks::Subtasks,
+    supervisor::Supervisor,
 };
 use crate::{
     id::{MemberName, RunId},
@@ -64,6 +67,8 @@ pub(super) enum Notice {
     Suspends(RunId),
     /// The result of checking whether this member can run a spec. It belongs to no run.
     Checked(Arc<ChildSpec>, Result<(), String>),
+    /// A problem that does not end the run.
+    Problem(Box<Problem>),
     /// The child's future has ended, and the tasks that it spawned are being aborted.
     Ending(RunId),
     /// The child's future and all its tasks have been dropped.
@@ -78,11 +83,10 @@ pub(super) struct Run {
     /// The lease deadline check, for strict runs only.
     pub(super) fence: Option<Fence>,
     /// Suspends polling while a process pause is simulated.
-    gate: Arc<Gate>,
-    /// The driver's command channel, if there is a driver. Weak, so that a run does not keep the
-    /// driver alive.
-    pub(super) commands: Option<WeakUnboundedSender<Command>>,
-    runtime: Handle,
+    pub(super) gate: Arc<Gate>,
+    /// A handle that does not keep the member alive, or `None` if the node is driven manually.
+    pub(super) supervisor: Option<Supervisor<()>>,
+    pub(super) runtime: Handle,
     notices: UnboundedSender<Notice>,
     control: Mutex<Control>,
     changed: Notify,
@@ -105,7 +109,7 @@ pub(super) struct Control {
     /// How far the child has got in reading its inherited state.
     reading: Reading,
     stage: Stage,
-    tasks: Option<JoinSet<()>>,
+    pub(super) tasks: Option<Box<Subtasks>>,
     /// Whether the child's future and all its tasks have been dropped.
     is_over: bool,
 }
@@ -139,6 +143,11 @@ impl Control {
             return Some(StateUsage::Unsaved);
         }
         (has_failed && !is_stateful).then_some(StateUsage::Stateless)
+    }
+
+    /// Returns whether the child's future has ended.
+    pub(super) fn has_ended(&self) -> bool {
+        self.stage == Stage::Ended
     }
 
     pub(super) fn states(&mut self) -> &mut States {
@@ -208,14 +217,14 @@ impl Run {
         member: MemberName,
         (fence, gate): (Option<Fence>, Arc<Gate>),
         runtime: Handle,
-        (notices, commands): (UnboundedSender<Notice>, Option<WeakUnboundedSender<Command>>),
+        (notices, supervisor): (UnboundedSender<Notice>, Option<Supervisor<()>>),
     ) -> Arc<Self> {
         Arc::new(Self {
             start,
             member,
             fence,
             gate,
-            commands,
+            supervisor,
             runtime,
             notices,
             control: Mutex::default(),
@@ -345,25 +354,27 @@ impl Run {
         number
     }
 
-    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut control = self.control();
-        if control.stage == Stage::Ended {
-            return;
-        }
-        let tasks = control.tasks.get_or_insert_with(JoinSet::new);
-        while tasks.try_join_next().is_some() {}
-        let (fence, gate) = (self.fence.clone(), Arc::clone(&self.gate));
-        let task = async move {
-            gate.pass(Fenced::new(fence.as_ref(), pin!(task))).await;
-        };
-        tasks.spawn_on(task, &self.runtime);
+    /// Creates the span for the child's future or one of its tasks.
+    pub(super) fn span(&self) -> Span {
+        let (id, kind, member) = (&self.start.child, &self.start.spec.kind, &self.member);
+        tracing::info_span!(target: "pogo::child", parent: None, "child", %id, %kind, %member)
     }
 
-    /// Returns whether an abort was requested, and registers `task` to be woken by a later request.
+    /// Has the driver count and log a problem. If the driver is gone, logs it directly.
+    pub(super) fn report(&self, topic: Topic, count: u64, reason: String) {
+        let (child, member) = (self.start.child.clone(), self.member.clone());
+        let problem = Box::new(Problem { topic, child, member, reason, count });
+        if let Err(SendError(Notice::Problem(problem))) = self.notices.send(Notice::Problem(problem)) {
+            problem.log();
+        }
+    }
+
+    /// Returns whether an abort was requested or a linked task has failed. Registers `task` to be
+    /// woken if that happens later.
     fn is_aborted(&self, task: &Waker) -> bool {
         let mut control = self.control();
         control.task.get_or_insert_with(|| task.clone()).clone_from(task);
-        control.abort
+        control.abort || control.tasks.as_ref().is_some_and(|it| it.failure.is_some())
     }
 
     /// Polls the child to completion. This is not an `async fn` because that would make every run's
@@ -372,7 +383,12 @@ impl Run {
         self: Arc<Self>,
         kind: &dyn Runnable,
     ) -> impl Future<Output = ExitReason> + use<> {
-        let mut child = Some(kind.start(Arc::clone(&self)));
+        let (mut child, span) = (kind.start(Arc::clone(&self)), self.span());
+        // A disabled span must not add memory to every run.
+        if !span.is_disabled() {
+            child = Box::pin(child.instrument(span));
+        }
+        let mut child = Some(child);
         poll_fn(move |task| {
             let ended = match &mut child {
                 Some(child) if !self.is_aborted(task.waker()) => {
@@ -399,7 +415,7 @@ impl Run {
     fn end(&self) -> Option<JoinSet<()>> {
         let mut control = self.control();
         control.stage = Stage::Ended;
-        control.tasks.take()
+        control.tasks.as_mut().map(|it| std::mem::take(&mut it.running))
     }
 
     pub(super) fn notify(&self, notice: Notice) {
@@ -427,9 +443,9 @@ impl Prepared {
                     ExitReason::Unstartable(format!("kind {} is unknown", exit.run.start.spec.kind))
                 }
             };
-            if let Some(mut tasks) = exit.run.end() {
+            if let Some(tasks) = exit.run.end() {
                 exit.run.notify(Notice::Ending(exit.run.start.run));
-                Box::pin(async move { tasks.shutdown().await }).await;
+                Box::pin(exit.run.stop_tasks(tasks, &mut exit.reason)).await;
             }
             drop(exit);
         });
@@ -461,7 +477,7 @@ impl Drop for ExitNotice {
             }
             (control.finished, control.states.as_mut().and_then(|it| it.handed_over.take()))
         };
-        self.run.mailbox.close();
+        self.run.mailbox.close(&self.run);
         let reason = self.reason.clone();
         self.run.notify(Notice::Exited(self.run.start.run, RunEnd { reason, finished, state }));
     }

@@ -13,17 +13,17 @@ use std::{
 use bytes::Bytes;
 use tokio::{
     runtime::Handle,
-    sync::mpsc::{UnboundedSender, WeakUnboundedSender},
+    sync::mpsc::UnboundedSender,
 };
 
 use super::{
     calls::LocalRuns,
     deadline::{KILL, enforce, outlive_driver},
-    driver::Command,
     fence::Fence,
     kind::Kinds,
     run::{Notice, Prepared, Run, panic_text, shorten},
     simulated_pause::Gate,
+    supervisor::Supervisor,
 };
 use crate::{
     id::{MemberName, RunId},
@@ -48,8 +48,8 @@ pub(super) struct Runs {
     registry: Arc<LocalRuns>,
     /// Suspends polling while a process pause is simulated.
     gate: Arc<Gate>,
-    /// The driver's command channel, or `None` if the node is driven manually.
-    commands: Option<WeakUnboundedSender<Command>>,
+    /// The handle that children get, or `None` if the node is driven manually.
+    supervisor: Option<Supervisor<()>>,
     /// Whether to abort the process if a strict run outlives its lease deadline.
     abort_past_deadline: bool,
     live: BTreeMap<RunId, Live>,
@@ -81,7 +81,7 @@ impl Runs {
             notices,
             registry: Arc::default(),
             gate: Arc::default(),
-            commands: None,
+            supervisor: None,
             abort_past_deadline: false,
             live: BTreeMap::new(),
             prepared: Vec::new(),
@@ -94,8 +94,8 @@ impl Runs {
         self
     }
 
-    pub(super) fn with_driver(mut self, commands: WeakUnboundedSender<Command>) -> Self {
-        self.commands = Some(commands);
+    pub(super) fn with_supervisor(mut self, supervisor: Supervisor<()>) -> Self {
+        self.supervisor = Some(supervisor);
         self
     }
 
@@ -118,7 +118,7 @@ impl Runs {
     pub(super) fn start(&mut self, member: MemberName, start: StartChild, fence: Option<Fence>) {
         let id = start.run;
         let code = self.kinds.code(&start.spec.kind);
-        let line = (self.notices.clone(), self.commands.clone());
+        let line = (self.notices.clone(), self.supervisor.clone());
         let guards = (fence, Arc::clone(&self.gate));
         let run = Run::new(start, member, guards, self.runtime.clone(), line);
         self.registry.begin(Arc::clone(&run));
@@ -150,9 +150,21 @@ impl Runs {
         shutdown: Shutdown,
     ) {
         let Some(live) = self.live.get_mut(&id) else { return };
+        // Another instance may be running, so this one must not begin new work.
+        let is_replaced = matches!(reason, StopReason::OwnershipLost | StopReason::Superseded);
         live.run.update(|control| {
             control.stop.get_or_insert(reason);
         });
+        let grace = match shutdown {
+            Shutdown::Grace(grace) if !is_replaced => grace,
+            Shutdown::Unbounded if !is_replaced => Duration::MAX,
+            Shutdown::Grace(_) | Shutdown::Unbounded | Shutdown::Immediate => Duration::ZERO,
+        };
+        {
+            // The mailbox measures time on the clock of the child's runtime, which a test may have paused.
+            let _runtime = self.runtime.enter();
+            live.run.mailbox.begin_stop(grace);
+        }
         match shutdown {
             Shutdown::Grace(grace) => live.stops_until = live.stops_until.min(now + grace),
             Shutdown::Immediate => return self.abort(now, id),
@@ -241,6 +253,11 @@ impl Runs {
                 Some(Input::ChildSuspends { child, run })
             }
             Notice::Checked(spec, result) => Some(Input::ChildChecked { spec, result }),
+            // A driver handles these itself, with a rate limit.
+            Notice::Problem(problem) => {
+                problem.log();
+                None
+            }
             Notice::Ending(run) => {
                 let stuck_timeout = self.live.get(&run)?.stuck_timeout(now);
                 self.set_alarm(run, now + stuck_timeout, Alarm::Stuck);

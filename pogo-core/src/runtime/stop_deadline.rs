@@ -2,9 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use tokio::sync::mpsc::WeakUnboundedSender;
-
-use super::{deadline::KILL, driver::Command, error::Stopped, run::Run, supervisor::ask};
+use super::{deadline::KILL, driver::Command, error::Stopped, run::Run};
 
 /// The time left for a strict or quorum child if its member's lease or quorum is not renewed again.
 ///
@@ -22,9 +20,9 @@ pub struct StopDeadline {
 impl StopDeadline {
     /// Queries the driver for the current deadline of `run`.
     pub(super) async fn of(run: &Run) -> Result<Option<Self>, Stopped> {
-        let commands = run.commands.as_ref().and_then(WeakUnboundedSender::upgrade);
+        let supervisor = run.supervisor.as_ref().ok_or(Stopped)?;
         let spec = Arc::clone(&run.start.spec);
-        let response = ask(&commands.ok_or(Stopped)?, |reply| Command::StopDeadline(spec, reply));
+        let response = supervisor.inner.ask(|reply| Command::StopDeadline(spec, reply));
         let Some(Self { stop_in, kill_in }) = response.await? else { return Ok(None) };
         // The driver may have rejoined. A strict run is bound to the lease of the session that it started in.
         let limit = run

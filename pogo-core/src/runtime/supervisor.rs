@@ -46,7 +46,8 @@ pub enum DrainOutcome {
 /// A handle to a cluster member that keeps children running. It is cheap to clone.
 ///
 /// Dropping the last handle shuts the supervisor down in the background. Call
-/// [`shutdown`](Self::shutdown) to wait for that.
+/// [`shutdown`](Self::shutdown) to wait for that. Handles from
+/// [`ChildContext::supervisor`](super::ChildContext::supervisor) do not count.
 ///
 /// No method blocks. If a future is dropped after it has submitted its request, the request still
 /// takes effect.
@@ -69,7 +70,7 @@ pub struct Supervisor<B> {
     backends: PhantomData<fn() -> B>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Inner {
     pub(super) commands: mpsc::UnboundedSender<Command>,
     /// Whether the node is ready. The channel closes when the driver thread exits.
@@ -77,6 +78,17 @@ pub(super) struct Inner {
     pub(super) kinds: Kinds,
     pub(super) router: Arc<Router>,
     pub(super) drain_timeout: Duration,
+    /// True for the application's handles, and false for those of children.
+    pub(super) shuts_down_on_drop: bool,
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        if self.shuts_down_on_drop {
+            // Sending fails only if the driver has already exited.
+            drop(self.commands.send(Command::Shutdown));
+        }
+    }
 }
 
 impl<B: Backends> Supervisor<B> {
@@ -246,7 +258,8 @@ impl<B> Supervisor<B> {
     /// # Cancel safety
     /// This method is cancel safe.
     pub async fn me(&self) -> Result<MemberView, Stopped> {
-        ask_who(&self.inner.commands).await
+        // The member list includes the local member from its join until it stops.
+        self.inner.ask(Command::Members).await?.into_iter().find(|member| member.is_me).ok_or(Stopped)
     }
 
     /// Returns a snapshot of this member's metrics.
@@ -353,6 +366,38 @@ impl<B> Supervisor<B> {
         of_member(reply).map(|()| None)
     }
 
+    /// Moves this member's children elsewhere, leaves the cluster and waits until the supervisor has
+    /// exited. Call it when the process receives SIGTERM.
+    ///
+    /// Children that have not moved after `within` are stopped, with their grace period.
+    /// [`drain_timeout`](Self::drain_timeout) is a suitable value. If a drain is already in progress,
+    /// this method waits for it.
+    ///
+    /// Returns `None` if there was no drain, because the member had already stopped or had been
+    /// evicted. The supervisor has exited in either case.
+    ///
+    /// # Cancel safety
+    /// Dropping the future does not cancel a drain that has begun.
+    #[doc(alias("leave", "graceful_shutdown"))]
+    pub async fn drain_and_shutdown(&self, within: Duration) -> Option<DrainReport> {
+        let report = match self.me().await {
+            Ok(me) => self.drain_with_report(&me.id.name, within).await.ok().flatten(),
+            Err(Stopped) => None,
+        };
+        self.shutdown().await;
+        report
+    }
+
+    /// Returns a future that resolves when the supervisor has exited for any reason, for example
+    /// because an operator drained this member. The future does not keep the member alive.
+    ///
+    /// # Cancel safety
+    /// The future is cancel safe.
+    pub fn stopped(&self) -> impl Future<Output = ()> + Send + use<B> {
+        let mut ready = self.inner.ready.clone();
+        async move { while ready.changed().await.is_ok() {} }
+    }
+
     /// Stops the local children, leaves the cluster and waits until the supervisor has exited.
     /// Other members take over the children. Further calls wait for the same shutdown.
     ///
@@ -361,8 +406,7 @@ impl<B> Supervisor<B> {
     pub async fn shutdown(&self) {
         // Sending fails only if the driver has already exited.
         drop(self.inner.commands.send(Command::Shutdown));
-        let mut ready = self.inner.ready.clone();
-        while ready.changed().await.is_ok() {}
+        self.stopped().await;
     }
 
     async fn start_one(
@@ -405,15 +449,6 @@ pub(super) fn ask<T, C: FnOnce(oneshot::Sender<T>) -> Command>(
         sent.map_err(|_closed| Stopped)?;
         answer.await.map_err(|_closed| Stopped)
     }
-}
-
-/// Queries the driver for the local member. The future does not keep the command channel open.
-pub(super) fn ask_who(
-    commands: &mpsc::UnboundedSender<Command>,
-) -> impl Future<Output = Result<MemberView, Stopped>> + use<> {
-    let members = ask(commands, Command::Members);
-    // The member list includes the local member from its join until it stops.
-    async move { members.await?.into_iter().find(|member| member.is_me).ok_or(Stopped) }
 }
 
 fn of_member(reply: Reply) -> Result<(), RequestError> {

@@ -31,6 +31,8 @@ pub(crate) struct Cluster(Arc<MemoryBackend>);
 
 impl Cluster {
     pub(crate) fn new() -> Self {
+        // `tracing` can cache a call site as disabled if it is first used while a subscriber is being installed.
+        crate::logging::listen();
         Self(Arc::new(MemoryBackend::isolated()))
     }
 

@@ -1,8 +1,9 @@
-//! A `tracing` subscriber that captures log messages and their targets.
+//! A `tracing` subscriber that captures log messages with their targets, fields and spans.
 
 use std::{
-    fmt,
-    sync::{Mutex, PoisonError},
+    cell::RefCell,
+    fmt::{self, Write},
+    sync::{Mutex, Once, PoisonError},
 };
 
 use tracing::{
@@ -11,8 +12,17 @@ use tracing::{
     span,
 };
 
+use crate::cluster::eventually;
+
 /// The log lines of all tests. Global, because drivers log from their own threads.
 static LINES: Mutex<Vec<(String, String)>> = Mutex::new(Vec::new());
+
+/// The names and fields of all spans. A span's id is its index plus one.
+static SPANS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+thread_local! {
+    static ENTERED: RefCell<Vec<usize>> = const { RefCell::new(Vec::new()) };
+}
 
 struct Lines;
 
@@ -21,7 +31,9 @@ struct Message(String);
 impl Visit for Message {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         if field.name() == "message" {
-            self.0 = format!("{value:?}");
+            write!(self.0, "{value:?}").unwrap();
+        } else {
+            write!(self.0, " {field}={value:?}").unwrap();
         }
     }
 }
@@ -31,28 +43,48 @@ impl Subscriber for Lines {
         true
     }
 
-    fn new_span(&self, _span: &span::Attributes<'_>) -> span::Id {
-        span::Id::from_u64(1)
+    fn new_span(&self, span: &span::Attributes<'_>) -> span::Id {
+        let mut text = Message(span.metadata().name().to_owned());
+        span.record(&mut text);
+        let mut spans = SPANS.lock().unwrap();
+        spans.push(text.0 + ": ");
+        span::Id::from_u64(spans.len() as u64)
     }
 
     fn record(&self, _span: &span::Id, _values: &span::Record<'_>) {}
     fn record_follows_from(&self, _span: &span::Id, _follows: &span::Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let mut message = Message(String::new());
+        let span = ENTERED.with_borrow(|entered| entered.last().copied());
+        let span = span.map(|id| SPANS.lock().unwrap()[id - 1].clone());
+        let mut message = Message(span.unwrap_or_default());
         event.record(&mut message);
         let mut lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
         lines.push((event.metadata().target().to_owned(), message.0));
     }
 
-    fn enter(&self, _span: &span::Id) {}
-    fn exit(&self, _span: &span::Id) {}
+    fn enter(&self, span: &span::Id) {
+ ENTERED.with_borrow_mut(|entered| entered.push(span.into_u64().try_into().unwrap()));
+}
+
+    fn exit(&self, _span: &span::Id) { ENTERED.with_borrow_mut(Vec::pop); }
 }
 
 /// Starts capturing log lines.
 pub(crate) fn listen() {
-    // Another test may have installed the subscriber already.
-    drop(tracing::subscriber::set_global_default(Lines));
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| tracing::subscriber::set_global_default(Lines).unwrap());
+}
+
+/// Returns the lines that contain `words`.
+pub(crate) fn lines(words: &str) -> Vec<String> {
+    let lines = LINES.lock().unwrap_or_else(PoisonError::into_inner);
+    lines.iter().map(|(_, line)| line).filter(|line| line.contains(words)).cloned().collect()
+}
+
+/// Waits for a line that contains `words`.
+pub(crate) async fn wait_for_line(words: &str) {
+    eventually(words, || async { target_of(words) }).await;
 }
 
 /// Returns the target of a line that contains `words`, or the number of captured lines as the

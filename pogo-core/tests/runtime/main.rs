@@ -4,13 +4,16 @@
 
 mod allow_lists;
 mod calls;
+mod casts;
 mod cluster;
 mod failures;
+mod handles;
 mod harmless_moves;
 mod health;
 mod logging;
 mod moving;
 mod observing;
+mod problems;
 mod public_api;
 mod rejoining;
 mod scale;

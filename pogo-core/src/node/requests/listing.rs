@@ -12,7 +12,7 @@ use crate::{
     node::{
         ChildInfo, Ending, Event, Listing, MemberView, Node, PendingReason, Status, View,
         cluster::{Child, Desired},
-        runs::Local,
+        runs::{Local, Phase, StopCause},
         wire::{Report, ReportPhase},
     },
     record::{Stamp, Version},
@@ -181,6 +181,12 @@ impl<'a> Inspect<'a> {
     /// Returns whether any instance has become ready since the child was started.
     pub fn has_run(&self, id: &ChildId) -> bool {
         self.0.children.get(id).is_some_and(|child| child.has_run)
+    }
+
+    /// Returns whether the local instance is being stopped because it did not become ready in time.
+    pub fn has_start_timed_out(&self, id: &ChildId) -> bool {
+        let phase = self.0.children.get(id).and_then(Child::local).map(|local| &local.phase);
+        matches!(phase, Some(Phase::Stopping { cause: StopCause::StartTimeout }))
     }
 
     /// Returns since when the local instance has overlapped with the instance that supersedes it.

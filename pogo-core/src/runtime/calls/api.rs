@@ -66,7 +66,9 @@ impl<B> Supervisor<B> {
     /// Sends a request to a child without waiting for a reply.
     ///
     /// Resolves once the request is in the mailbox of the child's current run. If that run ends
-    /// before reading it, the request is lost.
+    /// before reading it, the request is dropped, and the child's member logs and counts that. A child
+    /// that uses [`next_request`](crate::runtime::ChildContext::next_request) finishes its mailbox
+    /// before a planned stop.
     ///
     /// # Errors
     /// Returns [`CallError`] if delivery is not confirmed. [`CallError::may_have_run`] tells

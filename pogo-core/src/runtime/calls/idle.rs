@@ -6,7 +6,6 @@ use std::{
 };
 
 use tokio::{
-    sync::mpsc::WeakUnboundedSender,
     time::{Instant, sleep},
 };
 
@@ -16,7 +15,6 @@ use crate::{
         ChildContext,
         driver::Command,
         run::{Notice, Run},
-        supervisor::ask,
     },
     spec::Restart,
 };
@@ -107,8 +105,8 @@ async fn is_supported(run: &Run) -> bool {
     if run.start.spec.restart == Restart::Temporary {
         return false;
     }
-    let response = run.commands.as_ref().and_then(WeakUnboundedSender::upgrade).map(|commands| {
-        ask::<bool, _>(&commands, |reply| {
+    let response = run.supervisor.as_ref().map(|supervisor| {
+        supervisor.inner.ask::<bool>(|reply| {
             Command::Read(Box::new(move |node| {
                 let _is_awaited = reply.send(node.all_support(Feature::Suspension));
             }))

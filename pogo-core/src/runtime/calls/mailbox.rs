@@ -15,12 +15,10 @@ use tokio::{
     time::Instant,
 };
 
-use super::{
-    Callable, LocalResult, Replied, Unread, idle::IdleTimer, inbound::Inbound, wire::Outcome,
-};
+use super::{Callable, LocalResult, Replied, Unread, backlog::BacklogBudget, idle::IdleTimer, inbound::Inbound, wire::Outcome};
 use crate::{
     id::FencingToken,
-    runtime::run::{Run, shorten},
+    runtime::{problem_log::Topic, run::{Run, shorten}},
     spec::limits,
 };
 
@@ -40,6 +38,8 @@ struct Queue {
     bytes: usize,
     last: u64,
     is_closed: bool,
+    /// Set once the run has been asked to stop.
+    stopping: Option<Box<BacklogBudget>>,
 }
 
 /// A queued request and its caller's deadline.
@@ -60,6 +60,7 @@ pub(super) trait ErasedRequest: Send {
     /// Returns true if the request is for this child type. The kind name is not enough, because two
     /// types can share it.
     fn is_for(&self, kind: TypeId) -> bool;
+    fn is_cast(&self) -> bool;
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
     fn reject(self: Box<Self>, why: Unread);
 }
@@ -73,6 +74,10 @@ pub(super) struct TypedRequest<C: Callable> {
 impl<C: Callable> ErasedRequest for TypedRequest<C> {
     fn is_for(&self, kind: TypeId) -> bool {
         kind == TypeId::of::<C>()
+    }
+
+    fn is_cast(&self) -> bool {
+        self.responder.is_none()
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send> {
@@ -156,15 +161,58 @@ impl Mailbox {
         }
     }
 
+    /// Like [`next`](Self::next), but returns `None` once a stopping run has finished its backlog.
+    pub(in crate::runtime) async fn next_until_stopped<C: Callable>(
+        &self,
+        run: &Arc<Run>,
+    ) -> Option<(C::Request, ReplyTo<C::Reply>)> {
+        loop {
+            // Created before the check, so that a concurrent stop request is not missed.
+            let arrived = self.arrived.notified();
+            let is_stopping = {
+                let queue = &mut *self.lock();
+                if let Some(budget) = &mut queue.stopping {
+                    queue.is_closed = true;
+                    if !budget.allows_read(Instant::now()) {
+                        return None;
+                    }
+                }
+                queue.stopping.is_some()
+            };
+            match self.take().map(|envelope| envelope.decode::<C>(run)) {
+                Some(Some(read)) => return Some(read),
+                Some(None) => continue,
+                None if is_stopping => return None,
+                None => {}
+            }
+            arrived.await;
+        }
+    }
+
+    /// Records that the run must stop within `grace`.
+    pub(in crate::runtime) fn begin_stop(&self, grace: Duration) {
+        self.lock().stopping.get_or_insert_default().limit(Instant::now(), grace);
+        self.arrived.notify_waiters();
+    }
+
     /// Rejects all queued and future requests, so that their callers retry with the child's next
-    /// run.
-    pub(in crate::runtime) fn close(&self) {
+    /// run. Queued casts have no caller any more, and are reported as dropped.
+    pub(in crate::runtime) fn close(&self, run: &Run) {
         let unread = {
             let mut queue = self.lock();
             queue.is_closed = true;
             queue.bytes = 0;
             std::mem::take(&mut queue.waiting)
         };
+        let casts = unread.iter().filter(|(_, envelope)| envelope.is_cast()).count();
+        if casts > 0 {
+            let reason = if run.control().stop.is_some() {
+                "the child stopped before it read them; use `next_request` and allow enough grace time"
+            } else {
+                "the run ended before it read them"
+            };
+            run.report(Topic::CastsDropped, casts as u64, reason.to_owned());
+        }
         for (_, envelope) in unread {
             envelope.reject(Unread::NotHere);
         }
@@ -202,6 +250,13 @@ impl Envelope {
         }
     }
 
+    fn is_cast(&self) -> bool {
+        match &self.payload {
+            Payload::Value(request) => request.is_cast(),
+            Payload::Json(_, responder) => responder.0.is_none(),
+        }
+    }
+
     fn reject(self, why: Unread) {
         match self.payload {
             Payload::Value(asked) => asked.reject(why),
@@ -215,6 +270,10 @@ impl Envelope {
         let (deadline, run) = (self.deadline, Arc::clone(run));
         let (request, responder) = match self.payload {
             Payload::Value(asked) if !asked.is_for(TypeId::of::<C>()) => {
+                if asked.is_cast() {
+                    let reason = "the request is for another Rust type with the same kind name";
+                    run.report(Topic::CastsDropped, 1, reason.to_owned());
+                }
                 asked.reject(Unread::OtherKind);
                 return None;
             }
@@ -230,6 +289,10 @@ impl Envelope {
             Payload::Json(request, responder) => match serde_json::from_slice(&request) {
                 Ok(request) => (request, ReplyChannel::Json(responder)),
                 Err(error) => {
+                    if responder.0.is_none() {
+                        let reason = shorten(format!("the request cannot be decoded: {error}"));
+                        run.report(Topic::CastsDropped, 1, reason);
+                    }
                     let why = Unread::Illegible(shorten(error.to_string()));
                     responder.answer(Outcome::Unread(why), &[]);
                     return None;

@@ -11,6 +11,7 @@
 mod activation;
 mod api;
 mod child_ref;
+mod backlog;
 mod error;
 mod frame_writer;
 pub mod fuzz;

@@ -1,0 +1,219 @@
+//! Logs the problems of this member's children through `tracing`, with a rate limit.
+
+use std::{
+    collections::BTreeMap,
+    time::Duration,
+};
+
+use crate::{
+    LOG,
+    id::{ChildId, MemberName, RunId},
+    node::{ChildInfo, Event, ExitReason, Inspect, Status},
+    time::Timestamp,
+};
+
+/// Maximum number of problems of one topic that are logged individually per [`WINDOW`].
+const BURST: u64 = 10;
+/// The rate-limit window. Suppressed problems are summarized when it ends.
+const WINDOW: Duration = Duration::from_secs(1);
+/// A quarantined child counts as recovered after running for this long.
+const RECOVERED: Duration = Duration::from_secs(60);
+
+/// A class of problems. Each has its own rate limit, so that one cannot hide another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Topic {
+    RunFailed,
+    Quarantined,
+    StateLost,
+    Rejected,
+    TaskFailed,
+    CastsDropped,
+}
+
+impl Topic {
+    /// Returns the messages for a single problem and for a summary.
+    const fn messages(self) -> (&'static str, &'static str) {
+        match self {
+            Self::RunFailed => ("a run failed", "more runs failed"),
+            Self::Quarantined => (
+                "child quarantined after repeated failures; it will be retried less often",
+                "more children quarantined after repeated failures; they will be retried less often",
+            ),
+            Self::StateLost => ("child state was lost", "more child state was lost"),
+            Self::Rejected => {
+                ("this member cannot run the child", "this member rejected more children")
+            }
+            Self::TaskFailed => ("a task of the child failed", "more tasks of children failed"),
+            Self::CastsDropped => ("casts were dropped", "more casts were dropped"),
+        }
+    }
+}
+
+/// A problem of one child on this member.
+#[derive(Debug)]
+pub(super) struct Problem {
+    pub(super) topic: Topic,
+    pub(super) child: ChildId,
+    pub(super) member: MemberName,
+    pub(super) reason: String,
+    /// The number of occurrences. Only dropped casts are reported in bulk.
+    pub(super) count: u64,
+}
+
+impl Problem {
+    /// Logs the problem without a rate limit.
+    pub(super) fn log(&self) {
+        let Self { topic, child, member, reason, count } = self;
+        let casts = (*topic == Topic::CastsDropped).then_some(*count);
+        tracing::warn!(target: LOG, %child, casts, reason, %member, "{}", topic.messages().0);
+    }
+
+    fn log_as_summary(&self) {
+        let Self { topic, child, member, reason, count } = self;
+        let casts = (*topic == Topic::CastsDropped).then_some(*count);
+        let children = casts.is_none().then_some(*count);
+        let message = topic.messages().1;
+        tracing::warn!(target: LOG, children, casts, last = %child, reason, %member, "{message}");
+    }
+}
+
+/// Counts and logs the problems of one member. Dropping it logs the pending summaries.
+#[derive(Debug, Default)]
+pub(super) struct ProblemLog {
+    limiters: BTreeMap<Topic, Limiter>,
+    /// Runs that were asked to stop. The value is `true` if the run did not become ready in time.
+    stopping: BTreeMap<RunId, bool>,
+    /// Local children whose quarantine was logged, with the start time of their latest run.
+    quarantined: BTreeMap<ChildId, Timestamp>,
+}
+
+#[derive(Debug, Default)]
+struct Limiter {
+    total: u64,
+    window_ends: Timestamp,
+    logged: u64,
+    /// The latest suppressed problem. Its count includes the earlier ones of this window.
+    suppressed: Option<Problem>,
+}
+
+impl ProblemLog {
+    /// Records the problem that `event` describes, if any.
+    pub(super) fn note(&mut self, now: Timestamp, me: &MemberName, event: &Event, node: Inspect<'_>) {
+        let (topic, child, reason) = if let Event::HandoverLost { id, reason } = event {
+            (Topic::StateLost, id, Some(reason.clone()))
+        } else if let Event::Rejected { id, reason } = event {
+            (Topic::Rejected, id, Some(reason.clone()))
+        } else if let Event::RunExited { id, run, reason, .. } = event {
+            if self.quarantined.get(id).is_some_and(|started| now.since(*started) > RECOVERED) {
+                self.quarantined.remove(id);
+            }
+            (Topic::RunFailed, id, self.failure(*run, reason))
+        } else if let Event::Child(child) = event {
+            (Topic::Quarantined, &child.id, self.new_quarantine(now, me, child))
+        } else {
+            return self.track(now, event, node);
+        };
+        if let Some(reason) = reason {
+            let (child, member) = (child.clone(), me.clone());
+            self.record(now, Problem { topic, child, member, reason, count: 1 });
+        }
+    }
+
+    fn track(&mut self, now: Timestamp, event: &Event, node: Inspect<'_>) {
+        if let Event::RunStopping { id, run, .. } = event {
+            *self.stopping.entry(*run).or_default() |= node.has_start_timed_out(id);
+        } else if let Event::ChildGone { id } = event {
+            self.quarantined.remove(id);
+        } else if let Event::RunStarted { id, .. } = event
+            && let Some(started) = self.quarantined.get_mut(id)
+        {
+            *started = now;
+        }
+    }
+
+    /// Returns the reason if an exit is a failure. An abort after a stop request is not one.
+    fn failure(&mut self, run: RunId, reason: &ExitReason) -> Option<String> {
+        match (self.stopping.remove(&run), reason) {
+            (Some(true), _) => Some(ExitReason::StartTimeout.to_string()),
+            (_, ExitReason::Normal) | (Some(false), ExitReason::Aborted) => None,
+            _ => Some(reason.to_string()),
+        }
+    }
+
+    /// Returns the reason if a local child has entered quarantine. A failed retry does not count.
+    fn new_quarantine(&mut self, now: Timestamp, me: &MemberName, child: &ChildInfo) -> Option<String> {
+        if child.member.as_ref() != Some(me) {
+            self.quarantined.remove(&child.id);
+            return None;
+        }
+        let Status::Quarantined { last } = &child.status else { return None };
+        self.quarantined.insert(child.id.clone(), now).is_none().then(|| last.clone())
+    }
+
+    /// Counts a problem, and logs it or adds it to the next summary.
+    pub(super) fn record(&mut self, now: Timestamp, mut problem: Problem) {
+        self.flush(now);
+        let limiter = self.limiters.entry(problem.topic).or_default();
+        limiter.total += problem.count;
+        if limiter.window_ends <= now {
+            (limiter.window_ends, limiter.logged) = (now + WINDOW, 0);
+        }
+        if limiter.logged < BURST {
+            limiter.logged += 1;
+            problem.log();
+        } else {
+            problem.count += limiter.suppressed.as_ref().map_or(0, |earlier| earlier.count);
+            limiter.suppressed = Some(problem);
+        }
+    }
+
+    /// Returns the number of occurrences so far, including suppressed ones.
+    pub(super) fn total(&self, topic: Topic) -> u64 {
+        self.limiters.get(&topic).map_or(0, |limiter| limiter.total)
+    }
+
+    /// Returns when the next summary is due.
+    pub(super) fn next_flush(&self) -> Option<Timestamp> {
+        self.limiters.values().filter(|it| it.suppressed.is_some()).map(|it| it.window_ends).min()
+    }
+
+    /// Logs the summaries that are due.
+    pub(super) fn flush(&mut self, now: Timestamp) {
+        let ended = self.limiters.values_mut().filter(|it| it.window_ends <= now);
+        for problem in ended.filter_map(|it| it.suppressed.take()) {
+            problem.log_as_summary();
+        }
+    }
+}
+
+impl Drop for ProblemLog {
+    fn drop(&mut self) {
+        self.flush(Timestamp::MAX);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problem(topic: Topic, count: u64) -> Problem {
+        let (child, member) = (ChildId::new("c").unwrap(), MemberName::new("m").unwrap());
+        Problem { topic, child, member, reason: String::new(), count }
+    }
+
+    #[test]
+    fn burst_is_summarized_per_topic_and_counted_in_full() {
+        let (mut log, start) = (ProblemLog::default(), Timestamp::ZERO);
+        let suppressed =
+            |log: &ProblemLog, topic| log.limiters[&topic].suppressed.as_ref().map(|it| it.count);
+        for _ in 0..BURST + 5 {
+            log.record(start, problem(Topic::CastsDropped, 2));
+        }
+        log.record(start, problem(Topic::StateLost, 1));
+        assert_eq!(suppressed(&log, Topic::CastsDropped), Some(10));
+        assert_eq!(suppressed(&log, Topic::StateLost), None);
+        assert_eq!(log.next_flush(), Some(start + WINDOW));
+        log.record(start + WINDOW, problem(Topic::CastsDropped, 1));
+        assert_eq!((log.next_flush(), log.total(Topic::CastsDropped)), (None, 2 * BURST + 11));
+    }
+}
