@@ -118,7 +118,7 @@ fn is_same_origin(origin: &str, host: &str) -> bool {
 }
 
 /// Returns whether a `Host` header names loopback. The port is ignored to allow port forwarding.
-fn is_loopback_host(host: &str) -> bool {
+pub(super) fn is_loopback_host(host: &str) -> bool {
     let Ok(authority) = host.parse::<Authority>() else { return false };
     if host.contains('@') {
         return false;

@@ -1,7 +1,7 @@
 //! Serves the dashboard's static files, which are embedded in the binary.
 
 use axum::{
-    extract::Path,
+    extract::{OriginalUri, Path},
     http::{
         HeaderMap, HeaderName,
         header::{
@@ -91,13 +91,25 @@ fn wants_page(headers: &HeaderMap) -> bool {
     accepted.contains("text/html")
 }
 
-pub(super) async fn index(headers: HeaderMap) -> Response {
+pub(super) async fn index(OriginalUri(uri): OriginalUri, headers: HeaderMap) -> Response {
     let vary = [(VARY, "Accept")];
     if wants_page(&headers) {
-        (vary, file("index.html")).into_response()
+        (vary, page(uri.path())).into_response()
     } else {
         (vary, INDEX).into_response()
     }
+}
+
+/// Returns the dashboard page for the URL path at which the browser requested it.
+///
+/// A browser resolves relative links on `/prefix` against `/`, so they must repeat the last segment.
+/// A redirect to `/prefix/` would not work, because `Router::nest` does not match that path.
+fn page(path: &str) -> Response {
+    let response = file("index.html");
+    let Some(last) = path.rsplit('/').next().filter(|it| !it.is_empty()) else { return response };
+    let last = last.replace('&', "&amp;").replace('"', "&quot;").replace('\\', "%5C");
+    let html = include_str!("../assets/index.html");
+    response.map(|_| html.replace("\"assets/", &format!("\"./{last}/assets/")).into())
 }
 
 pub(super) async fn asset(Path(name): Path<String>) -> Response {

@@ -243,7 +243,12 @@ impl Interface {
         Server::start(listener, self.router(), Limits::for_process(), (closing, acceptor))
     }
 
-    fn router(&self) -> Router {
+    /// Ends the background tasks, which hold supervisor handles.
+    pub(super) fn close(&self) {
+        self.inner.closing.send_replace(true);
+    }
+
+    pub(super) fn router(&self) -> Router {
         let lists = from_fn_with_state(Limiter::new(limits::LISTS), concurrency::limit);
         let metrics_limit = from_fn_with_state(Limiter::new(limits::LISTS), concurrency::limit);
         let starts = from_fn_with_state(Limiter::new(limits::STARTS), concurrency::limit);

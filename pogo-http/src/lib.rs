@@ -2,7 +2,7 @@
 //!
 //! Most services only need [`serve`], which the `pogo` crate offers as `pogo::http::serve` with its
 //! `http` feature. To listen before the member has joined, as the agent does, build an
-//! [`Interface`] directly.
+//! [`Interface`] directly. To add the API to an existing axum server, use [`router`].
 //!
 //! Every error response is a JSON object with a human-readable `error` and a machine-readable
 //! `code`. An id in a path is a single percent-encoded segment. Requests are authorized before they
@@ -39,6 +39,7 @@ mod logs;
 mod member_logs;
 mod members;
 mod metrics;
+mod nested;
 mod preflight;
 mod proxy;
 mod server;
@@ -54,6 +55,7 @@ pub use self::tls::{Certificates, TlsError, client_settings};
 pub use self::{
     child_output::{Line, Output, Pen},
     interface::{DEFAULT_ADDRESS, Figures, Interface, ServeError, Settings, serve, serve_with},
+    nested::router,
     server::Server,
     token::{Token, TokenError, Tokens},
 };

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The server runs until the returned [`Server`] is dropped. To listen beyond loopback, set a token
-//! in [`Settings`] and call [`serve_with`].
+//! in [`Settings`] and call [`serve_with`]. To use an existing axum server instead, see [`router`].
 
 use std::sync::Arc;
 
@@ -40,10 +40,37 @@ pub async fn serve<B>(member: &SupervisorOver<B>, address: &str) -> Result<Serve
 pub async fn serve_with<B>(
     member: &SupervisorOver<B>,
     address: &str,
-    mut settings: Settings,
+    settings: Settings,
 ) -> Result<Server, ServeError> {
+    pogo_http::serve_with(member, address, with_traffic_metrics(settings)).await
+}
+
+/// Returns the HTTP API and dashboard of `member` as an axum 0.8 router that works under any prefix.
+///
+/// The application must supply each client's address, as in the example. Otherwise every request
+/// is refused. Without a token, only direct clients on loopback are served. See [`pogo_http::router`]
+/// for details.
+///
+/// # Panics
+/// Panics if it is called outside a tokio runtime.
+///
+/// # Examples
+/// ```
+/// # use std::net::SocketAddr;
+/// # async fn example(supervisor: pogo::Supervisor) -> std::io::Result<()> {
+/// let dashboard = pogo::http::router(&supervisor, pogo::http::Settings::default());
+/// let app = axum::Router::new().nest_service("/admin/pogo", dashboard);
+/// let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
+/// axum::serve(listener, app.into_make_service_with_connect_info::<SocketAddr>()).await
+/// # }
+/// ```
+pub fn router<B>(member: &SupervisorOver<B>, settings: Settings) -> axum::Router {
+    pogo_http::router(member, with_traffic_metrics(settings))
+}
+
+fn with_traffic_metrics(mut settings: Settings) -> Settings {
     settings
         .metrics
         .get_or_insert_with(|| Arc::new(|| Box::pin(async { crate::metrics::traffic_text() })));
-    pogo_http::serve_with(member, address, settings).await
+    settings
 }

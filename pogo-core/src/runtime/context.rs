@@ -324,7 +324,9 @@ impl<S> ChildContext<S> {
     ///     Ok(cx.hand_over(&sum)?)
     /// }
     /// ```
-    pub async fn next_request<C: Callable<State = S>>(&self) -> Option<(C::Request, ReplyTo<C::Reply>)> {
+    pub async fn next_request<C: Callable<State = S>>(
+        &self,
+    ) -> Option<(C::Request, ReplyTo<C::Reply>)> {
         self.run.mailbox.next_until_stopped::<C>(&self.run).await
     }
 

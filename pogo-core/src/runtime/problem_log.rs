@@ -1,9 +1,6 @@
 //! Logs the problems of this member's children through `tracing`, with a rate limit.
 
-use std::{
-    collections::BTreeMap,
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     LOG,
@@ -98,7 +95,13 @@ struct Limiter {
 
 impl ProblemLog {
     /// Records the problem that `event` describes, if any.
-    pub(super) fn note(&mut self, now: Timestamp, me: &MemberName, event: &Event, node: Inspect<'_>) {
+    pub(super) fn note(
+        &mut self,
+        now: Timestamp,
+        me: &MemberName,
+        event: &Event,
+        node: Inspect<'_>,
+    ) {
         let (topic, child, reason) = if let Event::HandoverLost { id, reason } = event {
             (Topic::StateLost, id, Some(reason.clone()))
         } else if let Event::Rejected { id, reason } = event {
@@ -141,7 +144,12 @@ impl ProblemLog {
     }
 
     /// Returns the reason if a local child has entered quarantine. A failed retry does not count.
-    fn new_quarantine(&mut self, now: Timestamp, me: &MemberName, child: &ChildInfo) -> Option<String> {
+    fn new_quarantine(
+        &mut self,
+        now: Timestamp,
+        me: &MemberName,
+        child: &ChildInfo,
+    ) -> Option<String> {
         if child.member.as_ref() != Some(me) {
             self.quarantined.remove(&child.id);
             return None;

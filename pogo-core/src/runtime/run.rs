@@ -364,7 +364,9 @@ impl Run {
     pub(super) fn report(&self, topic: Topic, count: u64, reason: String) {
         let (child, member) = (self.start.child.clone(), self.member.clone());
         let problem = Box::new(Problem { topic, child, member, reason, count });
-        if let Err(SendError(Notice::Problem(problem))) = self.notices.send(Notice::Problem(problem)) {
+        if let Err(SendError(Notice::Problem(problem))) =
+            self.notices.send(Notice::Problem(problem))
+        {
             problem.log();
         }
     }

@@ -11,10 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::{
-    runtime::Handle,
-    sync::mpsc::UnboundedSender,
-};
+use tokio::{runtime::Handle, sync::mpsc::UnboundedSender};
 
 use super::{
     calls::LocalRuns,

@@ -259,7 +259,12 @@ impl<B> Supervisor<B> {
     /// This method is cancel safe.
     pub async fn me(&self) -> Result<MemberView, Stopped> {
         // The member list includes the local member from its join until it stops.
-        self.inner.ask(Command::Members).await?.into_iter().find(|member| member.is_me).ok_or(Stopped)
+        self.inner
+            .ask(Command::Members)
+            .await?
+            .into_iter()
+            .find(|member| member.is_me)
+            .ok_or(Stopped)
     }
 
     /// Returns a snapshot of this member's metrics.

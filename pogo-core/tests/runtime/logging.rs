@@ -64,10 +64,12 @@ impl Subscriber for Lines {
     }
 
     fn enter(&self, span: &span::Id) {
- ENTERED.with_borrow_mut(|entered| entered.push(span.into_u64().try_into().unwrap()));
-}
+        ENTERED.with_borrow_mut(|entered| entered.push(span.into_u64().try_into().unwrap()));
+    }
 
-    fn exit(&self, _span: &span::Id) { ENTERED.with_borrow_mut(Vec::pop); }
+    fn exit(&self, _span: &span::Id) {
+        ENTERED.with_borrow_mut(Vec::pop);
+    }
 }
 
 /// Starts capturing log lines.

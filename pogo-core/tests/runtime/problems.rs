@@ -83,7 +83,11 @@ async fn summaries_account_for_all_failures_and_lost_states() {
     let logged = lines("member=burst");
     for message in ["failed child", "state was lost child"] {
         let matching = logged.iter().filter(|line| line.contains(message));
-        assert_eq!(matching.map(|line| count(line).unwrap_or(1_u32)).sum::<u32>(), 50, "{logged:#?}");
+        assert_eq!(
+            matching.map(|line| count(line).unwrap_or(1_u32)).sum::<u32>(),
+            50,
+            "{logged:#?}"
+        );
     }
 }
 

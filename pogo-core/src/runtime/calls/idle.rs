@@ -5,9 +5,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     node::{Feature, StopReason},

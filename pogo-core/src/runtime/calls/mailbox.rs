@@ -15,10 +15,16 @@ use tokio::{
     time::Instant,
 };
 
-use super::{Callable, LocalResult, Replied, Unread, backlog::BacklogBudget, idle::IdleTimer, inbound::Inbound, wire::Outcome};
+use super::{
+    Callable, LocalResult, Replied, Unread, backlog::BacklogBudget, idle::IdleTimer,
+    inbound::Inbound, wire::Outcome,
+};
 use crate::{
     id::FencingToken,
-    runtime::{problem_log::Topic, run::{Run, shorten}},
+    runtime::{
+        problem_log::Topic,
+        run::{Run, shorten},
+    },
     spec::limits,
 };
 

@@ -10,8 +10,8 @@
 
 mod activation;
 mod api;
-mod child_ref;
 mod backlog;
+mod child_ref;
 mod error;
 mod frame_writer;
 pub mod fuzz;
