@@ -41,6 +41,11 @@ enum Command {
     Demo(DemoArgs),
     Bench(BenchArgs),
     Sim(SimArgs),
+    /// Summarizes the cluster, and exits with code 1 if something needs attention
+    ///
+    /// Lists children that are unhealthy, failing or unable to start, members that failed in the
+    /// last hour, and a degraded backend.
+    Status(client::Target),
     #[command(flatten)]
     Client(ClientCommand),
     #[command(subcommand)]
@@ -84,6 +89,7 @@ pub fn main(build: Build) -> ExitCode {
             Ok(verdict) => exit_code(verdict),
             Err(error) => fail(&error, error.is_usage()),
         },
+        Command::Status(target) => client_exit_code(run(client::status::run(target))),
         Command::Client(command) => client_exit_code(run(client::run(command))),
         Command::Snapshot(command) => client_exit_code(run(client::snapshot::run(command))),
         Command::Keygen(args) => match keygen::run(&args) {

@@ -16,6 +16,9 @@ export function authorized() {
 export const segment = (name) => encodeURIComponent(name).replaceAll(".", "%2E");
 export const childPath = (id) => `/v1/children/${segment(id)}`;
 
+/** Resolves an API path against this script, because an application can serve the dashboard under any prefix. */
+export const apiUrl = (path) => new URL(`..${path}`, import.meta.url);
+
 export class Refused extends Error {
   constructor(status, { error, code } = {}) {
     super(error ?? `the member returned status ${status}`);
@@ -26,10 +29,10 @@ export class Refused extends Error {
 
 export async function request(path, options = {}) {
   // `..` as a name is another path to every browser, however it is encoded.
-  if (!new URL(path, location.origin).href.endsWith(path)) {
+  if (!apiUrl(path).href.endsWith(path)) {
     throw new Refused(0, { error: "browsers cannot use this name in a URL; use the pogo command instead" });
   }
-  const response = await fetch(path, { ...options, headers: authorized(), cache: "no-store" });
+  const response = await fetch(apiUrl(path), { ...options, headers: authorized(), cache: "no-store" });
   if (!response.ok) throw new Refused(response.status, await response.json().catch(() => undefined));
   return response;
 }
@@ -61,6 +64,25 @@ const ACTIONS = {
     title: `Restart ${id}?`,
     text: member ? `The child will stop and start again on ${member}.` : "The child will be retried immediately.",
     button: "Restart", method: "POST", path: `${childPath(id)}/restart`, done: `${id} is restarting.`,
+  }),
+  pause: (id) => ({
+    title: `Pause ${id}?`,
+    text: "The child will stop until you resume it. Its spec and state are kept.",
+    button: "Pause", method: "POST", path: `${childPath(id)}/pause`, done: `${id} is paused.`,
+  }),
+  resume: (id) => ({
+    title: `Resume ${id}?`,
+    text: "The child will start again with its saved state.",
+    button: "Resume", method: "POST", path: `${childPath(id)}/resume`, done: `${id} is resuming.`,
+  }),
+  trigger: (id) => ({
+    title: `Run ${id} now?`,
+    text: "If a run is in progress, the job's overlap policy applies. The schedule does not change.",
+    button: "Run now", method: "POST", path: `${childPath(id)}/trigger`,
+    report: ({ outcome, reason }) => say(
+      `Run of ${id}: ${outcome.replaceAll("_", " ")}${reason ? ` (${reason})` : ""}.`,
+      !["running", "delayed", "succeeded"].includes(outcome),
+    ),
   }),
   stop: (id, { member }) => ({
     title: `Stop ${id}?`,
@@ -109,7 +131,8 @@ export async function act(button, name, about) {
   button.disabled = true;
   try {
     const response = await request(action.path, { method: action.method });
-    say(response.status === 202 && action.begun ? action.begun : action.done);
+    if (action.report) action.report(await response.json());
+    else say(response.status === 202 && action.begun ? action.begun : action.done);
   } catch (error) {
     const isRefused = error instanceof Refused && ![502, 504].includes(error.status);
     say(`${action.button} ${isRefused ? "failed" : "was not confirmed"}: ${error.message}`, true);

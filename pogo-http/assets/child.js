@@ -2,25 +2,21 @@
 
 import { act, childPath, read, request } from "./actions.js";
 import { readEvents } from "./feed.js";
-import { ago, clock, count, duration, exclusion, labels, make, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
+import { fields, withLocalTime } from "./fields.js";
+import { RunHistory } from "./runs.js";
+import { clock, count, duration, exclusion, labels, make, number, printable, printableLines, setText, stateElement, STATES, timeElement } from "./words.js";
 
 const MOST_LINES = 500;
 const AGAIN = 500;
 const id = (name) => document.getElementById(name);
 
-/** What a monitor finds, in words; what others say, as it is. */
-function finding(found) {
-  if (found === undefined || found === null) return null;
-  if (typeof found.up !== "boolean") return JSON.stringify(found);
-  const parts = [`${found.up ? "up" : "down"} (changed ${ago(found.since)})`, found.latency_ms === undefined ? null : duration(found.latency_ms), found.last_error && `last error: ${found.last_error}`];
-  return parts.filter(Boolean).join(", ");
-}
-
 export class ChildPage {
   constructor(model) {
     this.model = model;
     this.id = null;
-    for (const button of document.querySelectorAll("#child [data-action]")) {
+    this.runs = new RunHistory(id("child-runs"));
+    this.buttons = document.querySelectorAll("#child [data-action]");
+    for (const button of this.buttons) {
       button.addEventListener("click", () => act(button, this.id, { member: this.member() }));
     }
   }
@@ -45,6 +41,7 @@ export class ChildPage {
 
   close() {
     this.stop?.abort();
+    this.runs.hide();
     clearTimeout(this.timer);
     this.timer = null;
     this.id = null;
@@ -62,13 +59,19 @@ export class ChildPage {
     const child = this.model.children.get(this.id);
     const known = this.model.at !== null && this.model.toCome === 0;
     id("child-gone").hidden = Boolean(child) || !known;
-    id("child-acts").hidden = !child || !this.model.acts;
+    const state = STATES[child?.status];
+    const paused = state?.name === "paused";
+    const offered = { restart: !state?.suspended, pause: !paused, resume: state?.suspended, trigger: !paused, stop: true };
+    for (const button of this.buttons) button.hidden = !child || !this.model.acts || !offered[button.dataset.action];
+    id("child-problem").hidden = !child?.problem;
     if (!child) {
       id("child-now").replaceChildren();
       return;
     }
     const member = this.model.memberOf(child);
-    const parts = [stateElement(child.status), member ? `on ${member}` : "unassigned", this.model.kinds[child.kind], count(child.restarts, "restart"), child.note];
+    const note = withLocalTime(child.note);
+    setText(id("child-problem"), note);
+    const parts = [stateElement(child.status), member ? `on ${member}` : !state.suspended && "unassigned", this.model.kinds[child.kind], count(child.restarts, "restart"), !child.problem && note];
     id("child-now").replaceChildren(...parts.filter(Boolean).map((part) => make("span", "", part)));
   }
 
@@ -96,14 +99,15 @@ export class ChildPage {
       "Endpoint": child.endpoint,
       "Waiting for": child.waits_for,
       "Last exit": child.status.last,
-      "Application status": finding(child.finding),
       "Labels": labels(child.labels),
       "Fencing token": child.token,
       "Generation": child.generation,
     };
-    const entries = Object.entries(facts).filter(([, value]) => value !== null && value !== undefined && value !== "");
+    const entries = [...fields(child.finding), ...Object.entries(facts)].filter(([, value]) => value !== null && value !== undefined && value !== "");
     id("child-facts").replaceChildren(...entries.flatMap(([name, value]) => [make("dt", "", name), make("dd", "", String(value))]));
     id("child-spec").textContent = printableLines(JSON.stringify(child.spec, null, 2));
+    // A paused child publishes no status, so only the member knows whether it has a schedule.
+    if (child.finding?.schedule || child.spec?.args?.schedule || child.status.suspended === "paused") this.runs.follow(this.id);
   }
 
   why({ owner, placement = [], order, excluded, rejected = [], busy_on: busyOn, reports, history }) {

@@ -1,6 +1,8 @@
 // The list of children. Only the rows in view are in the page, so 100,000 scroll as ten do.
 
-import { make, natural, number, printable, setText, stateElement, STATES } from "./words.js";
+import { withLocalTime } from "./fields.js";
+import { problemsFirst, ReplicaGroups } from "./replicas.js";
+import { count, make, natural, number, printable, setText, stateElement, STATES } from "./words.js";
 
 const BEYOND = 6;
 
@@ -15,7 +17,8 @@ export class Children {
     this.search = root.querySelector('[data-test="search"]');
     this.filters = Object.fromEntries(["kind", "member", "status"].map((name) => [name, root.querySelector(`[data-test="filter-${name}"]`)]));
     STATES.forEach((state, at) => this.filters.status.append(new Option(state.name, at)));
-    this.sort = { by: "id", down: false };
+    this.sort = { by: null, down: false };
+    this.groups = new ReplicaGroups();
     this.rows = [];
     this.view = [];
     this.active = null;
@@ -42,8 +45,10 @@ export class Children {
     this.anew();
   }
 
+  /** Cycles through ascending order, descending order and the default order, which has problems first. */
   sortBy(by) {
-    this.sort = { by, down: this.sort.by === by && !this.sort.down };
+    const again = this.sort.by === by;
+    this.sort = { by: again && this.sort.down ? null : by, down: again };
     this.anew();
   }
 
@@ -55,9 +60,12 @@ export class Children {
 
   draw() {
     this.options();
-    this.view = this.sorted(this.filtered());
+    const matches = this.filtered();
+    const grouped = this.sort.by === null && matches === this.model.ordered;
+    this.grid.classList.toggle("grouped", grouped);
+    this.view = grouped ? this.groups.arrange(matches) : this.sorted(matches);
     const all = this.model.children.size;
-    setText(this.shown, this.view.length === all ? number(all) : `${number(this.view.length)} of ${number(all)}`);
+    setText(this.shown, matches.length === all ? number(all) : `${number(matches.length)} of ${number(all)}`);
     this.grid.ariaRowCount = String(this.view.length + 1);
     for (const head of this.grid.querySelectorAll('[role="columnheader"]')) {
       const button = head.querySelector("[data-sort]");
@@ -99,6 +107,7 @@ export class Children {
   /** Children stand in the order of their ids already, so the other orders only deal them out. */
   sorted(children) {
     const { by, down } = this.sort;
+    if (by === null) return problemsFirst(children);
     if (by === "id") return down ? children.toReversed() : children;
     const piles = new Map();
     for (const child of children) {
@@ -169,9 +178,11 @@ export class Children {
 
   show(row, child, at) {
     const { element, link, cells } = row;
-    if (element.dataset.id !== child.id) {
+    if (row.child !== child) {
+      row.child = child;
       element.dataset.id = child.id;
-      link.href = `#/child/${encodeURIComponent(child.id)}`;
+      if (child.replicas) link.removeAttribute("href");
+      else link.href = `#/child/${encodeURIComponent(child.id)}`;
       setText(link, child.id);
       link.title = link.textContent;
     }
@@ -179,21 +190,34 @@ export class Children {
     if (element.style.transform !== top) element.style.transform = top;
     element.ariaRowIndex = String(at + 2);
     element.ariaSelected = String(child === this.active);
+    cells.id.ariaExpanded = child.replicas ? String(child.expanded) : null;
+    element.classList.toggle("replica", child.group !== "");
+    element.classList.toggle("problem", child.problem);
     setText(cells.kind, this.model.kinds[child.kind]);
-    setText(cells.member, this.model.memberOf(child) || "–");
+    setText(cells.member, child.members ? count(child.members, "member") : this.model.memberOf(child) || "–");
     if (row.status !== child.status) {
       row.status = child.status;
       cells.status.replaceChildren(stateElement(child.status));
     }
     setText(cells.restarts, child.restarts > 0 ? number(child.restarts) : "0");
-    setText(cells.note, child.note);
+    setText(cells.note, withLocalTime(child.note));
     cells.note.title = cells.note.textContent;
   }
 
   click(event) {
     const row = event.target.closest(".row");
-    if (!row || event.target.closest("a") || getSelection().type === "Range") return;
-    this.open(row.dataset.id);
+    if (!row || event.target.closest("a[href]") || getSelection().type === "Range") return;
+    this.activate(this.rows.find(({ element }) => element === row).child);
+  }
+
+  /** Opens a child's page, or expands or collapses a group of replicas. */
+  activate(row) {
+    if (row.replicas) {
+      row.expanded = !row.expanded;
+      this.draw();
+    } else {
+      this.open(row.id);
+    }
   }
 
   go(to) {
@@ -212,7 +236,7 @@ export class Children {
     const page = Math.max(1, Math.floor(this.room / this.height) - 1);
     const to = { ArrowDown: at + 1, ArrowUp: at - 1, PageDown: at + page, PageUp: at - page, Home: 0, End: this.view.length - 1 }[event.key];
     if (to !== undefined) this.go(to);
-    else if (event.key === "Enter" && at >= 0) this.open(this.active.id);
+    else if (event.key === "Enter" && at >= 0) this.activate(this.active);
     else return;
     event.preventDefault();
   }

@@ -1,6 +1,6 @@
 // The live stream: reads it, and begins anew when it ends.
 
-import { authorized, forgetToken } from "./actions.js";
+import { apiUrl, authorized, forgetToken } from "./actions.js";
 
 const SHORTEST_PAUSE = 500;
 const LONGEST_PAUSE = 10_000;
@@ -69,7 +69,7 @@ export class Feed {
     };
     heard();
     try {
-      const response = await fetch("/v1/live", { headers: authorized(), signal: stop.signal, cache: "no-store" });
+      const response = await fetch(apiUrl("/v1/live"), { headers: authorized(), signal: stop.signal, cache: "no-store" });
       if (response.status === 401) {
         forgetToken();
         return true;

@@ -7,6 +7,7 @@ import { Feed } from "./feed.js";
 import { Members } from "./members.js";
 import { Model } from "./model.js";
 import { Placement } from "./placement.js";
+import { Problems } from "./problems.js";
 import { count, duration, make, number, refreshTimes, setText, stateElement, STATES } from "./words.js";
 
 const id = (name) => document.getElementById(name);
@@ -15,6 +16,7 @@ const openChild = (name) => { location.hash = `#/child/${encodeURIComponent(name
 const placement = new Placement(model, id("picture"), id("tip"), openChild);
 const children = new Children(model, id("children"), openChild);
 const members = new Members(model, id("member-list"));
+const problems = new Problems(model, id("problems"));
 const child = new ChildPage(model);
 let begun = false;
 
@@ -47,6 +49,7 @@ function drawHeader() {
 
 function draw(change) {
   drawHeader();
+  problems.update();
   members.draw();
   placement.take(change);
   if (child.id === null) children.draw();
@@ -87,6 +90,7 @@ async function readGone() {
   for (const { id: { name }, gone, version } of all) {
     if (gone && !model.members.has(name)) model.left.set(name, { ...gone, version });
   }
+  problems.update();
   members.draw();
 }
 

@@ -25,6 +25,8 @@ export class Model {
     /** All children, by id. */
     this.ordered = [];
     this.byStatus = new Array(STATES.length).fill(0);
+    /** The number of children that need attention. */
+    this.problems = 0;
     /** Children by the member's place in `names`. */
     this.loads = [];
   }
@@ -93,13 +95,15 @@ export class Model {
     const status = row[3];
     const restarts = row[4] ?? 0;
     const note = row[5] ?? "";
+    const problem = row[6] ?? false;
+    const group = row[7] ?? "";
     let child = this.children.get(id);
     if (child) {
       this.add(child, -1);
-      Object.assign(child, { kind, member, status, restarts, note });
+      Object.assign(child, { kind, member, status, restarts, note, problem, group });
     } else {
       // The last three are the picture's.
-      child = { id, kind, member, status, restarts, note, column: null, slot: -1, lit: 0 };
+      child = { id, kind, member, status, restarts, note, problem, group, column: null, slot: -1, lit: 0 };
       this.children.set(id, child);
       added.push(child);
     }
@@ -122,6 +126,7 @@ export class Model {
 
   add(child, by) {
     this.byStatus[child.status] += by;
+    if (child.problem) this.problems += by;
     if (child.member >= 0) this.loads[child.member] = (this.loads[child.member] ?? 0) + by;
   }
 

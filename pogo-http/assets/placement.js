@@ -71,13 +71,13 @@ export class Placement {
       this.choose(null);
     }
     if (change.known) this.painted = null;
-    for (const child of change.gone) {
-      this.release(child);
-      this.lit.delete(child);
-      if (child === this.chosen) this.choose(null);
-    }
+    for (const child of change.gone) this.remove(child);
     const until = performance.now() + LIT;
     for (const child of change.changed) {
+      if (STATES[child.status].suspended) {
+        this.remove(child);
+        continue;
+      }
       const name = this.model.memberOf(child);
       if (child.column?.name !== name) {
         this.release(child);
@@ -89,6 +89,12 @@ export class Placement {
     }
     this.order();
     this.later();
+  }
+
+  remove(child) {
+    this.release(child);
+    this.lit.delete(child);
+    if (child === this.chosen) this.choose(null);
   }
 
   release(child) {

@@ -10,6 +10,9 @@ export const STATES = [
   { name: "backoff", sign: "↻" },
   { name: "quarantined", sign: "✕" },
   { name: "stuck", sign: "!" },
+  { name: "idle", sign: "z", suspended: true },
+  { name: "paused", sign: "‖", suspended: true },
+  { name: "unhealthy", sign: "▲" },
 ];
 
 // Controls, directions, invisible ones and lone surrogates: what would make a text look like another one.

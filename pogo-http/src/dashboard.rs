@@ -30,12 +30,16 @@ const ASSETS: &[(&str, &str)] = assets![
     "child.js",
     "children.js",
     "feed.js",
+    "fields.js",
     "index.html",
     "main.js",
     "members.js",
     "model.js",
     "openapi.json",
     "placement.js",
+    "problems.js",
+    "replicas.js",
+    "runs.js",
     "style.css",
     "words.js",
 ];
@@ -45,6 +49,7 @@ const INDEX: &str = "\
 pogo agent
 
 GET    /                                      the dashboard, for browsers
+GET    /v1/status                             summarize the cluster and list its problems
 GET    /v1/members?gone=false                 list members; gone=true adds recently departed ones
 POST   /v1/members/{name}/cordon              stop placing new children on a member
 POST   /v1/members/{name}/uncordon            allow new children on a member again
@@ -146,10 +151,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn referenced_assets_exist() {
+    fn referenced_assets_exist_and_have_relative_urls() {
         for (name, text) in ASSETS {
             for part in text.split(['"', '\'']) {
-                let file = part.strip_prefix("/assets/").or_else(|| part.strip_prefix("./"));
+                assert!(!part.starts_with("/assets/") || *name == "openapi.json", "{name}: {part}");
+                let file = part.strip_prefix("assets/").or_else(|| part.strip_prefix("./"));
                 let is_file = |it: &&str| matches!(it.rsplit_once('.'), Some((_, "js" | "css")));
                 let Some(file) = file.filter(is_file) else { continue };
                 assert!(ASSETS.iter().any(|(it, _)| *it == file), "{name} names {file}");

@@ -3,8 +3,8 @@
 //! A snapshot of 100,000 children takes a few megabytes. Changes are batched and sent at most ten
 //! times per second.
 //!
-//! Each child is a row `[id, kind, member, status, restarts, note]`. Kind and member are indexes
-//! into append-only name tables. Trailing fields are omitted if they are zero or empty.
+//! Each child is a row `[id, kind, member, status, restarts, note, is_problem, group]`. Kind and
+//! member are indexes into append-only name tables. Trailing fields are omitted if they are empty.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,6 +26,7 @@ use super::{
     auth::Access,
     display::{self, rfc3339},
     error::ApiError,
+    status::{problem, unhealthy},
     stream::{Encoder, SEPARATOR, json, respond},
 };
 
@@ -37,6 +38,9 @@ const FIRST_CHUNK: usize = 1_000;
 /// Number of children in each later snapshot message.
 const LATER_CHUNK: usize = 25_000;
 
+/// The status index of an unhealthy child. It follows the life cycle states.
+const UNHEALTHY: usize = Status::ALL_NAMES.len();
+
 #[derive(Debug)]
 struct Row {
     id: ChildId,
@@ -45,12 +49,19 @@ struct Row {
     status: usize,
     restarts: u32,
     note: String,
+    /// Whether the child needs attention. The note is then the reason.
+    is_problem: bool,
+    /// The id of the spec of which the child is a replica.
+    group: Option<String>,
 }
 
 impl Serialize for Row {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let head = (&self.id, self.kind, self.member, self.status);
         match (self.restarts, self.note.as_str()) {
+            (restarts, note) if self.is_problem || self.group.is_some() => {
+                (head.0, head.1, head.2, head.3, restarts, note, self.is_problem, &self.group).serialize(serializer)
+            }
             (0, "") => head.serialize(serializer),
             (restarts, "") => (head.0, head.1, head.2, head.3, restarts).serialize(serializer),
             (restarts, note) => {
@@ -146,7 +157,12 @@ impl BatchEncoder {
         let status = child.status.name();
         let status = Status::ALL_NAMES.iter().position(|it| *it == status).unwrap_or_default();
         let (id, restarts) = (child.id.clone(), child.restarts);
-        Row { id, kind, member, status, restarts, note: display::note(child) }
+        let problem = problem(child);
+        let is_problem = problem.is_some();
+        let status = if is_problem && unhealthy(child).is_some() { UNHEALTHY } else { status };
+        let note = problem.unwrap_or_else(|| display::note(child));
+        let group = child.labels.get("pogo.replica-of").cloned();
+        Row { id, kind, member, status, restarts, note, is_problem, group }
     }
 
     /// Resets the encoder and encodes a full snapshot.
@@ -272,7 +288,7 @@ mod tests {
             child("c", Some("m"), &json!({"state": "running"})),
         ];
         let all = read(&encoder.all(&[], &children, &Health::Healthy));
-        let rows = json!([["a", 0, 0, 2, 2], ["b", 0, -1, 5, 0, "no route"], ["c", 0, 0, 2]]);
+        let rows = json!([["a", 0, 0, 2, 2], ["b", 0, -1, 5, 0, "no route", true, null], ["c", 0, 0, 2]]);
         assert_eq!((&all["all"]["children"], &all["all"]["names"]), (&rows, &json!(["m"])));
         assert_eq!(all["all"]["acts"], false);
     }

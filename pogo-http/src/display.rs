@@ -7,8 +7,9 @@ use pogo_core::{
     spec::Finding,
 };
 use serde::Deserialize;
+use serde_json::Value;
 
-/// Maximum number of characters of raw JSON shown next to a status.
+/// Maximum number of characters of an application status shown next to a status.
 const SHORT: usize = 80;
 
 /// The status that a service monitor publishes.
@@ -38,21 +39,40 @@ struct LastRun {
 
 /// Summarizes a child's application-defined status in one line.
 pub fn finding(finding: &Finding) -> String {
+    built_in(finding).unwrap_or_else(|| shorten(finding.as_json()))
+}
+
+/// Summarizes the status of a monitor or schedule.
+fn built_in(finding: &Finding) -> Option<String> {
     // Decode only objects: serde would also accept an array as positional struct fields.
     if !finding.as_json().starts_with('{') {
-        return shorten(finding.as_json());
+        return None;
     }
     if let Ok(service) = finding.decode::<ServiceStatus>() {
         let latency = service.latency_ms.map(|it| format!(", {it} ms")).unwrap_or_default();
         let since = service.since.map(|it| format!(" since {it}")).unwrap_or_default();
         let error = service.last_error.map(|it| format!(": {it}")).unwrap_or_default();
-        return if service.up { format!("up{latency}") } else { format!("DOWN{since}{error}") };
+        return Some(if service.up { format!("up{latency}") } else { format!("DOWN{since}{error}") });
     }
     if let Ok(ScheduleStatus { next: Some(next), last }) = finding.decode::<ScheduleStatus>() {
         let last = last.map(|it| format!(", last: {}", it.outcome)).unwrap_or_default();
-        return format!("next {next}{last}");
+        return Some(format!("next {next}{last}"));
     }
-    shorten(finding.as_json())
+    None
+}
+
+/// Formats a JSON value as a list of fields, such as `done: 3, queue: (depth: 2)`.
+fn fields(value: &Value) -> String {
+    let nested = |it: &Value| {
+        if it.is_object() || it.is_array() { format!("({})", fields(it)) } else { fields(it) }
+    };
+    let parts: Vec<_> = match value {
+        Value::Object(map) => map.iter().map(|(key, it)| format!("{key}: {}", nested(it))).collect(),
+        Value::Array(items) => items.iter().map(nested).collect(),
+        Value::String(text) => return text.clone(),
+        Value::Null | Value::Bool(_) | Value::Number(_) => return value.to_string(),
+    };
+    parts.join(", ")
 }
 
 /// Returns the detail to show next to a child's status, such as its last error. May be empty.
@@ -70,7 +90,7 @@ pub fn note(child: &ChildInfo) -> String {
         | _ => String::new(),
     };
     let waits = child.waits_for.clone();
-    let found = child.finding.as_ref().map(finding);
+    let found = child.finding.as_ref().and_then(|it| built_in(it).or_else(|| Some(shorten(&fields(&it.decode().ok()?)))));
     if last.is_empty() { waits.or(found).unwrap_or_default() } else { last }
 }
 
@@ -120,6 +140,12 @@ mod tests {
             assert_eq!(finding(&Finding::new(&published).unwrap()), expected);
         }
         assert!(finding(&Finding::new(&"x".repeat(500)).unwrap()).ends_with('…'));
+    }
+
+    #[test]
+    fn other_status_is_listed_as_fields() {
+        let status = json!({"done": 3, "queue": {"names": ["a", "b"]}});
+        assert_eq!(fields(&status), "done: 3, queue: (names: (a, b))");
     }
 
     #[test]

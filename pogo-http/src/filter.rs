@@ -12,7 +12,7 @@ use pogo_core::{
     runtime::percent_decode,
 };
 
-use super::{error::ApiError, text};
+use super::{error::ApiError, status::{UNHEALTHY, unhealthy}, text};
 
 /// The parsed filters of a list request.
 #[derive(Debug)]
@@ -42,12 +42,12 @@ impl Filter {
                 "listing" => filter.listing = listing(&value)?,
                 "kind" => drop(filter.kinds.insert(value)),
                 "member" => drop(filter.members.insert(value)),
-                "status" if Status::ALL_NAMES.contains(&value.as_str()) => {
+                "status" if value == UNHEALTHY || Status::ALL_NAMES.contains(&value.as_str()) => {
                     filter.statuses.insert(value);
                 }
                 "status" => {
                     let known = Status::ALL_NAMES.join(", ");
-                    return Err(format!("unknown status {value:?}: expected one of {known}"));
+                    return Err(format!("unknown status {value:?}: expected one of {known}, {UNHEALTHY}"));
                 }
                 "label" => filter.labels.push(text::label(&value)?),
                 "id" => filter.ids.extend(text::may_mean(&value)),
@@ -70,7 +70,7 @@ impl Filter {
         has(&self.ids, child.id.as_str())
             && has(&self.kinds, child.kind.as_str())
             && has(&self.members, member)
-            && has(&self.statuses, child.status.name())
+            && (has(&self.statuses, child.status.name()) || (self.statuses.contains(UNHEALTHY) && unhealthy(child).is_some()))
             && self.labels.iter().all(|(label, value)| child.labels.get(label) == Some(value))
     }
 }
@@ -116,6 +116,7 @@ mod tests {
             ("status=running&status=stuck", true),
             ("kind=idle&member=n", false),
             ("label=team=web", false),
+            ("status=unhealthy", false),
             ("id=a", false),
         ] {
             assert_eq!(Filter::read(query).unwrap().matches(&child()), is_listed, "{query}");

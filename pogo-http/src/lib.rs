@@ -10,6 +10,7 @@
 
 pub mod clock;
 pub mod display;
+pub mod status;
 pub mod text;
 
 #[doc(hidden)]

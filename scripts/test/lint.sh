@@ -37,6 +37,7 @@ stage_scripts() {
     lint '*.py' python_tool ruff check --no-cache
     lint '*.py' python_tool mypy --strict --cache-dir "$TARGET/mypy"
     lint '*.js' python_tool deno lint
+    lint '*.js' python_tool deno check --quiet
     echo "summary: $(linted_files '*.sh' '*.py' '*.js' | wc -l) files"
 }
 

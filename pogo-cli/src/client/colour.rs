@@ -34,7 +34,7 @@ pub(super) fn severity(text: &str) -> Option<Severity> {
         "pending" | "starting" | "stopping" | "moving" | "joining" | "draining" => {
             Some(Severity::Changing)
         }
-        "backoff" | "quarantined" | "stuck" | "FAILED" => Some(Severity::Failing),
+        "unhealthy" | "backoff" | "quarantined" | "stuck" | "FAILED" | "failed" | "degraded" => Some(Severity::Failing),
         _ => None,
     }
 }
@@ -64,6 +64,7 @@ mod tests {
         for (text, found) in [
             ("running", Some(Severity::Healthy)),
             ("running (DOWN since 5 s ago)", Some(Severity::Failing)),
+            ("unhealthy: disk full", Some(Severity::Failing)),
             ("active, cordoned", Some(Severity::Healthy)),
             ("backoff: no route", Some(Severity::Failing)),
             ("moving to b", Some(Severity::Changing)),

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use pogo::{ChildInfo, Exclusion, MemberView, Status};
-use pogo_http::display::distance;
+use pogo_http::{display::distance, status::{UNHEALTHY, unhealthy}};
 
 use super::app_status;
 use crate::text::{printable, printable_name};
@@ -76,12 +76,13 @@ pub(super) fn child(child: &ChildInfo) -> [String; 5] {
         printable_name(child.id.as_str()),
         child.kind.to_string(),
         child.member.as_ref().map(ToString::to_string).unwrap_or_default(),
-        match (&child.finding, &child.waits_for) {
-            (Some(finding), _) => {
+        match (unhealthy(child), &child.finding, &child.waits_for) {
+            (Some(reason), ..) => format!("{UNHEALTHY}: {reason}"),
+            (None, Some(finding), _) => {
                 format!("{} ({})", status(&child.status), app_status::summary(finding))
             }
-            (None, Some(reason)) => format!("{} ({})", status(&child.status), printable(reason)),
-            (None, None) => status(&child.status),
+            (None, None, Some(reason)) => format!("{} ({})", status(&child.status), printable(reason)),
+            (None, None, None) => status(&child.status),
         },
         child.restarts.to_string(),
     ]

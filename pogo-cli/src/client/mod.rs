@@ -15,6 +15,7 @@ mod members;
 mod options;
 pub(crate) mod snapshot;
 mod specs;
+pub(crate) mod status;
 mod table;
 mod top;
 
@@ -177,6 +178,8 @@ pub enum Answered {
     Refused,
     /// A drain timed out before other members took over all children.
     LeftChildrenBehind,
+    /// `pogo status` found problems, and has printed them.
+    NeedsAttention,
 }
 
 /// Runs a client command and prints its output.

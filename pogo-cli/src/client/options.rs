@@ -244,7 +244,7 @@ pub struct ChildFilter {
     #[arg(long = "member", value_name = "MEMBER")]
     pub members: Vec<String>,
     /// Filter by status; repeat to match any of several
-    #[arg(long = "status", value_name = "STATUS", value_parser = PossibleValuesParser::new(Status::ALL_NAMES))]
+    #[arg(long = "status", value_name = "STATUS", value_parser = PossibleValuesParser::new(Status::ALL_NAMES.into_iter().chain([pogo_http::status::UNHEALTHY])))]
     pub statuses: Vec<String>,
     /// Filter by label; repeat to require several labels
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]

@@ -8,6 +8,7 @@ use std::{
 
 use http_body_util::BodyExt;
 use pogo::{ChildInfo, MemberView};
+use pogo_http::status::problem;
 use ratatui::{
     Frame,
     crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers},
@@ -131,7 +132,8 @@ impl View {
         let rows = self.rows();
         let visible_rows = usize::from(middle.height.saturating_sub(3));
         self.top = self.top.min(rows.len().saturating_sub(visible_rows));
-        let title = format!(" children: {} of {} ", rows.len(), self.children.len());
+        let problems = self.children.values().filter_map(problem).count();
+        let title = format!(" children: {} of {}, problems: {problems} ", rows.len(), self.children.len());
         let shown = rows.iter().skip(self.top).take(visible_rows).map(cells);
         let widths = [
             Constraint::Fill(3),
@@ -260,6 +262,18 @@ mod tests {
         let mut terminal = Terminal::new(TestBackend::new(100, 20)).unwrap();
         terminal.draw(|frame| view.draw(frame)).unwrap();
         terminal.backend().to_string()
+    }
+
+    #[test]
+    fn unhealthy_child_sorts_first_with_its_reason() {
+        let mut view = View::default();
+        let mut unhealthy = child("z/1", &json!({"state": "running"}));
+        unhealthy["unhealthy"] = json!("disk full");
+        view.take(&child("a/1", &json!({"state": "running"})).to_string());
+        view.take(&unhealthy.to_string());
+        let text = drawn(&mut view);
+        assert!(text.find("unhealthy: disk full").unwrap() < text.find("a/1").unwrap(), "{text}");
+        assert!(text.contains("problems: 1"), "{text}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod documented_settings;
 #[cfg(target_os = "linux")]
 mod fencing;
 mod gossip;
+mod health;
 mod http;
 #[cfg(target_os = "linux")]
 mod keys;

@@ -106,7 +106,7 @@ fn monitor_status_is_visible_on_every_member() {
                 "{text}"
             );
         }
-        assert!(agent.done(&["children"]).contains("running (DOWN since"));
+        assert!(agent.done(&["children"]).contains("unhealthy: DOWN since"));
     }
     assert!(events.any(|event| event["finding"]["up"] == false));
 }

@@ -55,11 +55,16 @@ impl Page {
         let session = page.call("Target.attachToTarget", &attach)["sessionId"].clone();
         page.session = Some(session.as_str().unwrap().to_owned());
         page.call("Page.enable", &json!({}));
-        let metrics =
-            json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600});
-        page.call("Emulation.setDeviceMetricsOverride", &metrics);
+        page.resize(width, 900);
         page.call("Page.navigate", &json!({"url": url}));
         page
+    }
+
+    /// Sets the size of the viewport, in CSS pixels.
+    pub(crate) fn resize(&mut self, width: u32, height: u32) {
+        let metrics =
+            json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 600});
+        self.call("Emulation.setDeviceMetricsOverride", &metrics);
     }
 
     /// Sends a protocol command and waits for its result.

@@ -7,7 +7,7 @@ use super::{
     process::{Agent, wait_for},
 };
 
-fn page(agent: &Agent, width: u32) -> Page {
+pub(crate) fn page(agent: &Agent, width: u32) -> Page {
     let mut page = Page::open(&format!("http://{}/", agent.address), width);
     page.wait("document.querySelector('[data-test=connection]')?.dataset.state === 'live'");
     page
@@ -23,7 +23,7 @@ fn two_agents() -> (Agent, Agent) {
     (one, two)
 }
 
-fn confirm(page: &mut Page, button: &str) {
+pub(crate) fn confirm(page: &mut Page, button: &str) {
     page.click(button);
     page.click("dialog[open] [data-test=confirm]");
 }
@@ -72,6 +72,7 @@ fn operator_stops_restarts_and_cordons_by_clicks_and_the_cluster_obeys() {
     page.wait("document.querySelector('[data-member=two]')?.innerText.includes('cordoned')");
     two.kill();
     page.wait("document.body.innerText.includes('failed')");
+    page.wait("document.querySelector('#problems').innerText.includes('Member two')");
     wait_for("all children run on the other", || {
         let children = one.children();
         let on_one = |it: &(String, Option<String>, String)| {

@@ -8,6 +8,8 @@ mod chromium;
 #[cfg(test)]
 mod dashboard;
 #[cfg(test)]
+mod health;
+#[cfg(test)]
 mod large_cluster;
 #[cfg(test)]
 #[path = "../agent/process.rs"]

@@ -1,7 +1,7 @@
 //! The `service_monitor` kind: probes one service at a fixed interval.
 //!
-//! A failed probe is a result to report and never fails the child. The counters are handed over in
-//! a planned move.
+//! A failed probe makes the child unhealthy, but never fails it. The counters are handed over in a
+//! planned move.
 
 mod metrics;
 mod probe;
@@ -74,7 +74,7 @@ impl Child for ServiceMonitor {
         let mut state = cx.inherited()?.unwrap_or_default();
         cx.ready();
         if let Some(sight) = state.told.sight() {
-            cx.tell(sight)?;
+            publish(sight, &cx)?;
         }
         let interval = service.probe_interval();
         let mut tick = interval_at(Instant::now() + offset(cx.id(), interval), interval);
@@ -145,7 +145,18 @@ fn tell(
     } else if *turned && !error.is_empty() {
         tracing::warn!(%child, service, "the service is up again");
     }
-    cx.tell(sight)
+    publish(sight, cx)
+}
+
+/// Publishes a status and the health that follows from it.
+fn publish(status: &ServiceStatus, cx: &ChildContext<MonitorState>) -> Result<(), FindingError> {
+    if status.up {
+        cx.set_healthy();
+    } else {
+        let error = status.last_error.as_deref().unwrap_or_default();
+        cx.set_unhealthy(format!("DOWN since {}: {error}", status.since));
+    }
+    cx.tell(status)
 }
 
 /// Returns a delay within the interval, derived from the child id, so that monitors that start

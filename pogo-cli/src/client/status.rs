@@ -1,0 +1,53 @@
+//! `pogo status`: summarizes the cluster and lists what needs attention.
+
+use std::collections::BTreeMap;
+
+use hyper::Method;
+use pogo_http::status::{ClusterStatus, Problem};
+
+use super::{Answered, Client, ClientError, Target, table::table};
+use crate::text::{printable, printable_name};
+
+pub(crate) async fn run(target: Target) -> Result<Answered, ClientError> {
+    let client = Client::of(&target)?;
+    let status: ClusterStatus = match client.agent.request(Method::GET, "/v1/status", None).await {
+        Err(ClientError::Refused { code, .. }) if code == "not_found" => {
+            let error = "this agent is older than 0.2.0 and has no status summary: upgrade it, or \
+                         choose another agent with --http";
+            return Err(ClientError::Refused { error: error.to_owned(), code });
+        }
+        response => response?,
+    };
+    client.show(&status, to_text)?;
+    Ok(if status.healthy { Answered::Done } else { Answered::NeedsAttention })
+}
+
+fn to_text(status: &ClusterStatus) -> String {
+    let (members, children) = (counts(&status.members), counts(&status.children));
+    let summary = format!("members:  {members}\nchildren: {children}\n\n");
+    let heading = match status.problems.len().saturating_add(status.omitted) {
+        0 => return summary + "nothing needs attention\n",
+        1 => "1 problem needs attention".to_owned(),
+        total => format!("{total} problems need attention"),
+    };
+    let rows: Vec<_> = status.problems.iter().map(row).collect();
+    let problems = table(["CHILD", "MEMBER", "PROBLEM"], &rows);
+    let more = match status.omitted {
+        0 => String::new(),
+        omitted => format!("and {omitted} more; `pogo children` lists all children\n"),
+    };
+    format!("{summary}{heading}\n{problems}{more}")
+}
+
+fn counts(by_status: &BTreeMap<String, usize>) -> String {
+    let parts: Vec<_> = by_status.iter().map(|(status, n)| format!("{n} {status}")).collect();
+    if parts.is_empty() { "none".to_owned() } else { printable(&parts.join(", ")) }
+}
+
+fn row(problem: &Problem) -> [String; 3] {
+    [
+        problem.child.as_deref().map(printable_name).unwrap_or_default(),
+        problem.member.as_ref().map(ToString::to_string).unwrap_or_default(),
+        format!("{}: {}", problem.status, problem.reason),
+    ]
+}

@@ -1,0 +1,56 @@
+//! Tests of `pogo status` and of the health that monitors report.
+
+use std::net::TcpListener;
+
+use pogo_conformance::free_address;
+use serde_json::json;
+
+use super::process::{Agent, wait_for};
+
+fn two_agents() -> (Agent, Agent) {
+    let a = Agent::start(&["--name", "a", "--backend", "gossip://127.0.0.1:0?preset=local"]);
+    let backend = format!("gossip://127.0.0.1:0?preset=local&seeds={}", a.gossip_address());
+    let b = Agent::start(&["--name", "b", "--backend", &backend]);
+    wait_for_status(&a, 0, "2 active");
+    (a, b)
+}
+
+/// Waits until `pogo status` exits with `code` and prints `text`.
+fn wait_for_status(agent: &Agent, code: i32, text: &str) {
+    wait_for(&format!("`pogo status` prints {text:?} and exits with {code}"), || {
+        let output = agent.command(&["status"]);
+        let is_printed = String::from_utf8_lossy(&output.stdout).contains(text);
+        (is_printed && output.status.code() == Some(code)).then_some(())
+    });
+}
+
+#[test]
+fn status_fails_while_a_monitored_service_is_down() {
+    let (agent, address) = (Agent::alone(), free_address().unwrap());
+    agent.run_child("other", &json!({"kind": "idle"}));
+    let args = json!({"name": "db", "tcp": address.to_string(), "interval": "300ms"});
+    agent.run_child("db", &json!({"kind": "service_monitor", "args": args}));
+    wait_for_status(&agent, 1, "unhealthy: DOWN since");
+
+    let output = agent.command(&["status", "--json"]);
+    assert_eq!(output.status.code(), Some(1));
+    let status: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(status["children"], json!({"running": 1, "unhealthy": 1}));
+    assert_eq!(status["problems"][0]["child"], "db");
+    let listed = agent.done_json(&["children", "--status", "unhealthy"]);
+    assert_eq!(listed.as_array().unwrap().len(), 1);
+    assert!(listed[0]["unhealthy"].is_string(), "{listed}");
+    assert_eq!(listed[0]["status"], json!({"state": "running"}), "0.1.0 must parse the status");
+
+    let _service = TcpListener::bind(address).unwrap();
+    wait_for_status(&agent, 0, "nothing needs attention");
+}
+
+#[test]
+fn status_fails_until_a_failed_member_is_forgotten() {
+    let (a, mut b) = two_agents();
+    b.kill();
+    wait_for_status(&a, 1, "1 active, 1 failed");
+    a.done(&["forget", "b"]);
+    wait_for_status(&a, 0, "nothing needs attention");
+}

@@ -1,0 +1,135 @@
+//! Tests of how the dashboard shows problems, replicas, scheduled runs and paused children.
+
+use std::{fs, net::TcpListener, path::Path};
+
+use pogo_conformance::free_address;
+use serde_json::{Value, json};
+
+use super::{
+    chromium::Page,
+    dashboard::{confirm, page},
+    process::Agent,
+};
+
+fn agent(dir: &Path) -> Agent {
+    let config = dir.join("pogo.toml");
+    fs::write(&config, "[command]\nallow = [\"/bin/sh\"]\n").unwrap();
+    Agent::start(&["--name", "a", "--backend", "memory://x", "--config", config.to_str().unwrap()])
+}
+
+/// Returns the spec of a job that is due only on leap days.
+fn job(script: &str) -> Value {
+    let args = json!({"program": "/bin/sh", "args": ["-c", script], "schedule": "0 3 29 2 *"});
+    json!({"kind": "command", "args": args})
+}
+
+fn start_all(agent: &Agent, specs: impl Iterator<Item = Value>) {
+    assert_eq!(agent.ask("POST", "/v1/children", Some(&specs.collect())).status, 200);
+}
+
+fn wait_for_text(page: &mut Page, selector: &str, text: &str) {
+    let (selector, text) = (json!(selector), json!(text));
+    page.wait(&format!(
+        "[...document.querySelectorAll({selector})]
+            .some(it => it.checkVisibility() && it.innerText.includes({text}))"
+    ));
+}
+
+/// Waits until the list of children begins with the space-separated `ids`.
+fn wait_for_rows(page: &mut Page, ids: &str) {
+    page.wait(&format!(
+        "[...document.querySelectorAll('.row:not([hidden])')]
+            .sort((a, b) => a.ariaRowIndex - b.ariaRowIndex)
+            .map(it => it.dataset.id + ' ').join('').startsWith('{ids} ')"
+    ));
+}
+
+#[test]
+fn failed_job_and_down_service_are_on_the_first_screen_of_desktop_and_phone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (agent, address) = (agent(dir.path()), free_address().unwrap());
+    start_all(&agent, (0..200).map(|n| json!({"id": format!("a/{n}"), "kind": "idle"})));
+    let args = json!({"name": "db", "tcp": address.to_string(), "interval": "300ms"});
+    agent.run_child("database", &json!({"kind": "service_monitor", "args": args}));
+    agent.run_child("backup", &job("exit 3"));
+    agent.done(&["trigger", "backup"]);
+
+    let mut page = page(&agent, 1280);
+    for (width, height) in [(1280, 720), (360, 640)] {
+        page.resize(width, height);
+        wait_for_text(&mut page, "#problems li", "exit status: 3");
+        wait_for_text(&mut page, "#problems li", "refused");
+        wait_for_rows(&mut page, "backup database a/0");
+        page.screenshot(&format!("problems-{width}"));
+        let entries = page.value(&format!(
+            "[...document.querySelectorAll('#problems li')].map(entry => {{
+                const box = entry.getBoundingClientRect();
+                const colour = getComputedStyle(entry.querySelector('.sign')).backgroundColor;
+                const [red, green] = colour.match(/\\d+/g);
+                return {{
+                    id: entry.querySelector('a').innerText,
+                    on_screen: box.bottom + scrollY <= {height} && box.right <= {width},
+                    in_full: [...entry.children].every(it => it.scrollWidth <= it.clientWidth),
+                    red: red > 2 * green,
+                }};
+            }})"
+        ));
+        let shown = |id| json!({"id": id, "on_screen": true, "in_full": true, "red": true});
+        assert_eq!(entries, json!([shown("backup"), shown("database")]), "at {width} px");
+    }
+
+    let _service = TcpListener::bind(address).unwrap();
+    agent.done(&["stop", "backup"]);
+    page.wait("document.querySelector('#problems').hidden");
+}
+
+#[test]
+fn job_is_triggered_paused_and_resumed_and_its_runs_are_listed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (agent, fixed) = (agent(dir.path()), dir.path().join("fixed"));
+    let script = format!("echo '<img src=x> disk full'; test -e {}", fixed.display());
+    agent.run_child("backup", &job(&script));
+    let mut page = page(&agent, 1280);
+    page.value("location.hash = '#/child/backup'");
+    wait_for_text(&mut page, "#child-runs", "No runs yet");
+    confirm(&mut page, "[data-action=trigger]");
+    wait_for_text(&mut page, "#child-problem", "exit status: 1");
+    wait_for_text(&mut page, "#child-runs pre", "<img src=x> disk full");
+    wait_for_text(&mut page, "#child-facts", "Last outcome");
+    assert_eq!(page.value("document.querySelector('#child-facts').innerText.includes('{')"), false);
+    page.screenshot("runs");
+
+    confirm(&mut page, "[data-action=pause]");
+    wait_for_text(&mut page, "#child-now", "paused");
+    assert_eq!(page.value("document.querySelector('#problems').hidden"), true);
+    assert_eq!(page.value("document.querySelector('[data-action=trigger]').hidden"), true);
+    confirm(&mut page, "[data-action=resume]:not([hidden])");
+    wait_for_text(&mut page, "#child-now", "unhealthy");
+
+    fs::write(fixed, "").unwrap();
+    confirm(&mut page, "[data-action=trigger]:not([hidden])");
+    wait_for_text(&mut page, "#child-runs li:nth-child(1)", "succeeded");
+    wait_for_text(&mut page, "#child-runs li:nth-child(2)", "failed");
+    page.wait("document.querySelector('#child-problem').hidden");
+}
+
+#[test]
+fn replicas_share_one_row_and_one_problem() {
+    let agent = Agent::alone();
+    let replica = |n| json!({"id": format!("web-{n}"), "kind": "idle", "labels": {"pogo.replica-of": "web"}});
+    agent.run_child("api", &json!({"kind": "idle"}));
+    agent.run_child("web-0", &json!({"kind": "idle", "labels": {"pogo.replica-of": "web"}}));
+    // The other replicas have no member to run on.
+    agent.done(&["cordon", "solo"]);
+    start_all(&agent, [2, 10].into_iter().map(replica));
+    let mut page = page(&agent, 1280);
+    wait_for_text(&mut page, "#problems li:only-child", "and 1 other replica");
+    wait_for_rows(&mut page, "web api");
+    wait_for_text(&mut page, "[data-id=web]", "1 of 3 replicas running");
+    page.click("[data-id=web]:not([hidden])");
+    wait_for_rows(&mut page, "web web-2 web-10 web-0 api");
+    agent.done(&["uncordon", "solo"]);
+    wait_for_rows(&mut page, "api web web-0 web-2 web-10");
+    page.fill("[data-test=search]", "web-2");
+    wait_for_rows(&mut page, "web-2");
+}

@@ -1,0 +1,119 @@
+// @ts-check
+/// <reference lib="dom" />
+// The panel at the top of the page, which lists everything that needs attention.
+
+import { read } from "./actions.js";
+import { withLocalTime } from "./fields.js";
+import { count, make, number, setText, stateElement, STATES } from "./words.js";
+
+/** @import { Child } from "./replicas.js" */
+/** @import { Model } from "./model.js" */
+/** @typedef {{ child: string | null, member: string, status: string, reason: string }} Problem */
+/** @typedef {{ name: string, id?: string, status: string, where: string, reason: string }} Entry */
+
+const PAGE_SIZE = 10;
+// The stream has no event for a failed member that is forgotten.
+const REFRESH_MS = 30_000;
+
+export class Problems {
+  /**
+   * @param {Model} model
+   * @param {HTMLElement} root
+   */
+  constructor(model, root) {
+    this.model = model;
+    this.root = root;
+    this.limit = PAGE_SIZE;
+    /** @type {Problem[]} */
+    this.ofMembers = [];
+    /** The member states for which `ofMembers` was requested. */
+    this.requested = "";
+    /** The entries on the page. They are redrawn only if they change, to preserve the selection. */
+    this.drawn = "";
+    this.more = /** @type {HTMLElement} */ (root.querySelector("button"));
+    this.more.addEventListener("click", () => {
+      this.limit += 10 * PAGE_SIZE;
+      this.draw();
+    });
+    setInterval(() => { if (this.ofMembers.length > 0) this.loadMembers(); }, REFRESH_MS);
+  }
+
+  /** Redraws the panel after a change to the model. */
+  update() {
+    const { left = new Map(), members = new Map(), trouble } = this.model;
+    const states = [
+      trouble,
+      ...[...left].filter(([, { reason }]) => reason === "failed").map(([name]) => `failed ${name}`),
+      ...[...members].filter(([, { probation }]) => probation).map(([name]) => `probation ${name}`),
+    ].join("\n");
+    if (states !== this.requested) {
+      this.requested = states;
+      if (states) this.loadMembers();
+      else this.ofMembers = [];
+    }
+    this.draw();
+  }
+
+  async loadMembers() {
+    const { requested } = this;
+    /** @type {{ problems: Problem[] }} */
+    const { problems } = await read("/v1/status").catch((error) => (
+      { problems: [{ child: null, member: "status", status: "unknown", reason: error.message }] }
+    ));
+    if (requested !== this.requested) return;
+    this.ofMembers = problems.filter(({ child }) => child === null);
+    this.draw();
+  }
+
+  draw() {
+    const batches = this.model.problems ? batched(this.model.ordered ?? []) : [];
+    /** @type {Entry[]} */
+    const entries = [
+      ...this.ofMembers.map(({ member, status, reason }) => ({ name: `Member ${member}`, status, where: "", reason })),
+      ...batches.slice(0, this.limit).map((batch) => this.entry(batch)),
+    ];
+    this.root.hidden = entries.length === 0;
+    setText(this.root.querySelector(".many"), number(this.ofMembers.length + batches.length));
+    this.more.hidden = batches.length <= this.limit;
+    const drawn = JSON.stringify(entries);
+    if (drawn === this.drawn) return;
+    this.drawn = drawn;
+    this.root.querySelector("ul")?.replaceChildren(...entries.map(entryElement));
+  }
+
+  /**
+   * @param {Child[]} batch
+   * @returns {Entry}
+   */
+  entry(batch) {
+    const [child] = batch;
+    const member = this.model.memberOf(child);
+    const where = batch.length > 1 ? `and ${count(batch.length - 1, "other replica")}` : member && `on ${member}`;
+    return { name: child.id, id: child.id, status: STATES[child.status].name, where, reason: withLocalTime(child.note) };
+  }
+}
+
+/**
+ * Returns the children with problems, pending ones last. Replicas with the same problem share a batch.
+ * @param {Child[]} children
+ * @returns {Child[][]}
+ */
+function batched(children) {
+  const batches = Map.groupBy(
+    children.filter((child) => child.problem),
+    (child) => (child.group ? `${child.group}\n${child.status}\n${child.note}` : child),
+  );
+  return [...batches.values()].sort((a, b) => Number(a[0].member < 0) - Number(b[0].member < 0));
+}
+
+/**
+ * @param {Entry} entry
+ * @returns {HTMLElement}
+ */
+function entryElement({ name, id, status, where, reason }) {
+  const title = make(id ? "a" : "span", "name", name);
+  if (id) title.href = `#/child/${encodeURIComponent(id)}`;
+  const index = STATES.findIndex((state) => state.name === status);
+  const state = index < 0 ? make("span", "state failed", status) : stateElement(index);
+  return make("li", "", state, make("span", "", title, " ", make("small", "", where)), make("span", "reason", reason));
+}

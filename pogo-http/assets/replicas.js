@@ -1,0 +1,74 @@
+// @ts-check
+// Arranges the list of children: problems first, and one expandable row for each group of replicas.
+
+import { natural, number, STATES } from "./words.js";
+
+/**
+ * A row of the list.
+ * @typedef {object} Child
+ * @property {string} id
+ * @property {number} kind An index into the model's kinds.
+ * @property {number} member An index into the model's member names, or -1.
+ * @property {number} status An index into `STATES`.
+ * @property {number} restarts
+ * @property {string} note
+ * @property {boolean} problem Whether the row needs attention.
+ * @property {string} group The id of the replicated spec, or "" if the child is not a replica.
+ */
+/** @typedef {Child & { replicas: Child[], members: number, expanded: boolean }} Group */
+
+/**
+ * @template {Child} Row
+ * @param {Row[]} rows
+ * @returns {Row[]}
+ */
+export function problemsFirst(rows) {
+  const problems = rows.filter((row) => row.problem);
+  return problems.length === 0 ? rows : problems.concat(rows.filter((row) => !row.problem));
+}
+
+export class ReplicaGroups {
+  /**
+   * The rows are reused, so that a group stays expanded and selected across updates.
+   * @type {Map<string, Group>}
+   */
+  groups = new Map();
+
+  /**
+   * @param {Child[]} children All children, ordered by id.
+   * @returns {Child[]}
+   */
+  arrange(children) {
+    const byGroup = Map.groupBy(children.filter((child) => child.group), (child) => child.group);
+    this.groups = new Map([...byGroup].map(([id, replicas]) => [id, this.summarize(id, replicas)]));
+    if (this.groups.size === 0) return problemsFirst(children);
+    /** @type {(Child | Group)[]} */
+    const rows = [];
+    for (const child of children) {
+      const group = this.groups.get(child.group);
+      if (!group || group.replicas[0] === child) rows.push(group ?? child);
+    }
+    return problemsFirst(rows).flatMap((row) => (
+      "replicas" in row && row.expanded ? [row, ...problemsFirst(row.replicas.toSorted((a, b) => natural(a.id, b.id)))] : row
+    ));
+  }
+
+  /**
+   * Returns the row of a group, which has the status of its least healthy replica.
+   * @param {string} id
+   * @param {Child[]} replicas
+   * @returns {Group}
+   */
+  summarize(id, replicas) {
+    const others = replicas.filter((child) => STATES[child.status].name !== "running");
+    const { kind, status, problem } = others.find((child) => child.problem) ?? others[0] ?? replicas[0];
+    return Object.assign(this.groups.get(id) ?? { expanded: false }, {
+      id, kind, status, problem, replicas,
+      group: "",
+      member: -1,
+      members: new Set(replicas.map((child) => child.member).filter((member) => member >= 0)).size,
+      restarts: replicas.reduce((sum, child) => sum + child.restarts, 0),
+      note: `${number(replicas.length - others.length)} of ${number(replicas.length)} replicas running`,
+    });
+  }
+}

@@ -1,0 +1,262 @@
+//! Decides what needs an operator's attention, for `/v1/status`, `pogo status` and the dashboard.
+
+use std::collections::BTreeMap;
+
+use axum::{Json, extract::State};
+use pogo_core::{
+    id::MemberName,
+    membership::{Health, MemberStatus},
+    node::{ChildInfo, Listing, MemberView, PendingReason, Status},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{Interface, display, error::ApiError};
+
+/// The status name that is shown for a child that reports itself unhealthy.
+pub const UNHEALTHY: &str = "unhealthy";
+
+/// Maximum number of children in [`ClusterStatus::problems`].
+const MAX_CHILDREN: usize = 100;
+
+/// A summary of the cluster, as one member sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    /// Whether nothing needs attention.
+    pub healthy: bool,
+    /// The number of members by status, including `cordoned` and `failed`.
+    pub members: BTreeMap<String, usize>,
+    /// The number of children by status. An unhealthy child counts only as `unhealthy`.
+    pub children: BTreeMap<String, usize>,
+    /// The problems of members, followed by those of at most 100 children.
+    pub problems: Vec<Problem>,
+    /// The number of further children that need attention.
+    pub omitted: usize,
+}
+
+/// A member or child that needs attention.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The child's id, or `None` if the problem is with the member itself.
+    pub child: Option<String>,
+    /// The member that has the problem or runs the child.
+    pub member: Option<MemberName>,
+    /// A one-word category, such as `unhealthy`, `quarantined` or `failed`.
+    pub status: String,
+    /// A human-readable explanation.
+    pub reason: String,
+}
+
+impl Problem {
+    fn of_member(name: &MemberName, status: &str, reason: impl Into<String>) -> Self {
+        let (member, status) = (Some(name.clone()), status.to_owned());
+        Self { child: None, member, status, reason: reason.into() }
+    }
+}
+
+impl ClusterStatus {
+    fn new(
+        members: &[MemberView],
+        failed: &[MemberName],
+        backend: &Health,
+        children: &[ChildInfo],
+    ) -> Self {
+        let mut problems: Vec<_> =
+            members.iter().filter_map(|member| member_problem(member, backend)).collect();
+        let reason = "it stopped responding; restart it, or use `pogo forget` if it was replaced";
+        problems.extend(failed.iter().map(|name| Problem::of_member(name, "failed", reason)));
+        let mut of_children: Vec<_> =
+            children.iter().filter_map(|child| Some((child, problem(child)?))).collect();
+        // One cause can leave thousands of children pending, which must not hide the failures.
+        of_children.sort_by_key(|(child, _)| child.member.is_none());
+        let omitted = of_children.len().saturating_sub(MAX_CHILDREN);
+        problems.extend(of_children.into_iter().take(MAX_CHILDREN).map(|(child, reason)| Problem {
+            child: Some(child.id.to_string()),
+            member: child.member.clone(),
+            status: status_name(child).to_owned(),
+            reason,
+        }));
+        let live = members.iter().map(|member| {
+            let is_cordoned = member.cordoned && member.status == MemberStatus::Active;
+            if is_cordoned { "cordoned".to_owned() } else { member.status.to_string() }
+        });
+        Self {
+            healthy: problems.is_empty(),
+            members: count(live.chain(failed.iter().map(|_| "failed".to_owned()))),
+            children: count(children.iter().map(|child| status_name(child).to_owned())),
+            problems,
+            omitted,
+        }
+    }
+}
+
+fn count(names: impl Iterator<Item = String>) -> BTreeMap<String, usize> {
+    let mut counts = BTreeMap::new();
+    for name in names {
+        *counts.entry(name).or_default() += 1;
+    }
+    counts
+}
+
+fn member_problem(member: &MemberView, backend: &Health) -> Option<Problem> {
+    let (status, reason) = if let (true, Health::Degraded { reason }) = (member.is_me, backend) {
+        ("degraded", format!("it cannot use its backend: {reason}"))
+    } else if member.is_me && member.status == MemberStatus::Joining {
+        ("joining", "it is still joining, so this summary may be incomplete".to_owned())
+    } else if member.probation {
+        ("probation", "it crashed repeatedly and receives no children for now".to_owned())
+    } else {
+        return None;
+    };
+    Some(Problem::of_member(&member.id.name, status, reason))
+}
+
+fn status_name(child: &ChildInfo) -> &'static str {
+    if unhealthy(child).is_some() { UNHEALTHY } else { child.status.name() }
+}
+
+/// Returns why a child is unhealthy, or `None` if it is not.
+///
+/// Unlike [`ChildInfo::unhealthy`], this covers monitors and schedules on 0.1.0 members, which
+/// publish only an application status.
+pub fn unhealthy(child: &ChildInfo) -> Option<String> {
+    if child.unhealthy.is_some() {
+        return child.unhealthy.clone();
+    }
+    let finding = child.finding.as_ref().filter(|_| child.status == Status::Running)?;
+    let status = || finding.decode::<Value>().ok();
+    match child.kind.as_str() {
+        "service_monitor" => (!status()?.get("up")?.as_bool()?).then(|| display::finding(finding)),
+        "command" => {
+            // Schedules that report their own health also publish the field `schedule`.
+            let status = status().filter(|it| it.get("schedule").is_none())?;
+            let outcome = status.pointer("/last/outcome")?.as_str()?;
+            (outcome != "ok").then(|| format!("the last run failed: {outcome}"))
+        }
+        _ => None,
+    }
+}
+
+/// Returns why a child needs attention. Returns `None` if it is healthy, paused, idle, or in a
+/// routine start, stop or move.
+pub fn problem(child: &ChildInfo) -> Option<String> {
+    unhealthy(child).or_else(|| {
+        if let Status::Backoff { last } | Status::Quarantined { last } = &child.status {
+            Some(last.clone())
+        } else if let Status::Pending { why } = &child.status {
+            (!is_routine(why)).then(|| why.to_string())
+        } else if child.status == Status::Stuck {
+            Some("it blocks its thread and cannot be stopped; restart its member".to_owned())
+        } else if child.status == Status::Starting {
+            // A child that never becomes ready spends most of its time starting, not in backoff.
+            let retry = || "it has failed before and is not ready yet".to_owned();
+            child.waits_for.clone().or_else(|| (child.restarts > 0).then(retry))
+        } else {
+            None
+        }
+    })
+}
+
+/// Returns whether a wait is part of a normal start or takeover, and ends by itself.
+const fn is_routine(why: &PendingReason) -> bool {
+    matches!(
+        why,
+        PendingReason::Joining
+            | PendingReason::ViewSettling
+            | PendingReason::OwnerStarting { .. }
+            | PendingReason::ClaimHeld { .. }
+            | PendingReason::FailoverDelay
+            | PendingReason::HolderStops
+    )
+}
+
+pub(super) async fn show(State(api): State<Interface>) -> Result<Json<ClusterStatus>, ApiError> {
+    let supervisor = api.supervisor()?;
+    let members = supervisor.members().await?;
+    let failed = supervisor.metrics().await?.missing_names;
+    let backend = supervisor.health().await?;
+    let children = supervisor.which_children(Listing::Global).await?;
+    Ok(Json(ClusterStatus::new(&members, &failed, &backend, &children)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn with<T: serde::de::DeserializeOwned>(mut defaults: Value, fields: &Value) -> T {
+        defaults.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        serde_json::from_value(defaults).unwrap()
+    }
+
+    fn child(fields: &Value) -> ChildInfo {
+        let defaults = json!({"id": "c", "kind": "idle", "member": "m", "restarts": 0,
+            "status": {"state": "running"}, "generation": 1, "labels": {}});
+        with(defaults, fields)
+    }
+
+    fn member(fields: &Value) -> MemberView {
+        let id = json!({"name": "m", "incarnation": 1, "boot": format!("{:032x}", 1)});
+        let defaults = json!({"id": id, "status": "active", "cordoned": false, "weight": 1,
+            "labels": {}, "kinds": [], "version": "1", "is_me": false});
+        with(defaults, fields)
+    }
+
+    fn pending(reason: &str) -> Value {
+        json!({"member": null, "status": {"state": "pending", "why": {"reason": reason}}})
+    }
+
+    #[test]
+    fn failures_need_attention() {
+        for (fields, reason) in [
+            (json!({"unhealthy": "disk full"}), "disk full"),
+            (json!({"status": {"state": "backoff", "last": "exit 3"}}), "exit 3"),
+            (json!({"status": {"state": "quarantined", "last": "exit 3"}}), "exit 3"),
+            (json!({"status": {"state": "stuck"}}), "blocks its thread"),
+            (json!({"status": {"state": "starting"}, "waits_for": "no space"}), "no space"),
+            (json!({"status": {"state": "starting"}, "restarts": 1}), "not ready"),
+            (pending("no-member-available"), "cordoned"),
+            // The application status of 0.1.0 members.
+            (json!({"kind": "service_monitor", "finding": {"up": false}}), "DOWN"),
+            (json!({"kind": "command", "finding": {"last": {"outcome": "exit 3"}}}), "exit 3"),
+        ] {
+            assert!(problem(&child(&fields)).is_some_and(|it| it.contains(reason)), "{fields}");
+        }
+    }
+
+    #[test]
+    fn routine_operations_need_no_attention() {
+        let children = [
+            json!({"restarts": 3}),
+            json!({"status": {"state": "starting"}}),
+            json!({"status": {"state": "moving", "to": "n"}}),
+            json!({"status": {"state": "stopping", "suspended": "paused"}}),
+            json!({"status": {"state": "stopping", "suspended": "idle"}}),
+            pending("view-settling"),
+            json!({"kind": "elevator", "finding": {"up": false}}),
+            json!({"kind": "command", "finding": {"last": {"outcome": "ok"}}}),
+        ];
+        let members = [json!({"cordoned": true}), json!({"status": "draining"})];
+        let (members, children) = (members.each_ref().map(member), children.each_ref().map(child));
+        let status = ClusterStatus::new(&members, &[], &Health::Healthy, &children);
+        assert!(status.healthy, "{status:?}");
+        assert_eq!(json!(status.members), json!({"cordoned": 1, "draining": 1}));
+    }
+
+    #[test]
+    fn many_pending_children_do_not_hide_other_problems() {
+        let mut children = vec![child(&pending("no-member-available")); 150];
+        children.push(child(&json!({"unhealthy": "disk full"})));
+        let members = [member(&json!({"is_me": true})), member(&json!({"probation": true}))];
+        let backend = Health::Degraded { reason: "timeout".to_owned() };
+        let failed = [MemberName::new("x").unwrap()];
+        let status = ClusterStatus::new(&members, &failed, &backend, &children);
+        let first: Vec<_> = status.problems.iter().take(5).map(|it| it.status.as_str()).collect();
+        assert_eq!(first, ["degraded", "probation", "failed", "unhealthy", "pending"]);
+        assert_eq!((status.healthy, status.problems.len(), status.omitted), (false, 103, 51));
+        assert_eq!(json!(status.children), json!({"pending": 150, "unhealthy": 1}));
+    }
+}
