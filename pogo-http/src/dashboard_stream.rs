@@ -60,7 +60,8 @@ impl Serialize for Row {
         let head = (&self.id, self.kind, self.member, self.status);
         match (self.restarts, self.note.as_str()) {
             (restarts, note) if self.is_problem || self.group.is_some() => {
-                (head.0, head.1, head.2, head.3, restarts, note, self.is_problem, &self.group).serialize(serializer)
+                (head.0, head.1, head.2, head.3, restarts, note, self.is_problem, &self.group)
+                    .serialize(serializer)
             }
             (0, "") => head.serialize(serializer),
             (restarts, "") => (head.0, head.1, head.2, head.3, restarts).serialize(serializer),
@@ -288,7 +289,8 @@ mod tests {
             child("c", Some("m"), &json!({"state": "running"})),
         ];
         let all = read(&encoder.all(&[], &children, &Health::Healthy));
-        let rows = json!([["a", 0, 0, 2, 2], ["b", 0, -1, 5, 0, "no route", true, null], ["c", 0, 0, 2]]);
+        let rows =
+            json!([["a", 0, 0, 2, 2], ["b", 0, -1, 5, 0, "no route", true, null], ["c", 0, 0, 2]]);
         assert_eq!((&all["all"]["children"], &all["all"]["names"]), (&rows, &json!(["m"])));
         assert_eq!(all["all"]["acts"], false);
     }

@@ -52,7 +52,11 @@ fn built_in(finding: &Finding) -> Option<String> {
         let latency = service.latency_ms.map(|it| format!(", {it} ms")).unwrap_or_default();
         let since = service.since.map(|it| format!(" since {it}")).unwrap_or_default();
         let error = service.last_error.map(|it| format!(": {it}")).unwrap_or_default();
-        return Some(if service.up { format!("up{latency}") } else { format!("DOWN{since}{error}") });
+        return Some(if service.up {
+            format!("up{latency}")
+        } else {
+            format!("DOWN{since}{error}")
+        });
     }
     if let Ok(ScheduleStatus { next: Some(next), last }) = finding.decode::<ScheduleStatus>() {
         let last = last.map(|it| format!(", last: {}", it.outcome)).unwrap_or_default();
@@ -67,7 +71,9 @@ fn fields(value: &Value) -> String {
         if it.is_object() || it.is_array() { format!("({})", fields(it)) } else { fields(it) }
     };
     let parts: Vec<_> = match value {
-        Value::Object(map) => map.iter().map(|(key, it)| format!("{key}: {}", nested(it))).collect(),
+        Value::Object(map) => {
+            map.iter().map(|(key, it)| format!("{key}: {}", nested(it))).collect()
+        }
         Value::Array(items) => items.iter().map(nested).collect(),
         Value::String(text) => return text.clone(),
         Value::Null | Value::Bool(_) | Value::Number(_) => return value.to_string(),
@@ -90,7 +96,10 @@ pub fn note(child: &ChildInfo) -> String {
         | _ => String::new(),
     };
     let waits = child.waits_for.clone();
-    let found = child.finding.as_ref().and_then(|it| built_in(it).or_else(|| Some(shorten(&fields(&it.decode().ok()?)))));
+    let found = child
+        .finding
+        .as_ref()
+        .and_then(|it| built_in(it).or_else(|| Some(shorten(&fields(&it.decode().ok()?)))));
     if last.is_empty() { waits.or(found).unwrap_or_default() } else { last }
 }
 

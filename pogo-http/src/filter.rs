@@ -12,7 +12,11 @@ use pogo_core::{
     runtime::percent_decode,
 };
 
-use super::{error::ApiError, status::{UNHEALTHY, unhealthy}, text};
+use super::{
+    error::ApiError,
+    status::{UNHEALTHY, unhealthy},
+    text,
+};
 
 /// The parsed filters of a list request.
 #[derive(Debug)]
@@ -47,7 +51,9 @@ impl Filter {
                 }
                 "status" => {
                     let known = Status::ALL_NAMES.join(", ");
-                    return Err(format!("unknown status {value:?}: expected one of {known}, {UNHEALTHY}"));
+                    return Err(format!(
+                        "unknown status {value:?}: expected one of {known}, {UNHEALTHY}"
+                    ));
                 }
                 "label" => filter.labels.push(text::label(&value)?),
                 "id" => filter.ids.extend(text::may_mean(&value)),
@@ -70,7 +76,8 @@ impl Filter {
         has(&self.ids, child.id.as_str())
             && has(&self.kinds, child.kind.as_str())
             && has(&self.members, member)
-            && (has(&self.statuses, child.status.name()) || (self.statuses.contains(UNHEALTHY) && unhealthy(child).is_some()))
+            && (has(&self.statuses, child.status.name())
+                || (self.statuses.contains(UNHEALTHY) && unhealthy(child).is_some()))
             && self.labels.iter().all(|(label, value)| child.labels.get(label) == Some(value))
     }
 }

@@ -72,11 +72,13 @@ impl ClusterStatus {
         // One cause can leave thousands of children pending, which must not hide the failures.
         of_children.sort_by_key(|(child, _)| child.member.is_none());
         let omitted = of_children.len().saturating_sub(MAX_CHILDREN);
-        problems.extend(of_children.into_iter().take(MAX_CHILDREN).map(|(child, reason)| Problem {
-            child: Some(child.id.to_string()),
-            member: child.member.clone(),
-            status: status_name(child).to_owned(),
-            reason,
+        problems.extend(of_children.into_iter().take(MAX_CHILDREN).map(|(child, reason)| {
+            Problem {
+                child: Some(child.id.to_string()),
+                member: child.member.clone(),
+                status: status_name(child).to_owned(),
+                reason,
+            }
         }));
         let live = members.iter().map(|member| {
             let is_cordoned = member.cordoned && member.status == MemberStatus::Active;

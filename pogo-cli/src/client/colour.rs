@@ -34,7 +34,9 @@ pub(super) fn severity(text: &str) -> Option<Severity> {
         "pending" | "starting" | "stopping" | "moving" | "joining" | "draining" => {
             Some(Severity::Changing)
         }
-        "unhealthy" | "backoff" | "quarantined" | "stuck" | "FAILED" | "failed" | "degraded" => Some(Severity::Failing),
+        "unhealthy" | "backoff" | "quarantined" | "stuck" | "FAILED" | "failed" | "degraded" => {
+            Some(Severity::Failing)
+        }
         _ => None,
     }
 }

@@ -3,7 +3,10 @@
 use std::time::{Duration, SystemTime};
 
 use pogo::{ChildInfo, Exclusion, MemberView, Status};
-use pogo_http::{display::distance, status::{UNHEALTHY, unhealthy}};
+use pogo_http::{
+    display::distance,
+    status::{UNHEALTHY, unhealthy},
+};
 
 use super::app_status;
 use crate::text::{printable, printable_name};
@@ -81,7 +84,9 @@ pub(super) fn child(child: &ChildInfo) -> [String; 5] {
             (None, Some(finding), _) => {
                 format!("{} ({})", status(&child.status), app_status::summary(finding))
             }
-            (None, None, Some(reason)) => format!("{} ({})", status(&child.status), printable(reason)),
+            (None, None, Some(reason)) => {
+                format!("{} ({})", status(&child.status), printable(reason))
+            }
             (None, None, None) => status(&child.status),
         },
         child.restarts.to_string(),

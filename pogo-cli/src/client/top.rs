@@ -133,7 +133,8 @@ impl View {
         let visible_rows = usize::from(middle.height.saturating_sub(3));
         self.top = self.top.min(rows.len().saturating_sub(visible_rows));
         let problems = self.children.values().filter_map(problem).count();
-        let title = format!(" children: {} of {}, problems: {problems} ", rows.len(), self.children.len());
+        let title =
+            format!(" children: {} of {}, problems: {problems} ", rows.len(), self.children.len());
         let shown = rows.iter().skip(self.top).take(visible_rows).map(cells);
         let widths = [
             Constraint::Fill(3),

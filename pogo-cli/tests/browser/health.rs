@@ -116,7 +116,8 @@ fn job_is_triggered_paused_and_resumed_and_its_runs_are_listed() {
 #[test]
 fn replicas_share_one_row_and_one_problem() {
     let agent = Agent::alone();
-    let replica = |n| json!({"id": format!("web-{n}"), "kind": "idle", "labels": {"pogo.replica-of": "web"}});
+    let replica =
+        |n| json!({"id": format!("web-{n}"), "kind": "idle", "labels": {"pogo.replica-of": "web"}});
     agent.run_child("api", &json!({"kind": "idle"}));
     agent.run_child("web-0", &json!({"kind": "idle", "labels": {"pogo.replica-of": "web"}}));
     // The other replicas have no member to run on.
